@@ -182,7 +182,8 @@ def measure(
     """Run one load once; synchronous clients may pause before each request."""
     clients = etcd_clients if ensemble.kind == "etcd" else zookeeper_clients
     with clients(ensemble, row) as start:
-        syncs, cpu = log_syncs(ensemble), [0.0, 0.0]
+        syncs = log_syncs(ensemble)
+        cpu = [0.0, 0.0]
         result = Load(start(), pause_ms / 1000 if row.depth == 1 else 0.0).run(
             warm_up=warm_up,
             seconds=seconds,

@@ -1,4 +1,4 @@
-"""Whether releases stay revertible beside many locks and a large tree.
+"""Check that lock traffic and a large tree do not evict configuration releases from the history.
 
     python -m benchmarks history --locks 1000000 --megabytes 1000
 
@@ -29,7 +29,7 @@ FILES = ("/shop/rate", "/shop/limit")
 
 
 def take_locks(session: LoadSession, count: int) -> None:
-    """Take and release so many locks, without waiting for each."""
+    """Send the creates and deletes of `count` locks in pipelined batches."""
     frames = []
     for number in range(AT_ONCE):
         path = f"/locks/{os.urandom(16).hex()}__lock__{number:010}"
@@ -46,7 +46,7 @@ def take_locks(session: LoadSession, count: int) -> None:
 
 
 def revertible(ensemble: CoordEnsemble, locks: int, megabytes: int, releases: int) -> int:
-    """Run the load, and return how many of the releases come back."""
+    """Publish releases, run the load, and return how many releases can still be reverted."""
     with client.blocking.connect(ensemble.hosts) as zk:
         zxids = []
         zk.put_many(dict.fromkeys(FILES, b""))

@@ -105,7 +105,7 @@ def log_in(session: LoadSession, credential: bytes) -> None:
 
 
 def add_user(session: LoadSession, number: int, *paths: str) -> bytes:
-    """Add a user with these grants and further ones; return its credential."""
+    """Add a user with grants for `paths`, padded to GRANTS_OF_A_USER. Return its credential."""
     paths += tuple(f"/teams/{number}/{n}" for n in range(len(paths), GRANTS_OF_A_USER))
     credential = f"team{number}:password".encode()
     hashed = salted(proof_of(credential), bytes(SALT_BYTES))
@@ -115,7 +115,7 @@ def add_user(session: LoadSession, number: int, *paths: str) -> bytes:
 
 
 def set_up(ensemble: CoordEnsemble, users: int) -> bytes:
-    """Create the keys and the users; return the credential of one who may write the loads."""
+    """Create the keys and users. Return the credential for the benchmark's clients."""
     if not users:
         prepare(ensemble)
         return b""
@@ -123,19 +123,24 @@ def set_up(ensemble: CoordEnsemble, users: int) -> bytes:
     log_in(session, SUPER)
     for number in range(1, users):
         add_user(session, number)
-    for replica in ensemble.ids:  # a backup forces the checkpoint that would else fall into a line
+    # A backup forces a checkpoint now, so that none happens during a measurement.
+    for replica in ensemble.ids:
         words = f"--hosts={ensemble.hosts_of([replica])}", f"{ensemble.folder}/{replica}.backup"
         run_python("-m", "coord", "backup", *words, COORD_AUTH=f"digest:{SUPER.decode()}")
     prepare(ensemble)
     credential = add_user(session, 0, "/benchmark")
     session.call(OpCode.RECONFIG, jute.encode(ReconfigRequest("access=closed", None, None, -1)))
     close([session])
-    time.sleep(1.5 * SLOWER * RECORDED_MS / 1000)  # then the leader has judged all sessions, once
+    # Wait until the leader has verified all sessions against the new grants.
+    time.sleep(1.5 * SLOWER * RECORDED_MS / 1000)
     return credential
 
 
 def empty_write_ahead_files(ensemble: CoordEnsemble, login: bytes) -> None:
-    """Write too much for a frame. Else a line may pay for moving earlier entries into LMDB."""
+    """Force earlier log entries into LMDB, so that no measurement includes that work.
+
+    A write that is too large for a frame of the write-ahead file has this effect.
+    """
     [session] = connect(ensemble, 1)
     if login:
         log_in(session, login)
@@ -194,7 +199,8 @@ def measure(
     ensemble: CoordEnsemble, profiled: Profiled, load: str, clients: int, writes: int, login: bytes
 ) -> None:
     """Run one load, and print its line."""
-    before, times = -(-WARM_UP // clients), -(-writes // clients)
+    before = -(-WARM_UP // clients)
+    times = -(-writes // clients)
     with (lockers if load == "lock" else writers)(ensemble, load, clients, login) as repeat:
         repeat(before)
         empty_write_ahead_files(ensemble, login)

@@ -24,11 +24,12 @@ from benchmarks.login import BenchmarkLogin
 from benchmarks.workloads import EncodedRequests, text
 
 RECEIVE_BYTES = 1 << 15
-"""More than a TLS record holds: epoll would not report the unread rest of a record."""
+"""Larger than a TLS record, because epoll does not report data left in the TLS buffer."""
 REPLY_BYTES_MAX = 1 << 12
 SECONDS_WITHOUT_REPLY_MAX = 30.0
 SESSION_TIMEOUT_MS = 30_000
-SYNC, CLOSE_SESSION = 9, -11
+SYNC = 9
+CLOSE_SESSION = -11
 AUTH = 100
 AUTH_XID = -4
 HEADER = struct.Struct(">iiqi")
@@ -92,7 +93,8 @@ class LoadSession:
     def __init__(self, address: tuple[str, int], login: BenchmarkLogin | None = None) -> None:
         self.socket = open_socket(address)
         if login:
-            # A TLS socket retries for ever after the kernel's timeout, so it needs Python's.
+            # A TLS socket retries forever when the kernel's receive timeout fires. Use Python's
+            # timeout instead.
             self.socket.settimeout(SECONDS_WITHOUT_REPLY_MAX)
             self.socket = login.tls.wrap_socket(self.socket, server_hostname=address[0])
         greeting = struct.pack(">iqiqi16s?", 0, 0, SESSION_TIMEOUT_MS, 0, 16, b"", 0)
@@ -227,14 +229,19 @@ class Pipeline:
 
     def _check(self, data: bytes) -> int:
         """Check reply by reply, keep what is not yet whole; the number of replies."""
-        offset, total, first = 0, len(data), self._answered
-        wants, answered, count = self._answering[0].wants, first, 0
+        offset = 0
+        total = len(data)
+        first = self._answered
+        wants = self._answering[0].wants
+        answered = first
+        count = 0
         while offset + 20 <= total:
             length, xid, _zxid, error = HEADER.unpack_from(data, offset)
             if offset + 4 + length > total:
                 break
             if answered == len(wants):
-                wants, answered = self._next_wants(), 0
+                wants = self._next_wants()
+                answered = 0
             want, start, end, piece = wants[answered]
             answered += 1
             if (
@@ -344,7 +351,8 @@ class KnownReplies:
         """How many whole replies at the head of the data are the known ones."""
         if self._learned < self._number:
             return 0
-        place, count = first % self._number, 0
+        place = first % self._number
+        count = 0
         whole = len(data) // self.size
         while count < whole:
             number = min(whole - count, self._number - place)
@@ -389,7 +397,9 @@ class Load:
         try:
             self._turn_until(time.perf_counter() + warm_up)
             self._latencies.clear()
-            done, began, used = self._done, time.perf_counter(), time.process_time()
+            done = self._done
+            began = time.perf_counter()
+            used = time.process_time()
             at_start()
             self._turn_until(began + seconds, done + 1)  # the machine may stand still for longer
             at_end()

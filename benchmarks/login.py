@@ -1,4 +1,4 @@
-"""The ordinary user as whom the clients of a benchmark log in under --secure."""
+"""The unprivileged user that benchmark clients log in as with --secure."""
 
 import functools
 import ssl
@@ -21,7 +21,7 @@ class BenchmarkLogin:
 
     authority: Path
     tls: ssl.SSLContext
-    """A context that trusts the authority."""
+    """A TLS context that trusts the ensemble's certificate authority."""
     credential: str
     """NAME:PASSWORD, for the scheme digest."""
 

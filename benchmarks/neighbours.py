@@ -145,7 +145,8 @@ def main(arguments: Sequence[str]) -> int:
         servers = [stack.enter_context(HostingServers(kind)) for kind in given.servers]
         for name in dict.fromkeys(given.rows):
             row = ROWS[name]
-            size, times = max(1, round(row.size * given.scale)), max(1, given.scale)
+            size = max(1, round(row.size * given.scale))
+            times = max(1, given.scale)
             wanted = {
                 key: most * (times if key in GROWING else 1) for key, most in row.wanted.items()
             }

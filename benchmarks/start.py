@@ -34,7 +34,8 @@ from tests.support.servers import (
     zookeeper_missing,
 )
 
-TRIO, KAZOO = "import trio", "import kazoo.client"
+TRIO = "import trio"
+KAZOO = "import kazoo.client"
 PYTHON = (sys.executable, "-c")
 COORD = (*PYTHON, "from coord.cli.main import main; main(prog_name='coord')")
 ZKCLI = Path("/usr/share/zookeeper/bin/zkCli.sh")
@@ -102,7 +103,8 @@ def serves(address: tuple[str, int]) -> bool:
 
 def time_server(ensemble: ProcessEnsemble) -> StartTime:
     """Start the one server of an ensemble, open a session there, and kill the server."""
-    command, address = ensemble.command(1), ensemble.address(1)
+    command = ensemble.command(1)
+    address = ensemble.address(1)
     began = time.perf_counter()
     process = spawn(command, ensemble.environment())
     try:

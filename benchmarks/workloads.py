@@ -18,7 +18,10 @@ REQUESTS = 1000
 """Requests in a batch; ten times the deepest pipeline, so that xids in flight are all different."""
 CHILD_DIGITS = 9
 
-CREATE, DELETE, GET_DATA, SET_DATA = 1, 2, 4, 5
+CREATE = 1
+DELETE = 2
+GET_DATA = 4
+SET_DATA = 5
 OPEN_ACL = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyone")
 HEADER_BYTES = 16
 STAT_BYTES = 68
@@ -122,7 +125,8 @@ def keys(*, has_parent: bool = False) -> Iterator[EncodedRequests]:
 def mixed(seed: int, read_percent: int) -> Iterator[EncodedRequests]:
     """Read and write random keys, for ever; the percentage may be 0 or 100."""
     chance = random.Random(seed)
-    requests, wants = [], []
+    requests = []
+    wants = []
     for xid in range(1, REQUESTS + 1):
         number = chance.randrange(KEYS)
         if chance.randrange(100) < read_percent:
@@ -153,7 +157,8 @@ def creates(parent_path: bytes, size: int = VALUE_BYTES) -> Iterator[EncodedRequ
     heads = [struct.pack(">ii", len(sample) - 4, xid) for xid in range(1, REQUESTS + 1)]
     # The requests differ in their xid and in the number at the end of their path only.
     digits = 16 + len(path) - CHILD_DIGITS
-    middle, tail = sample[8:digits], sample[digits + CHILD_DIGITS :]
+    middle = sample[8:digits]
+    tail = sample[digits + CHILD_DIGITS :]
     offsets = [len(sample) * n for n in range(REQUESTS + 1)]
     prefix = path[:-CHILD_DIGITS]
     length, start, end, _ = batch([sample], [create_want(path)]).wants[0]

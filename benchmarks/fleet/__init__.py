@@ -1,4 +1,4 @@
-"""A fleet on the secure set-up: whether restarts and runaway clients cost anybody a lock.
+"""Measure whether restarts or runaway clients make leaders lose their locks in a large fleet.
 
     python -m benchmarks fleet --clients 3000 6000 --servers coord zookeeper
 
@@ -39,7 +39,7 @@ FindingsByEvent = dict[str, list[Finding]]
 
 @contextmanager
 def fleet_of(servers: FleetServers, size: int) -> Iterator[Fleet]:
-    """Run the leaders and the readers during a block. The event `connect` adds the clients."""
+    """Run the leaders and readers inside the block. The `connect` event adds the other clients."""
     with (
         leading(servers.client_config(FLEET), f"/{FLEET}") as leaders,
         generating(servers.team(FLEET)) as clients,

@@ -1,4 +1,4 @@
-"""Leaders that use coord's client at its defaults, and count the terms that they lose."""
+"""Election winners that use coord's default client, and count how often they lose leadership."""
 
 import threading
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ LEADERS = 12
 
 
 class FleetLeader:
-    """The only candidate of its election. It stands again after each loss."""
+    """The only candidate in its election. It rejoins the election after losing leadership."""
 
     def __init__(self, config: client.ClientConfig, path: str) -> None:
         self.is_leading = False
@@ -46,7 +46,7 @@ class FleetLeader:
 
 @contextmanager
 def leading(config: client.ClientConfig, parent: str) -> Iterator[list[FleetLeader]]:
-    """Run the leaders during a block, which begins when all lead."""
+    """Run the leaders in threads. Enter the block once each has won its election."""
     leaders = [FleetLeader(config, f"{parent}/leader-{number}") for number in range(LEADERS)]
     with ThreadPoolExecutor(LEADERS) as threads:
         jobs = [threads.submit(leader.run) for leader in leaders]

@@ -1,4 +1,4 @@
-"""Three servers with TLS, and two teams that each have a user and a subtree of their name."""
+"""Three servers with TLS, and two teams. Each team has its own user and subtree."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -45,7 +45,7 @@ class FleetServers:
         return self.ensemble.coord(*arguments)
 
     def zxid(self) -> int:
-        """The first server's newest zxid. Each logged write takes one, even a refused write."""
+        """Return server 1's latest zxid. Every logged write uses a zxid, even if it is rejected."""
         rest = wait_for(lambda: self.ensemble.ask(1, "srvr").partition("Zxid: ")[2], "a zxid")
         return int(rest.split()[0], 16)
 

@@ -19,7 +19,9 @@ from benchmarks.load import LoadSession, close
 from benchmarks.papers.findings import Finding, PaperComparison, times
 from tests.support.servers import ProcessEnsemble
 
-ROUNDS, WARM_UP_S, SECONDS = 5, 0.3, 1.0
+ROUNDS = 5
+WARM_UP_S = 0.3
+SECONDS = 1.0
 SETTLED_S = 3.0
 """A client that connects reads first, and that ends a window: the next one opens after a second."""
 WRITES = 40

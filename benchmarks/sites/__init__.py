@@ -1,4 +1,4 @@
-"""What a lock costs when five servers stand in three sites, as found and placed by hand.
+"""Measure lock latency across three sites, with automatic and with manual placement.
 
     python -m benchmarks sites
     python -m benchmarks sites --systems two-sites etcd --events outage --settle 90
@@ -47,13 +47,13 @@ class Result:
     """All figures of one system."""
 
     measured: dict[str, Measurement] = attrs.field(factory=dict)
-    """By event."""
+    """The measurement taken after each event, keyed by the event's name."""
     predicted_ms: dict[str, float] = attrs.field(factory=dict)
     """The planner's write latency, by site. It is empty for ZooKeeper and etcd."""
 
 
 def servers_of(system: str, network: Network, folder: Path) -> Servers:
-    """Describe servers that are not started yet."""
+    """Build the `Servers` object for a system, without starting any process."""
     if system == "zookeeper":
         return ZooKeeperServers(network, folder)
     if system == "etcd":
@@ -84,14 +84,15 @@ def run(deployments: Mapping[str, Deployment], options: argparse.Namespace) -> d
         return deployment.measure(options.samples)
 
     print_row("ms after", "system", "leader", [f"{call} {site}" for call, site in COLUMNS])
-    # A server ends with the thread that started it, so one pool serves the whole run.
+    # A server process is killed when the thread that started it exits, so one thread pool must live
+    # for the whole run.
     with ThreadPoolExecutor(len(deployments)) as pool, ExitStack() as stack:
         stack.callback(ended.set)
         for event in (FOUNDING, *options.events):
             found = pool.map(go_through, [event] * len(deployments), deployments.values())
             for system, measurement in zip(deployments, found, strict=True):
                 record(event, system, measurement)
-        # Starting processes would disturb the systems that already measure.
+        # Finish all placements before measuring: starting processes would distort the timings.
         list(pool.map(Deployment.place_by_hand, deployments.values()))
         placed = pool.map(lambda each: each.measure(options.samples), deployments.values())
         for system, measurement in zip(deployments, placed, strict=True):

@@ -1,4 +1,4 @@
-"""One ensemble with its programs: what happens to it, and what the programs then measure."""
+"""One ensemble with its client programs: injects failures and measures latency afterwards."""
 
 import statistics
 import time
@@ -18,19 +18,19 @@ BY_HAND = "by hand"
 
 @attrs.frozen
 class Measurement:
-    """What the programs of one ensemble saw after one event."""
+    """The leader and the clients' latencies after one event, such as a rolling restart."""
 
     leader: int
     medians_ms: dict[str, dict[str, list[float]]]
     """Each program's median time, by call and site."""
 
     def mean_ms(self, call: str, site: str) -> float:
-        """Return the mean over a site's programs, which a single displaced program raises."""
+        """Average a site's clients. Unlike a median, this exposes one client at a far server."""
         return statistics.fmean(self.medians_ms[call][site])
 
 
 class Deployment:
-    """Servers and programs. Each event returns when all servers serve again."""
+    """Servers and their clients. Each failure method returns once all servers serve again."""
 
     def __init__(self, servers: Servers, *, programs_per_site: int, outage_s: float) -> None:
         self.servers = servers
@@ -45,7 +45,7 @@ class Deployment:
         self.servers.kill(*REPLICAS)
 
     def found(self) -> None:
-        """Start the servers, and programs that name all of them."""
+        """Start a new ensemble, and clients whose connection strings list all servers."""
         self.servers.start(*REPLICAS)
         self._start_programs(lambda _site: REPLICAS)
 
@@ -69,7 +69,7 @@ class Deployment:
         self.servers.start(*replicas_in(HOME))
 
     def place_by_hand(self) -> None:
-        """Move the leader home, and start new programs that name only their site's servers."""
+        """Move the leader to the preferred site, and restart clients with only local servers."""
         self._running.close()
         if SITE_OF[self.servers.leader()] != HOME:
             self.servers.move_leader_home()

@@ -1,4 +1,4 @@
-"""Where the replicas stand, and how far apart the sites are."""
+"""The site of each replica, and the network delays between sites."""
 
 SITES = ("A", "B", "C")
 SITE_OF = {1: "A", 2: "A", 3: "B", 4: "B", 5: "C"}

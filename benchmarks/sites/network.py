@@ -45,7 +45,7 @@ def _open(path: str, flags: int, stack: ExitStack) -> int:
 def _restoring_namespace() -> Iterator[None]:
     with ExitStack() as stack:
         original = _open(OWN_NAMESPACE, os.O_RDONLY, stack)
-        # A thread that may not come back must fail before it leaves.
+        # Check that we may re-enter the original namespace before leaving it.
         _call_libc("setns", original, CLONE_NEWNET)
         stack.callback(_call_libc, "setns", original, CLONE_NEWNET)
         yield
@@ -81,7 +81,7 @@ class Network:
 
     @contextmanager
     def at(self, host: Host) -> Iterator[None]:
-        """Put the sockets and processes that this thread creates in the block on a host."""
+        """Enter a host's network namespace. New sockets and child processes belong to that host."""
         with _restoring_namespace():
             _call_libc("setns", self._namespaces[host], CLONE_NEWNET)
             yield

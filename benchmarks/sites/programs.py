@@ -24,9 +24,9 @@ from tests.support.processes import PATIENCE_S
 
 IDLE_S_MAX = 10.0
 PAUSE_S_MAX = {LOCK: 0.2, WRITE: 0.2, SYNC_READ: 0.02}
-"""A random pause precedes each timed call. That of reads is short, so that they overlap."""
+"""The longest random pause before a timed call. Reads pause briefly, so that they overlap."""
 FAILURES_MAX = 10
-"""A client of etcd finds each connection to a restarted member broken once."""
+"""Some calls may fail: an etcd client gets one error per connection to a restarted member."""
 
 Request = tuple[str, int]
 """The name of a call, and how often to time it."""

@@ -27,7 +27,7 @@ def forward(routes: list[Route]) -> None:
     }
     parent = sys.stdin.fileno()
     watched = {parent, *(source for source, _ in table)}
-    # By default the scheduler gives up the processor after each packet.
+    # The default `delayfunc` calls sleep(0) after each packet, which yields the processor.
     in_flight = sched.scheduler(delayfunc=lambda _: None)
     while True:
         wait_s = in_flight.run(blocking=False)

@@ -31,11 +31,14 @@ PEER_PORT = 2888
 ELECTION_PORT = 3888
 PASSWORD = "benchmark"
 COORD = (sys.executable, "-P", "-m", "coord")
-"""Under pytest, `ServerProcess` would fork a plain `python -m coord` outside the namespace."""
+"""With -P, `ServerProcess` starts a new process in the current network namespace.
+
+Under pytest it would fork a plain `python -m coord` from a process outside the namespace.
+"""
 ENVIRONMENT = {"PYTHONPATH": str(REPOSITORY), "NO_PROXY": "*"}
-"""etcd would use this machine's HTTP proxy, which the hosts cannot reach."""
+"""NO_PROXY keeps etcd from using this machine's HTTP proxy, which the namespaces cannot reach."""
 POLL_S = 0.25
-"""Asking more often would take the processors from the servers that start."""
+"""Polling more often would take CPU time from the servers while they start."""
 
 T = TypeVar("T")
 
@@ -80,7 +83,7 @@ class Servers(ABC):
         """Do what an operator would do to get a leader in the preferred site."""
 
     def start(self, *replicas: int) -> None:
-        """Start servers, and wait until all that run serve."""
+        """Start these servers, and wait until every running server accepts clients."""
         for replica in replicas:
             with self.network.at(replica):
                 self.processes[replica].start()
@@ -92,7 +95,7 @@ class Servers(ABC):
             self.processes[replica].kill()
 
     def wait_until_serving(self) -> None:
-        """Wait until all servers that run now serve."""
+        """Wait until every running server accepts clients."""
         running = [replica for replica in REPLICAS if self.processes[replica].running]
         _poll(lambda: all(map(self.role, running)), f"{self.kind}'s servers {running} serve")
 
@@ -112,7 +115,7 @@ class Servers(ABC):
 
 
 class CoordServers(Servers):
-    """coord, whose files name the sites and the leader's preferences."""
+    """coord replicas, configured with their sites and the preferred sites for the leader."""
 
     kind = "coord"
 
@@ -142,7 +145,7 @@ class CoordServers(Servers):
         return [*COORD, "serve", str(file)]
 
     def role(self, replica: int) -> str | None:
-        """A replica reports its role before it serves."""
+        """Return the role only once the replica serves clients; `mntr` reports it earlier."""
         metrics = self.mntr(replica)
         return metrics["zk_server_state"] if metrics.get("zk_coord_serving") == "1" else None
 
@@ -190,7 +193,7 @@ class ZooKeeperServers(Servers):
         return ["java", *JVM_QUICK, "-cp", jars, main, str(folder / "zoo.cfg")]
 
     def role(self, replica: int) -> str | None:
-        """A server reports its role only while it serves."""
+        """Return the role from `mntr`, which ZooKeeper omits while it does not serve clients."""
         return self.mntr(replica).get("zk_server_state")
 
     def move_leader_home(self) -> None:
@@ -214,7 +217,7 @@ class EtcdServers(Servers):
     kind = "etcd"
 
     def configure(self, replica: int, folder: Path) -> list[str]:
-        """All settings are on the command line."""
+        """Return etcd's command line. It needs no configuration file."""
         peers = {each: f"http://{ip_of(each)}:{PEER_PORT}" for each in REPLICAS}
         options = {
             "name": replica,
@@ -229,7 +232,7 @@ class EtcdServers(Servers):
         return ["etcd", *(f"--{name}={value}" for name, value in options.items())]
 
     def role(self, replica: int) -> str | None:
-        """A member serves if it knows a leader."""
+        """Return the member's role, or None if it is down or knows no leader."""
         with suppress(OSError, HTTPException):
             status = self._maintenance(replica, "status")
             if leader := status.get("leader"):

@@ -15,7 +15,7 @@ ByEvent = Mapping[str, Measurement]
 
 
 def against_hand_placed(measured: ByEvent) -> Iterator[str]:
-    """A lock in A and in B costs at most 1.2 times the hand-placed time plus 5 ms."""
+    """Report locks in A or B that take over 1.2 times the manually placed latency plus 5 ms."""
     if SITE_OF[measured[BY_HAND].leader] != HOME:
         yield f"the leader that was placed by hand did not stay in {HOME}"
     for site in LEADER_SITES:
@@ -24,13 +24,13 @@ def against_hand_placed(measured: ByEvent) -> Iterator[str]:
 
 
 def against_etcd(measured: ByEvent, etcd: ByEvent) -> Iterator[str]:
-    """With a copy in any two sites, B's lock costs at most 0.6 of hand-placed etcd's."""
+    """Report locks in site B that take over 0.6 times the latency of manually placed etcd."""
     limit_ms = ETCD_FACTOR * etcd[BY_HAND].mean_ms(LOCK, "B")
     yield from _slow_locks(measured, "B", limit_ms, "etcd's time")
 
 
 def against_planner(measured: ByEvent, predicted_ms: Mapping[str, float]) -> Iterator[str]:
-    """The planner's latencies are within 15 % plus 5 ms of the hand-placed ones."""
+    """Report predicted write latencies that miss the measured ones by over 15 % plus 5 ms."""
     for site, planned_ms in predicted_ms.items():
         took_ms = measured[BY_HAND].mean_ms(WRITE, site)
         if abs(planned_ms - took_ms) > PLANNER_ERROR * took_ms + SLACK_MS:

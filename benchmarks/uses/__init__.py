@@ -1,4 +1,4 @@
-"""What people come for, beside the peers: locks, fail-over and watches through Python clients.
+"""Compare locks, failover and watches with other systems, through their Python clients.
 
     python -m benchmarks uses
     python -m benchmarks uses --rows one two --peers zookeeper --seconds 1
@@ -94,7 +94,7 @@ def warm_up(zookeeper: ProcessEnsemble, seconds: float) -> None:
 def measure(
     row: UseRow, standing: Standing, options: argparse.Namespace
 ) -> dict[str, Figure | str]:
-    """Return the figure of plain calls and of each library, or why there is none."""
+    """Measure one row for the baseline and each library. A string explains a missing result."""
     bare = {PLAIN: row.plain, **row.bounds}
     ways = {label: (way, Coord) for label, way in bare.items() if way is not None}
     served = [each for each in row.libraries if each.server in standing]
@@ -203,7 +203,8 @@ def main(arguments: Sequence[str]) -> int:
             warm_up(standing["zookeeper"], options.warm_up)
         for name in options.rows:
             found = measure(ROWS[name], standing, options)
-            if found:  # else all libraries of the row are skipped
+            # The result is empty if every library of this row was skipped.
+            if found:
                 table.append(reported(name, count_of(ROWS[name], options), found))
     if options.json:
         options.json.write_text(json.dumps({"options": vars(options), "table": table}, default=str))

@@ -34,7 +34,8 @@ class BareLock:
 
     def __init__(self, library: PeerLibrary, name: str) -> None:
         library.create(name)
-        self._name, self._wire = name, ClientConnection()
+        self._name = name
+        self._wire = ClientConnection()
         self._events: deque[ClientEvent] = deque()
         address = library.host, library.port
         self._socket = library.stack.enter_context(socket.create_connection(address))
@@ -49,7 +50,8 @@ class BareLock:
             auth = AuthRequest(0, "digest", login.credential.encode())
             self._socket.sendall(self._wire.encode_request(Xid.AUTH, OpCode.AUTH, auth))
             self._next()
-        flag, acl = CreateFlag.EPHEMERAL_SEQUENTIAL, tuple(client.OPEN_ACL)
+        flag = CreateFlag.EPHEMERAL_SEQUENTIAL
+        acl = tuple(client.OPEN_ACL)
         creates = [CreateRequest(f"{name}/{0:049}{each}", b"", acl, flag) for each in ENDINGS]
         join = MultiRequest(tuple(MultiOperation(OpCode.CREATE, each) for each in creates))
         listing = GetChildrenRequest(name, watch=False)

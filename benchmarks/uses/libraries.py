@@ -39,7 +39,8 @@ class PeerLibrary(ABC):
     ) -> None:
         self.login = login
         self.host, self.port = address
-        self.ttl_s, self.session_s = ttl_s, min(ttl_s, SESSION_S_MAX)
+        self.ttl_s = ttl_s
+        self.session_s = min(ttl_s, SESSION_S_MAX)
         self.stack = ExitStack()
         self.handle = self.connect(importlib.import_module(self.module))
 
@@ -81,7 +82,9 @@ def _in_background(values: Callable[[], Iterator[bytes]], heard: Heard) -> None:
 
 
 class Coord(PeerLibrary):
-    server, label, module = "coord", "coord", "coord.client.blocking"
+    server = "coord"
+    label = "coord"
+    module = "coord.client.blocking"
     can_log_in = True
     options: ClassVar[dict[str, Any]] = {}
 
@@ -116,7 +119,9 @@ class CoordWithTimeout(Coord):
 
 
 class Kazoo(PeerLibrary):
-    server, label, module = "zookeeper", "kazoo on ZooKeeper", "kazoo"
+    server = "zookeeper"
+    label = "kazoo on ZooKeeper"
+    module = "kazoo"
     can_log_in = True
 
     def connect(self, _module: Any) -> Any:
@@ -154,7 +159,9 @@ class KazooWithTimeout(Kazoo):
 class Etcd(PeerLibrary):
     """python-etcd3, in the fork that works with today's protobuf: etcd-sdk-python."""
 
-    server, label, module = "etcd", "etcd", "pyetcd"
+    server = "etcd"
+    label = "etcd"
+    module = "pyetcd"
 
     def connect(self, module: Any) -> Any:
         # Otherwise all clients of a process share one connection.
@@ -186,7 +193,9 @@ class Etcd(PeerLibrary):
 class Postgres(PeerLibrary):
     """psycopg. An advisory lock belongs to a connection, so each thread has its own."""
 
-    server, label, module = "postgres", "one PostgreSQL", "psycopg"
+    server = "postgres"
+    label = "one PostgreSQL"
+    module = "psycopg"
 
     def connect(self, module: Any) -> Any:
         self._open: Callable[[], Any] = lambda: self.stack.enter_context(
@@ -195,7 +204,8 @@ class Postgres(PeerLibrary):
         return self._open()
 
     def lock(self, name: str) -> Block:
-        connection, key = self._open(), [zlib.crc32(name.encode())]
+        connection = self._open()
+        key = [zlib.crc32(name.encode())]
 
         @contextmanager
         def block() -> Iterator[None]:
@@ -217,7 +227,9 @@ class Postgres(PeerLibrary):
 class Redis(PeerLibrary):
     """redis-py. Its lock has no queue: a waiter tries again every 0.1 s."""
 
-    server, label, module = "redis", "one Redis", "redis"
+    server = "redis"
+    label = "one Redis"
+    module = "redis"
 
     def connect(self, module: Any) -> Any:
         options = {"max_connections": 1 << 20, "socket_timeout": None}

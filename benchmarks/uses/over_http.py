@@ -27,13 +27,13 @@ from tests.support.gateways import GatewayProcess
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 
 WAITING: Final = 5000
-"""The requests of `memory`. --scale does not multiply them, for a login may have only 6,000."""
+"""Concurrent long polls in the `memory` benchmark. Not scaled: one user may have only 6,000."""
 BURST: Final = 500
 WARM_UP_LOCKS: Final = 50
 
 
 class HttpClient(PeerLibrary):
-    """One connection."""
+    """An HTTP client with one persistent connection."""
 
     module = "http.client"
     handle: HTTPConnection
@@ -65,20 +65,21 @@ class HttpClient(PeerLibrary):
 
     @staticmethod
     def encoded(value: bytes) -> bytes:
-        """Return a value as it stands in an answer."""
+        """Return a value encoded as it appears in a response."""
         return value
 
     @abstractmethod
     def wait(self, name: str) -> None:
-        """Ask for the next value. At the first call there is none yet."""
+        """Start a long poll or watch for the key's next value. At first the key does not exist."""
 
     @abstractmethod
     def read(self) -> bytes:
-        """Return that value, encoded."""
+        """Return the value that `wait` has requested, still encoded."""
 
 
 class CoordHttp(HttpClient):
-    server, label = "coord", "coord over HTTP"
+    server = "coord"
+    label = "coord over HTTP"
     tag = '"missing"'
 
     def lock(self, name: str) -> Block:
@@ -104,7 +105,8 @@ class CoordHttp(HttpClient):
 
 
 class EtcdHttp(HttpClient):
-    server, label = "etcd", "etcd over HTTP"
+    server = "etcd"
+    label = "etcd over HTTP"
     stream: HTTPResponse | None = None
 
     @staticmethod
@@ -133,7 +135,8 @@ class EtcdHttp(HttpClient):
             watch = {"create_request": {"key": name.encode()}}
             self.handle.request("POST", "/v3/watch", _json(watch))
             self.stream = self.response()
-            self.stream.readline()  # the watch is created
+            # Skip etcd's confirmation that the watch was created.
+            self.stream.readline()
 
     def read(self) -> bytes:
         assert self.stream is not None
@@ -142,7 +145,7 @@ class EtcdHttp(HttpClient):
 
 
 class EtcdHttpLeasing(EtcdHttp):
-    """Each hold has its own time to live, as with coord. Revoking the lease also unlocks."""
+    """Takes a new lease for each lock, to match coord's TTL per lock. Revoking it unlocks."""
 
     def lock(self, name: str) -> Block:
         @contextmanager
@@ -186,7 +189,7 @@ def _cpu_s(processes: Sequence[ServerProcess]) -> float:
 
 
 def _rest(gateways: Sequence[ServerProcess]) -> None:
-    """Return when the gateways are idle: nothing else tells that a request has begun to wait."""
+    """Wait until the gateways use no CPU, the only sign that all long polls are registered."""
 
     def are_idle() -> bool:
         before = _cpu_s(gateways)
@@ -197,13 +200,16 @@ def _rest(gateways: Sequence[ServerProcess]) -> None:
 
 
 def locks(stage: UseStage, _count: int) -> Figure:
-    """How often a second one client takes and releases a lock."""
+    """Measure how many times per second one client acquires and releases a lock."""
     with _connected(stage, stage.addresses(1)) as ([client], gateways):
-        block, count = client.lock(stage.name), 0
+        block = client.lock(stage.name)
+        count = 0
         for _ in range(WARM_UP_LOCKS):
             with block():
                 pass
-        began, servers_s, gateway_s = now(), stage.servers.cpu_seconds(), _cpu_s(gateways)
+        began = now()
+        servers_s = stage.servers.cpu_seconds()
+        gateway_s = _cpu_s(gateways)
         while (seconds := now() - began) < stage.seconds or not count:
             with block():
                 count += 1
@@ -214,7 +220,7 @@ def locks(stage: UseStage, _count: int) -> Figure:
 
 
 def last_waiter(stage: UseStage, count: int) -> Figure:
-    """From the write until the last socket has the value. Parsing would time only the client."""
+    """Time from a write until the value reaches the last waiter's socket, without parsing."""
     waits = []
     with _connected(stage, stage.addresses(1 + count)) as ([writer, *waiters], gateways):
         for number in range(1 + stage.samples):
@@ -234,13 +240,14 @@ def last_waiter(stage: UseStage, count: int) -> Figure:
 
 
 def memory(stage: UseStage, _count: int) -> Figure:
-    """The peak of one gateway whose requests each wait for a znode of their own, and get it."""
+    """Measure a gateway's peak memory while many long polls each wait for a different znode."""
     with _connected(stage, stage.addresses(1) * (1 + WAITING)) as ([writer, *waiters], [gateway]):
         writer.put(stage.name, b"")
         idle_mb = _peak_mb(gateway)
         for number, each in enumerate(waiters):
             each.wait(f"{stage.name}/{number}")
-            if number % BURST == 0:  # else a slow machine answers the last ones with 503
+            # Let the gateway catch up. On a slow machine it would reject later requests with 503.
+            if number % BURST == 0:
                 writer.call("GET", f"/v1/data{stage.name}")
         _rest([gateway])
         for number, each in enumerate(waiters):

@@ -1,10 +1,10 @@
-"""Locks a second, and *plain calls*: the fewest writes of a lock, made by the client's operations.
+"""Measure locks per second, and a baseline of *plain calls*: only the writes that a lock needs.
 
-Those are no bound. Each write of a thread starts a Trio task and its lock starts none, so the lock
-may be faster.
+The baseline is not an upper bound. A thread's plain write starts a Trio task and a lock does not,
+so the lock may be faster.
 
-Each process repeats a step, first to warm up and then for the stage's seconds. A step counts if it
-ends within these seconds.
+Each process repeats a step, first to warm up and then for the measured period. A step counts if it
+ends within that period.
 """
 
 import itertools
@@ -111,7 +111,7 @@ def own_locks(stage: UseStage, threads: int) -> Figure:
 
 
 def own_znodes(stage: UseStage, threads: int) -> Figure:
-    """Plain calls for `own_locks`."""
+    """Measure the baseline for `own_locks`: each thread creates and deletes its own znodes."""
     return _of_one_process(stage, threads, creating)
 
 
@@ -130,7 +130,7 @@ def one_lock(stage: UseStage, processes: int, *, is_bare: bool = False) -> Figur
 
 
 def one_writer(stage: UseStage, _processes: int) -> Figure:
-    """Plain calls for `one_lock`: each pass needs a write that waits for the one before it."""
+    """Measure the baseline for `one_lock`: sequential writes, one for each lock handover."""
     return _of_one_process(stage, 1, writing)
 
 
@@ -156,7 +156,7 @@ def task_locks(stage: UseStage, tasks: int) -> Figure:
 
 
 def task_znodes(stage: UseStage, tasks: int) -> Figure:
-    """Plain calls for `task_locks`."""
+    """Measure the baseline for `task_locks`: each task creates and deletes its own znodes."""
 
     async def step(zk: client.Client, name: str) -> None:
         await zk.delete(await zk.create(f"{name}/n", b"", ephemeral=True, sequence=True))

@@ -24,8 +24,10 @@ PLAIN = "plain calls"
 WRITES = "a lock's writes alone"
 BARE = "a bare socket"
 PLAIN_SHARE = 0.8
-"""No goal asks for more than this share of the plain calls' rate."""
-RATE, MS, TRIPS = "a second", "ms", "round trips"
+"""A target lock rate is capped at this fraction of the baseline rate of plain writes."""
+RATE = "a second"
+MS = "ms"
+TRIPS = "round trips"
 
 
 @attrs.frozen
@@ -162,8 +164,11 @@ def verdict(row: UseRow, values: dict[str, float]) -> tuple[str, bool]:
         # The processors take their time too, so round trips are rounded.
         is_met = (round(ours) if row.unit == TRIPS else ours) <= row.goal
         return f"wanted: at most {row.goal:g}", is_met
-    theirs, goal, why = values[row.beside], row.goal, ""
+    theirs = values[row.beside]
+    goal = row.goal
+    why = ""
     ratio = ours / theirs if row.unit == RATE else theirs / ours
     if PLAIN in values and (most := PLAIN_SHARE * values[PLAIN] / theirs) < goal:
-        goal, why = most, f", which is {PLAIN_SHARE:.0%} of plain calls, in place of {row.goal:g}"
+        goal = most
+        why = f", which is {PLAIN_SHARE:.0%} of plain calls, in place of {row.goal:g}"
     return f"{ratio:.2f} times as fast as {row.beside}; wanted: {goal:.2f}{why}", ratio >= goal

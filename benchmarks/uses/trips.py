@@ -42,7 +42,8 @@ def in_trips(timed: Timed) -> Measure:
         def part(report: Report) -> None:
             report(trio.run(sample, stage, count, f"127.0.0.1:{port}"))
 
-        [port], [(_, replica)] = reserve_ports(1), stage.addresses(1)
+        [port] = reserve_ports(1)
+        [(_, replica)] = stage.addresses(1)
         with slow_links(stage.servers.folder, DELAY_MS, {port: replica}), crew_of([part]) as crew:
             return Figure(crew.hear()[0])
 

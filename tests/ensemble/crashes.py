@@ -119,7 +119,8 @@ class MortalHolder:
 
 def seconds_after_kill(zk, holder, patience_s, delay_s):
     """Kill a holder while `zk` waits for its lock; return when that enters, or infinity."""
-    killed_at, is_over = [], threading.Event()
+    killed_at = []
+    is_over = threading.Event()
 
     def kill():
         wait_for(lambda: is_over.is_set() or zk.describe_lock(holder.lock).waiting, "a waiter")
@@ -168,7 +169,9 @@ class FaultSite:
     """Three replicas, a client that watches the locks, and what stands before the replicas."""
 
     def __init__(self, folder, ensemble, zk):
-        self.folder, self.ensemble, self.zk = folder, ensemble, zk
+        self.folder = folder
+        self.ensemble = ensemble
+        self.zk = zk
         self.holders = []
         self.replica = 0
         """The one to which the holders are connected."""
@@ -189,7 +192,8 @@ class FaultSite:
         return self._start_proxy(("haproxy", "-db", "-f"), lines, port)
 
     def stunnel(self):
-        [port], authority = reserve_ports(1), Authority(self.folder)
+        [port] = reserve_ports(1)
+        authority = Authority(self.folder)
         certificate, key = authority.sign("stunnel", NEAR)
         lines = (
             "foreground = yes",
@@ -339,7 +343,8 @@ CASES = {
 
 def try_case(site, case, *, may_return):
     """Unless it `may_return` at once, no reconnect of the running holder hides a wrong release."""
-    ensemble, zk = site.ensemble, site.zk
+    ensemble = site.ensemble
+    zk = site.zk
     site.replica = ensemble.leader() if case.at_leader else ensemble.followers()[0]
     with ExitStack() as stack:
         url = case.way(site)

@@ -1,4 +1,4 @@
-"""Holders over HTTP, by zk.lock, by zk.reserve, by kazoo and by Curator share one lock.
+"""Check mutual exclusion among HTTP, zk.lock, zk.reserve, kazoo and Curator clients of one lock.
 
     python -m tests.ensemble.mixed_exclusion --rounds 40
 
@@ -45,13 +45,13 @@ class MixedContest:
     ensemble: CoordEnsemble
     gateways: Sequence[GatewayProcess]
     workers: Sequence[tuple[str, ServerProcess]]
-    """Each with its kind."""
+    """Pairs of a client kind, such as "kazoo", and the process that runs it."""
     timeout_s: float
     chance: random.Random
 
     @property
     def claims(self) -> list[BodyRun]:
-        """The last claim of each hold, in the order of their starts."""
+        """Return the last reported interval of each lock acquisition, sorted by start time."""
         last = {}
         for _, worker in self.workers:
             for line in re.findall(r"^claim (.*)\n", worker.output, re.MULTILINE):
@@ -60,8 +60,9 @@ class MixedContest:
         return [last[key] for key in sorted(last)]
 
     def verify(self) -> Counter[str]:
-        """Raise Overlap, or count the holds by their kinds."""
-        # A hold that begins while the files are read may meet a claim that was since taken back.
+        """Raise Overlap if two clients held the lock at once. Count acquisitions by client kind."""
+        # Ignore acquisitions that start while we read the logs: the previous holder may have
+        # shortened its interval after we read its log.
         began = time.monotonic()
         claims = [each for each in self.claims if each.start < began]
         verify(claims, {})
@@ -70,7 +71,7 @@ class MixedContest:
         return Counter(each.kind for each in claims)
 
     def progress(self, but: Sequence[ServerProcess] = ()) -> None:
-        """Wait until each worker has begun a new hold."""
+        """Wait until each worker, except those in `but`, has acquired the lock again."""
         began = time.monotonic()
         for kind, worker in self.workers:
 
@@ -83,7 +84,7 @@ class MixedContest:
                 wait_for(has_held, f"a new hold by {kind}")
 
     def jump(self) -> None:
-        """Set each replica's time of day back, then ahead, then anywhere."""
+        """Move each replica's wall clock backwards, then forwards, then to a random offset."""
         for least, most in ((-MONTH_S, -3600), (3600, MONTH_S), (-MONTH_S, MONTH_S)):
             for replica in self.ensemble.processes.values():
                 with (replica.folder / "clock").open("r+b") as clock:
@@ -91,7 +92,10 @@ class MixedContest:
             time.sleep(self.timeout_s / 6)  # how long the fault lasts
 
     def befall(self, verb: str, victim: str, kind: str) -> None:
-        """Kill or pause a victim while a kind holds; see the lock go round, then and afterwards."""
+        """Kill or pause `victim` while a client of this kind holds the lock.
+
+        Check that the workers keep acquiring the lock, during the fault and after it.
+        """
         holder = dict(self.workers)[kind]
         victims = {
             "the holder": [holder],
@@ -117,7 +121,7 @@ class MixedContest:
 
 
 def clock_error_s(ensemble: CoordEnsemble) -> float:
-    """Write the lock's znode, and return how wrong its time is."""
+    """Write the lock's znode, and return how far its mtime is from the real time."""
     with client.blocking.fail_after(PATIENCE_S), client.blocking.connect(ensemble.hosts) as zk:
         while True:
             with suppress(client.ConnectionLoss):
@@ -140,7 +144,7 @@ def mixed_contest(
     kinds: Sequence[str] = ("http", *KINDS),
     coord: Sequence[str] = COORD,
 ) -> Iterator[MixedContest]:
-    """Three replicas, two gateways that the command `coord` runs, and a worker for each kind."""
+    """Start three replicas, two gateways, and one worker for each kind of client."""
     ensemble = CoordEnsemble(folder, tick_ms=round(500 * timeout_s))
     jumping = preloaded("jumping_clock", folder)
     for replica in ensemble.processes.values():
@@ -149,7 +153,8 @@ def mixed_contest(
     with ensemble, ExitStack() as stack:
         assert clock_error_s(ensemble) < PATIENCE_S
         gateways = [GatewayProcess(folder, ensemble.hosts, coord) for _ in range(2)]
-        ports, workers = [stack.enter_context(each).port for each in gateways], []
+        ports = [stack.enter_context(each).port for each in gateways]
+        workers = []
         for number, kind in enumerate(kinds):
             command = worker_command(kind, ensemble.hosts, timeout_s, ports)
             environment = {"PYTHONPATH": python_path()}

@@ -1,4 +1,4 @@
-"""One client that takes one lock again and again, and writes down until when each hold is certain.
+"""A worker that acquires one lock repeatedly, and logs each interval in which it surely held it.
 
     python -m tests.ensemble.mixed_holders KIND HOSTS TIMEOUT GATEWAY_PORT...
 
@@ -30,9 +30,10 @@ STEP_S = 0.02
 
 
 def work(given: argparse.Namespace, token: int, certain_until: Callable[[], float]) -> None:
-    """Run a body that ends early if the hold is no longer certain."""
+    """Work under the lock, and stop early once the lock may have expired."""
     start = asked = now()
-    until, end = start + STEP_S, 0.0
+    until = start + STEP_S
+    end = 0.0
     while (end := max(end, certain_until())) >= asked:
         write_down("claim", [given.kind, token, start, end])
         with suppress(FileNotFoundError):
@@ -47,7 +48,8 @@ def work(given: argparse.Namespace, token: int, certain_until: Callable[[], floa
 
 def by_library(given: argparse.Namespace) -> None:
     def certain_until() -> float:
-        asked, left = now(), held.seconds_left()
+        asked = now()
+        left = held.seconds_left()
         return asked + left if left > 0 else 0.0
 
     with client.blocking.connect(given.hosts, session_timeout=given.timeout, wait=False) as zk:
@@ -63,7 +65,8 @@ def by_library(given: argparse.Namespace) -> None:
 
 def by_kazoo(given: argparse.Namespace) -> None:
     def certain_until(zk: KazooClient, znode: str) -> float:
-        sent, write = now(), zk.transaction()
+        sent = now()
+        write = zk.transaction()
         write.check(znode, -1)
         write.set_data(PATH, b"")
         return sent if write.commit()[0] is True else 0.0
@@ -71,7 +74,8 @@ def by_kazoo(given: argparse.Namespace) -> None:
     while True:
         with suppress(KazooException), kazoo(given.hosts, timeout=given.timeout) as zk:
             while True:
-                lock = zk.Lock(PATH, extra_lock_patterns=["-lock-"])  # Curator's
+                # The extra pattern makes kazoo recognize Curator's lock znodes.
+                lock = zk.Lock(PATH, extra_lock_patterns=["-lock-"])
                 if not lock.acquire():
                     break
                 znode = f"{PATH}/{lock.node}"
@@ -80,12 +84,14 @@ def by_kazoo(given: argparse.Namespace) -> None:
 
 
 class HttpHold:
-    """One hold. Each request goes to the next gateway."""
+    """One acquisition of the lock over HTTP. Requests rotate among the gateways."""
 
     def __init__(self, ports: Iterator[int], ttl_s: float) -> None:
-        self.ports, self.ttl_s = ports, ttl_s
+        self.ports = ports
+        self.ttl_s = ttl_s
         self.target = f"locks{PATH}?holder={uuid.uuid4()}"
-        self.token, self.deadline = 0, 0.0
+        self.token = 0
+        self.deadline = 0.0
 
     def ask(self, method: str, query: str, seconds: float) -> None:
         sent = now()
@@ -105,7 +111,10 @@ class HttpHold:
             self.ask("PUT", f"ttl={self.ttl_s:g}s&wait=1s", 2)
 
     def certain_until(self) -> float:
-        """It also renews after its deadline, which must not revive a hold that has ended."""
+        """Renew the lock if that is due, and return the time until which it is valid.
+
+        This deliberately renews after the deadline too: the server must not revive an expired lock.
+        """
         if self.deadline - now() < 0.7 * self.ttl_s:
             self.ask("PUT", f"token={self.token}", self.ttl_s / 4)
         return self.deadline

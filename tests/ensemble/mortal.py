@@ -101,7 +101,8 @@ class Lingering:
         write(1, b"finalizes\n")
         sleep(600)
 
-    objects, socket = staticmethod(gc.get_objects), socket.socket
+    objects = staticmethod(gc.get_objects)
+    socket = socket.socket
 
 
 def in_a_daemon(url, lock):

@@ -34,7 +34,7 @@ LINUXS_NAMES = """
 import socket as _socket
 vars(_socket).update(TCP_USER_TIMEOUT=18, TCP_NOTSENT_LOWAT=25)
 """
-"""The replicas of the first two releases need them, and some builds of Python lack them."""
+"""Replicas of the first two releases need these names, which some builds of Python lack."""
 
 
 def has(revision: str) -> bool:

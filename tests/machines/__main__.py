@@ -47,10 +47,12 @@ def parse() -> argparse.Namespace:
 
 
 def main() -> int:
-    options, began = parse(), time.monotonic()
+    options = parse()
+    began = time.monotonic()
     base = options.cache.resolve() / f"coord-{options.system}"
     for name in [name for name in os.environ if name.startswith("COORD_") and name != "COORD_PURE"]:
-        del os.environ[name]  # they may name servers that are not this run's
+        # These variables could point the commands at somebody's real servers.
+        del os.environ[name]
     try:
         if not (base / "made").exists():
             run("bash", HERE / "bases.sh", options.system, cwd=emptied(base))

@@ -1,6 +1,6 @@
-"""A drive with a volatile cache, which QEMU reaches by the NBD protocol.
+"""A simulated drive with a volatile write cache, served to QEMU over NBD.
 
-Killing QEMU alone is a mild power cut: all that the guest has sent to its drive survives.
+Killing QEMU alone would not simulate a power cut, because unflushed writes would survive.
 """
 
 import random
@@ -11,8 +11,11 @@ from contextlib import suppress
 
 PAGE = 4096
 SIZE = 4 << 30
-READ, WRITE, FLUSH = 0, 1, 3
-GREETING = struct.pack(">8sQQI124x", b"NBDMAGIC", 0x420281861253, SIZE, 0b101)  # takes flushes
+READ = 0
+WRITE = 1
+FLUSH = 3
+# The NBD handshake. Its flags announce that the drive supports flushes.
+GREETING = struct.pack(">8sQQI124x", b"NBDMAGIC", 0x420281861253, SIZE, 0b101)
 REQUEST = struct.Struct(">6xHQQI")
 REPLY = struct.pack(">II", 0x67446698, 0)
 
@@ -22,15 +25,15 @@ class Drive:
         self.durable: dict[int, bytes] = {}
         self.cached: dict[int, list[bytes]] = {}
         self.unflushed = 0
-        """How many pages were in the cache, over all cuts."""
+        """The number of unflushed pages at a power cut, summed over all power cuts."""
         self.lies = False
-        """It confirms flushes, but a cut takes it back to its last honest one."""
+        """If true, the drive acknowledges flushes without making the data durable."""
         self.is_failing = False
-        """It stops in its next flush of several pages."""
+        """If true, the drive stops responding during its next flush of several pages."""
         self.stopped = threading.Event()
 
     def serve(self, link: socket.socket) -> None:
-        """Answer until QEMU is gone, and then lose the power."""
+        """Serve NBD requests until QEMU disconnects, and then simulate a power cut."""
         self.is_failing = False
         self.stopped.clear()
         with link, link.makefile("rb") as requests, suppress(ConnectionError, struct.error):
@@ -61,7 +64,7 @@ class Drive:
             self.cached.clear()
 
     def lose_power(self) -> None:
-        """Each page keeps any of its versions since the last flush, so longer writes are torn."""
+        """Keep a random version of each unflushed page, which tears writes of several pages."""
         if not self.lies:
             self.durable |= {page: random.choice(each) for page, each in self.cached.items()}
             self.unflushed += len(self.cached)

@@ -1,4 +1,4 @@
-"""A Debian guest with a real kernel and systemd: power cuts, and the manual's first hour."""
+"""Tests power cuts and the install guide in a Debian virtual machine with systemd."""
 
 import re
 import shutil
@@ -12,7 +12,7 @@ from tests.support.pages import DEPLOYMENT, blocks, page
 
 
 def manual() -> dict[str, str]:
-    """The manual's commands by file name, with the guest in place of its three hosts."""
+    """Return the install guide's scripts by file name, adapted from three hosts to one guest."""
     text = re.sub(r"[ ,]10\.0\.0\.[23](:\d+)?", "", page("operating/install"))
     before, _, after = text.replace("10.0.0.1", ADDRESS).partition("## The first hour\n")
     commands = blocks(before, "sh")[-1:] + blocks(after.partition("\n## ")[0], "sh")

@@ -15,7 +15,7 @@ ADD root.tar authorities.pem /
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin PIP_CERT=/authorities.pem COORD_PURE={pure}
 """
 AUTHORITIES = os.environ.get("PIP_CERT", "/etc/ssl/certs/ca-certificates.crt")
-"""pip in the build trusts what this host trusts."""
+"""This host's CA bundle, which pip also uses inside the image build."""
 
 
 def check(base: Path, work: Path, options: Namespace) -> str:

@@ -20,11 +20,11 @@ from tests.support.servers import kazoo
 
 WRITERS = 6
 REPLY_S = 2
-"""For so long a replica can still acknowledge what the stopped drive has not flushed."""
+"""Seconds between stopping the drive and cutting the power, to catch premature acknowledgements."""
 
 
 class Ledger:
-    """What the writers were promised."""
+    """Records the acknowledged writes, to compare them with the data after a power cut."""
 
     def __init__(self) -> None:
         self.allowed: dict[str, list[bytes]] = {}
@@ -53,11 +53,13 @@ class Ledger:
 
 class Trial:
     def __init__(self, guest: Guest) -> None:
-        self.guest, self.drive, self.ledger = guest, Drive(), Ledger()
+        self.guest = guest
+        self.drive = Drive()
+        self.ledger = Ledger()
 
     @contextmanager
     def serving(self) -> Iterator[tuple[KazooClient, ThreadPoolExecutor]]:
-        """Boot, and start the replicas. The client and the threads outlast the power."""
+        """Boot the guest and start the replicas. The power is cut before the client is closed."""
         ours, theirs = socket.socketpair()
         devices = (
             *("-blockdev", f"nbd,node-name=data,server.type=fd,server.str={theirs.fileno()}"),
@@ -75,7 +77,8 @@ class Trial:
         served.result()
 
     def compare_write_and_cut(self, *, lies: bool = False) -> None:
-        is_over, acknowledged = threading.Event(), self.ledger.acknowledged
+        is_over = threading.Event()
+        acknowledged = self.ledger.acknowledged
         with self.serving() as (zk, threads), ExitStack() as stack:
             stack.callback(is_over.set)
             lost = zk.retry(self.ledger.differing, zk)
@@ -94,11 +97,14 @@ class Trial:
 
 def check(guest: Guest, cuts: int) -> str:
     logging.getLogger("kazoo").setLevel(logging.CRITICAL)
-    trial, replicas = Trial(guest), len(guest.client_ports)
+    trial = Trial(guest)
+    replicas = len(guest.client_ports)
     for _ in range(cuts):
         trial.compare_write_and_cut()
-    writes, honest = len(trial.ledger.acknowledged), {*trial.ledger.allowed}
-    # The control leaves an old but sound disk, so that only the comparison can notice.
+    writes = len(trial.ledger.acknowledged)
+    honest = {*trial.ledger.allowed}
+    # Negative control: a drive that ignores flushes leaves stale but consistent data. The
+    # comparison must detect the lost writes.
     trial.compare_write_and_cut(lies=True)
     with trial.serving() as (zk, _):
         lost = zk.retry(trial.ledger.differing, zk)

@@ -14,7 +14,8 @@ BOOT_S = 600
 
 class Guest:
     def __init__(self, base: Path, work: Path, replicas: int, *, kvm: bool) -> None:
-        self.base, self.work = base, work
+        self.base = base
+        self.work = work
         self.accelerators = ("-accel", "kvm") * kvm + ("-accel", "tcg")
         self.ssh_port, *self.client_ports = reserve_ports(1 + replicas)
 
@@ -22,7 +23,7 @@ class Guest:
     def powered(
         self, *devices: str, descriptors: Sequence[int] = (), root: str = "cache=unsafe"
     ) -> Iterator[subprocess.Popen[bytes]]:
-        """The block's end cuts the power. `root` has QEMU's options for the root disk."""
+        """Run the guest, and kill it when the block ends. `root` has QEMU's root disk options."""
         ports = [(22, self.ssh_port), *enumerate(self.client_ports, 2181)]
         forwards = [f"hostfwd=tcp:127.0.0.1:{here}-:{there}" for there, here in ports]
         command = [
@@ -54,7 +55,8 @@ class Guest:
             *("ssh", "-nq", "-F", "none", "-i", self.base / "key", "-p", str(self.ssh_port)),
             *("-oBatchMode=yes", "-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null"),
             *("-oConnectTimeout=10", "-oServerAliveInterval=30"),
-            *("-oKexAlgorithms=curve25519-sha256", "root@127.0.0.1", command),  # quick to emulate
+            # This key exchange is fast on an emulated processor.
+            *("-oKexAlgorithms=curve25519-sha256", "root@127.0.0.1", command),
         ]
         return subprocess.run(words, text=True, timeout=STEP_S, check=False, **options)
 

@@ -1,4 +1,4 @@
-"""Runs the programs and scripts of which the three checks consist."""
+"""Runs subprocesses and shell scripts for the guest, image and wine checks."""
 
 import shutil
 import subprocess
@@ -20,7 +20,7 @@ def run(*words: str | Path, **options) -> None:
 
 
 def run_alone(script: str, work: Path) -> str:
-    """Run a script without a network; all its processes end with it. Return its file `met`."""
+    """Run a script in new network and pid namespaces. Return the lines that it wrote to `met`."""
     (work / script).write_text(PRELUDE + (HERE / script).read_text())
     run("unshare", "--net", "--pid", "--kill-child", "--mount-proc", "bash", script, cwd=work)
     return ", ".join((work / "met").read_text().splitlines())
@@ -34,7 +34,7 @@ def emptied(folder: Path) -> Path:
 
 
 def collect_wheels(folder: Path, wheel: Path | None, *target: str) -> None:
-    """Fill a folder with coord's wheel, and with those that it needs on pip's `target`."""
+    """Put coord's wheel and its dependencies into a folder. `target` has pip's platform options."""
     run(*PIP, "wheel", "--no-deps", "--wheel-dir", emptied(folder), wheel or ROOT)
     (own,) = folder.iterdir()
     run(*PIP, "download", "--only-binary=:all:", "--dest", folder, f"{own}[server]", *target)

@@ -12,7 +12,8 @@ from tests.support.pages import PAGES, blocks
 
 def check(base: Path, work: Path, options: Namespace) -> str:
     os.environ |= {"COORD_PURE": "1", "LINUX_PYTHON": sys.executable}
-    # pip judges markers by this system, so it misses what Trio and click need on Windows.
+    # pip evaluates environment markers for this host, so list the Windows-only dependencies of Trio
+    # and click explicitly.
     target = ("cffi", "colorama", "--platform=win_amd64", "--python-version=3.12")
     collect_wheels(work / "wheels", options.wheel, *target)
     for number, program in enumerate(blocks(PAGES["README.md"], "python")):

@@ -85,7 +85,7 @@ EXPECTED = {
         *(f"premise {number}" for number in (*range(50, 55), 59, *range(80, 86))),
     ),
 }
-"""What a long series of each part must have met."""
+"""For each kind of run, the events that many seeds should cover. The summary lists missing ones."""
 
 
 def table(counts: Counter[str], expected: list[str]) -> list[str]:
@@ -96,7 +96,7 @@ def table(counts: Counter[str], expected: list[str]) -> list[str]:
 
 
 def failure_lines(failed: Run, error: Exception) -> list[str]:
-    """What broke, and the last steps before; the seed is run again to trace them."""
+    """Rerun a failed seed with tracing, and return its last steps and the error."""
     run = type(failed)(failed.plan, is_traced=True)
     try:
         run.to_the_end()
@@ -130,14 +130,17 @@ def main() -> int:
     plans = [(part, PARTS[part].draw_plan(seed)) for seed in range(first, last) for part in parts]
     plans = [(part, plan) for part, plan in plans if plan.is_fast or not options.fast]
     plans = [(part, plan) for part, plan in plans if plan.faults.access or not options.access]
-    gc.freeze()  # what was imported is no garbage, and looking at it takes a fifth of the time
-    gc.set_threshold(50_000, 20, 20)  # as the server does
+    # Exclude imported objects from garbage collection: scanning them takes a fifth of the time.
+    gc.freeze()
+    # Use the same collector thresholds as the server.
+    gc.set_threshold(50_000, 20, 20)
     counts: Counter[str] = Counter()
     failures: list[int] = []
     answered = 0
     begun = time.process_time()
     for part, plan in plans:
-        seed, run = plan.seed, PARTS[part](plan, is_traced=options.trace)
+        seed = plan.seed
+        run = PARTS[part](plan, is_traced=options.trace)
         try:
             run.to_the_end()
         except Exception as error:  # noqa: BLE001 - whatever ends a seed is a failure of it

@@ -30,17 +30,22 @@ from tests.simulation.model import (
     parent_of,
 )
 
-EXIST, READ, WRITE = "exist", "read", "write"
+EXIST = "exist"
+READ = "read"
+WRITE = "write"
 STEADY = "ops"
-"""The user who may write everywhere, and is never changed."""
+"""A user who may write everywhere, and whose password and grants the simulation never changes."""
 
 Login = tuple[str, int]
-"""A user, and the zxid at which the password was set that it has shown."""
+"""A user name, and the zxid that set the password with which the client authenticated."""
 NOBODY: Login = ("", 0)
 
 
 def change_of(action: UserAction, name: str, serial: int = 0, **paths: str) -> ChangeUserRequest:
-    """A request. The salt of a new password is its serial, so the model knows the password."""
+    """Build a request to change a user.
+
+    The salt is `serial`, so the model can tell the password.
+    """
     hashed = salted(proof_of(credential_of(name, serial)), serial.to_bytes(16)) if serial else b""
     return ChangeUserRequest(action, name, hashed, paths.get(READ, ""), paths.get(WRITE, ""))
 
@@ -60,7 +65,7 @@ def _is_within(path: str, top: str) -> bool:
 
 @attrs.frozen
 class Rules:
-    """What holds from some zxid on."""
+    """The access mode, passwords and grants that are in force from `zxid` on."""
 
     zxid: int = 0
     mode: str = "open"
@@ -86,7 +91,7 @@ class Rules:
 
 
 class AccessHistory:
-    """The rules after the last entry applied anywhere, and at every zxid before."""
+    """The current access rules, and those at every earlier zxid."""
 
     def __init__(self, model: Model, counts: Counter[str]) -> None:
         self.credentials: dict[Login, bytes] = {}
@@ -103,7 +108,7 @@ class AccessHistory:
         return self._pasts[bisect_right(self._pasts, zxid, key=lambda rules: rules.zxid) - 1]
 
     def serves(self, login: Login, path: str, right: str, zxid: int, what: str) -> bool:
-        """Judge a request or an event by the rules at a zxid, and count the case."""
+        """Return whether the rules at `zxid` allow a request or watch event. Count the outcome."""
         rules = self.at(zxid)
         is_served = rules.serves(login, path, right)
         if rules.zxid:
@@ -120,7 +125,7 @@ class AccessHistory:
         self._counts["premise 43"] += bool(proven)
 
     def guard(self, login: Login):
-        """Return what raises the error of a write, or a part of one, that lacks its grant."""
+        """Return a function that raises if `login` lacks the grant for a write or a multi's part."""
         return partial(self._check_write, login)
 
     def _check_write(self, login: Login, opcode: OpCode, record) -> None:
@@ -130,7 +135,8 @@ class AccessHistory:
         if not hasattr(record, "path"):
             return
         is_create = hasattr(record, "flags")
-        path = record.path + "#" * (is_create and record.flags in SEQUENTIAL_FLAGS)  # any number
+        # "#" stands for the suffix of a sequential znode, whose value does not affect grants.
+        path = record.path + "#" * (is_create and record.flags in SEQUENTIAL_FLAGS)
         right = READ if opcode == OpCode.CHECK else WRITE
         if not self.serves(login, path, right, self._model.zxid, "write"):
             is_there = path in self._model.nodes and self.now.serves(login, path, EXIST)
@@ -147,9 +153,12 @@ class AccessHistory:
             self._put(mode, mode=mode)
 
     def change(self, request: ChangeUserRequest) -> bool:
-        """Apply a change with one path at most; return whether it is accepted."""
-        name, action = request.name, UserAction(request.action)
-        passwords, grants, own = self.now.passwords, self.now.grants, self.now.passwords_of(name)
+        """Apply a user change that names at most one path. Return whether it is accepted."""
+        name = request.name
+        action = UserAction(request.action)
+        passwords = self.now.passwords
+        grants = self.now.grants
+        own = self.now.passwords_of(name)
         path, right = (request.reads, READ) if request.reads else (request.writes, WRITE)
         if (action == UserAction.ADD) == bool(own or name == "anyone"):
             return False
@@ -166,7 +175,8 @@ class AccessHistory:
         elif action == UserAction.DROP_OLD_PASSWORDS:
             passwords -= {*own[:-1]}
         elif action == UserAction.REMOVE:
-            passwords, grants = passwords - {*own}, grants - {g for g in grants if g[0] == name}
+            passwords = passwords - {*own}
+            grants = grants - {g for g in grants if g[0] == name}
         elif action == UserAction.REVOKE:
             grants -= {(name, path, right), (name, path, WRITE)}
             if grants == self.now.grants:
@@ -175,8 +185,9 @@ class AccessHistory:
         return True
 
     def _ensure(self, path: str) -> bool:
-        """Make a granted path and its parent persistent znodes, unless one is ephemeral."""
-        model, paths = self._model, (parent_of(path), path)
+        """Create a granted path and its parent if missing. Return False if either is ephemeral."""
+        model = self._model
+        paths = (parent_of(path), path)
         if any(model.nodes[each].owner for each in paths if each in model.nodes):
             return False
         for each in paths:

@@ -102,7 +102,8 @@ class Administrator(SimulatedClient):
 
     def _draw(self, now: Configuration) -> ReconfigRequest:
         rng = self._world.random
-        voters, everybody = now.voters(), [member.id for member in now.members]
+        voters = now.voters()
+        everybody = [member.id for member in now.members]
         match rng.randrange(7):
             case 0 if len(self._world.hosts) < REPLICAS_MAX:
                 return self._wish(joining=[self._new_server()])
@@ -168,7 +169,8 @@ class Administrator(SimulatedClient):
         super()._answered(request, reply)
         if request.opcode != OpCode.RECONFIG:
             return
-        world, wanted = self._world, request.record
+        world = self._world
+        wanted = request.record
         require(reply.error in ANSWERS, f"34: a change was answered with {reply.error}")
         world.counts[f"change answered with {reply.error}"] += 1
         if reply.error:
@@ -185,7 +187,8 @@ class Administrator(SimulatedClient):
         """Stop those that were removed, or never let in, and do not end by themselves."""
         world = self._world
         world.timeline.after(LOOK_MS * MS, self._look_after_machines)
-        leader, configuration = world.leader, world.history.configuration
+        leader = world.leader
+        configuration = world.history.configuration
         asked = [] if self.is_dead else self._outstanding_changes()
         if leader is None or configuration is None:
             return

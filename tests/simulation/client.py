@@ -30,7 +30,7 @@ class SimulatedClient:
         self.number = number
         self.team = team
         self._shown = NOBODY
-        """The password of its team's user that it shows, after the credentials."""
+        """The team user and password that this client authenticates with, after `_credentials`."""
         self._credentials = credentials
         """What it shows on each connection, before it asks for anything."""
         self._who = frozenset(Id("digest", digest_id(each)) for each in credentials)
@@ -51,7 +51,7 @@ class SimulatedClient:
         """Some think long: their sessions live by pings."""
         self._away_until = 0
         self.rests_until = 0
-        """Until then it only pings."""
+        """Until this simulated time, the client sends only pings."""
         self._new_session()
         self._timer()
         self._work()
@@ -94,7 +94,8 @@ class SimulatedClient:
         self._pings.clear()
         self._heard_us = self._spoke_us = world.timeline.now
         world.trace("client", self.number, "connects to", host.id, self.session)
-        zxid = max(self._zxid, self._shown[1])  # the replica must know the password
+        # Require a replica that has already applied the write that set our password.
+        zxid = max(self._zxid, self._shown[1])
         self._pipe.send(
             self._protocol.connect_frame(
                 ConnectRequest(0, zxid, self._asked_ms, self.session, self._password)
@@ -102,7 +103,7 @@ class SimulatedClient:
         )
 
     def _take_password(self) -> bool:
-        """Mostly take the team's newest password; return False to wait for its first one."""
+        """Usually switch to the team's newest password. Return False if the team has none yet."""
         world = self._world
         if self._shown == NOBODY and not world.faults.access:
             return True
@@ -127,7 +128,8 @@ class SimulatedClient:
             self._drop(is_silent=self._world.chance(0.5))
 
     def _drop(self, *, is_silent: bool) -> None:
-        pipe, self._pipe = self._pipe, None
+        pipe = self._pipe
+        self._pipe = None
         self._is_open = False
         if pipe is not None:
             pipe.drop(is_silent=is_silent)
@@ -263,12 +265,17 @@ class SimulatedClient:
             self._drop(is_silent=False)
 
     def _check_event(self, told: Notification) -> None:
-        """A feed may send an event later than its change, and setWatches does."""
-        access, event = self._world.history.access, told.event
+        """Check that the grants allowed this watch event.
+
+        Change feeds and setWatches can deliver an event after its zxid, so later grants count too.
+        """
+        access = self._world.history.access
+        event = told.event
         right = READ if event.event_type == EventType.NODE_CHILDREN_CHANGED else EXIST
         first = last = told.zxid
         if told.zxid == CAUGHT_UP or self._world.plan.has_feeds:
-            first, last = max(first, self._zxid), self._pipe.process.clients.machine.zxid
+            first = max(first, self._zxid)
+            last = self._pipe.process.clients.machine.zxid
         is_served = any(
             access.serves(self._sent.login, event.path, right, zxid, "event")
             for zxid in range(last, first - 1, -1)
@@ -303,7 +310,8 @@ class SimulatedClient:
             self._outstanding.append(self._request(OpCode.SET_WATCHES, record, xid=Xid.SET_WATCHES))
 
     def _answered(self, request: Request, reply: Reply) -> None:
-        world, history = self._world, self._world.history
+        world = self._world
+        history = self._world.history
         if world.is_traced:
             world.trace("reply", self.number, request.opcode.name, request.xid, reply)
         require(reply.zxid >= self._zxid, f"24: {reply.zxid} came after {self._zxid}")
@@ -311,7 +319,8 @@ class SimulatedClient:
         is_served = request.is_write or self._is_served(request, reply.zxid)
         if request.opcode == OpCode.SET_WATCHES:
             require(reply.error == (0 if is_served else NO_AUTH), f"42: setWatches got {reply}")
-            if reply.error:  # the replica closes the connection, and bars the session
+            # After a denied setWatches, the replica closes the connection and evicts the session.
+            if reply.error:
                 self._drop(is_silent=False)
                 return
             self.watches.set_again(request.record.relative_zxid, reply.zxid)
@@ -333,7 +342,8 @@ class SimulatedClient:
             self._has_read(request, reply, is_served=is_served)
 
     def _has_read(self, request: Request, reply: Reply, *, is_served: bool) -> None:
-        world, history = self._world, self._world.history
+        world = self._world
+        history = self._world.history
         if request.opcode == OpCode.SYNC and reply.error:
             is_stale = history.access.at(reply.zxid).is_stale(self._sent.login)
             require(is_stale, f"42: a sync got {reply}")
@@ -350,7 +360,9 @@ class SimulatedClient:
 
     def _is_served(self, request: Request, zxid: int) -> bool:
         """Whether the grants at a zxid allow a read or a setWatches."""
-        record, needs, what = request.record, [], "read"
+        record = request.record
+        needs = []
+        what = "read"
         if request.opcode in WATCHING:
             needs = [(record.path, EXIST if request.opcode == OpCode.EXISTS else READ)]
         elif request.opcode == OpCode.SET_WATCHES:

@@ -82,7 +82,8 @@ class Crashing(Locking):
             self._heeding.remove(held.token)
 
     async def _meet(self, fate: str, user, zk: client.Client, held) -> None:
-        line, now = user.line, user.line.world.timeline.now
+        line = user.line
+        now = user.line.world.timeline.now
         if fate == "death after an export":
             zk.export_session()
             self._exported_until = now / SECOND + held.seconds_left()

@@ -80,7 +80,8 @@ class Device:
 
     def commit(self, file: Path) -> None:
         """Flush as LMDB's synchronous commit does: the data pages first, then the meta page."""
-        inode, data = file.stat().st_ino, file.read_bytes()
+        inode = file.stat().st_ino
+        data = file.read_bytes()
         old_meta = self._durable.get(inode, b"")[:META_BYTES].ljust(META_BYTES, b"\0")
         if self.is_dead:
             return
@@ -112,7 +113,8 @@ class Device:
 
     def rot(self) -> None:
         """Flush everything, then flip a few bits of one file, or replace one of its pages."""
-        rng, files = self._rng, sorted(self.path.glob("*/*/*"))
+        rng = self._rng
+        files = sorted(self.path.glob("*/*/*"))
         self._left = self._durable = self._cached()
         files = [each for each in files if each.name != "lock.mdb"]
         weights = [1 if each.stat().st_size < PAGE else 5 for each in files]
@@ -135,7 +137,8 @@ class Device:
     def remount(self) -> None:
         """Replace the files by what the dead process has left."""
         self.close()
-        left, self._left = self._left, None
+        left = self._left
+        self._left = None
         root = self.path.stat().st_ino
         shutil.rmtree(self.path)
         moved: dict[int, int] = {}
@@ -187,7 +190,8 @@ class Device:
     def _pages_left(self, old: bytes, new: bytes, kept_share: float) -> bytes:
         if old == new:
             return new
-        rng, left = self._rng, bytearray(old)
+        rng = self._rng
+        left = bytearray(old)
         for at in range(0, len(new), PAGE):
             page = new[at : at + PAGE]
             if old.startswith(page, at) or not (at < len(old) or page.strip(b"\0")):
@@ -255,7 +259,8 @@ class WatchedEnvironment:
 
     def committed(self) -> None:
         """A transaction that has changed nothing does not flush."""
-        before, self._newest = self._newest, self._real.info()["last_txnid"]
+        before = self._newest
+        self._newest = self._real.info()["last_txnid"]
         if self._is_synchronous and self._newest != before:
             with _as_lmdb_error():
                 self._device.commit(self._file)

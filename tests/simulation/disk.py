@@ -91,7 +91,8 @@ class SimulatedDisk(MemoryDisk):
         return self.hard.commit_index
 
     def _check(self) -> None:
-        last, hard = self.last, self.hard
+        last = self.last
+        hard = self.hard
         if self.entries and last.index > hard.commit_index and not self.is_damaged:
             is_one = last.epoch == hard.current_epoch
             require(is_one, "13: the current epoch and the history are not of one transaction")
@@ -182,12 +183,14 @@ class ReplicaDisk(HostDisk):
         self.start += 1
         self.images = {self.tree: self.images[self.tree]}
         self.entries += self.hidden
-        image, what = self.images[self.tree], ""
+        image = self.images[self.tree]
+        what = ""
         after = self.base if self.distrust else image.point
         first = self.base.index + 1 if self.is_suspected else after.index
         if self.unreadable & set(range(max(first, self.base.index + 1), after.index + 1)):
             del self.entries[: after.index - self.base.index]
-            self.base, self.configuration = after, image.configuration or self.configuration
+            self.base = after
+            self.configuration = image.configuration or self.configuration
             what = "log begun anew at the tree"
         self.is_suspected = False
         above = set(range(after.index + 1, self.last_index + 1))
@@ -243,7 +246,8 @@ class ReplicaDisk(HostDisk):
 
     def name_tree(self, name: str) -> None:
         """Another tree counts, and is to be trusted."""
-        self.tree, self.distrust = name, False
+        self.tree = name
+        self.distrust = False
 
     def distrust_tree(self) -> None:
         self.configuration = self.images[self.tree].configuration or self.configuration

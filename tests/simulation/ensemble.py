@@ -120,7 +120,8 @@ class SimulatedEnsemble(World):
         def held(begin: Callable[..., None]) -> Callable[..., None]:
             return lambda *arguments: waiting.append(partial(begin, *arguments))
 
-        host.commit_later, host.disk_job = held(host.commit_later), held(host.disk_job)
+        host.commit_later = held(host.commit_later)
+        host.disk_job = held(host.disk_job)
         yield
         del host.commit_later, host.disk_job
         for begin in waiting:
@@ -185,7 +186,8 @@ class SimulatedEnsemble(World):
             leader = self.leader
             if leader is None:
                 return False
-            node, wanted = self.node(leader), self.configuration(voters, learners=learners)
+            node = self.node(leader)
+            wanted = self.configuration(voters, learners=learners)
             if node.configuration is not None and node.configuration.alone == wanted:
                 return node.may_change
             if node.may_change and not node.why_not(wanted):

@@ -1,6 +1,6 @@
-"""Holders whose user, password or grant is removed while they hold the lock.
+"""A workload that removes a lock holder's user, password or grant while it holds the lock.
 
-The rules of `programs` hold, above all 50: a lock has one holder.
+The invariants in programs.py still apply, above all that a lock has at most one holder.
 """
 
 import random
@@ -23,12 +23,12 @@ EVICTIONS = (
 
 
 class Evicting(Locking):
-    """Each step logs in as its client's own user. The first client also evicts, as super user."""
+    """Each client locks as its own user. The first client also revokes access, as super user."""
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
         self._serials: dict[str, int] = {}
-        """By user: its newest password."""
+        """The serial number of each user's newest password."""
         self._holder = ""
 
     async def work(self, user, zk: client.Client) -> None:
@@ -48,7 +48,8 @@ class Evicting(Locking):
             for action in self.rng.choice(EVICTIONS) if name else ():
                 await self._change(zk, action, name)
                 self._counts["access: a holder is changed"] += self._holder == name
-                if action == UserAction.REVOKE:  # the leader looks at the sessions 0.5 s later
+                # Wait for the leader, which verifies the sessions 0.5 s after a grant is revoked.
+                if action == UserAction.REVOKE:
                     await trio.sleep(0.7)
 
     async def _change(self, zk: client.Client, action: UserAction, name: str) -> None:
@@ -74,7 +75,7 @@ class Evicting(Locking):
             return False
 
     async def _work_under(self, user, held) -> None:
-        """Work long enough to be evicted, and for a successor that begins too early to show."""
+        """Hold the lock long enough to be evicted, and to overlap with a premature successor."""
         self._holder = f"team-{user.number}"
         self._heeding.add(held.token)
         try:

@@ -39,7 +39,8 @@ class Nemesis:
         self._every(400, world.network.mend)
 
     def _draw_spare(self) -> set[int]:
-        plan, system = self.world.plan, self.world.system
+        plan = self.world.plan
+        system = self.world.system
         spare: set[int] = set()
         order = list(range(1, plan.voters + 1))
         self.random.shuffle(order)
@@ -160,14 +161,16 @@ class Nemesis:
         self.world.network.slow_us = {victim: self.random.randint(27, 45) * MS}
 
     def _unlink(self) -> None:
-        one, other = self._any().id, self._any().id
+        one = self._any().id
+        other = self._any().id
         if one != other:
             self._count("broken link")
             self.world.network.break_link(one, other)
 
     def _dial_too(self) -> None:
         """Two replicas have two links for a moment, of which both keep the one greeted last."""
-        one, other = self._leader_or_any().id, self._any().id
+        one = self._leader_or_any().id
+        other = self._any().id
         if one != other and self.world.network.dial_too(one, other):
             self._count("second link")
 

@@ -57,7 +57,8 @@ class FileDisk(HostDisk):
             self._must_distrust = False
             self.storage.close()
         log = self._open_storage().log
-        self.is_suspected, self.disk_id = False, log.disk_id
+        self.is_suspected = False
+        self.disk_id = log.disk_id
         last = log.last_index
         end = log.base if last == log.base.index else position_after(log.read(last, last, 0)[0])
         while log.hard != self.hard or not self._may_end_at(end):
@@ -71,7 +72,8 @@ class FileDisk(HostDisk):
         return "log shown up to damage" if self.hidden else ""
 
     def _open_storage(self) -> Storage:
-        self.storage, self.may_lack_tree = None, False
+        self.storage = None
+        self.may_lack_tree = False
         self.storage = Storage.open(
             self._device.path / "data",
             self._replica,
@@ -109,7 +111,8 @@ class FileDisk(HostDisk):
 
         Rot comes after an orderly stop. Together with a power cut it can look like a torn write.
         """
-        storage, self.storage = self.storage, None
+        storage = self.storage
+        self.storage = None
         rots = self._will_rot and storage is not None and not self._device.is_dead
         if not rots:
             self._device.die(loses_power=rng.random() < 0.75)
@@ -163,7 +166,8 @@ class FileStock:
 
     def __init__(self, life) -> None:
         self._life = life
-        self._world, self._disk = life.host.world, life.host.disk
+        self._world = life.host.world
+        self._disk = life.host.disk
         self._storage: Storage = self._disk.storage
         self._limits = self._world.random.choice((CHECKPOINT_LIMITS, JOURNALED))
         self._storage.tree._limits = self._limits
@@ -190,7 +194,8 @@ class FileStock:
 
     def begin(self, persists: list[Persist]) -> int:
         """Stage a write and return its number; 0 if it has to wait for those under way."""
-        checkpointer, replica = self.snapshots, self._life.replica
+        checkpointer = self.snapshots
+        replica = self._life.replica
         checkpointer._retention.given_up = replica.applied.index - self._world.plan.log_kept
         trim_to = checkpointer.trim_to(replica.transfers.lowest_index)
         is_staged = self._storage.log.stage(persists, trim_to, checkpointer.configuration)

@@ -54,7 +54,8 @@ WRITES = {
     OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.DELETE,
     OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.CLOSE_SESSION, OpCode.CHANGE_USER,
 }  # fmt: skip
-SESSION_EXPIRED, SESSION_MOVED = -112, -118
+SESSION_EXPIRED = -112
+SESSION_MOVED = -118
 DRIFT_SHARE = 0.97
 """Of a timeout, so much is certain however clocks drift."""
 
@@ -97,11 +98,15 @@ class Sent:
     writes: list[Request] = attrs.field(factory=list)
     applied: int = 0
     caller: Any = None
-    """The connection as its replica knows it."""
+    """The replica's own object for this connection, with its authenticated identities."""
 
     @property
     def login(self) -> Login:
-        """Only the replica knows whether a password came before its removal; rule 43 checks it."""
+        """Return the login that the replica has accepted for this connection.
+
+        Only the replica knows whether authentication came before the password's removal. Invariant
+        43 in access.py checks its decision.
+        """
         return (logins_among(self.caller.identities) or [NOBODY])[0]
 
 
@@ -112,9 +117,9 @@ class ObservedHistory:
         self.model = Model()
         self.access = AccessHistory(self.model, world.counts)
         self.bars: dict[int, tuple[int, int]] = {}
-        """The sessions that were barred for a lost right: the zxid and the time of that."""
+        """For each session evicted after losing access: the zxid and time of the eviction."""
         self._logins: dict[int, Login] = {}
-        """By session, as the log has recorded them."""
+        """The login of each session, as recorded in the log."""
         self.configuration: Configuration | None = None
         """The newest one that was applied anywhere, wherever it stands."""
         self.configuration_zxid = 0
@@ -156,10 +161,13 @@ class ObservedHistory:
             return
         if entry.kind != EntryKind.OPERATIONS:
             return
-        payload, model = entry.payload, self.model
-        model.time_ms, self._deleted = batch.time_of(payload), 0
+        payload = entry.payload
+        model = self.model
+        model.time_ms = batch.time_of(payload)
+        self._deleted = 0
         for bundle in batch.bundles_of(payload):
-            n, end = bundle.first, bundle.at
+            n = bundle.first
+            end = bundle.at
             while end < bundle.end:
                 operation = batch.operation_at(payload, end)
                 end = operation[-1]
@@ -219,7 +227,8 @@ class ObservedHistory:
         try:
             guard(write.opcode, write.record)
         except ModelError as refusal:
-            write.error, write.closes = refusal.code, 0
+            write.error = refusal.code
+            write.closes = 0
             return
         if write.opcode == OpCode.CLOSE_SESSION:
             del self.sessions[session]
@@ -287,7 +296,8 @@ class ObservedHistory:
     def _bar(self, session: int) -> None:
         if not self.lives(session):
             return
-        world, timeout_ms = self._world, self.sessions[session][1]
+        world = self._world
+        timeout_ms = self.sessions[session][1]
         world.trace("barred", session)
         name = self._logins.get(session, NOBODY)[0]
         require(name != STEADY, f"45: {session} has lost no right")
@@ -298,7 +308,7 @@ class ObservedHistory:
         self.answered(session, world.timeline.now, timeout_ms)
 
     def unbarred(self) -> list[int]:
-        """The living sessions whose password is removed, or whose ephemeral znode has no grant."""
+        """Return live sessions due for eviction: they lost a password or an ephemeral's grant."""
         return [
             session
             for session in filter(self.lives, self.sessions)
@@ -328,7 +338,8 @@ class ObservedHistory:
 
     def _sweep(self, session: int) -> None:
         """Delete as many ephemeral nodes of a session that is over as the budget allows."""
-        budget, paths = self._world.plan.budget, self.model.ephemerals(session)
+        budget = self._world.plan.budget
+        paths = self.model.ephemerals(session)
         room = budget.entry if session in self._announced else budget.session
         if paths and self._deleted >= budget.entry:
             self.ending.setdefault(session, False)
@@ -385,12 +396,12 @@ class ObservedHistory:
                 self._check_expiry(session)
 
     def check_greeted(self, session: int, sent_us: int) -> None:
-        """A handshake has succeeded."""
+        """Check that a successful handshake was not sent after the session's eviction."""
         is_late = session in self.bars and self.bars[session][1] < sent_us
         require(not is_late, f"44: session {session} is resumed after its bar")
 
     def check_pinged(self, session: int, sent_us: int, zxid: int) -> None:
-        """A ping was answered in the state `zxid`."""
+        """Check that a replica that answered a ping at `zxid` had not yet evicted the session."""
         if session in self.bars:
             barred_zxid, barred_us = self.bars[session]
             require(zxid < barred_zxid, f"44: session {session} has a ping answered after its bar")

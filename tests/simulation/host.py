@@ -66,7 +66,8 @@ class Host:
             if isinstance(error, StorageError):
                 self._note_failure(error)
             return
-        world, life = self.world, self.life
+        world = self.world
+        life = self.life
         world.counts["start"] += 1
         world.trace("start", self.id, self.disk.hard, self.disk.last_index)
         self._keep_ticking(life)
@@ -90,7 +91,8 @@ class Host:
 
     def stop(self, *, is_silent: bool = False) -> None:
         """The process ends, whatever it is at; `is_silent`: its peers do not see it at once."""
-        life, self.life = self.life, None
+        life = self.life
+        self.life = None
         if life is None:
             return
         what = self.disk.crash(self.world.random)
@@ -162,7 +164,8 @@ class Host:
         if self.world.timeline.now < self.paused_until:
             self._make_due(self.paused_until)
             return
-        inbox, self._inbox = self._inbox, []
+        inbox = self._inbox
+        self._inbox = []
         try:
             life.round(inbox)
             if self.world.plan.sleeps:

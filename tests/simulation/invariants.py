@@ -157,7 +157,8 @@ class Invariants:
     # ----------------------------------------------------------------------------- replicas
 
     def observe(self, life, now_us: int) -> None:
-        node, replica = life.node, life.replica
+        node = life.node
+        replica = life.replica
         journal = node._journal
         now = (journal.promised, journal.current_epoch, node.commit_index, replica.applied.index)
         before = self._seen.get(life)
@@ -203,7 +204,8 @@ class Invariants:
                 self._met(8)
 
     def _check_log(self, life) -> None:
-        count, journal = len(self.sequence), life.node._journal
+        count = len(self.sequence)
+        journal = life.node._journal
         require(journal.log.last.index >= count, "4: an established leader lacks what was applied")
         if count > journal.log.base.index:
             chain = journal.log.chain_at(count)

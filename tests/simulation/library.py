@@ -301,7 +301,8 @@ class LibraryRun(Run):
     @contextmanager
     def _isolated(self) -> Iterator[pytest.MonkeyPatch]:
         """Give storage and client the seed's chance, the simulated time of day, and devices."""
-        world, seed = self.world, self.plan.seed
+        world = self.world
+        seed = self.plan.seed
         with pytest.MonkeyPatch.context() as patch, decided_by(seed):
             patch.setattr(os, "urandom", random.Random(f"urandom {seed}").randbytes)
             # Seconds pass as milliseconds: a new disk numbers its first start by the time of day.
@@ -321,7 +322,8 @@ class LibraryRun(Run):
                         host.disk.close()
 
     async def _main(self, patch: pytest.MonkeyPatch) -> None:
-        world, clock = self.world, self.world.clock
+        world = self.world
+        clock = self.world.clock
         world.start_all()
         with clock.scope, trio.move_on_after((self.plan.faulty_ms + RECOVERY_MS) / 1000) as limit:
             async with trio.open_nursery() as errands:

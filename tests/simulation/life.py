@@ -23,7 +23,7 @@ HAND_OVERS = {
     "links are slow": "hand-over for links",
     "has not taken over": "hand-over in vain",
 }
-"""Words in the log, and the name under which they are counted."""
+"""Maps a phrase in a replica's log messages to the coverage counter that it increments."""
 
 
 class Life(VirtualProcess):
@@ -32,7 +32,8 @@ class Life(VirtualProcess):
     def __init__(self, host) -> None:
         self.host = host
         self.id = host.id
-        world, clock = host.world, host.clock
+        world = host.world
+        clock = host.clock
         plan = world.plan
         self.dirty: list[QueuedEnd] = []
         """Ends of links with something to send or to close, in that order."""
@@ -67,7 +68,8 @@ class Life(VirtualProcess):
             world.draw,
         )
         self.replica.writes.group_commit.writes_at_once = plan.writes_at_once
-        if plan.placement_second_ms < 1000:  # the probes' window is longer than such a run
+        # This run is too short for real latency probes, so use the simulated round-trip times.
+        if plan.placement_second_ms < 1000:
             self.replica.placement._round_trip = world.network.round_trip_ms
         if plan.has_feeds:
             self._slice_events()
@@ -76,14 +78,16 @@ class Life(VirtualProcess):
     def _slice_events(self) -> None:
         self.clients.watches.few_watchers = 0
         fan_out = self.clients.back_pressure.fan_out
-        fan_out.slice_events, fan_out.gathered_bytes_max = 1, 4000
+        fan_out.slice_events = 1
+        fan_out.gathered_bytes_max = 4000
 
     def _whereabouts(self) -> MemberAddresses:
         port = self.host.port
         return MemberAddresses(f"p{self.id}:{port}", f"c{self.id}:{port}")
 
     def _settings(self) -> NodeSettings:
-        world, plan = self.host.world, self.host.world.plan
+        world = self.host.world
+        plan = self.host.world.plan
         members, quorums = self.host.file
         return NodeSettings(
             id=self.id,
@@ -140,7 +144,8 @@ class Life(VirtualProcess):
         self.host.input(self, handler, arguments)
 
     def stored(self, number: int) -> None:
-        world, disk = self.host.world, self.host.disk
+        world = self.host.world
+        disk = self.host.disk
         self._under_way -= 1
         number = disk.finish()
         if not number:
@@ -158,10 +163,12 @@ class Life(VirtualProcess):
             raise Crash
 
     def round(self, inbox: list[tuple]) -> None:  # type: ignore[type-arg]
-        host, replica = self.host, self.replica
+        host = self.host
+        replica = self.replica
         now_ms = host.clock.now_ms()
         if now_ms - self._last_round_ms > host.world.plan.tick_ms // 2:
-            self._back_ms, self._away_ms = now_ms, now_ms - self._last_round_ms
+            self._back_ms = now_ms
+            self._away_ms = now_ms - self._last_round_ms
         self._last_round_ms = now_ms
         number = self.clients.origin.next_number
         self.persist(self.run_round(now_ms, inbox))
@@ -190,16 +197,19 @@ class Life(VirtualProcess):
 
     def _check_expiries(self, count: int) -> None:
         """This round proposed so many operations: see whose sessions they are to end (rule 33)."""
-        machine, now_ms = self.clients.machine, self.host.clock.now_ms()
+        machine = self.clients.machine
+        now_ms = self.host.clock.now_ms()
         for operation, _slot in list(self.clients.origin.pending)[-count:] if count else ():
             *_, opcode, at, _end = operation_at(operation, 0)
             if opcode != Internal.EXPIRE:
                 continue
             session_id = jute.decode(ExpireRequest, operation, at)[0].session_id
-            session, world = machine.session(session_id), self.host.world
+            session = machine.session(session_id)
+            world = self.host.world
             if session is None:  # an entry that was applied in this round has ended it
                 continue
-            back_for_ms, away_ms = now_ms - self._back_ms, self._away_ms
+            back_for_ms = now_ms - self._back_ms
+            away_ms = self._away_ms
             world.history.expiring(
                 session_id, session.timeout_ms, back_for_ms=back_for_ms, away_ms=away_ms
             )
@@ -208,7 +218,8 @@ class Life(VirtualProcess):
     def flush(self) -> None:
         network = self.host.world.network
         while self.dirty:
-            dirty, self.dirty = self.dirty, []
+            dirty = self.dirty
+            self.dirty = []
             for end in dirty:
                 if end.queue:
                     network.carry(end)

@@ -14,7 +14,11 @@ from coord.wire.records import Acl, Id
 from coord.wire.requests import ErrorReply
 
 BAD_ARGUMENTS = -8
-NO_NODE, NO_AUTH, BAD_VERSION, NODE_EXISTS, NOT_EMPTY = -101, -102, -103, -110, -111
+NO_NODE = -101
+NO_AUTH = -102
+BAD_VERSION = -103
+NODE_EXISTS = -110
+NOT_EMPTY = -111
 NO_CHILDREN_FOR_EPHEMERALS = -108
 RUNTIME_INCONSISTENCY = -2
 EPHEMERAL_FLAGS = (CreateFlag.EPHEMERAL, CreateFlag.EPHEMERAL_SEQUENTIAL)
@@ -51,7 +55,7 @@ def permits(acl: tuple[Acl, ...], who: frozenset[Id], permission: Permission) ->
 
 
 Guard = Callable[[OpCode, object], None]
-"""Raises the ModelError of a part of a multi that lacks its grant."""
+"""Checks one operation of a multi, and raises ModelError if the caller lacks the grant."""
 
 
 def _unguarded(_opcode: OpCode, _record: object) -> None:
@@ -181,7 +185,9 @@ class Model:
         guard: Guard = _unguarded,
     ) -> tuple[int, bytes]:
         """Do one write under the next zxid; return (error, body of the reply)."""
-        self._session, self._who, self._guard = session, who, guard
+        self._session = session
+        self._who = who
+        self._guard = guard
         try:
             outcome = (0, self._appliers[opcode](record, opcode))
         except ModelError as error:
@@ -269,12 +275,15 @@ class Model:
         return node
 
     def _create(self, record, opcode: OpCode) -> bytes:  # type: ignore[no-untyped-def]
-        path, flags = record.path, record.flags
-        parent_path, name = parent_of(path), path.rpartition("/")[2]
+        path = record.path
+        flags = record.flags
+        parent_path = parent_of(path)
+        name = path.rpartition("/")[2]
         parent = self._require(parent_path, Permission.CREATE)
         if flags in SEQUENTIAL_FLAGS:
             number = f"{parent.creates:010d}"
-            path, name = path + number, name + number
+            path = path + number
+            name = name + number
         if not is_legal(path):
             raise ModelError(BAD_ARGUMENTS)
         if path in self.nodes:
@@ -284,7 +293,8 @@ class Model:
         parent = self._change(parent_path)
         if self._undo is not None:
             self._undo.append((path, None))
-        zxid, now = self.zxid, self.time_ms
+        zxid = self.zxid
+        now = self.time_ms
         node = ModelZnode(record.data, zxid, now, zxid, now, zxid)
         node.acl = record.acl
         node.owner = self._session if flags in EPHEMERAL_FLAGS else 0
@@ -330,7 +340,9 @@ class Model:
         if record.version not in (-1, node.version):
             raise ModelError(BAD_VERSION)
         node = self._change(record.path)
-        node.data, node.mzxid, node.mtime = record.data, self.zxid, self.time_ms
+        node.data = record.data
+        node.mzxid = self.zxid
+        node.mtime = self.time_ms
         node.version += 1
         self._trigger(record.path, EventType.NODE_DATA_CHANGED)
         return self._stat(record.path, node)

@@ -74,11 +74,11 @@ class SimulatedNetwork:
         """Those over which something was swallowed: their links break when the cut is mended."""
         self.held_until: dict[tuple[int, int], int] = {}
         self.starved_until: dict[int, int] = {}
-        """By replica. It gets no entries but all other messages, so it lags and keeps its lease."""
+        """Until this time a replica gets all messages but log entries, so it lags with a lease."""
         self.distance_us: dict[tuple[int, int], int] = {}
         """By (sender, receiver): a fixed delay, as between sites."""
         self.slow_us: dict[int, int] = {}
-        """By replica: a further delay of all that it sends and receives."""
+        """For each slow replica, the extra delay of every message that it sends or receives."""
         self._sent = [0] * 256
 
     @property
@@ -106,13 +106,16 @@ class SimulatedNetwork:
 
     def _dial(self, one: int, other: int) -> bool:
         world = self._world
-        dialer, target = world.hosts[one].life, world.hosts[other].life
+        dialer = world.hosts[one].life
+        target = world.hosts[other].life
         if dialer is None or target is None or self.cut & {(one, other), (other, one)}:
             return False
         if other not in dialer.node.membership.others:
             return False
-        here, there = QueuedEnd(dialer, other), QueuedEnd(target, one)
-        here.other, there.other = there, here
+        here = QueuedEnd(dialer, other)
+        there = QueuedEnd(target, one)
+        here.other = there
+        there.other = here
         self._ends[one, other].append(here)
         self._ends[other, one].append(there)
         world.counts["link"] += 1
@@ -144,13 +147,15 @@ class SimulatedNetwork:
 
     def _forget(self, end: QueuedEnd) -> None:
         """The link counts no more; where there is no other, it is dialled again after a while."""
-        here, there = end.process.id, end.peer
+        here = end.process.id
+        there = end.peer
         ends = self._ends[here, there]
         if end in ends:
             ends.remove(end)
             self._ends[there, here].remove(end.other)
             if not ends:
-                high, low = max(here, there), min(here, there)
+                high = max(here, there)
+                low = min(here, there)
                 self._world.timeline.after(DIAL_AGAIN_US, self.keep_dialing, high, low)
 
     def process_ended(self, life, *, is_silent: bool) -> None:
@@ -165,11 +170,14 @@ class SimulatedNetwork:
 
     def carry(self, end: QueuedEnd) -> None:
         """Take what a life has put into its end of a link."""
-        frames, end.queue = end.queue, []
+        frames = end.queue
+        end.queue = []
         if not end.is_open:
             return
-        world, faults = self._world, self._world.faults
-        here, there = end.process.id, end.peer
+        world = self._world
+        faults = self._world.faults
+        here = end.process.id
+        there = end.peer
         for frame in frames:
             tag = frame[0]
             self._sent[tag] += 1
@@ -200,8 +208,10 @@ class SimulatedNetwork:
 
     def _is_spared(self, here: int, there: int, frame: bytes) -> bool:
         """Whether a message goes its usual way; else, or besides, do with it what is drawn."""
-        world, faults = self._world, self._world.faults
-        tag, draw = frame[0], world.random.random
+        world = self._world
+        faults = self._world.faults
+        tag = frame[0]
+        draw = world.random.random
         if tag not in HARDY:
             return True
         if faults.loss and draw() < faults.loss:
@@ -256,7 +266,8 @@ class SimulatedNetwork:
     def mend(self) -> None:
         """Let everything come again; links that lost something break."""
         self.cut = set()
-        spoilt, self._spoilt = self._spoilt, set()
+        spoilt = self._spoilt
+        self._spoilt = set()
         for one, other in sorted(spoilt):
             self.break_link(one, other)
         self._world.trace("mend")

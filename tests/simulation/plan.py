@@ -76,7 +76,8 @@ def with_fast(rng: random.Random, text: str, voters: Sequence[int]) -> str:
     if rng.random() < 0.3 or len(voters) < 2:
         return text
     if isinstance(system, Counting):
-        count, election = len(voters), system.election
+        count = len(voters)
+        election = system.election
         least = count - (election + 1) // 2 + 1
         fast = rng.choice((least, least, rng.randint(least, count)))
         return f"simple L={election} R={system.replication} F={fast}"
@@ -121,9 +122,9 @@ class Faults:
     second_link: int = 0
     """One of two that have a link dials the other, too."""
     access: int = 0
-    """A user, a password, a grant or the mode of access changes."""
+    """Mean milliseconds between changes of a user, password, grant or access mode; 0 for none."""
     slow_links: int = 0
-    """All links of one replica become slow, and those of the previous one heal."""
+    """Mean milliseconds until another replica's links become the slow ones; 0 for never."""
 
 
 @attrs.frozen
@@ -165,7 +166,7 @@ class Plan:
     has_files: bool = False
     """Replicas run the real `coord.storage` on simulated devices, not a model of it."""
     sites: str = ""
-    """One letter for each replica, in the order of their ids."""
+    """The site of each replica as one letter, in the order of their ids, such as "AAB"."""
     leader_sites: str = ""
     placement_second_ms: int = 1000
 
@@ -216,12 +217,13 @@ DISRUPTIONS = ("crash", "bounce", "cut", "clog", "unlink", "second_link", "mutin
 
 
 def with_placement(plan: Plan) -> Plan:
-    """In a third of the runs, let leaders hand over by themselves, with much shorter waits."""
+    """Enable automatic leader placement, with shortened delays, for a third of the seeds."""
     rng = random.Random(f"placement {plan.seed}")
     if rng.random() > 1 / 3:
         return plan
     faults = plan.faults
-    if not plan.has_files and plan.seed % 2:  # under dense faults the guards allow few hand-overs
+    # Make faults rarer, because a leader seldom hands over while the ensemble is unstable.
+    if not plan.has_files and plan.seed % 2:
         rarer = {name: 5 * getattr(faults, name) for name in DISRUPTIONS}
         crashes = faults.crash_in_effects / 5
         faults = attrs.evolve(faults, loss=faults.loss / 5, crash_in_effects=crashes, **rarer)
@@ -235,14 +237,19 @@ def with_placement(plan: Plan) -> Plan:
 
 
 def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) -> Plan:
-    """`may_be_fast`: voters may commit without the leader. `may_place`: see `with_placement`."""
+    """Draw the configuration and fault rates of a run from its seed.
+
+    `may_be_fast` allows quorums that commit without the leader. `may_place` allows automatic leader
+    placement.
+    """
     rng = random.Random(f"plan {seed}")
     # Apart: the other seeds are what they were.
     changing, linking, local, writing = (
         random.Random(f"{what} {seed}") for what in ("changes", "links", "local sessions", "writes")
     )
     slicing = random.Random(f"slices {seed}")
-    voters, observers = rng.choice(SIZES), int(rng.random() < 0.15)
+    voters = rng.choice(SIZES)
+    observers = int(rng.random() < 0.15)
     quorums = draw_quorums(rng, range(1, voters + 1))
     if may_be_fast:
         quorums = with_fast(random.Random(f"fast {seed}"), quorums, range(1, voters + 1))

@@ -109,7 +109,8 @@ class Locking(Program):
 
     async def step(self, user, zk: client.Client) -> None:
         async with self.take(zk) as held:
-            token, duration = held.token, self.duration(zk)
+            token = held.token
+            duration = self.duration(zk)
             rivals = [each.token for each in self._holds if each.seconds_left()]
             self.require(not rivals and not self._heeding, f"50: {token} holds beside another")
             self.require(token > self._token, f"51: token {token} comes after {self._token}")
@@ -286,13 +287,15 @@ class Caching(Program):
             self.require(self._look(user) == self._acknowledged, "58: a cache stays behind")
 
     def _look(self, user) -> dict[str, bytes]:
-        cache, before = self._caches[user], self._seen.get(user, {})
+        cache = self._caches[user]
+        before = self._seen.get(user, {})
         seen = self._seen[user] = {name: cache[f"/{name}"].data for name in cache.children()}
         self.require(_includes(seen, before), f"57: a cache went from {before} to {seen}")
         return seen
 
     async def step(self, user, zk: client.Client) -> None:
-        name, number = f"{user.number}-{self.rng.randrange(2)}", self.new_name().encode()
+        name = f"{user.number}-{self.rng.randrange(2)}"
+        number = self.new_name().encode()
         await zk.put(f"/cached/{name}", number)
         self._acknowledged[name] = number
         await self._toggle(zk, f"flag-{user.number}")
@@ -350,7 +353,8 @@ class Tailing(Program):
             del self._streams[user]
 
     async def audit(self, zk: client.Client) -> None:
-        created, deleted = client.EventType.NODE_CREATED, client.EventType.NODE_DELETED
+        created = client.EventType.NODE_CREATED
+        deleted = client.EventType.NODE_DELETED
         model = {(await zk.exists("/tail")).czxid: [(created, "/tail", b"")]}
         for name in await zk.get_children("/tail"):
             data, stat = await zk.get(f"/tail/{name}")
@@ -428,7 +432,8 @@ class Releasing(Program):
 
     async def _publish(self, zk: client.Client, serial: int | None, before: dict[str, int]):
         """Only delete a file, or set, add and delete some. A negative serial is invalid."""
-        number, files = int(self.new_name()), dict(before)
+        number = int(self.new_name())
+        files = dict(before)
         async with zk.transaction() as release:
             if len(files) > 2:
                 del files[gone := self.rng.choice(sorted(files))]

@@ -16,7 +16,8 @@ from tests.simulation.model import permits
 
 
 def _told(machine: StateMachine, caller: Caller) -> list[tuple]:
-    place, told = (machine.recent.lost_zxid, ALL_OF_ZXID), []
+    place = (machine.recent.lost_zxid, ALL_OF_ZXID)
+    told = []
     while place != (machine.zxid, ALL_OF_ZXID):
         frame = bytes(8) + jute.encode(ChangesRequest("/", True, *place, watch=False))
         reply = jute.decode_all(ChangesReply, machine.answer(caller, OpCode.CHANGES, frame))
@@ -31,7 +32,8 @@ def _told(machine: StateMachine, caller: Caller) -> list[tuple]:
 
 def _deleted(model) -> dict[str, list[tuple]]:
     """Path -> zxid of the create, zxid of the delete, and last ACL of each znode that is gone."""
-    created, gone = {}, defaultdict(list)
+    created = {}
+    gone = defaultdict(list)
     for path, each in model.changes:
         if each.event == EventType.NODE_CREATED:
             created[path] = each.zxid
@@ -42,8 +44,11 @@ def _deleted(model) -> dict[str, list[tuple]]:
 
 def check_changes(world, machine: StateMachine) -> None:
     """Read as the super user, and as nobody. The replica has applied all that the model has."""
-    model, nobody = world.history.model, frozenset()
-    every, public, gone = [], [], _deleted(model)
+    model = world.history.model
+    nobody = frozenset()
+    every = []
+    public = []
+    gone = _deleted(model)
     for path, each in model.changes:
         if each.zxid > machine.recent.lost_zxid and each.event != EventType.NODE_CHILDREN_CHANGED:
             data = None if each.event == EventType.NODE_DELETED else each.data

@@ -38,13 +38,13 @@ from tests.simulation.programs import Locking
 
 LOCK = "/lock"
 LATE = SECOND
-"""Each new leader may add as much again: a restart forgets the time that is not logged yet."""
+"""How late a reservation may expire. Each new leader may add this much: it lacks unlogged time."""
 LOOK = 20 * MS
 
 
 @attrs.define
 class Promised:
-    """The true times between which a reservation must end, in microseconds."""
+    """The earliest and latest time at which a reservation may expire, in simulated microseconds."""
 
     stage: int
     earliest: int = 0
@@ -53,18 +53,18 @@ class Promised:
 
 
 class Witness(Audience):
-    """Follows the log. It judges by requests, replies and events, never by the servers' rows."""
+    """Checks reservations from applied requests, replies and events, without reading server state."""
 
     def __init__(self, world: LibraryWorld) -> None:
         self._world = world
         self._machine = StateMachine(DictStore())
         self.living: dict[int, Promised] = {}
-        """By token."""
+        """The expiry bounds of each live reservation, keyed by its fencing token."""
         self._queue: dict[str, int] = {}
         """The czxid of each child of the lock."""
         self._requests: dict[tuple[int, int, int], object] = {}
         self._events: Counter[tuple[int, int]] = Counter()
-        """Of the present write, by type and token."""
+        """Counts the watch events of the current write, by event type and fencing token."""
         self._leaders = 0
         world.timeline.after(LOOK, self._look)
 
@@ -98,7 +98,8 @@ class Witness(Audience):
         request = self._requests.pop((replica, start, n), None)
         if request is not None and not error:
             self._answered(request, jute.decode_all(ReservationReply, body))
-        events, self._events = self._events, Counter()
+        events = self._events
+        self._events = Counter()
         for (event, token), count in events.items():
             self._require(count == len(ENDINGS), f"84: a write has {count} znodes of {token}")
             if event == EventType.NODE_DELETED and (promised := self.living.pop(token, None)):
@@ -106,7 +107,8 @@ class Witness(Audience):
                 self._require(early <= 0, f"81: {token} has ended {early // MS} ms early")
 
     def _answered(self, request, reply: ReservationReply) -> None:
-        token, is_held = reply.token, reply.stage == Stage.HELD
+        token = reply.token
+        is_held = reply.stage == Stage.HELD
         if getattr(request, "act", None) == Act.WITHDRAW:
             self._withdrawn(request, reply)
         elif reply.stage == Stage.REFUSED:
@@ -129,11 +131,14 @@ class Witness(Audience):
             self._require(has_departed, f"86: {reply.token} was withdrawn after it came back")
 
     def _promise(self, token: int, stage: int, time_ms: int) -> None:
-        promised, now = self.living.get(token), self._world.timeline.now
+        promised = self.living.get(token)
+        now = self._world.timeline.now
         if promised is None or promised.stage != stage:
             promised = self.living[token] = Promised(stage)
         if stage == Stage.HELD:
-            contenders = sort_names(self._queue)[0]  # the twins of a lock may go a moment later
+            # Count only contenders: a released lock's companion znodes may be deleted slightly
+            # later.
+            contenders = sort_names(self._queue)[0]
             first = min(self._queue[each.name] for each in contenders)
             self._require(first == token, f"80: {token} holds behind {first}")
         drift = time_ms * DRIFT_PPM_MAX // 1000 + SLACK_US
@@ -141,7 +146,8 @@ class Witness(Audience):
         promised.latest = max(promised.latest, now + time_ms * MS + LATE)
 
     def _look(self) -> None:
-        world, leaders = self._world, self._world.counts["role established"]
+        world = self._world
+        leaders = self._world.counts["role established"]
         excused = LOOK * self._is_troubled() + LATE * (leaders - self._leaders)
         self._leaders = leaders
         for token, promised in self.living.items():
@@ -159,7 +165,7 @@ class Witness(Audience):
 
 
 class Reserving(Locking):
-    """A client locks, or reserves, or gets the latest ticket delivered, often not as the first."""
+    """A workload that locks, reserves, or resumes a reservation from an often redelivered ticket."""
 
     def __init__(self, rng: random.Random, counts: Counter[str], witness: Witness) -> None:
         super().__init__(rng, counts)
@@ -178,7 +184,7 @@ class Reserving(Locking):
                 await super().step(user, zk)
 
     async def _serve_caller(self, zk: client.Client) -> None:
-        """Act as a gateway. The caller may time out or hang up, and may have asked at another."""
+        """Act as an HTTP gateway whose caller may time out, disconnect or retry from another one."""
         self._callers += self.rng.random() < 0.4
         holder = f"caller {self._callers - self.rng.randrange(2)}"
         wait = self.rng.choice((0, 0.02, 0.1, 0.5))
@@ -186,7 +192,8 @@ class Reserving(Locking):
             await zk._reservations.take_for_caller(LOCK, holder, 1, b"", wait=wait)
 
     async def _reserve(self, zk: client.Client) -> None:
-        seconds, timeout = self.rng.choice((1, 1, 3, 4)), self.rng.choice((0, 0.3, None, None))
+        seconds = self.rng.choice((1, 1, 3, 4))
+        timeout = self.rng.choice((0, 0.3, None, None))
         self._ticket = await zk.reserve(LOCK, seconds, timeout=timeout)
 
     @asynccontextmanager
@@ -214,7 +221,10 @@ class Reserving(Locking):
             self.require(more <= 0, f"85: {held.token} counts on {more // MS} ms too much")
 
     async def _write(self, zk: client.Client, held) -> None:
-        """A former block may have the same token, so only the order of events tells it apart."""
+        """Write under the lock, and check that an earlier holder can no longer write.
+
+        Holders of one ticket share a fencing token, so only the order of events distinguishes them.
+        """
         earlier = list(self._late)
         if await self._is_written(zk, held):
             for former in earlier:
@@ -246,8 +256,9 @@ class ReservingRun(LibraryRun):
 
     @staticmethod
     def draw_plan(seed: int) -> Plan:
-        """The seed's run of the library, with more faults, for longer than a reservation lasts."""
-        plan, rng = draw_library_plan(seed), random.Random(f"reservations {seed}")
+        """Extend the seed's library plan with more faults, and run longer than a reservation's TTL."""
+        plan = draw_library_plan(seed)
+        rng = random.Random(f"reservations {seed}")
         faults = attrs.evolve(
             plan.faults,
             access=0,

@@ -11,7 +11,7 @@ from coord.client._requests import returning
 
 
 class RestlessServers(NearServers):
-    """Names any other replica as better, even one that is down or has no leader."""
+    """Always recommends moving to another replica, even one that is down or has no leader."""
 
     is_displaced = True
 

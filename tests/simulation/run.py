@@ -28,7 +28,8 @@ class Run:
 
     def to_the_end(self) -> None:
         """Run; raises Violation, or whatever the code under test raised."""
-        plan, world = self.plan, self.world
+        plan = self.plan
+        world = self.world
         nemesis = Nemesis(world)
         world.run(plan.faulty_ms, lambda: False)
         world.run(2 * plan.faulty_ms, lambda: world.answered >= plan.operations)
@@ -75,7 +76,7 @@ class Run:
         world.counts["premise 32"] += 1
 
     def _bar(self) -> None:
-        """Rule 45."""
+        """Require that every session that has lost its access is evicted (invariant 45)."""
         world = self.world
         self._demand("bring everybody level", self._all_applied)
         self._demand("bar who has lost a right", lambda: not world.history.unbarred())
@@ -100,7 +101,8 @@ class Run:
 
     def _is_settled(self) -> bool:
         """Every member counts with the disk that it has, and nobody else is there."""
-        world, configuration = self.world, self.world.history.configuration
+        world = self.world
+        configuration = self.world.history.configuration
         members = {member.id: member for member in configuration.members}
         return (
             self.world.start_all()  # damage may be found as late as now
@@ -115,7 +117,8 @@ class Run:
 
     def _check_tree(self, number: int) -> None:
         """A replica's whole tree is the model's."""
-        store, model = self.world.hosts[number].life.clients.machine.store, self.world.history.model
+        store = self.world.hosts[number].life.clients.machine.store
+        model = self.world.history.model
         paths = [b"/"]
         for path in paths:
             record = store.get(path)
@@ -138,7 +141,8 @@ class Run:
         return sha256(text.encode()).hexdigest()[:12]
 
     def __str__(self) -> str:
-        plan, world = self.plan, self.world
+        plan = self.plan
+        world = self.world
         return (
             f"{plan.voters}+{plan.observers} {plan.quorums}: {world.answered} operations, "
             f"{len(world.invariants.sequence)} entries, {world.counts['role leader']} leaders, "

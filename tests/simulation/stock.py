@@ -28,7 +28,8 @@ class Stock:
         """A frozen tree, and the log write that must be durable before it is flushed."""
 
     def recovered(self) -> RecoveredState:
-        disk, counts = self._life.host.disk, self._life.host.world.counts
+        disk = self._life.host.disk
+        counts = self._life.host.world.counts
         image = Image(configuration=disk.configuration)
         if not disk.distrust:
             image = disk.check_fit()
@@ -73,7 +74,8 @@ class Stock:
             self._waiting = (handed_out, image)
         if self._waiting is not None and self._waiting[0] <= self._stored:
             image = self._waiting[1]
-            self._waiting, self._is_flushing = None, True
+            self._waiting = None
+            self._is_flushing = True
             life.host.disk_job(self._flushed, life.host.disk.tree, image)
 
     def _is_due(self) -> bool:
@@ -99,7 +101,8 @@ class Stock:
 
     def trim_to(self, lowest_transfer: int | None) -> int:
         """The log is not needed up to this entry."""
-        disk, plan = self._life.host.disk, self._life.host.world.plan
+        disk = self._life.host.disk
+        plan = self._life.host.world.plan
         if disk.distrust:
             return 0  # another tree may begin anywhere in the log
         applied = self._life.replica.applied.index

@@ -13,13 +13,13 @@ from tests.support.commands import run_python
 pytestmark = pytest.mark.short
 
 
-def test_a_seed_keeps_every_rule_and_ends_with_everything_at_work():
+def test_a_simulated_run_keeps_all_invariants_and_recovers_after_its_faults():
     run = Run.of(2)  # repeat with: python -m tests.simulation --seeds 2:3
     run.to_the_end()
     assert run.world.answered >= 200
 
 
-def test_a_seed_that_changes_users_bars_sessions_while_a_replica_lags():
+def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
     run = Run.of(22176)
     run.to_the_end()
     met = {name for name, count in run.world.counts.items() if count}
@@ -28,14 +28,14 @@ def test_a_seed_that_changes_users_bars_sessions_while_a_replica_lags():
 
 
 @needs_device
-def test_a_holder_that_is_evicted_gives_up_before_its_lock_passes_on():
+def test_an_evicted_holder_gets_lock_lost_before_another_client_acquires_the_lock():
     run = LibraryRun.of(20)
     run.to_the_end()
     assert run.world.counts["access: a holder is changed"] > 0 < run.world.counts["raised LockLost"]
 
 
-def test_a_seed_has_one_trace_whatever_strings_hash_to_and_compiled_or_not():
-    """The other process runs the compiled modules, where there are any."""
+def test_a_seeds_trace_is_independent_of_the_hash_seed_and_of_compilation():
+    """This process runs the sources. The subprocess runs compiled modules if they are built."""
     run = Run.of(16, is_traced=True)
     run.to_the_end()
     command = ("-m", "tests.simulation", "--only", "protocol", "--seeds", "16:17", "--trace")
@@ -48,7 +48,7 @@ def test_a_seed_has_one_trace_whatever_strings_hash_to_and_compiled_or_not():
 
 @needs_device
 @pytest.mark.parametrize("seed", range(len(PROGRAMS)))
-def test_each_program_keeps_its_rules_while_real_storage_loses_power(seed):
+def test_each_recipe_keeps_its_invariants_through_power_cuts_on_real_storage(seed):
     run = LibraryRun.of(seed)  # repeat with: python -m tests.simulation --only library --seeds A:B
     run.to_the_end()
     assert run.world.counts["fault power cut"]
@@ -56,7 +56,7 @@ def test_each_program_keeps_its_rules_while_real_storage_loses_power(seed):
 
 
 @needs_device
-def test_the_programs_keep_their_rules_while_their_clients_move():
+def test_recipes_keep_their_invariants_while_clients_move_between_replicas():
     moves = 0
     for seed in range(len(PROGRAMS), 2 * len(PROGRAMS), 3):
         run = LibraryRun.of(seed)
@@ -67,14 +67,14 @@ def test_the_programs_keep_their_rules_while_their_clients_move():
 
 @needs_device
 @pytest.mark.parametrize("seed", [4, 5])
-def test_reservations_keep_their_time_while_clocks_jump(seed):
+def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
     run = ReservingRun.of(seed)
     run.to_the_end()
     assert run.world.counts["fault clock jump"] > 0 < run.world.counts["premise 81"]
 
 
 @needs_device
-def test_a_run_with_real_storage_and_both_flavours_replays_exactly():
+def test_a_run_with_real_storage_and_trio_and_asyncio_clients_replays_exactly():
     run = LibraryRun.of(3, is_traced=True)
     run.to_the_end()
     command = ("-m", "tests.simulation", "--only", "library", "--seeds", "3:4", "--trace")
@@ -83,7 +83,7 @@ def test_a_run_with_real_storage_and_both_flavours_replays_exactly():
     assert run_python(*command, PYTHONHASHSEED="1").splitlines()[: len(lines)] == lines
 
 
-def test_leaders_hand_over_for_sites_and_for_slow_links_under_faults():
+def test_leadership_moves_to_a_preferred_site_and_away_from_slow_links_under_faults():
     faults = Faults(loss=0.01, duplicates=0.05, resign=1500, bounce=3000, slow_links=1500)
     plan = attrs.evolve(
         Run.draw_plan(2),

@@ -18,10 +18,11 @@ class Warden(SimulatedClient):
         super().__init__(world, 0, (CREDENTIAL,))
 
     def _work(self) -> None:
-        """Add the users that are missing; else make one change now and then."""
+        """Add any missing users, make one random access change, and schedule the next call."""
         if self.is_dead:
             return
-        world, rules = self._world, self._world.history.access.now
+        world = self._world
+        rules = self._world.history.access.now
         missing = [name for name in (STEADY, *TEAMS) if not rules.passwords_of(name)]
         if self.is_idle:
             for name in missing:
@@ -33,7 +34,8 @@ class Warden(SimulatedClient):
 
     def _draw(self, rules) -> None:
         rng = self._world.random
-        name, revocable = rng.choice(TEAMS), sorted(g for g in rules.grants if g[0] != STEADY)
+        name = rng.choice(TEAMS)
+        revocable = sorted(g for g in rules.grants if g[0] != STEADY)
         match rng.randrange(10 if rules.mode == "closed" else 20):
             case 0:
                 self._change(UserAction.REMOVE, self._starve() or name)
@@ -53,7 +55,10 @@ class Warden(SimulatedClient):
                 self._send(OpCode.RECONFIG, wanted)
 
     def _starve(self) -> str:
-        """Let a client only ping, at a replica that lags for over two timeouts; return its user."""
+        """Make a client's replica lag for over two session timeouts, while the client only pings.
+
+        Return the client's user name, or "" if no client is suitable.
+        """
         world = self._world
         spared = (None, world.leader, self.replica)
         victims = [it for it in world.clients if it.team in TEAMS and it.replica not in spared]

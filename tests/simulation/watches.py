@@ -8,8 +8,10 @@ from coord.wire.records import Acl, Id
 from tests.simulation.invariants import Violation, require
 from tests.simulation.model import Model, ZnodeState, permits
 
-CREATED, DELETED = int(EventType.NODE_CREATED), int(EventType.NODE_DELETED)
-CHANGED, CHILDREN = int(EventType.NODE_DATA_CHANGED), int(EventType.NODE_CHILDREN_CHANGED)
+CREATED = int(EventType.NODE_CREATED)
+DELETED = int(EventType.NODE_DELETED)
+CHANGED = int(EventType.NODE_DATA_CHANGED)
+CHILDREN = int(EventType.NODE_CHILDREN_CHANGED)
 HEARD = {
     "data": frozenset({CREATED, DELETED, CHANGED}),
     "exist": frozenset({CREATED, DELETED, CHANGED}),
@@ -30,7 +32,7 @@ class ClientWatches:
         """By kind and path: the state from which on a change is due to be told."""
         self._caught_up: list[tuple[str, int]] = []
         self.may_be_silent = False
-        """A closing session is not barred for a watch that has lost its grant: it just ends."""
+        """True while the session closes: a watch that has lost its grant may then drop events."""
 
     def add(self, kind: str, path: str, zxid: int) -> None:
         """A read with a watch was answered: it holds from that state on."""
@@ -41,7 +43,8 @@ class ClientWatches:
         self.set.setdefault((kind, path), zxid)
 
     def told(self, event: Notification) -> None:
-        path, its_type = event.event.path or "", event.event.event_type
+        path = event.event.path or ""
+        its_type = event.event.event_type
         if event.zxid == CAUGHT_UP:
             self._caught_up.append((path, its_type))
             return
@@ -90,7 +93,8 @@ class ClientWatches:
 
     def set_again(self, since: int, zxid: int) -> None:
         """setWatches, which named `since`, was answered in the state `zxid`."""
-        told, self._caught_up = self._caught_up, []
+        told = self._caught_up
+        self._caught_up = []
         due: list[tuple[str, int]] = []
         for kind, path in list(self.set):
             state = self._model.at(path, zxid)

@@ -86,7 +86,8 @@ class Workload:
 
     def _create(self) -> Draw:
         opcode = self._random.choice((OpCode.CREATE, OpCode.CREATE2))
-        path, flags = self._path(), self._random.choice(FLAGS)
+        path = self._path()
+        flags = self._random.choice(FLAGS)
         if path in PARENTS or path == ONLY_CHILD:
             flags = CreateFlag.PERSISTENT
         return opcode, r.CreateRequest(path, self._data(), self._acl(), flags)

@@ -58,7 +58,8 @@ class World:
         self.genesis = jute.encode(settings)
         self.invariants = Invariants(self.counts)
         self.history = ObservedHistory(self)
-        lock = f"/b{LOCK}" if plan.faults.access else LOCK  # where teams have grants
+        # With access control, put the lock in a subtree for which teams get grants.
+        lock = f"/b{LOCK}" if plan.faults.access else LOCK
         self.workload = Workload(self.random, syncs=1 if plan.is_fast else 6, lock=lock)
         self.network = SimulatedNetwork(self)
         self.answered = 0

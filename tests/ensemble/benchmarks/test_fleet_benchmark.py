@@ -1,4 +1,4 @@
-"""The benchmark of a fleet gets its clients in, and judges their rate of admission."""
+"""The fleet benchmark connects its clients, and computes how fast the servers admit them."""
 
 from benchmarks.fleet.events import admission_rates
 from benchmarks.fleet.generator import LoadGenerator, generating
@@ -6,7 +6,7 @@ from benchmarks.fleet.servers import FLEET, OFFENDER, serving
 from tests.support.processes import PATIENCE_S, wait_for
 
 
-def test_clients_read_and_come_back_and_a_runaway_writer_fills_the_log(tmp_path):
+def test_fleet_clients_read_and_reconnect_and_a_runaway_writer_grows_the_log(tmp_path):
     with serving("coord", tmp_path) as servers:
         with generating(servers.team(FLEET)) as clients:
             clients.call(LoadGenerator.add_readers)

@@ -1,4 +1,4 @@
-"""`benchmarks sites` delays every packet between sites, and notices a displaced program."""
+"""`benchmarks sites` delays packets between sites, and detects a client at a far server."""
 
 import socket
 import time
@@ -26,7 +26,7 @@ def test_the_tcp_handshake_takes_a_round_trip_between_the_sites():
                     assert time.monotonic() - begun >= round_trip_s
 
 
-def test_one_program_that_stays_at_a_far_server_misses_the_target():
+def test_one_client_left_at_a_far_server_fails_the_latency_target():
     def locks(*in_a):
         return Measurement(1, {LOCK: {"A": list(in_a), "B": [90.0]}})
 

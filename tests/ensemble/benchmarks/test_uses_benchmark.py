@@ -1,4 +1,4 @@
-"""`benchmarks uses` measures every peer, judges by plain calls, and notices a second holder."""
+"""`benchmarks uses` measures each system against a baseline, and detects two lock holders."""
 
 import json
 import os
@@ -55,7 +55,7 @@ def test_a_peer_is_measured_beside_coord(tmp_path, library):
     assert all(each["value"] > 0 for row in rows.values() for each in row["figures"].values())
 
 
-def test_both_locks_are_measured_with_a_timeout_and_zookeepers_version_is_named(tmp_path):
+def test_locks_with_a_timeout_are_measured_and_zookeepers_version_is_printed(tmp_path):
     if reason := uses.MISSING["zookeeper"]():
         pytest.skip(reason)
     rows, printed = run(tmp_path, "--peers", "zookeeper", "--rows", "timeout")
@@ -126,7 +126,7 @@ def test_holds_may_touch_but_not_overlap():
     ("plain", "ours", "wanted", "is_met"),
     [(900, 169, 1.7, False), (900, 171, 1.7, True), (150, 119, 1.2, False), (150, 121, 1.2, True)],
 )
-def test_no_goal_asks_for_more_than_four_fifths_of_plain_calls(plain, ours, wanted, is_met):
+def test_a_target_rate_is_capped_at_80_percent_of_the_baseline(plain, ours, wanted, is_met):
     line, found = verdict(ROWS["one"], {PLAIN: plain, Coord.label: ours, Kazoo.label: 100})
     assert f"wanted: {wanted:.2f}" in line
     assert found == is_met

@@ -101,7 +101,8 @@ def rest_of(process):
     ],
 )
 def test_no_descendant_runs_beside_the_next_holder(brisk, tmp_path, victim, number, status):
-    file, path = tmp_path / "held", f"/{tmp_path.name}"
+    file = tmp_path / "held"
+    path = f"/{tmp_path.name}"
     words = "lock", f"--hosts={brisk.hosts}", "--session-timeout=8", "--layout=kazoo", path
     with blocking.connect(brisk.hosts) as zk, fleeing(file, *words) as (holder, guardian, command):
         if victim == "znode":
@@ -148,15 +149,18 @@ if not os.fork():
     time.sleep(300)
 os.read(sent, 1)
 """
-"""Leaves a child behind, which signals the guardian at once."""
+"""A command that starts a background child, which at once signals coord's guardian process."""
 SLOW_FORKS = "strace", "-fD", "-o/dev/null", "-etrace=clone", "-einject=clone:delay_exit=2000000"
-"""Each child runs 2 s ahead of its parent."""
+"""strace delays the return of each fork by 2 s in the parent, so the child runs first."""
 
 
 @pytest.mark.skipif(strace_missing() is not None, reason=str(strace_missing()))
 @pytest.mark.parametrize(("name", "status"), [("KILL", 69), ("STOP", 0)])
-def test_a_command_counts_as_started_before_its_guardian_says_so(brisk, tmp_path, name, status):
-    file, path = tmp_path / "held", f"/{tmp_path.name}"
+def test_a_signal_before_the_guardian_reports_the_start_treats_the_command_as_running(
+    brisk, tmp_path, name, status
+):
+    file = tmp_path / "held"
+    path = f"/{tmp_path.name}"
     words = "lock", f"--hosts={brisk.hosts}", LONG, "--at-least=5m", path, "--", sys.executable
     command = [*SLOW_FORKS, *COORD, *words, "-ISc", HASTY, str(file), f"SIG{name}"]
     with Background(command, env=ENVIRONMENT) as holder:
@@ -166,13 +170,16 @@ def test_a_command_counts_as_started_before_its_guardian_says_so(brisk, tmp_path
 
 
 WITHOUT_KILL = "setpriv", "--bounding-set=-kill", "--inh-caps=-kill"
-"""Root without this capability may signal only root, as an ordinary user may only itself."""
+"""Drops CAP_KILL, so that root cannot signal other users' processes, like an ordinary user."""
 FOREIGN = "setpriv --reuid=65534 {} sh -c 'echo $$; read line <&3'"
 
 
 @contextmanager
 def with_a_foreign_process(script, *words):
-    """Yield `coord`, and the id of a process of another user that lives until the input ends."""
+    """Yield the `coord` process and the pid of a descendant that runs as another user.
+
+    The descendant exits when standard input is closed.
+    """
     if os.geteuid() or run("sh", "-c", f"{' '.join(WITHOUT_KILL)} setpriv --reuid=1 true").stderr:
         pytest.skip("only root can start a process of another user")
     command = [*WITHOUT_KILL, *COORD, *words, "--", "sh", "-c", f"exec 3<&0; {script}"]
@@ -190,14 +197,17 @@ def with_a_foreign_process(script, *words):
     ],
     ids=["ended", "killed", "left in the group"],
 )
-def test_the_lock_is_kept_for_a_process_of_another_user(brisk, tmp_path, script, number, status):
+def test_the_lock_stays_held_while_an_unkillable_child_of_another_user_runs(
+    brisk, tmp_path, script, number, status
+):
     path = f"/{tmp_path.name}"
     words = "lock", f"--hosts={brisk.hosts}", "--session-timeout=8", path
     with blocking.connect(brisk.hosts) as zk, with_a_foreign_process(script, *words) as both:
         holder, pid = both
         holder.send_signal(number)
         assert f"may not signal process {pid} (sh)" in holder.stderr.readline()
-        with pytest.raises(TimeoutError), zk.lock(path, timeout=14):  # beyond the session
+        # Wait longer than the session timeout.
+        with pytest.raises(TimeoutError), zk.lock(path, timeout=14):
             pass
         holder.stdin.close()
         with zk.lock(path):
@@ -211,7 +221,7 @@ def test_the_guardian_of_a_killed_holder_does_not_claim_to_keep_a_reservation(br
         assert f"no lock is kept for it: end process {pid} (sh)" in holder.stderr.readline()
 
 
-def test_a_daemon_of_another_user_holds_nothing(brisk):
+def test_a_daemonized_child_of_another_user_does_not_keep_the_lock(brisk):
     script = f"trap 'exit 0' USR1; {FOREIGN.format('setsid')} & wait"
     with with_a_foreign_process(script, "lock", f"--hosts={brisk.hosts}", "/other") as both:
         holder, pid = both
@@ -219,7 +229,7 @@ def test_a_daemon_of_another_user_holds_nothing(brisk):
         assert (holder.wait(PATIENCE_S), Path(f"/proc/{pid}").exists()) == (0, True)
 
 
-def test_watch_names_a_process_that_its_signal_did_not_reach(brisk):
+def test_watch_reports_a_child_process_that_it_may_not_signal(brisk):
     script = f"exec 3</proc/$PPID/fd/0; {FOREIGN.format('')} & wait"
     with with_a_foreign_process(script, "watch", f"--hosts={brisk.hosts}", "/") as (watch, pid):
         watch.terminate()
@@ -298,7 +308,8 @@ def test_the_guardian_of_a_killed_holder_closes_its_session(ensemble, base):
 
 @pytest.mark.parametrize("login", ["sasl:bob:secret", "digest:ann:secret"])
 def test_the_guardian_closes_a_session_that_needs_tls_and_a_login(tmp_path, login):
-    authority, (port,) = Authority(tmp_path), reserve_ports(1)
+    authority = Authority(tmp_path)
+    (port,) = reserve_ports(1)
     certificate, key = map(str, authority.sign("both"))
     files = {"tls_certificate": certificate, "tls_key": key, "tls_authority": str(authority.path)}
     settings = files | {

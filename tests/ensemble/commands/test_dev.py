@@ -129,7 +129,7 @@ def has_gateway(port):
     return run("curl", "-f", "--noproxy", "*", f"127.0.0.1:{port}/v1/health").returncode == 0
 
 
-def test_the_gateway_serves_once_it_is_printed_whatever_client_settings_are_set():
+def test_the_gateway_is_ready_when_its_url_is_printed_despite_client_settings():
     port = dev_port(1)
     with dev(port, COORD_TLS="true") as lines:
         assert lines[-2] == f"HTTP: http://127.0.0.1:{port + HTTP_OFFSET}"
@@ -161,7 +161,7 @@ def test_a_gateway_that_cannot_start_ends_dev_only_if_it_was_asked_for(tmp_path)
 
 
 @pytest.mark.parametrize("offset", [HTTP_OFFSET, CONSOLE_OFFSET], ids=["clients", "console"])
-def test_the_gateway_gives_its_port_to_a_second_dev_and_moves(offset):
+def test_the_gateway_moves_to_another_port_when_a_second_dev_needs_its_port(offset):
     port = dev_port(1, ensembles=3)
     with start_coord("dev", "--replicas=1", f"--port={port}") as first:
         lines = iter(first.stdout or ())
@@ -174,7 +174,7 @@ def test_the_gateway_gives_its_port_to_a_second_dev_and_moves(offset):
         assert first.wait(PATIENCE_S) == 0
 
 
-def test_a_command_gets_a_gateway_only_if_it_asks():
+def test_dev_with_a_child_command_starts_a_gateway_only_on_request():
     port = dev_port(1)
     url = f"http://127.0.0.1:{port + HTTP_OFFSET}"
     script = f'echo "$COORD_HTTP"; curl -sf --noproxy "*" -o /dev/null {url}/v1/health'

@@ -42,7 +42,7 @@ PUBLIC = {
 
 @pytest.fixture
 def tmp_path():
-    """Started by root, the entry point becomes a user who cannot enter pytest's folders."""
+    """Use a world-writable folder: the entry point drops root, and cannot enter pytest's own."""
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         os.chmod(folder, 0o777)
         umask = os.umask(0o022)
@@ -54,7 +54,8 @@ class Container:
     """The volumes and variables of one service."""
 
     def __init__(self, folder, written=None, **variables):
-        self.folder, (self.port, admin, self.peer) = folder, reserve_ports(3)
+        self.folder = folder
+        (self.port, admin, self.peer) = reserve_ports(3)
         self.hosts = f"127.0.0.1:{self.port}"
         for name in ("data", "datalog", "conf"):
             (folder / name).mkdir(parents=True)
@@ -81,7 +82,8 @@ class Container:
 
     @contextmanager
     def started(self):
-        log, environment = self.folder / "log", ENVIRONMENT | self.variables
+        log = self.folder / "log"
+        environment = ENVIRONMENT | self.variables
         with (
             log.open("w") as file,
             Background([*START, *CMD], env=environment, stderr=file) as self.process,
@@ -153,7 +155,8 @@ def test_later_starts_keep_new_writes_and_refuse_files_that_have_changed(written
     with container.client() as zk:
         zk.set("/app/rate", b"8")
     (log,) = (tmp_path / "datalog/version-2").iterdir()
-    content, times = log.read_bytes(), log.stat()
+    content = log.read_bytes()
+    times = log.stat()
     log.write_bytes(content[:-1] + b"\1")  # ZooKeeper writes into a log of its final size
     os.utime(log, ns=(times.st_atime_ns, times.st_mtime_ns))
     assert f"({'dataLogDir/' + log.name} differs)" in container.refusal()
@@ -242,7 +245,8 @@ def test_a_command_of_coord_or_another_program_runs_as_given(tmp_path):
 
 
 def test_the_image_serves_its_own_file_and_never_starts_empty_beside_its_own_volume(tmp_path):
-    (port, peer), file = reserve_ports(2), tmp_path / "coord.toml"
+    (port, peer) = reserve_ports(2)
+    file = tmp_path / "coord.toml"
     setup = f"""import coord.cli.serve.entrypoint as it, pathlib
 it.OWN_FILE, it.OWN_VOLUME = pathlib.Path("{file}"), pathlib.Path("{tmp_path}")"""
     variables = Container(tmp_path / "unused").variables
@@ -269,7 +273,8 @@ def test_the_image_is_built_with_the_history_that_names_its_commit():
 def test_the_manifests_gateway_starts_and_passes_its_probes(tmp_path):
     *_, deployment = yaml.safe_load_all((DEPLOYMENT / "kubernetes.yaml").read_text())
     (pod,) = deployment["spec"]["template"]["spec"]["containers"]
-    container, place = Container(tmp_path), f"127.0.0.1:{reserve_ports(1)[0]}"
+    container = Container(tmp_path)
+    place = f"127.0.0.1:{reserve_ports(1)[0]}"
     command = [*START, *pod["args"], f"--hosts={container.hosts}", f"--listen={place}"]
 
     def passes(probe):

@@ -1,6 +1,6 @@
-"""Each command for clients, as on Windows and with an output that fails.
+"""Run every client command under simulated Windows, and with broken standard streams.
 
-The commands are found in the program, and get their words by the names of their arguments.
+The tests discover the commands from the CLI, and choose sample values by the arguments' names.
 """
 
 import os
@@ -49,7 +49,8 @@ OWN_WORDS = {
 def commands(group=main, above=""):
     context = click.Context(group)
     for name in group.list_commands(context):
-        if above or name not in {*NEED_UNIX, "http"}:  # a server, which never ends
+        # Skip Unix-only commands, and `coord http`, which is a server and never exits.
+        if above or name not in {*NEED_UNIX, "http"}:
             command = group.get_command(context, name)
             if isinstance(command, click.Group):
                 yield from commands(command, f"{above}{name} ")
@@ -95,14 +96,14 @@ def run(coord, base, tmp_path):
 
 
 @each_command
-def test_it_runs_on_windows(run, tmp_path, name):
+def test_each_client_command_runs_on_simulated_windows(run, tmp_path, name):
     done = run(line_of(name, COMMANDS[name]), **environment_like("win32", tmp_path))
     assert done.returncode in (0, 1), done.stderr
     assert all(line.startswith("coord: ") for line in done.stderr.splitlines()), done.stderr
 
 
 @each_command
-def test_a_full_output_takes_one_line(run, name):
+def test_stdout_on_a_full_disk_gives_a_one_line_error(run, name):
     done = run(line_of(name, COMMANDS[name]), ">/dev/full")
     assert done.returncode in (0, 1, 2)
     assert all(line.startswith("coord: ") for line in done.stderr.splitlines()), done.stderr
@@ -111,11 +112,11 @@ def test_a_full_output_takes_one_line(run, name):
 @pytest.mark.parametrize(
     "line", ["get {base}", "ls /", "locks {base}", "config apply --dry-run folder {base}"]
 )
-def test_a_script_may_close_the_output_and_take_only_the_status(run, line):
+def test_the_exit_status_is_still_usable_when_stdout_is_closed(run, line):
     assert run(line, ">&-").returncode == 0
 
 
-def test_a_closed_input_answers_a_question_with_no(run):
+def test_closed_stdin_declines_a_confirmation_prompt(run):
     done = run("config apply folder {base}", "<&-")
     assert (done.returncode, done.stderr[-23:]) == (1, "In a script, add --yes\n")
 
@@ -123,7 +124,9 @@ def test_a_closed_input_answers_a_question_with_no(run):
 @pytest.mark.parametrize("line", ["watch {base}", "watch --json {base}", "shell -- get {base}"])
 @pytest.mark.parametrize("redirection", [">/dev/full", ">&-"])
 @pytest.mark.parametrize("unbuffered", ["", "1"])
-def test_a_result_that_cannot_be_written_is_a_failure(run, line, redirection, unbuffered):
+def test_a_command_fails_if_it_cannot_write_its_result_to_stdout(
+    run, line, redirection, unbuffered
+):
     done = run(line, redirection, PYTHONUNBUFFERED=unbuffered)
     (said,) = done.stderr.splitlines()
     assert (done.returncode, said[:38]) == (1, "coord: cannot write to standard output")
@@ -132,7 +135,7 @@ def test_a_result_that_cannot_be_written_is_a_failure(run, line, redirection, un
 @pytest.mark.parametrize(
     "line", ["watch {base}", "shell -- get {base}", "config diff folder {base}"]
 )
-def test_a_reader_that_has_left_ends_a_command_silently(run, line):
+def test_a_broken_pipe_ends_a_command_without_an_error_message(run, line):
     reading, writing = os.pipe()
     os.close(reading)
     with open(writing, "wb") as pipe:
@@ -143,5 +146,7 @@ def test_a_reader_that_has_left_ends_a_command_silently(run, line):
 @pytest.mark.parametrize("redirection", [">/dev/full 2>&1", ">&- 2>&-"])
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 @pytest.mark.parametrize("line", ["watch --once {base}/none -- true", "lock {base} -- true"])
-def test_a_command_that_at_most_warns_needs_no_output(run, line, redirection, unbuffered):
+def test_a_command_that_prints_no_result_succeeds_with_unwritable_output(
+    run, line, redirection, unbuffered
+):
     assert run(line, redirection, PYTHONUNBUFFERED=unbuffered).returncode == 0

@@ -33,7 +33,7 @@ systemctl() {
 """
 
 
-def test_the_commands_found_a_closed_ensemble_with_a_user_and_a_history(tmp_path):
+def test_the_install_guide_creates_an_ensemble_with_access_control_a_user_and_history(tmp_path):
     probe = "ip link add switch type bridge && ip link add to1 type veth peer name eth0"
     if shutil.which("ip") is None or run(*ALONE, "sh", "-c", probe).returncode:
         pytest.skip("no network of namespaces can be made")

@@ -66,7 +66,9 @@ def test_the_command_finds_its_token_and_the_znode_to_check(coord, base, tmp_pat
 
 
 @pytest.mark.parametrize("ending", ["exit 0", "exit 3", "kill -KILL $PPID"])
-def test_at_least_keeps_a_late_host_from_repeating_the_job(coord, base, ending):
+def test_lock_with_the_at_least_option_keeps_a_late_host_from_repeating_the_job(
+    coord, base, ending
+):
     typed = ["lock", "--hosts", coord.hosts, f"{base}/job", "--skip", "--at-least", "5m", "--"]
     began = time.monotonic()
     first, late = [run_coord(*typed, "sh", "-c", f"echo ran; {ending}") for _ in range(2)]
@@ -76,7 +78,7 @@ def test_at_least_keeps_a_late_host_from_repeating_the_job(coord, base, ending):
     assert began + 300 - time.monotonic() <= holder.seconds_left <= 301
 
 
-def test_a_job_that_outlasts_at_least_holds_until_it_ends(coord, base):
+def test_a_job_longer_than_its_at_least_duration_keeps_the_lock_until_it_exits(coord, base):
     path = f"{base}/job"
     again = f"sleep 3; {sys.executable} -m coord lock --no-wait {path} -- true"
     assert status_of(coord.hosts, path, again, at_least=1) == 75

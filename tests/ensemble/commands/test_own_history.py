@@ -163,7 +163,7 @@ def three(tmp_path):
 
 
 @pytest.mark.parametrize("by_snapshot", [False, True])
-def test_every_replica_forgets_also_one_that_was_down(three, by_snapshot):
+def test_history_forget_reaches_every_replica_including_one_that_was_down(three, by_snapshot):
     up = three.hosts_of([1, 2])
     with client.blocking.connect(up) as zk:
         zk.put("/app/db", b"the-password")
@@ -188,7 +188,7 @@ def test_every_replica_forgets_also_one_that_was_down(three, by_snapshot):
         assert (done.returncode, "forgotten" in done.stderr) == (1, True), done.stderr
 
 
-def test_forget_says_if_the_caller_may_not_remove_all(servers, zk, monkeypatch):
+def test_history_forget_reports_entries_that_the_caller_may_not_remove(servers, zk, monkeypatch):
     zk.create("/forget")
     zk.create("/forget/ann", b"secret", acl=ONLY_ANN)
     assert "NoAuth" in history(servers.hosts, "forget /forget/ann -y").stderr
@@ -199,7 +199,7 @@ def test_forget_says_if_the_caller_may_not_remove_all(servers, zk, monkeypatch):
     assert history(servers.hosts, "forget /forget -r -y").returncode == 0
 
 
-def test_forget_says_if_it_finds_nothing_or_omits_the_znodes_below(servers, zk):
+def test_history_forget_reports_when_nothing_matches_or_descendants_are_left(servers, zk):
     zk.put_many({"/typo/db.yaml": b"secret", "/typo/gone/db.yaml": b"secret"})
     zk.delete("/typo/gone", recursive=True)
     for words, is_found, is_warned in (
@@ -222,7 +222,7 @@ class OldKeepers(OldEnsemble):
         return super().settings(replica) | {"history": True}
 
 
-def test_after_an_upgrade_only_a_path_in_the_older_history_drops_it(tmp_path):
+def test_forget_drops_the_pre_upgrade_history_only_if_it_contains_the_path(tmp_path):
     if not has(WITH_FOLLOWED_BACKUP):
         pytest.skip(f"this clone has no history: {WITH_FOLLOWED_BACKUP} is not in it")
     with OldKeepers(tmp_path / "run", unpack(WITH_FOLLOWED_BACKUP, tmp_path / "old")) as old:
@@ -245,13 +245,14 @@ def test_after_an_upgrade_only_a_path_in_the_older_history_drops_it(tmp_path):
         assert "was dropped" not in history(old.hosts, "forget /app/db.yaml -y").stderr
 
 
-def test_a_replica_that_has_lost_its_history_leaves_the_answer_to_the_others(three):
+def test_a_history_query_uses_other_replicas_when_one_has_lost_its_history(three):
     with client.blocking.connect(three.hosts) as zk:
         zk.put("/app", b"first")
         zk.set("/app", b"second")
     for replica in (1, 2):
         listed(three.hosts_of([replica]), "/app")  # waits until the history has all writes
-        file, own = str(three.folder / f"{replica}.backup"), three.hosts_of([replica])
+        file = str(three.folder / f"{replica}.backup")
+        own = three.hosts_of([replica])
         assert coord_here("backup", file, "--hosts", own).returncode == 0  # forces a checkpoint
         three.kill(replica)
         shutil.rmtree(next(three.processes[replica].folder.glob("**/history")))

@@ -1,4 +1,4 @@
-"""Releases have names and messages, and a revert undoes each whole."""
+"""Configuration releases have names and messages, and a revert undoes a whole release."""
 
 import json
 from datetime import timedelta
@@ -39,7 +39,7 @@ def coord(servers, zk, tmp_path):
 
 @pytest.fixture
 def apply(coord, zk, tmp_path_factory):
-    """Publish files at /app, and return the name under which a reader knows them."""
+    """Return a function that publishes files at /app and returns the release's name."""
 
     def run(files, *words):
         write(folder := tmp_path_factory.mktemp("files"), files)
@@ -56,7 +56,7 @@ def name_at(zk):
         return str(config.release)
 
 
-def test_releases_are_listed_with_name_and_message_and_a_name_brings_one_back(coord, apply, zk):
+def test_history_lists_release_names_and_messages_and_revert_accepts_a_name(coord, apply, zk):
     first = apply({"a": b"1", "db/b": b"1"}, "--message", "begin\x1b")
     second = apply({"a": b"2", "c": b"1"})
     third = apply({"a": b"3", "c": b"1"}, "-m", "Grüße")
@@ -89,7 +89,7 @@ RECIPES = {
 
 
 @pytest.mark.parametrize("recipe", RECIPES)
-def test_a_revert_skips_and_leaves_what_a_lock_has_written(coord, apply, zk, recipe):
+def test_a_revert_leaves_the_znodes_of_locks_untouched(coord, apply, zk, recipe):
     apply({"rate": b"5"})
     apply({"rate": b"5000", "new/file": b"1"})
     with RECIPES[recipe](zk):
@@ -99,7 +99,9 @@ def test_a_revert_skips_and_leaves_what_a_lock_has_written(coord, apply, zk, rec
     assert zk.get("/app/rate", sync=True).data == b"5"
 
 
-def test_a_locks_folder_stays_after_the_history_has_discarded_the_lock(servers, coord, apply, zk):
+def test_a_revert_keeps_a_locks_parent_znode_after_the_lock_is_evicted_from_history(
+    servers, coord, apply, zk
+):
     apply({"rate": b"5"})
     apply({"rate": b"5000"})
     with zk.lock("/app/locks/job", layout="kazoo"):
@@ -112,7 +114,7 @@ def test_a_locks_folder_stays_after_the_history_has_discarded_the_lock(servers, 
     assert zk.exists("/app/locks/job")
 
 
-def test_a_revert_skips_and_leaves_kazoos_lease(servers, coord, apply, zk, tmp_path):
+def test_a_revert_leaves_a_kazoo_lease_untouched(servers, coord, apply, zk, tmp_path):
     apply({"rate": b"5"})
     apply({"rate": b"5000"})
     kazoo = KazooClient(f"{servers.hosts}/{tmp_path.name}")
@@ -127,7 +129,7 @@ def test_a_revert_skips_and_leaves_kazoos_lease(servers, coord, apply, zk, tmp_p
     assert zk.get("/app/rate", sync=True).data == b"5"
 
 
-def test_a_file_above_a_lease_is_deleted_only_after_the_lease_is_released(coord, apply, zk):
+def test_an_ancestor_of_a_lease_is_deleted_only_after_the_lease_is_released(coord, apply, zk):
     name = apply({"rate": b"5"})
     apply({"rate": b"5000", "job": b"1"})
     with zk.lease("/app/job/lease", 3600):
@@ -138,7 +140,7 @@ def test_a_file_above_a_lease_is_deleted_only_after_the_lease_is_released(coord,
 
 
 @pytest.mark.parametrize("lock", ["/app/count", "/app/count/locks/job"])
-def test_a_number_that_a_locks_holder_has_written_is_undone(coord, apply, zk, lock):
+def test_a_revert_undoes_a_numeric_value_written_by_a_lock_holder(coord, apply, zk, lock):
     apply({"rate": b"5", "count": b""})
     apply({"rate": b"6", "count": b""})
     with zk.lock(lock):
@@ -148,14 +150,14 @@ def test_a_number_that_a_locks_holder_has_written_is_undone(coord, apply, zk, lo
     assert zk.get("/app/rate").data == b"6"
 
 
-def test_a_release_of_one_empty_file_is_undone(coord, apply, zk):
+def test_a_release_of_one_empty_file_can_be_reverted(coord, apply, zk):
     name = apply({"rate": b"5"})
     apply({"rate": b"5", "maintenance": b""})
     coord("history", "revert", "/app", "-r", "--yes")
     assert name_at(zk) == name
 
 
-def test_the_name_of_one_value_brings_back_no_child(coord, zk):
+def test_reverting_to_the_release_name_of_a_single_value_restores_no_children(coord, zk):
     zk.put_many({"/app": b'{"rate": 1}', "/app/child": b"1"})
     name = name_at(zk)
     zk.put_many({"/app": b'{"rate": 2}', "/app/child": b"2"})
@@ -164,7 +166,7 @@ def test_the_name_of_one_value_brings_back_no_child(coord, zk):
 
 
 @pytest.mark.parametrize("path", ["/app", "/app/big"])
-def test_a_release_of_several_transactions_is_undone_whole_and_so_is_its_undo(
+def test_a_multi_transaction_release_and_its_revert_are_each_reverted_completely(
     coord, apply, zk, path
 ):
     names = [apply({f"big/{n}": letter * 400_000 for n in "abc"}) for letter in (b"x", b"y")]
@@ -174,7 +176,9 @@ def test_a_release_of_several_transactions_is_undone_whole_and_so_is_its_undo(
 
 
 @pytest.mark.parametrize("is_whole", [True, False])
-def test_a_recursive_delete_is_undone_whole(coord, apply, zk, monkeypatch, is_whole):
+def test_one_revert_restores_everything_that_a_recursive_delete_removed(
+    coord, apply, zk, monkeypatch, is_whole
+):
     name = apply({"a": b"1"} | {f"d/{n}": b"1" for n in range(20)})
     if not is_whole:
         monkeypatch.setattr("coord.client._requests.subtree_delete.FRAME_BYTES_MAX", 100)
@@ -184,7 +188,7 @@ def test_a_recursive_delete_is_undone_whole(coord, apply, zk, monkeypatch, is_wh
     assert name_at(zk) == name
 
 
-def test_a_subtree_with_a_lock_in_use_is_deleted_at_once_too(coord, apply, zk):
+def test_a_recursive_delete_is_atomic_even_if_the_subtree_has_a_lock_in_use(coord, apply, zk):
     apply({"a": b"1", "d/b": b"1"})
     zk.create(f"/app/lock/{'a' * 32}__lock__", ephemeral=True, sequence=True, makepath=True)
     assert "is in use as a lock" in coord("rm", "-r", "/app").stderr

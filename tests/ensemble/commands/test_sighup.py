@@ -23,7 +23,8 @@ from tests.support.systems.stubs import python_path
 from tests.support.terminal import PseudoTerminal
 
 OPENED = "SIGHUP: the log is reopened"
-AUTH, DIGEST = "digest:super:test", "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
+AUTH = "digest:super:test"
+DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 ROTATION = "{log} {{\nrotate 3\n{creation}\npostrotate\nkill -HUP {pid}\nendscript\n}}\n"
 AT_IMPORT = """
 import os, runpy, signal, sys
@@ -60,7 +61,8 @@ def rotate(pid, log, *others):
 @pytest.mark.skipif(not shutil.which("logrotate"), reason="logrotate is not installed")
 def test_a_replica_serves_on_after_logrotate_and_writes_its_audit_log_to_the_new_file(tmp_path):
     with CoordEnsemble(tmp_path, 1, audit=True) as ensemble, kazoo(ensemble.hosts) as zk:
-        process, rules = ensemble.processes[1], tmp_path / "rules"
+        process = ensemble.processes[1]
+        rules = tmp_path / "rules"
         log = process.folder / "output"
         for creation in ("create 0640", "nocreate"):
             rules.write_text(ROTATION.format(log=log, creation=creation, pid=process.pid))
@@ -155,12 +157,14 @@ def test_commands_that_run_as_services_go_on(tmp_path):
 @contextmanager
 def job(tmp_path, launcher):
     """A replica in the background of a shell: that one's terminal, the pid, and the log."""
-    command, log = shlex.join(CoordEnsemble(tmp_path, 1).command(1)), tmp_path / "log"
+    command = shlex.join(CoordEnsemble(tmp_path, 1).command(1))
+    log = tmp_path / "log"
     log.touch()
     with PseudoTerminal("bash", "--norc", "-i", home=tmp_path) as terminal:
         terminal.type(f'{launcher} {command} >>{log} 2>&1 & echo "<$!>"\n')
         pid = int(terminal.read_until(r"<(\d+)>")[1])
-        process = os.open(f"/proc/{pid}", os.O_RDONLY)  # unlike the id, it is never another's
+        # A pid can be reused, but this descriptor always refers to the same process.
+        process = os.open(f"/proc/{pid}", os.O_RDONLY)
         try:
             wait_for(lambda: "started" in log.read_text(), "its start")
             yield terminal, pid, log

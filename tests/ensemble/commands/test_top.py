@@ -7,7 +7,7 @@ from tests.support.commands import run_coord
 from tests.support.terminal import coord_in_terminal
 
 
-def test_one_address_gives_the_clients_of_all_replicas(coord):
+def test_top_lists_the_clients_of_all_replicas_given_one_address(coord):
     with blocking.connect(coord.hosts_of([2]), auth=[("digest", "a\x1b[2J:pw")]):
         as_json = run_coord("top", "--json", "--hosts", coord.hosts_of([1]))
         as_text = run_coord("top", "--hosts", coord.hosts_of([3]))
@@ -16,7 +16,7 @@ def test_one_address_gives_the_clients_of_all_replicas(coord):
     assert "/zookeeper" not in as_text.stdout, "the command counts its own polling"
 
 
-def test_it_refreshes_on_a_terminal_until_ctrl_c(coord, tmp_path):
+def test_top_refreshes_on_a_terminal_until_ctrl_c(coord, tmp_path):
     with coord_in_terminal("top", "--hosts", coord.hosts, home=tmp_path) as terminal:
         terminal.read_until("subtree")
         with blocking.connect(coord.hosts, auth=[("digest", "latecomer:pw")]):

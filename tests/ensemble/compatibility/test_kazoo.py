@@ -35,7 +35,8 @@ def test_queues_hand_out_each_entry_once_and_by_priority(connect, zk, base):
     assert len(plain) == 3
     assert [plain.get() for _ in range(4)] == [b"first", b"second", b"late", None]
 
-    giver, taker = zk.LockingQueue(base + "/locking"), connect().LockingQueue(base + "/locking")
+    giver = zk.LockingQueue(base + "/locking")
+    taker = connect().LockingQueue(base + "/locking")
     giver.put_all([b"a", b"b"])
     assert giver.get(SECONDS) == b"a"
     assert taker.get(SECONDS) == b"b"

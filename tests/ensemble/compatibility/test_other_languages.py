@@ -61,7 +61,7 @@ def node_shop():
 
 @pytest.fixture(params=["node_shop", "go_shop"])
 def shop(request):
-    """The command of each example program."""
+    """Return the command line of the example program, once for each language."""
     return request.getfixturevalue(request.param)
 
 
@@ -86,7 +86,7 @@ def gateway(servers, request):
 
 @pytest.fixture
 def secure_gateways(serve, tmp_path, monkeypatch):
-    """Three gateways with TLS before `init --secure`. COORD_AUTH is the login of a team."""
+    """Start three TLS gateways in front of a secure ensemble. COORD_AUTH gets a team's login."""
     serve(1, 2, 3)
     secure.await_health()
     password = secure.succeeds("user", "add", "shop").strip().rpartition(":")[2]
@@ -165,10 +165,11 @@ def await_waiters(zk, number):
 
 
 def printed(process, pattern, times=1, seconds=PATIENCE_S):
-    """Wait until a pattern is in the output so many times, and return that match."""
+    """Wait until the process has printed `pattern` `times` times, and return that match."""
 
     def found():
-        was_running, matches = process.running, re.findall(pattern, process.output)
+        was_running = process.running
+        matches = re.findall(pattern, process.output)
         assert was_running or len(matches) >= times
         return matches[times - 1 :]
 
@@ -212,7 +213,9 @@ def test_curl_runs_its_job_only_under_the_lock(start, zk, tmp_path):
     assert not zk.describe_lock("/shop/report").holders
 
 
-def test_a_program_follows_settings_and_leads_in_its_turn(shop, start, zk):
+def test_an_example_client_sees_setting_changes_and_leads_after_the_previous_leader(
+    shop, start, zk
+):
     with zk.lead(LEADER, b"python") as term:
         program = start(shop)
         printed(program, r"settings: \(none\)")
@@ -230,7 +233,9 @@ def test_a_program_follows_settings_and_leads_in_its_turn(shop, start, zk):
     assert program.output.count("leader: python") == 1
 
 
-def test_a_program_stops_at_the_renewal_of_a_broken_lock_and_stands_again(shop, start, zk):
+def test_an_example_client_stops_work_and_requeues_when_renewal_finds_its_lock_gone(
+    shop, start, zk
+):
     program = start(shop)
     token = printed(program, r"leading (\d+)")
     zk.delete(f"{LEADER}/{zk.get_children(LEADER)[0]}")
@@ -240,7 +245,9 @@ def test_a_program_stops_at_the_renewal_of_a_broken_lock_and_stands_again(shop, 
 
 
 @pytest.mark.parametrize("gateway", [COORD], ids=["impatient"], indirect=True)
-def test_a_program_retries_after_503_and_renews_past_its_ttl(shop, start, servers, gateway):
+def test_an_example_client_retries_after_503_and_keeps_its_lock_beyond_the_first_ttl(
+    shop, start, servers, gateway
+):
     servers.kill(1)
     program = start(shop)
     printed(program, "retrying.*503", times=6)
@@ -252,7 +259,9 @@ def test_a_program_retries_after_503_and_renews_past_its_ttl(shop, start, server
     assert "stopped" not in program.output
 
 
-def test_a_program_whose_renewals_hang_stops_before_the_next_holder(shop, start, zk, gateway):
+def test_an_example_client_whose_renewals_hang_stops_before_the_next_holder_starts(
+    shop, start, zk, gateway
+):
     program = start(shop)
     printed(program, "leading")
     with paused(gateway), zk.lock(LEADER):
@@ -262,7 +271,9 @@ def test_a_program_whose_renewals_hang_stops_before_the_next_holder(shop, start,
 
 
 @pytest.mark.parametrize("file", ["nested.go", "nested.mjs"])
-def test_a_leader_that_loses_another_lock_gets_the_error(file, start, zk, tmp_path):
+def test_losing_a_nested_lock_while_leading_returns_the_error_to_the_caller(
+    file, start, zk, tmp_path
+):
     require("node")
     source = HERE / file
     program = start([built(source, tmp_path)] if source.suffix == ".go" else ["node", str(source)])
@@ -272,7 +283,9 @@ def test_a_leader_that_loses_another_lock_gets_the_error(file, start, zk, tmp_pa
     assert not zk.describe_lock(LEADER).holders
 
 
-def test_a_program_does_no_work_on_a_grant_that_has_expired_when_it_arrives(shop, launch):
+def test_an_example_client_does_no_work_if_its_lock_expired_before_the_response_arrived(
+    shop, launch
+):
     def answer(method, _target):
         return (200, json.dumps(grants.pop(0))) if method == "PUT" and grants else (504, "")
 
@@ -281,7 +294,7 @@ def test_a_program_does_no_work_on_a_grant_that_has_expired_when_it_arrives(shop
         assert printed(launch(shop, [url]), r"migrating (\d+)") == "2"
 
 
-def test_a_waiter_that_is_paused_through_its_turn_stands_again(shop, start, zk):
+def test_a_waiter_that_misses_its_turn_while_paused_rejoins_the_lock_queue(shop, start, zk):
     with ExitStack() as hold:
         hold.enter_context(zk.lock(LEADER))
         program = start(shop)
@@ -301,7 +314,9 @@ def test_a_waiter_leaves_the_queue_at_sigterm(shop, start, zk):
         assert not zk.describe_lock(LEADER).waiting
 
 
-def test_a_waiter_releases_a_lock_whose_grant_a_proxy_has_dropped(shop, launch, gateway, zk):
+def test_a_waiter_releases_its_lock_even_if_a_proxy_dropped_the_acquire_response(
+    shop, launch, gateway, zk
+):
     def answer(method, target):
         if method == "GET" or (method == "PUT" and dropped.is_set()):
             return 504, ""
@@ -320,7 +335,9 @@ def test_a_waiter_releases_a_lock_whose_grant_a_proxy_has_dropped(shop, launch, 
 
 
 @pytest.mark.parametrize("status", [502, 504])
-def test_a_program_passes_over_a_failing_proxy(shop, launch, gateway, status):
+def test_an_example_client_tries_the_next_url_when_a_proxy_returns_an_error(
+    shop, launch, gateway, status
+):
     with web_server(lambda _, target: (status, f"<h1>{target} failed</h1>")) as proxy:
         program = launch(shop, [proxy, gateway.url])
         for line in (f"retrying.*HTTP {status}", "leading", "leader: anna", r"settings: \(none"):
@@ -328,7 +345,9 @@ def test_a_program_passes_over_a_failing_proxy(shop, launch, gateway, status):
 
 
 @pytest.mark.parametrize("status", [200, 404])
-def test_the_page_of_another_server_is_neither_a_grant_nor_a_setting(shop, launch, status):
+def test_a_response_from_an_unrelated_web_server_is_not_taken_as_a_lock_or_setting(
+    shop, launch, status
+):
     with web_server(lambda _, target: (status, f"<h1>{target}</h1>")) as url:
         program = launch(shop, [url])
         assert wait_for(lambda: program.status, "the program fails") == 1
@@ -336,12 +355,14 @@ def test_the_page_of_another_server_is_neither_a_grant_nor_a_setting(shop, launc
     assert not re.search("(?m)^(migrating|settings|leader)", program.output)
 
 
-def test_a_login_in_an_address_is_refused_and_not_printed(shop, launch, gateway):
+def test_credentials_in_a_gateway_url_are_rejected_and_not_printed(shop, launch, gateway):
     program = launch(shop, [gateway.url.replace("//", "//shop:hunter2@")])
     printed(program, "gateway 1 must be .* without a login")
 
 
-def test_holds_waits_and_watches_outlast_a_gateway_that_hangs(shop, launch, servers, gateway, zk):
+def test_held_locks_waiters_and_watches_survive_a_hanging_gateway(
+    shop, launch, servers, gateway, zk
+):
     with GatewayProcess(servers.folder, servers.hosts, coord_after(PATIENT)) as spare:
         leader = launch(shop, [gateway.url, spare.url])
         token = printed(leader, r"leading (\d+)")
@@ -356,7 +377,7 @@ def test_holds_waits_and_watches_outlast_a_gateway_that_hangs(shop, launch, serv
             printed(waiter, "leading")
 
 
-def test_a_wrong_password_and_an_unknown_authority_are_reported(shop, launch, secure_gateways):
+def test_a_wrong_password_and_an_untrusted_certificate_are_reported(shop, launch, secure_gateways):
     urls = [each.url for each in secure_gateways]
     refused = launch(shop, urls, COORD_AUTH="shop:hunter2")
     assert wait_for(lambda: refused.status, "the program fails") == 1
@@ -366,7 +387,7 @@ def test_a_wrong_password_and_an_unknown_authority_are_reported(shop, launch, se
     assert "migrating" not in distrustful.output
 
 
-def test_a_leader_outlasts_its_gateway_and_hands_over_within_a_second_of_sigterm(
+def test_a_leader_survives_a_gateway_failure_and_hands_over_within_a_second_of_sigterm(
     go_shop, node_shop, launch, secure_gateways
 ):
     urls = [each.url for each in secure_gateways]
@@ -436,14 +457,14 @@ def test_the_node_files_pass_prettier():
 @pytest.mark.parametrize(
     ("language", "file"), [("go", GO / "main.go"), ("js", NODE / "shop.mjs")], ids=["go", "js"]
 )
-def test_the_page_quotes_the_programs(language, file):
+def test_the_guides_code_blocks_match_the_example_files(language, file):
     source = file.read_text()
     lines = "".join(blocks(PAGE, language)).splitlines()
     assert lines
     assert [line for line in lines if line.strip() not in source] == []
 
 
-def test_the_page_shows_real_responses(gateway):
+def test_the_guides_http_responses_match_those_of_a_real_gateway(gateway):
     def without_numbers(fields):
         return re.sub(r"\b(?!4\d\d,)\d+", "N", json.dumps(fields, sort_keys=True))
 

@@ -18,10 +18,12 @@ from tests.support.browser import CHROMIUM, ChromiumTab, chromium
 from tests.support.pages import ROOT
 from tests.support.processes import wait_for
 
-LOCK, ELECTION = "/jobs/report", "/leaders/web"
+LOCK = "/jobs/report"
+ELECTION = "/leaders/web"
 CONTENDERS = {"web-1": ELECTION, "web-2": ELECTION, "cron-a": LOCK, "cron-b": LOCK, "cron-c": LOCK}
 SETTINGS = b'{"rate": 5.0, "pool": {"size": 20}}'
-WIDTH, SCALE = 1040, 1.25
+WIDTH = 1040
+SCALE = 1.25
 APART_S = 2
 """The contenders arrive this far apart, so that the page shows different ages."""
 

@@ -1,7 +1,7 @@
-"""Every way into a real replica that is no ZooKeeper request, while access is closed.
+"""With closed access, the console and the four-letter words leak no team's data to others.
 
-All names and values of one team have a marker. The tests walk the tables of routes, commands and
-words, so a new way in is tried without being named here.
+All names and values of one team contain a marker, which the tests search for in responses. They
+iterate over the tables of routes, commands and words, so a new endpoint is covered automatically.
 """
 
 import http.client
@@ -32,8 +32,9 @@ from tests.support.processes import wait_for
 from tests.support.servers import kazoo
 
 MARK = "mark3d"
-"""Six bytes: repeated, it is also recognised in base64."""
-THEIRS, OURS = f"/teams/{MARK}", "/teams/shop"
+"""Marks secret data. Its length is a multiple of 3, so repeats can be found in base64 too."""
+THEIRS = f"/teams/{MARK}"
+OURS = "/teams/shop"
 PATHS = ["/", "/teams", OURS, f"{OURS}/..", "/zookeeper", THEIRS, f"{THEIRS}/{MARK}-config"]
 
 
@@ -75,8 +76,9 @@ class Teams(AdminEnsemble):
 
 
 def live_in(zk, top, name):
-    """Leave a team's name in a value, a lock, a report, a watch and an ACL."""
-    config, value = f"{top}/{name}-config", name.encode() * 3
+    """Put a team's name into a value, a lock, a reader's report, a watch and an ACL."""
+    config = f"{top}/{name}-config"
+    value = name.encode() * 3
     zk.create(config, value)
     zk.get(config, watch=lambda _event: None)
     zk.Lock(f"{top}/{name}-lock", name).acquire()
@@ -109,7 +111,7 @@ def teams(tmp_path_factory):
 
 
 def tells(answer, asked=""):
-    """Tell whether an answer has the marker, other than in the path that was asked for."""
+    """Return whether a response contains the secret marker, ignoring an echo of the request."""
     rest = answer.replace(asked, "") if MARK in asked else answer
     return MARK in rest or b64encode(MARK.encode()).decode() in rest
 
@@ -131,7 +133,7 @@ def pages_that_tell(teams, login):
     return found
 
 
-def test_the_walk_finds_the_marker_wherever_a_super_user_may_see_it(teams):
+def test_the_leak_scan_detects_the_marked_data_when_run_as_super_user(teams):
     views = ("znode", "search", "locks", "readers", "sessions", "users")
     lists = ("dump", "wchc", "wchp", "watches", "watches_by_path")
     expected = {*(f"/console/{each}" for each in views), *(f"/commands/{each}" for each in lists)}
@@ -139,12 +141,12 @@ def test_the_walk_finds_the_marker_wherever_a_super_user_may_see_it(teams):
 
 
 @pytest.mark.parametrize("login", ["", "shop:pw", "nobody:x"])
-def test_no_page_tells_a_stranger_a_name_or_a_value(teams, login):
+def test_no_console_page_leaks_znode_names_or_values_to_an_unauthorized_user(teams, login):
     assert pages_that_tell(teams, login) == set()
 
 
 @pytest.mark.parametrize("word", [*WORDS, *SLICED])
-def test_no_four_letter_word_tells_a_name(teams, word):
+def test_no_four_letter_word_leaks_a_znode_name(teams, word):
     answer = teams.ask(1, word)
     assert not tells(answer)
     assert ("(no grant)" in answer) == (word in ("dump", "wchc", "wchp"))
@@ -152,7 +154,9 @@ def test_no_four_letter_word_tells_a_name(teams, word):
 
 @pytest.mark.parametrize("route", [*ConsoleEdits(None, None, None)._actions])
 @pytest.mark.parametrize("login", ["shop:pw", "nobody:x"])
-def test_a_strangers_post_is_refused_alike_whether_the_znode_exists_or_not(teams, route, login):
+def test_an_unauthorized_post_gets_the_same_error_whether_or_not_the_znode_exists(
+    teams, route, login
+):
     answers = set()
     for path in ("/teams", THEIRS, PATHS[-1], "/teams/none/at-all"):
         for given in ({"data": ""}, {"zxid": "0x9"}):
@@ -164,7 +168,7 @@ def test_a_strangers_post_is_refused_alike_whether_the_znode_exists_or_not(teams
     assert "coord user grant" not in error
 
 
-def test_a_team_edits_its_own_subtree_and_its_history_shows_it_as_verified(teams):
+def test_a_team_can_edit_its_subtree_and_history_records_a_verified_author(teams):
     edit = {"path": f"{OURS}/new/limit", "data": b64encode(b"7").decode()}
     assert teams.fetch("/console/create", "shop:pw", edit)[0] == 200
 
@@ -176,7 +180,7 @@ def test_a_team_edits_its_own_subtree_and_its_history_shows_it_as_verified(teams
 
 
 @pytest.mark.parametrize("source", ["own", "followed"])
-def test_the_history_has_what_a_grant_created_and_is_closed_to_others(teams, source):
+def test_history_records_znodes_created_by_a_grant_and_hides_them_from_other_teams(teams, source):
     where = ("--from", str(teams.folder / "kept")) if source == "followed" else ()
     done = teams.command_line(f"{MARK}:pw", "history", THEIRS, "--recursive", *where)
     lines = [each for each in done.stdout.splitlines() if " by " in each]
@@ -188,7 +192,7 @@ def test_the_history_has_what_a_grant_created_and_is_closed_to_others(teams, sou
         assert not tells(refused.stdout + refused.stderr, path)
 
 
-def test_an_export_says_what_zookeeper_cannot_hold(teams, tmp_path):
+def test_an_export_warns_that_zookeeper_cannot_store_users_and_grants(teams, tmp_path):
     assert teams.command_line(SUPER, "backup", str(tmp_path / "file")).returncode == 0
     said = coord_here("export", str(tmp_path / "file"), str(tmp_path / "out")).stdout
     assert "(users: 2, grants: 2)" in said
@@ -197,7 +201,7 @@ def test_an_export_says_what_zookeeper_cannot_hold(teams, tmp_path):
     assert "only the password of that hash in ZooKeeper, not a user's later ones (znodes: 2" in said
 
 
-def test_health_checks_and_status_need_no_login_and_judge_none(teams):
+def test_health_checks_and_status_neither_require_nor_verify_credentials(teams):
     before = teams.metrics(1)["zk_coord_unproven_logins_total"]
     for page in ("/health", "/ready", "/metrics"):
         assert [teams.fetch(page, login)[0] for login in ("", "shop:guess")] == [200, 200]

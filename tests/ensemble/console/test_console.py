@@ -66,7 +66,8 @@ def browser(tmp_path_factory):
 @pytest.fixture
 def tab(browser):
     yield browser
-    errors, browser.errors = browser.errors, []
+    errors = browser.errors
+    browser.errors = []
     assert errors == []
 
 
@@ -112,7 +113,8 @@ def test_users_data_stay_text_and_times_are_in_the_browsers_zone(ensemble, tab, 
 def test_readers_are_listed_with_their_releases_and_reasons(ensemble, tab, zk):
     zk.create("/read/port", b"0", makepath=True)
     tree = {"/": Znode(b"", Stat(*[0] * 11)), "/port": Znode(b"0", Stat(*[0] * 11))}
-    now, old = release_of(tree), Release("3f1c09a7be52", 1)
+    now = release_of(tree)
+    old = Release("3f1c09a7be52", 1)
     for report in (
         ReaderReport("web-1", now),
         ReaderReport("web-2", old),
@@ -410,7 +412,8 @@ def test_a_dialog_is_filled_even_if_it_opens_before_the_last_ones_close_event(en
 
 
 def test_a_version_comes_back_from_the_history_even_after_a_delete(ensemble, tab, zk):
-    folder, acl = ensemble.folder / "kept", [make_digest_acl("ann", "secret", all=True)]
+    folder = ensemble.folder / "kept"
+    acl = [make_digest_acl("ann", "secret", all=True)]
     options = ("--follow", str(folder), "--hosts", ensemble.hosts)
     with ExitStack() as stack:
         follower = stack.enter_context(
@@ -513,7 +516,8 @@ def test_a_healthy_ensemble_is_shown_with_its_state_and_its_charts(ensemble, tab
         lags_and_clients = [(row[2], row[-1]) for row in tab.rows(".replicas")]
         assert lags_and_clients == [("0", "0"), ("0", "1"), ("0", "0")]
         assert [sum("ms" in cell for cell in row) for row in tab.rows(".sites")] == [2, 2, 2]
-        told, state = ensemble.metrics(2), dict(zip(tab.texts("dt"), tab.texts("dd"), strict=True))
+        told = ensemble.metrics(2)
+        state = dict(zip(tab.texts("dt"), tab.texts("dd"), strict=True))
         counts = told["zk_znode_count"], told["zk_global_sessions"]
         assert (state["Znodes"], state["Sessions"]) == counts
 
@@ -552,7 +556,8 @@ def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(watchful
         return next((it for it in tab.texts(".events li") if f"replica {first} is " in it), "")
 
     ensemble = watchful
-    first, (own, other) = ensemble.leader(), ensemble.followers()
+    first = ensemble.leader()
+    (own, other) = ensemble.followers()
     tab.open(ensemble.console(own))
     tab.shows(".verdict", f"Replica {first} leads.")
     try:
@@ -562,7 +567,8 @@ def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(watchful
         tab.shows(".events", f"the connection to replica {first} is lost")
         assert roles(tab)[first] == "does not answer"
         shows_findings_of_coord_status(ensemble, tab)
-        newest, process = tab.texts(".events span")[:3], ensemble.processes[own]
+        newest = tab.texts(".events span")[:3]
+        process = ensemble.processes[own]
         wait_for(lambda: all(text in process.output for text in newest), "the same in the log")
         tab.check_layout("dead")
         visit_the_other_views(tab, "dead", [])

@@ -134,7 +134,7 @@ def create_long(ensemble, path):
         return probe.call(frames.CREATE, frames.create_body(path, bytes(10 << 20), 0)).error
 
 
-def test_long_writes_of_many_clients_spare_the_reserve_and_resume_after_deletes(tmp_path):
+def test_large_concurrent_writes_stop_before_the_disk_reserve_and_resume_after_deletes(tmp_path):
     paths = [f"/{number}" for number in range(24)]
     with small_disk(tmp_path / "1", 256), LongWrites(tmp_path, 1) as ensemble:
         with ThreadPoolExecutor(8) as clients:

@@ -23,7 +23,7 @@ def write_export(number, token):
         raise ConnectionError("the database is away")
     zk.put(f"/exported/{number}", b"")
 """
-"""Export number N fails N times."""
+"""In this Celery application, the export task with argument N fails N times."""
 
 
 def test_retries_keep_the_reservation_and_the_last_attempt_releases_it(

@@ -180,7 +180,7 @@ if not (child := ctypes.PyDLL(None).fork()):
 zk.put("/uwsgi", b"2")
 os.waitpid(child, 0)
 """
-"""Forks as uWSGI does, and then calls its hook."""
+"""A script that forks from C as uWSGI does, and then calls uWSGI's post-fork hook."""
 
 BEFORE_UWSGI_FORKS = """
 import logging, sys, types
@@ -194,10 +194,10 @@ trio_thread()
 """
 
 QUIET = "-Wignore:This process:DeprecationWarning"
-"""Python's own warning, of a fork with threads."""
+"""Silences Python's DeprecationWarning about forking a process that has threads."""
 
 
-def test_a_configuration_follows_into_children_and_grandchildren(coord):
+def test_a_live_configuration_keeps_updating_in_forked_children_and_grandchildren(coord):
     said = run_python(QUIET, "-c", SETTINGS, COORD_HOSTS=coord.hosts)
     assert said.split() == ["2", "2", "2", "2", "2", "0"]
 
@@ -215,12 +215,14 @@ def test_on_change_resumes_in_a_worker_of_uwsgi(coord):
     ("worker", "options", "warns"),
     [(0, [], True), (0, ["py-call-uwsgi-fork-hooks"], False), (1, ["lazy-apps"], False)],
 )
-def test_a_thread_in_the_master_of_uwsgi_asks_for_safe_forks(worker, options, warns):
+def test_a_client_thread_in_the_uwsgi_master_warns_unless_fork_options_are_safe(
+    worker, options, warns
+):
     said = run_python("-c", BEFORE_UWSGI_FORKS, str(worker), *options)
     assert ("--py-call-uwsgi-fork-hooks" in said) == warns
 
 
-def test_a_child_of_on_change_starts_no_thread_that_would_call_it_again(coord):
+def test_a_child_forked_inside_on_change_does_not_run_the_callback_again(coord):
     assert run_python(QUIET, "-c", FORKING_CALLBACK, COORD_HOSTS=coord.hosts) == "1\n"
 
 

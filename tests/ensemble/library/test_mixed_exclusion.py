@@ -1,6 +1,6 @@
-"""Holders of five kinds and one lock, while processes fail and the servers' clocks jump.
+"""Five kinds of client contend for one lock, while processes fail and server clocks jump.
 
-`python -m tests.ensemble.mixed_exclusion` tries each mishap on each kind.
+`python -m tests.ensemble.mixed_exclusion` tries every fault with every kind of client.
 """
 
 import pytest
@@ -33,12 +33,13 @@ def test_holders_of_all_kinds_exclude_each_other(tmp_path):
 
 
 @pytest.mark.parametrize("fault", BROKEN_GATEWAYS)
-def test_a_broken_gateway_is_found(tmp_path, fault):
+def test_the_mutual_exclusion_check_detects_a_bug_planted_in_the_gateway(tmp_path, fault):
     setup = f"from coord.client.recipes._locking import reserving\n{BROKEN_GATEWAYS[fault]}"
     with mixed_contest(tmp_path, 2, kinds=("http", "lock"), coord=coord_after(setup)) as contest:
 
         def provoke():
-            for _ in range(5):  # on a busy machine, the pause can miss the hold
+            # Retry: on a busy machine, the holder may release the lock before it is paused.
+            for _ in range(5):
                 contest.befall("pause", "the holder", "http" if "time" in fault else "lock")
                 contest.verify()
 

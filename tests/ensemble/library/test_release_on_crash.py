@@ -122,7 +122,8 @@ def test_during_an_upgrade_a_new_replica_releases_and_an_old_one_falls_back(rele
         ensemble.upgrade(new)
         with blocking.connect(ensemble.hosts_of([old])) as zk:
             assert passes_soon(zk, ensemble.hosts_of([new]))
-            if RELEASES.index(release) >= RELEASES.index("06a257f5"):  # it has release_on_crash
+            # This release and later ones support release_on_crash.
+            if RELEASES.index(release) >= RELEASES.index("06a257f5"):
                 assert passes_soon(zk, ensemble.hosts_of([old]))
                 return
             with MortalHolder(ensemble.hosts_of([old])) as holder:

@@ -50,7 +50,7 @@ MOVED = {
     "/backups": "/var/lib/backups",
     "/var/tmp/": "/var/lib/tmp/",
 }
-"""The hosts share these folders with the real machine, so scripts get others in their place."""
+"""Replacements for paths that the namespaces share with the real machine, which must not change."""
 
 
 class Hosts:
@@ -75,7 +75,7 @@ class Hosts:
 
 @contextmanager
 def network(folder):
-    """All processes and mounts of the hosts end with the block."""
+    """Create the hosts' namespaces. Leaving the block ends all their processes and mounts."""
     if not (shutil.which("curl") and shutil.which("openssl")):
         pytest.skip("curl or openssl is not installed")
     probe = "ip link add switch type bridge && ip link add to1 type veth peer name eth0"

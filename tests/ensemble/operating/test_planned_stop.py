@@ -13,7 +13,7 @@ from tests.support.servers import CoordEnsemble
 
 
 def hold_locks_until_one_is_at(replica, ensemble, stack):
-    """Return the holds by their clients. Each client picks its replica at random."""
+    """Add lock-holding clients until one connects to `replica`. Return the locks by client."""
     holds = {}
     while "sid=" not in ensemble.ask(replica, "cons"):
         zk = stack.enter_context(client.blocking.connect(ensemble.hosts, release_on_crash=True))
@@ -40,7 +40,8 @@ def test_a_leader_drains_its_clients_and_they_keep_their_sessions_and_locks(tmp_
         wait_for(lambda: not process.running, "the replica has ended")
 
         assert process.status == 0
-        # On a stalled machine the hand-over can run out of time, and then there is no drain.
+        # On a stalled machine the leadership transfer can time out. The replica then stops without
+        # draining its clients.
         assert "the drain is over" in process.output or "no successor" in process.output
         for zk, hold in holds.items():
             zk.sync()

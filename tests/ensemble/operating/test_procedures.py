@@ -62,7 +62,7 @@ def found(hosts):
 
 
 def prepend(command):
-    """Return a script that puts a command's output at the top of the replica's file."""
+    """Return a script that inserts a command's output at the top of /etc/coord.toml."""
     return f"({command}\ncat /etc/coord.toml) > edited; cp edited /etc/coord.toml"
 
 
@@ -74,13 +74,16 @@ def empty(tmp_path):
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory):
-    """The first hour's ensemble. Each test leaves it healthy, with its members and its users."""
+    """Set up the install guide's ensemble.
+
+    Tests must leave its health, members and users intact.
+    """
     with network(tmp_path_factory.mktemp("hosts")) as hosts:
         found(hosts)
         yield hosts
 
 
-def test_a_backup_by_hand_and_one_by_cron(hosts):
+def test_the_documented_manual_and_cron_backups_work(hosts):
     by_hand = re.sub(r"coord-20\S+", "coord-*T*", block("backups", "coord backup check /"))
     hosts.run(1, as_super(hosts), by_hand, "rm /backups/coord-*")
     crontab = block("backups", "* * *").replace("PASSWORD", super_password(hosts))
@@ -90,7 +93,7 @@ def test_a_backup_by_hand_and_one_by_cron(hosts):
     hosts.run(1, "test ! -e /backups/coord-old", "coord backup check /backups/coord-*")
 
 
-def test_some_znodes_come_back_with_their_acls(hosts):
+def test_a_partial_restore_recovers_znodes_with_their_acls(hosts):
     programs = blocks(page("moving/from-zookeeper"), "python")
     (hosts.home(1) / "bring.py").write_text(next(each for each in programs if "OLD_HOSTS" in each))
     hosts.run(DESK, AT_DESK, "coord user grant shop --write /app")
@@ -103,7 +106,7 @@ def test_some_znodes_come_back_with_their_acls(hosts):
     hosts.run(1, "test ! -e /var/tmp/coord-old")
 
 
-def test_the_units_follow_and_rehearse_a_backup_that_restores_the_ensemble(hosts):
+def test_the_systemd_units_make_and_verify_a_continuous_backup_that_can_be_restored(hosts):
     shutil.copytree(DEPLOYMENT, hosts.home(2), dirs_exist_ok=True)
     shutil.copy(hosts.home(DESK) / "coord-ensemble/super.env", hosts.home(2))
     hosts.run(2, block("backups", "coord-backup.service"))
@@ -125,7 +128,7 @@ def test_a_replica_returns_after_its_disk_is_lost(hosts):
     hosts.run(3, "rm -rf /var/lib/coord.old", block("failures", "coord.old"), ON_HOST, HEALTHY)
 
 
-def test_one_survivor_is_rescued(hosts):
+def test_the_rescue_procedure_rebuilds_the_ensemble_from_one_surviving_replica(hosts):
     for host in (2, 3):
         hosts.run(host, "systemctl stop coord", "rm -r /var/lib/coord")
     hosts.run(1, "systemctl stop coord", inline("backups", "coord backup FILE --data"))
@@ -152,19 +155,19 @@ def test_other_hosts_reach_the_metrics_and_the_health_check(hosts):
     hosts.run(DESK, "curl --fail 10.0.0.1:8181/health")
 
 
-def test_a_team_gets_a_user_and_another_password(hosts):
+def test_the_documented_commands_add_a_user_and_rotate_its_password(hosts):
     steps = block("access", "--read /common") + block("access", "coord user passwd")
     hosts.run(DESK, AT_DESK, steps.replace("shop", "blog"))
 
 
-def test_a_folder_is_applied_and_reverted(hosts):
+def test_the_documented_commands_publish_and_revert_a_configuration_folder(hosts):
     files = "mkdir base prod; echo 1 > base/rate; echo 2 > prod/rate"
     commands = [line("history", words) for words in ("fetch conf", "base prod", "undoes the last")]
     confirmed = [each.partition("#")[0].replace("/app", "/shop") + " --yes" for each in commands]
     hosts.run(DESK, AS_SHOP, files, *confirmed, "coord config diff conf /shop")
 
 
-def test_members_quorums_and_addresses_change(empty):
+def test_the_documented_commands_change_members_quorums_and_addresses(empty):
     found(empty)
     empty.run(DESK, block("changing", "# renews all"), "coord certificates 10.0.0.5 10.0.0.6")
     folder = empty.home(DESK) / "coord-ensemble"
@@ -199,7 +202,7 @@ def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
 
 
 def test_the_certificates_of_openssl_pass_strict_verification(empty):
-    """Python verifies this strictly from 3.13 on."""
+    """Python 3.13 and later use strict X.509 verification by default."""
     made = run("sh", "-ec", block("access", "openssl req"), folder=empty.home(1))
     assert made.returncode == 0, made.stderr
     keys = block("access", "tls_client_address")

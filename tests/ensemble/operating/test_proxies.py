@@ -91,7 +91,7 @@ def documented(proxy):
 
 
 def localized(text, site, folder, port):
-    """Change only addresses, paths, and what needs root."""
+    """Adapt the manual's proxy configuration to local addresses and paths, and to run unprivileged."""
     first, second = site.gateways
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     for pattern, local in {
@@ -136,7 +136,10 @@ def http(proxy, site, tmp_path):
 
 
 def await_waiters(site, lock, count):
-    """Ask a gateway directly, which does not move the proxy's round robin."""
+    """Wait until the lock has `count` waiters.
+
+    Bypass the proxy to keep its round-robin position.
+    """
     with site.caller(min(site.gateways)) as http:
         wait_for(
             lambda: len(http(f"GET {lock}", login=site.login).json["waiters"]) == count,
@@ -149,7 +152,7 @@ def logged(folder):
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_the_timeout_exceeds_the_longest_wait(name):
+def test_the_proxy_timeout_exceeds_the_gateways_longest_long_poll(name):
     [minutes] = re.findall(r"(?:proxy_read_timeout|timeout server) (\d+)m\b", documented(name))
     assert int(minutes) > 10
 
@@ -162,7 +165,7 @@ def test_the_largest_value_at_a_long_path_keeps_its_strong_etag(proxy, site, htt
     assert http(f"PUT {target}", login=site.login, if_match=read.tag).status == 204
 
 
-def test_a_waiter_that_hangs_up_leaves_the_queue(proxy, site, http):
+def test_a_waiter_that_disconnects_from_the_proxy_leaves_the_lock_queue(proxy, site, http):
     lock = f"locks/{proxy}/departed"
     assert http(f"PUT {lock}?holder=a&ttl=1h", login=site.login).status == 200
     with http.begin(f"PUT {lock}?holder=b&ttl=1h&wait=10m", login=site.login):
@@ -170,7 +173,7 @@ def test_a_waiter_that_hangs_up_leaves_the_queue(proxy, site, http):
     await_waiters(site, lock, 0)
 
 
-def test_a_gateway_of_another_authority_gets_no_request(proxy, site, tmp_path):
+def test_the_proxy_sends_nothing_to_a_gateway_with_an_untrusted_certificate(proxy, site, tmp_path):
     [authority] = Authority(tmp_path, "other").context().get_ca_certs(binary_form=True)
     trusted = tmp_path / "trusted.pem"
     trusted.write_text(ssl.DER_cert_to_PEM_cert(authority))
@@ -179,7 +182,7 @@ def test_a_gateway_of_another_authority_gets_no_request(proxy, site, tmp_path):
         assert http("GET health").status in (502, 503)
 
 
-def test_a_request_that_was_sent_is_neither_repeated_nor_logged_with_its_id(
+def test_the_proxy_neither_retries_a_sent_request_nor_logs_its_holder_id(
     proxy, site, http, tmp_path
 ):
     lock = f"locks/{proxy}/killed"
@@ -200,7 +203,7 @@ def test_a_request_that_was_sent_is_neither_repeated_nor_logged_with_its_id(
     assert site.login.partition(":")[2] not in logged(tmp_path)
 
 
-def test_a_write_that_finds_a_gateway_dead_goes_to_another(proxy, site, http):
+def test_the_proxy_sends_a_write_to_another_gateway_if_the_first_is_down(proxy, site, http):
     next(iter(site.gateways.values())).kill()
     for number in range(4):
         target = f"data/{proxy}/written%3F{number}"

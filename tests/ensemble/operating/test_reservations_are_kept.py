@@ -1,4 +1,4 @@
-"""What the operators' commands make of reservations, at a real replica."""
+"""How restore, rescue, export and history treat reservations (locks with a TTL)."""
 
 from coord.client import blocking
 from coord.wire.reservations import SIGN
@@ -19,8 +19,9 @@ def said(*words):
     return done.stdout + done.stderr
 
 
-def test_a_restore_and_a_rescue_keep_them_and_an_export_leaves_them_out(tmp_path):
-    backup, new = tmp_path / "backup", CoordEnsemble(tmp_path / "new", 1)
+def test_restore_and_rescue_keep_reservations_and_export_omits_them(tmp_path):
+    backup = tmp_path / "backup"
+    new = CoordEnsemble(tmp_path / "new", 1)
     with CoordEnsemble(tmp_path / "old", 1) as old, blocking.connect(old.hosts) as zk:
         zk.reserve("/job", 5400)
         assert four_letter_word(old.address(1), "dump").count(f"/job/{SIGN}") == 5
@@ -37,7 +38,9 @@ def test_a_restore_and_a_rescue_keep_them_and_an_export_leaves_them_out(tmp_path
         said("lock", "--hosts", new.hosts, "/job", "--", "true")
 
 
-def test_both_histories_tell_that_the_time_was_over(tmp_path, monkeypatch):
+def test_the_replicas_and_the_backups_history_both_show_that_a_reservation_expired(
+    tmp_path, monkeypatch
+):
     kept = tmp_path / "kept"
 
     def endings(*source):

@@ -14,7 +14,8 @@ LINE = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}[+-]\d\d:\d\d ([A-Z]+ r
 
 def test_systemd_is_told_when_a_replica_serves_and_each_log_line_has_its_time(tmp_path):
     ensemble = CoordEnsemble(tmp_path)
-    process, data = ensemble.processes[1], tmp_path / "1" / "data"
+    process = ensemble.processes[1]
+    data = tmp_path / "1" / "data"
     data.mkdir()
     os.chown(data, *((1234, 1234) if os.geteuid() == 0 else (-1, -1)))
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
@@ -37,7 +38,7 @@ def test_systemd_is_told_when_a_replica_serves_and_each_log_line_has_its_time(tm
     assert lines[0].endswith("(not compiled)" if is_pure else "(compiled)")
 
 
-def test_a_kill_by_the_watchdog_shows_where_the_replica_stood(tmp_path):
+def test_a_replica_killed_by_the_watchdog_prints_a_stack_trace(tmp_path):
     with CoordEnsemble(tmp_path, 1, wrapper=lambda _: ["prlimit", "--core=0"]) as ensemble:
         process = ensemble.processes[1]
         process.signal(signal.SIGABRT)

@@ -1,4 +1,4 @@
-"""A program for every release: it uses each recipe of the client below the path it is given."""
+"""Uses every client recipe below a given path. It must run with every released client."""
 
 import sys
 
@@ -60,7 +60,8 @@ async def main(hosts, top):
     async with client.connect(hosts, auth=[("digest", sys.argv[3].encode())]) as zk:
         for part in (hold, share, follow):
             await part(zk, top)
-        if top:  # at the grant's own path
+        # Also lock the granted path itself, not only paths below it.
+        if top:
             async with zk.lock(top):
                 pass
 

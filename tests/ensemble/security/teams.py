@@ -1,4 +1,4 @@
-"""What the tests of teams share: an operator's commands, and a closed ensemble."""
+"""Shared set-up for access control tests: admin commands, and an ensemble with closed access."""
 
 from contextlib import contextmanager
 
@@ -29,7 +29,7 @@ def operate(hosts, *words, auth=SUPER):
 
 @contextmanager
 def closed_ensemble(folder, **settings):
-    """One replica, whose access is closed."""
+    """Start one replica with closed access: clients can use only paths that they are granted."""
     with CoordEnsemble(folder, 1, super_digest=SUPER_DIGEST, **settings) as ensemble:
         operate(ensemble.hosts, "settings", "--access", "closed")
         yield ensemble

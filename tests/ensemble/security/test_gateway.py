@@ -1,4 +1,4 @@
-"""`coord http` as a process, before a real replica with users."""
+"""`coord http` as a real process, in front of a replica that has users and grants."""
 
 import json
 import re
@@ -47,13 +47,13 @@ def gateway(folder, hosts, *options, prelude="", host="127.0.0.1", **environment
 
 
 def team(hosts, name):
-    """Add a user with the subtree of its name; return its login."""
+    """Add a user who may write /NAME, and return "NAME:PASSWORD"."""
     login = operate(hosts, "user", "add", name).rpartition(":")[2]
     operate(hosts, "user", "grant", name, "--write", f"/{name}")
     return f"{name}:{login}"
 
 
-def test_a_caller_gets_no_right_from_the_gateway(tmp_path, hosts):
+def test_an_http_caller_does_not_inherit_the_gateways_own_permissions(tmp_path, hosts):
     shop = team(hosts, "shop")
     with kazoo(hosts, auth_data=[("digest", shop)]) as zk:
         zk.create("/shop/local", acl=[make_acl("ip", "127.0.0.1", all=True)])
@@ -71,7 +71,7 @@ def test_a_caller_gets_no_right_from_the_gateway(tmp_path, hosts):
         assert "secret" not in http.process.output
 
 
-def test_the_copy_of_a_subtree_is_not_served_after_its_grant_is_revoked(tmp_path, hosts):
+def test_a_cached_subtree_is_not_served_after_its_grant_is_revoked(tmp_path, hosts):
     login = team(hosts, "copied")
     with gateway(tmp_path, hosts) as http:
         assert http("GET data/copied?tree&wait=1s", login=login).status == 200
@@ -80,7 +80,7 @@ def test_the_copy_of_a_subtree_is_not_served_after_its_grant_is_revoked(tmp_path
 
 
 @pytest.mark.parametrize(("name", "status"), [("removed", 403), ("dropped", 401)])
-def test_a_login_that_is_taken_away_ends_its_waits(tmp_path, hosts, name, status):
+def test_revoking_a_users_access_ends_its_pending_long_polls(tmp_path, hosts, name, status):
     login = team(hosts, name)
     with gateway(tmp_path, hosts) as http:
         waiting = http.begin(f"GET data/{name}?wait=10m", login=login, if_none_match="*")
@@ -95,7 +95,9 @@ def test_a_login_that_is_taken_away_ends_its_waits(tmp_path, hosts, name, status
 
 
 def test_a_renewed_certificate_needs_no_restart(tmp_path, hosts):
-    login, old, new = team(hosts, "tls"), Authority(tmp_path, "old"), Authority(tmp_path, "new")
+    login = team(hosts, "tls")
+    old = Authority(tmp_path, "old")
+    new = Authority(tmp_path, "new")
     certificate, key = old.sign("gateway")
     with gateway(tmp_path, hosts, "--certificate", certificate, "--key", key) as http:
         http.tls = old.context()
@@ -105,7 +107,7 @@ def test_a_renewed_certificate_needs_no_restart(tmp_path, hosts):
         assert http("GET data/tls", login=login).body == bytes(900_000)
 
 
-def test_tls_carries_refusals_and_outlasts_a_caller_without_it(tmp_path, hosts):
+def test_a_tls_gateway_delivers_error_responses_and_survives_a_plaintext_client(tmp_path, hosts):
     authority = Authority(tmp_path, "own")
     certificate, key = authority.sign("gateway")
     with gateway(tmp_path, hosts, "--certificate", certificate, "--key", key) as http:
@@ -122,7 +124,7 @@ def test_tls_carries_refusals_and_outlasts_a_caller_without_it(tmp_path, hosts):
             assert http.raw().unwrap().recv(1) == b""
 
 
-def test_a_certificate_that_ends_soon_is_in_the_log_and_the_metrics(tmp_path, hosts):
+def test_a_certificate_that_expires_soon_is_reported_in_the_log_and_the_metrics(tmp_path, hosts):
     authority = Authority(tmp_path, "own")
     certificate, key = authority.sign("gateway", not_after=LATER)
     with gateway(tmp_path, hosts, "--certificate", certificate, "--key", key) as http:
@@ -131,7 +133,7 @@ def test_a_certificate_that_ends_soon_is_in_the_log_and_the_metrics(tmp_path, ho
         assert b"\ncoord_http_certificate_expiring 1\n" in http("GET /metrics").body
 
 
-def test_many_wrong_passwords_make_one_line_with_the_address(tmp_path, hosts):
+def test_repeated_wrong_passwords_log_one_line_with_the_clients_address(tmp_path, hosts):
     team(hosts, "guessed")
     with gateway(tmp_path, hosts) as http:
         for number in range(3):
@@ -144,7 +146,7 @@ def test_many_wrong_passwords_make_one_line_with_the_address(tmp_path, hosts):
     assert "WARNING refused the login of the caller at 127.0.0.1: no such user" in lines[1]
 
 
-def test_the_fullest_log_is_json_without_a_holder_id_or_a_password(tmp_path, hosts):
+def test_the_most_verbose_log_is_json_and_contains_no_holder_id_or_password(tmp_path, hosts):
     login = team(hosts, "logged")
     with gateway(tmp_path, hosts, "--access-log", "--log-format=json", "--log-level=debug") as http:
         take = "PUT locks/logged/a?holder=hidden&ttl=1m"
@@ -172,7 +174,7 @@ sys.addaudithook(refuse_ipv6)
 
 
 @pytest.mark.parametrize("kernel", ["", WITHOUT_IPV6], ids=["this kernel", "without IPv6"])
-def test_the_wildcard_of_ipv6_serves_callers_of_ipv4(tmp_path, hosts, kernel):
+def test_a_gateway_on_the_ipv6_wildcard_address_accepts_ipv4_clients(tmp_path, hosts, kernel):
     with gateway(tmp_path, hosts, "--access-log", prelude=kernel, host="[::]") as http:
         assert http("GET health").status == 200
     assert " INFO 127.0.0.1 GET '/v1/health' 200 " in http.process.output
@@ -187,7 +189,7 @@ def test_a_start_that_fails_names_the_cause(tmp_path, hosts):
         assert (done.returncode, cause in done.stderr) == (2, True), done.stderr
 
 
-def test_schemathesis_finds_no_mismatch_with_the_description(tmp_path, hosts):
+def test_schemathesis_finds_no_mismatch_with_the_openapi_schema(tmp_path, hosts):
     login = team(hosts, "fuzz")
     shutil.copy(ROOT / "tests/gateway/schemathesis.toml", tmp_path)
     with gateway(tmp_path, f"{hosts}/fuzz") as http:

@@ -17,7 +17,7 @@ class Screen(io.TextIOWrapper):
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory):
-    """The variables of a team that has replaced its password in /shop/db."""
+    """Yield the environment of a team that has overwritten a secret stored in /shop/db."""
     with closed_ensemble(tmp_path_factory.mktemp("closed"), history=True) as ensemble:
         auth = f"digest:shop:{operate(ensemble.hosts, 'user', 'add', 'shop', '--write', '/shop')}"
         with blocking.connect(ensemble.hosts, auth=[auth]) as zk:
@@ -43,7 +43,9 @@ def printed(words, stream_type=io.TextIOWrapper):
         "history revert /shop --recursive --dry-run",
     ],
 )
-def test_values_reach_a_log_only_if_asked_for(shop, tmp_path, monkeypatch, command):
+def test_diffs_hide_values_in_redirected_output_unless_requested(
+    shop, tmp_path, monkeypatch, command
+):
     for name, value in shop.items():
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(tmp_path)

@@ -1,4 +1,4 @@
-"""While access is closed, a team needs nothing but its grant, and hears which one it lacks."""
+"""With closed access, one grant on its subtree is all a team needs. Errors name a missing grant."""
 
 import asyncio  # noqa: TID251 - one test is about that flavour
 import re
@@ -37,7 +37,7 @@ for line in sys.stdin.read().splitlines():
         except SystemExit as end:
             assert not end.code, line
 """
-"""Runs the commands that its release has, in one process to save time."""
+"""A script that runs the CLI commands of one coord version, all in one process to save time."""
 READER = """
 import client, sys, trio
 
@@ -51,16 +51,16 @@ async def main():
 
 trio.run(main)
 """
-"""Ends when its report exists."""
+"""A script that reads a configuration, and exits once it has created its status report znode."""
 _numbers = count()
 
 
 @attrs.frozen
 class Team:
     hosts: str
-    """With the chroot, if the team has one."""
+    """The connection string, including the team's chroot if it has one."""
     top: str
-    """The path of the grant, as the team writes it; "" below a chroot."""
+    """The granted path as the team's client sees it. It is "" if that path is the chroot."""
     full: str
     login: str
 
@@ -87,7 +87,7 @@ def team(closed, request):
 
 @pytest.fixture(scope="module", params=[*RELEASES, TODAY])
 def release(request, tmp_path_factory):
-    """The folder of a release's packages."""
+    """Return the folder with the source of one coord version, current or released."""
     if request.param == TODAY:
         return ROOT
     if not has(request.param):
@@ -102,14 +102,15 @@ def python_of(release, *arguments, **more):
     return done.stdout
 
 
-def test_every_recipe_of_every_release(release, team):
+def test_one_grant_suffices_for_every_recipe_of_every_client_version(release, team):
     python_of(release, RECIPES, team.hosts, team.top, team.login)
 
 
-def test_every_command_of_every_release(release, team, tmp_path):
+def test_one_grant_suffices_for_every_command_of_every_cli_version(release, team, tmp_path):
     (tmp_path / "files").mkdir()
     (tmp_path / "files" / "rate").write_text("5")
-    top, own = team.top, team.top or "/"
+    top = team.top
+    own = team.top or "/"
     lines = f"""
         config apply --yes --wait {tmp_path}/files {own}
         config apply --yes --wait --readers=0 {tmp_path}/files {top}/app/settings
@@ -131,20 +132,22 @@ def test_every_command_of_every_release(release, team, tmp_path):
     assert f"{top}/made" in said
 
 
-def test_releases_are_published_named_deleted_and_reverted(team, tmp_path):
+def test_one_grant_suffices_to_publish_name_delete_and_revert_releases(team, tmp_path):
     def coord(*words):
         done = coord_as(team.auth, team.hosts, *map(str, words))
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
-    own, files = team.top or "/", tmp_path / "files"
+    own = team.top or "/"
+    files = tmp_path / "files"
     (files / "db").mkdir(parents=True)
     (files / "db/port").write_text("5")
     coord("config", "apply", "--yes", "--wait", "--message", "first", files, own)
     [name] = re.findall(r"release (\w+): first", coord("history", "-r", own))
     coord("rm", "-r", f"{team.top}/db")
     coord("history", "revert", own, "--to", name, "--yes")
-    with blocking.connect(team.hosts, auth=[team.auth]) as zk:  # the revert asks above the grant
+    # Reverting these writes also queries ancestors of the granted path.
+    with blocking.connect(team.hosts, auth=[team.auth]) as zk:
         zk.set(f"{team.top}/db/port", b"6")
         zk.create(f"{team.top}/db/host")
     coord("history", "revert", "-r", f"{team.top}/db", "--yes")
@@ -153,10 +156,11 @@ def test_releases_are_published_named_deleted_and_reverted(team, tmp_path):
     assert (port.read_text(), port.stat().st_mode & 0o777) == ("6", 0o600)
 
 
-def test_a_reader_reports_with_the_right_to_read_alone(closed, team, tmp_path):
+def test_a_config_reader_can_report_its_version_with_only_a_read_grant(closed, team, tmp_path):
     name = f"reader{next(_numbers)}"
     password = operate(closed.hosts, "user", "add", name, "--read", team.full)
-    own, path = team.top or "/", f"{team.top}/rate"
+    own = team.top or "/"
+    path = f"{team.top}/rate"
     assert coord_as(team.auth, team.hosts, "put", path, "5").returncode == 0
     with (
         blocking.connect(team.hosts, auth=[f"digest:{name}:{password}"]) as zk,
@@ -175,15 +179,18 @@ def test_a_reader_reports_with_the_right_to_read_alone(closed, team, tmp_path):
 
 
 @pytest.mark.parametrize("release", ["06a257f5"], indirect=True)
-def test_a_released_reader_reports_too(closed, team, release):
+def test_a_config_reader_of_an_older_client_can_report_with_only_a_read_grant(
+    closed, team, release
+):
     name = f"reader{next(_numbers)}"
     password = operate(closed.hosts, "user", "add", name, "--read", team.full)
-    path = team.top or "/app"  # `get_ephemerals` would not list a report beside the chroot
+    # `get_ephemerals` would not list the reader's report znode if it were outside the chroot.
+    path = team.top or "/app"
     operate(team.hosts, "put", path, "{}")
     python_of(release, READER, team.hosts, path, f"digest:{name}:{password}")
 
 
-def test_kazoos_recipes_also_at_the_path_of_the_grant(team):
+def test_kazoo_recipes_work_at_and_below_the_granted_path(team):
     with kazoo(team.hosts, auth_data=[("digest", team.login)]) as client:
         client.ensure_path(f"{team.top}/a/b")
         client.create(f"{team.top}/c/d", makepath=True)
@@ -196,7 +203,7 @@ def test_kazoos_recipes_also_at_the_path_of_the_grant(team):
                 client.get_children("/teams")
 
 
-def test_threads_and_asyncio_hear_the_grant_from_a_lock(closed):
+def test_a_denied_lock_names_the_missing_grant_in_the_blocking_and_asyncio_clients(closed):
     async def lock():
         async with aio.connect(closed.hosts) as zk, zk.lock("/teams/pay"):
             pass
@@ -213,7 +220,7 @@ def test_threads_and_asyncio_hear_the_grant_from_a_lock(closed):
 
 
 @needs_zkcli
-def test_zkcli(team):
+def test_zkcli_works_with_one_grant(team):
     lines = f"addauth digest {team.login}\ncreate {team.top}/a 1\nls -R {team.top or '/'}\nquit\n"
     done = run(str(SHELL), "-server", team.hosts, typed=lines)
     assert f"Created {team.top}/a" in done.stdout + done.stderr
@@ -241,7 +248,7 @@ def test_zkcli(team):
         "config status /pay",
     ],
 )
-def test_the_last_line_of_a_refused_command_names_the_grant(closed, words, tmp_path):
+def test_the_last_line_of_a_denied_command_names_the_missing_grant(closed, words, tmp_path):
     name = f"stranger{next(_numbers)}"
     password = operate(closed.hosts, "user", "add", name)
     (tmp_path / "rate").write_text("5")

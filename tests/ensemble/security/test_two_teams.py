@@ -1,4 +1,4 @@
-"""The story of two teams on an ensemble of `coord init --secure`, each with four libraries."""
+"""End-to-end test: two teams share a secure ensemble, each with four client libraries."""
 
 import os
 import shutil
@@ -28,7 +28,7 @@ AUTHORITY = "coord-ensemble/authority.pem"
 NETTY = [
     f"{JAVA}/netty-{name}.jar" for name in ("codec", "resolver", "transport-native-unix-common")
 ]
-"""Java's client needs these for TLS, and Debian's zookeeper.jar does not name them."""
+"""Jars that Java's client needs for TLS, but Debian's zookeeper.jar omits from its class path."""
 LIBRARIES = ("coord", "kazoo", "curator", "go")
 VERBS = ("lock", "elect", "publish", "read")
 DONE = "done"
@@ -97,7 +97,7 @@ def build_go_host(folder):
 
 @pytest.fixture
 def start(tmp_path):
-    """Returns the block in which a team's program runs with one library and one login."""
+    """Return a context manager factory that runs a team's program with a library and a login."""
     if shutil.which("javac") is None or not (JAVA / "curator-recipes.jar").exists():
         pytest.skip("no Curator to contend with: javac or libcurator-recipes-java is missing")
     built = build_go_host(tmp_path)
@@ -112,7 +112,7 @@ def start(tmp_path):
 
 
 def work(tell, team, library):
-    """Return the answers to each kind of work in a team's subtree."""
+    """Make a program lock, elect, publish and read in a team's subtree. Return its replies."""
     names = ("lock", "leader", "value", "value")
     lines = zip(VERBS, names, strict=True)
     return [tell(f"{verb} /teams/{team}/{library}-{name}") for verb, name in lines]
@@ -123,10 +123,11 @@ def is_refused(answers):
 
 
 class BusyHost:
-    """One of shop's programs, which works until it is stopped."""
+    """A client of the team "shop" that repeats its operations in a thread until it is stopped."""
 
     def __init__(self, block, library, threads):
-        self._rounds, self._is_stopped = 0, threading.Event()
+        self._rounds = 0
+        self._is_stopped = threading.Event()
         self._outcome = threads.submit(self._run, block, library)
 
     def _run(self, block, library):
@@ -166,7 +167,8 @@ def change_password_under_load(start, old):
 
 
 def try_a_call(zk):
-    with suppress(NoAuth):  # the answer between a login's removal and the bar of its session
+    # Calls raise NoAuth after the user is removed and before its session is evicted.
+    with suppress(NoAuth):
         zk.sync()
 
 
@@ -180,7 +182,7 @@ def is_wrong(login):
 
 
 def remove_while_leading(login):
-    """The leader gives up while its znode is still there, and only then can another one lead."""
+    """Remove an election winner's user. It must step down before its znode is deleted."""
     path = "/teams/pay/leader"
     with blocking.connect() as root, connect(login) as zk:
         with pytest.raises(LockLost), zk.lead(path, b"pay"):  # noqa: PT012
@@ -191,7 +193,7 @@ def remove_while_leading(login):
             zk.get(path)
 
 
-def test_two_teams_share_an_ensemble(serve, start):
+def test_two_teams_share_an_ensemble_without_access_to_each_others_data(serve, start):
     serve(1, 2, 3)
     await_health()
     logins = {

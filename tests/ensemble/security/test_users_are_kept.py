@@ -1,4 +1,4 @@
-"""Users, grants and access outlast backups and restores, and arrive with a rolling upgrade."""
+"""Users, grants and the access mode survive a restore, and need every replica to be upgraded."""
 
 import json
 import shutil
@@ -24,8 +24,9 @@ def serves(auth, hosts, path):
 
 
 @pytest.mark.parametrize("is_followed", [False, True])
-def test_a_restored_ensemble_has_the_users_and_is_closed(tmp_path, is_followed):
-    backup, new = tmp_path / "backup", CoordEnsemble(tmp_path / "new", 1)
+def test_a_restore_keeps_the_users_and_closed_access(tmp_path, is_followed):
+    backup = tmp_path / "backup"
+    new = CoordEnsemble(tmp_path / "new", 1)
     config = tmp_path / "new" / "1" / "coord.toml"
 
     def change(hosts):
@@ -34,7 +35,8 @@ def test_a_restored_ensemble_has_the_users_and_is_closed(tmp_path, is_followed):
         operate(hosts, "user", "passwd", "shop", "--drop-old")
         operate(hosts, "user", "grant", "anyone", "--read", "/common")
         operate(hosts, "settings", "--access", "closed")
-        operate(hosts, "put", "/last", "1")  # a restore goes up to a write
+        # A restore replays the log up to a znode write, so end with one.
+        operate(hosts, "put", "/last", "1")
         return dropped, kept
 
     def restore(*options):
@@ -43,7 +45,8 @@ def test_a_restored_ensemble_has_the_users_and_is_closed(tmp_path, is_followed):
 
     with closed_ensemble(tmp_path / "old") as old:
         operate(old.hosts, "settings", "--access", "open")
-        if is_followed:  # so every change is in the log alone
+        # Start a continuous backup first, so that the changes are in its log and not its snapshot.
+        if is_followed:
             variables = {"COORD_AUTH": SUPER, "COORD_HOSTS": old.hosts}
             with start_coord("backup", "--follow", str(backup), **variables) as follower:
                 wait_for(lambda: list(backup.glob("*.backup")), "it follows")
@@ -68,7 +71,7 @@ class GuardedOldEnsemble(OldEnsemble):
         return {"super_digest": SUPER_DIGEST}
 
 
-def test_the_commands_refuse_until_the_last_replica_is_upgraded(tmp_path):
+def test_user_commands_are_rejected_until_the_last_replica_is_upgraded(tmp_path):
     if not has(BEFORE_USERS):
         pytest.skip(f"this clone has no history: {BEFORE_USERS} is not in it")
     with GuardedOldEnsemble(tmp_path / "run", unpack(BEFORE_USERS, tmp_path / "old")) as ensemble:
@@ -90,7 +93,7 @@ def test_the_commands_refuse_until_the_last_replica_is_upgraded(tmp_path):
         ensemble.agree()
 
 
-def test_zookeeper_is_sent_no_request_about_users_and_is_blamed_for_no_grant(tmp_path):
+def test_against_zookeeper_no_user_request_is_sent_and_errors_mention_no_grant(tmp_path):
     require_zookeeper()
     with ZooKeeperEnsemble(tmp_path, 1) as zookeeper:
         done = coord_as(SUPER, zookeeper.hosts, "user", "add", "shop")

@@ -1,4 +1,4 @@
-"""Bugs of users and grants."""
+"""Deliberate bugs in access control, which the simulation must detect."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from coord.replica.session_expiry import SessionExpiry
 from tests.simulation.life import Life
 
 LAX = 2
-"""The replica that skips a check."""
+"""The id of the replica that the planted bugs make skip its permission checks."""
 
 
 def one_replica_skips_the_check_of_writes(patch: pytest.MonkeyPatch) -> None:
@@ -36,7 +36,7 @@ def a_watch_outlives_its_grant(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
-    """A replica proposes the end of a session instead of its bar."""
+    """Expire a removed user's session at once, instead of blocking it until its timeout."""
     kept = Life.__init__
 
     def initialise(life: Life, host: object) -> None:
@@ -55,10 +55,10 @@ def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_removal_passes_a_lock_on_at_once(patch: pytest.MonkeyPatch) -> None:
-    """The same bug, under holders of the real library."""
+    """Expire a removed user's session at once, in runs where the real client holds locks."""
     a_removal_ends_sessions_at_once(patch)
 
 
 def pings_at_a_lagging_replica_do_not_count(patch: pytest.MonkeyPatch) -> None:
-    """The leader ignores the reports of a barred session from a replica that lacks the bar."""
+    """Make the leader ignore a session's pings at a replica that has not applied its eviction."""
     patch.setattr(SessionExpiry, "barred", SessionExpiry.attached)

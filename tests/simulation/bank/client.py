@@ -67,7 +67,8 @@ def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
     kept = acquiring._Wait.for_all
 
     def for_all(wait, blockers, until: float):
-        own, wait._place.presence = wait._place.presence, Unwatched()
+        own = wait._place.presence
+        wait._place.presence = Unwatched()
         try:
             return (yield from kept(wait, blockers, until))
         finally:
@@ -142,7 +143,8 @@ def a_mirror_publishes_each_pass(patch: pytest.MonkeyPatch) -> None:
     kept = Mirror._answered
 
     def answered(mirror: Mirror, read, zxid: int) -> None:
-        needs, mirror._needs = mirror._needs, {}
+        needs = mirror._needs
+        mirror._needs = {}
         kept(mirror, read, zxid)
         mirror._needs = needs
 

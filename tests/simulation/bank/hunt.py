@@ -160,10 +160,11 @@ def _run_of(bug: Bug) -> type[Run]:
 
 
 def _plan_of(seed: int, bug: Bug) -> Plan:
-    """A bug of access or of reservations gets the seed's own plan.
+    """Return the simulation plan with which to search for a bug.
 
-    For the others there are no users and no sites, hosts wake every tick, and only the bugs of
-    sweeps need work to be sliced.
+    Bugs in access control or reservations use the seed's plan unchanged. Other bugs run without
+    users and sites, and hosts wake on every tick. Only bugs in the deletion of a session's
+    ephemeral znodes get a tiny work budget, which spreads that deletion over several rounds.
     """
     is_library = bug in OF_LIBRARY_RUNS
     if bug in OF_ACCESS + OF_RESERVATIONS:

@@ -26,7 +26,8 @@ def election_quorum_one_short(patch: pytest.MonkeyPatch) -> None:
 
 def _one_short(membership: Membership, stored: Mapping[Disk, int]) -> int:
     """As if one more voter had stored everything."""
-    top, known = max(stored.values(), default=-1), membership.electorates[-1].positions(stored)
+    top = max(stored.values(), default=-1)
+    known = membership.electorates[-1].positions(stored)
     reach = membership.system.highest_replicated
     return max(reach({**known, voter: top}) for voter in membership.voters)
 
@@ -57,7 +58,8 @@ def replication_quorum_of_those_in_contact(patch: pytest.MonkeyPatch) -> None:
     """A leader that lost its replication quorum makes do with those that are left."""
 
     def advance(leader: LeaderRole) -> None:
-        now_ms, election_ms = leader._node.now_ms, leader._node.settings.election_ms
+        now_ms = leader._node.now_ms
+        election_ms = leader._node.settings.election_ms
         near = [p for p, at in leader._contact_ms.items() if at > now_ms - election_ms]
         own = leader._node.disk
         leader._is_established = leader._is_established or own in leader._stored

@@ -176,7 +176,8 @@ def a_snapshot_installed_under_live_watches(patch: pytest.MonkeyPatch) -> None:
 
     def hide(life: Life, effects: Effects) -> Effects:
         if effects.install is not None:
-            life.hidden, life.clients.connections = life.clients.connections, set()
+            life.hidden = life.clients.connections
+            life.clients.connections = set()
         return effects
 
     def install_blind(life: Life) -> StateMachine:

@@ -1,4 +1,4 @@
-"""Bugs of reservations."""
+"""Deliberate bugs in reservations (locks with a TTL), which the simulation must detect."""
 
 from collections.abc import Callable
 
@@ -20,10 +20,11 @@ def _applied_by(patch: pytest.MonkeyPatch, opcode: int, apply: Callable[..., byt
 
 
 def a_renewal_revives(patch: pytest.MonkeyPatch) -> None:
-    """It takes a free lock anew, although others may have held it in between."""
+    """Let the renewal of an expired reservation reacquire the lock, instead of failing."""
 
     def change(context, needs, fields) -> bytes:
-        reply, (path, key, _token, act, *_) = reservations.change(context, needs, fields), fields
+        reply = reservations.change(context, needs, fields)
+        (path, key, _token, act, *_) = fields
         if act == Act.RENEW and reply == reservations._OVER:
             return reservations.reserve(context, needs, [path, bytes(4), OPEN_ACL, key, 1000, 0])
         return reply
