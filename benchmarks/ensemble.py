@@ -21,9 +21,9 @@ import attrs
 from benchmarks import etcd, plot, workloads
 from benchmarks.load import Load, LoadSession, LoadSource, Measurement, Pipeline, close, pipeline
 from benchmarks.login import login_at
-from benchmarks.machine import NotCompiled, slow_disk, slow_links
 from benchmarks.workloads import EncodedRequests
 from coord.text.duration import seconds_of
+from tests.support.machine import NotCompiled, slow_disk, slow_links
 from tests.support.processes import reserve_ports
 from tests.support.runs import print_version
 from tests.support.secure_servers import SecureCoordEnsemble, SecureZooKeeperEnsemble

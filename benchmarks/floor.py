@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.ensemble import SLOWER, delay_ms
-from benchmarks.machine import NotCompiled, compiled, slow_disk
+from tests.support.machine import NotCompiled, compiled, slow_disk
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -34,7 +34,8 @@ def main(arguments: Sequence[str]) -> int:
     with tempfile.TemporaryDirectory(dir=options.data) as name:
         folder = Path(name)
         try:
-            command = [str(compiled("floor", folder)), str(folder), str(options.writes)]
+            program = compiled(Path(__file__).with_suffix(".c"), folder)
+            command = [str(program), str(folder), str(options.writes)]
             slower = slow_disk(folder, options.disk_ms)
         except NotCompiled as reason:
             sys.exit(str(reason))

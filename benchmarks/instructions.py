@@ -26,7 +26,6 @@ from pathlib import Path
 from benchmarks import workloads
 from benchmarks.ensemble import TICK_MS, connect, prepare, run_out
 from benchmarks.load import LoadSession, close
-from benchmarks.machine import NotCompiled, slow_clock
 from benchmarks.workloads import EncodedRequests
 from coord import client, jute
 from coord.replica.clients.barring import RECORDED_MS
@@ -35,6 +34,7 @@ from coord.storage.write_ahead import AHEAD, FRAME_BYTES_MAX
 from coord.wire.numbers import OpCode, UserAction, Xid
 from coord.wire.requests import AuthRequest, ChangeUserRequest, ReconfigRequest, SetDataRequest
 from tests.support.commands import run_python
+from tests.support.machine import NotCompiled, slow_clock
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 

@@ -38,12 +38,6 @@ class Restart:
     reads: float
 
 
-def anonymous_mb(ensemble: ProcessEnsemble) -> float:
-    """The anonymous memory of the replica that has most of it."""
-    told = [Path(f"/proc/{pid}/status").read_text() for pid in ensemble.pids]
-    return max(int(re.findall(r"RssAnon:\s+(\d+) kB", text)[0]) / 1024 for text in told)
-
-
 def tree_file(ensemble: ProcessEnsemble, replica: int) -> Path:
     """Where a replica keeps its only tree."""
     (file,) = (ensemble.folder / str(replica) / "data").glob("tree.*/data.mdb")
@@ -93,13 +87,13 @@ def restart(
         reading.result()
     first_read_s = time.monotonic() - began
     ensemble.wait_until_serving(ensemble.ids)
-    fresh_mb = anonymous_mb(ensemble)
+    fresh_mb = ensemble.anonymous_mb()
     result = read_znodes(ensemble, 1, znodes, size, seconds=reading_s, depth=10)
     return Restart(
         first_read_s=first_read_s,
         looked_at=max(shares),
         fresh_mb=fresh_mb,
-        used_mb=anonymous_mb(ensemble),
+        used_mb=ensemble.anonymous_mb(),
         reads=result.operations / result.seconds,
     )
 

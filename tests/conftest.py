@@ -114,7 +114,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--quick",
         action="store_true",
-        help=f"leave out {', '.join(sorted(LONG))}, and what needs ZooKeeper",
+        help=f"leave out benchmarks, {', '.join(sorted(LONG))}, and what needs ZooKeeper",
     )
     parser.addoption(
         "--sample", action="store_true", help="run about a tenth of the tests, chosen by --seed"
@@ -133,7 +133,7 @@ def pytest_cmdline_main(config: pytest.Config) -> None:
 
 
 def is_long(item: pytest.Item) -> bool:
-    return item.nodeid.startswith(tuple(f"tests/{folder}/" for folder in LONG))
+    return item.nodeid.startswith(("benchmarks/", *(f"tests/{folder}/" for folder in LONG)))
 
 
 def is_quick(item: pytest.Item) -> bool:

@@ -11,7 +11,7 @@ from statistics import fmean, median
 
 from benchmarks import workloads
 from benchmarks.papers.findings import Finding, PaperComparison, times
-from benchmarks.papers.virtual import (
+from tests.support.timed_ensemble import (
     Conditions,
     Request,
     VirtualClient,

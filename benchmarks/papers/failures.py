@@ -7,9 +7,9 @@ import attrs
 
 from benchmarks.papers.findings import Finding, PaperComparison
 from benchmarks.papers.links import reply_wait, simple
-from benchmarks.papers.virtual import Conditions, VirtualEnsemble
 from coord.consensus.membership import Disk
 from coord.consensus.role import RoleName
+from tests.support.timed_ensemble import Conditions, VirtualEnsemble
 
 VOTERS = 7
 LINK_MS, EXTRA_MS = 5.0, 40.0

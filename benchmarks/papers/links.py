@@ -12,7 +12,7 @@ from statistics import fmean, median
 import attrs
 
 from benchmarks.papers.findings import Finding, PaperComparison, times
-from benchmarks.papers.virtual import Conditions, VirtualClient, VirtualEnsemble, overwrite
+from tests.support.timed_ensemble import Conditions, VirtualClient, VirtualEnsemble, overwrite
 
 LINK_MS, LINE_MBIT, DEPTH = 10.0, 10.0, 10
 """As in the paper: a message takes so long, a replica sends so much in a second, and its client,

@@ -8,7 +8,7 @@ import random
 from math import comb
 
 from benchmarks.papers.findings import Finding, PaperComparison
-from benchmarks.papers.virtual import Conditions, VirtualClient, VirtualEnsemble, overwrite
+from tests.support.timed_ensemble import Conditions, VirtualClient, VirtualEnsemble, overwrite
 
 LINK_MS = 10.0
 CHANCE_MS = 1.0

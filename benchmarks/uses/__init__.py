@@ -25,12 +25,12 @@ from pathlib import Path
 import attrs
 
 from benchmarks import ensemble, etcd
-from benchmarks.machine import NotCompiled
 from benchmarks.uses import rates, servers
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import Coord, Kazoo, PeerLibrary
 from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, UseRow, verdict
 from benchmarks.uses.stage import Figure, UseStage
+from tests.support.machine import NotCompiled
 from tests.support.servers import ProcessEnsemble, zookeeper_missing
 
 MISSING = {

@@ -8,10 +8,10 @@ from typing import Any
 
 import trio
 
-from benchmarks.machine import slow_links
 from benchmarks.uses.crew import Report, crew_of
 from benchmarks.uses.stage import Figure, Measure, UseStage
 from coord.client import Client
+from tests.support.machine import slow_links
 from tests.support.processes import reserve_ports
 
 DELAY_MS = 25

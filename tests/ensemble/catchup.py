@@ -1,8 +1,7 @@
 """`python -m tests.ensemble.catchup` is `python -m benchmarks catchup`: scripts may name it so."""
 
+import os
 import sys
 
-from benchmarks.catchup import main
-
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    os.execv(sys.executable, [sys.executable, "-m", "benchmarks", "catchup", *sys.argv[1:]])

@@ -22,8 +22,8 @@ from typing import Any
 
 import attrs
 
-from benchmarks.machine import slow_links
 from tests.ensemble.holders import HOLDERS, BodyRun
+from tests.support.machine import slow_links
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 from tests.support.runs import KINDS, ensemble_of, options
 from tests.support.servers import ProcessEnsemble

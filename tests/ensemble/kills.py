@@ -1,8 +1,7 @@
 """`python -m tests.ensemble.kills` is `python -m benchmarks kills`: scripts may name it so."""
 
+import os
 import sys
 
-from benchmarks.kills import main
-
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    os.execv(sys.executable, [sys.executable, "-m", "benchmarks", "kills", *sys.argv[1:]])

@@ -24,12 +24,12 @@ from tempfile import TemporaryDirectory
 
 import attrs
 
-from benchmarks.machine import preloaded
 from coord import client
 from tests.client.flavours.test_beside_curator import CLASSPATH, JVM
 from tests.ensemble.exclusion import verify
 from tests.ensemble.holders import PATH, BodyRun
 from tests.support.gateways import COORD, GatewayProcess
+from tests.support.machine import preloaded
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 from tests.support.runs import options
 from tests.support.servers import CoordEnsemble

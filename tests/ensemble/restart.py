@@ -1,8 +1,7 @@
 """`python -m tests.ensemble.restart` is `python -m benchmarks restart`: scripts may name it so."""
 
+import os
 import sys
 
-from benchmarks.restart import main
-
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    os.execv(sys.executable, [sys.executable, "-m", "benchmarks", "restart", *sys.argv[1:]])

@@ -148,6 +148,12 @@ def test_raising_a_new_exception_inside_except_star_is_reported(handler, count):
     assert len(list(faults_at(node, ROOT))) == count
 
 
+def test_nothing_in_tests_imports_benchmarks():
+    """The benchmarks import `tests`. A test that needs them belongs in benchmarks/tests."""
+    statement = re.compile(r"^\s*(from|import) benchmarks\b", re.MULTILINE)
+    assert [path for path in TESTS if statement.search(path.read_text(encoding="utf-8"))] == []
+
+
 def test_a_module_keeps_the_rules():
     assert [f"{path}: {fault}" for path in SOURCES + TESTS for fault in faults(path)] == []
 

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import workloads
-from benchmarks.papers.virtual import PATH, Conditions, VirtualEnsemble, overwrite
 from coord import jute
 from coord.driver.net.client_connections import ClientSocket
 from coord.driver.net.poller import Poller
 from coord.wire.frames import encode_frame
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest
+from tests.support.frames import buffer, int32
 from tests.support.pages import ROOT
+from tests.support.timed_ensemble import PATH, Conditions, VirtualEnsemble, overwrite
 
 EACH_ROUND = {"Clients.have_work", "Clients.are_waiting"}
 """What a replica asks in every round, with or without a request."""
@@ -84,7 +84,7 @@ def way_of(request: bytes) -> TracedCalls:
 
 @pytest.mark.parametrize(
     "sent",
-    [overwrite(1), workloads.frame(1, OpCode.GET_DATA, PATH + b"\0")],
+    [overwrite(1), buffer(int32(1) + int32(OpCode.GET_DATA) + PATH + b"\0")],
     ids=["setData", "getData"],
 )
 def test_a_request_never_reenters_a_module_that_is_still_on_the_stack(sent):

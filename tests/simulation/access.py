@@ -125,7 +125,7 @@ class AccessHistory:
         self._counts["premise 43"] += bool(proven)
 
     def guard(self, login: Login):
-        """Return a function that raises if `login` lacks the grant for a write or a multi's part."""
+        """Return a function that raises if `login` lacks the grant for a write operation."""
         return partial(self._check_write, login)
 
     def _check_write(self, login: Login, opcode: OpCode, record) -> None:

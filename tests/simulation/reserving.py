@@ -53,7 +53,7 @@ class Promised:
 
 
 class Witness(Audience):
-    """Checks reservations from applied requests, replies and events, without reading server state."""
+    """Checks reservations from applied requests, replies and events, not from server state."""
 
     def __init__(self, world: LibraryWorld) -> None:
         self._world = world
@@ -165,7 +165,7 @@ class Witness(Audience):
 
 
 class Reserving(Locking):
-    """A workload that locks, reserves, or resumes a reservation from an often redelivered ticket."""
+    """A workload that locks, reserves, or resumes a reservation from a redelivered ticket."""
 
     def __init__(self, rng: random.Random, counts: Counter[str], witness: Witness) -> None:
         super().__init__(rng, counts)
@@ -184,7 +184,7 @@ class Reserving(Locking):
                 await super().step(user, zk)
 
     async def _serve_caller(self, zk: client.Client) -> None:
-        """Act as an HTTP gateway whose caller may time out, disconnect or retry from another one."""
+        """Act as an HTTP gateway whose caller may time out, disconnect or retry elsewhere."""
         self._callers += self.rng.random() < 0.4
         holder = f"caller {self._callers - self.rng.randrange(2)}"
         wait = self.rng.choice((0, 0.02, 0.1, 0.5))
@@ -256,7 +256,7 @@ class ReservingRun(LibraryRun):
 
     @staticmethod
     def draw_plan(seed: int) -> Plan:
-        """Extend the seed's library plan with more faults, and run longer than a reservation's TTL."""
+        """Extend the seed's library plan with more faults, and run longer than a TTL."""
         plan = draw_library_plan(seed)
         rng = random.Random(f"reservations {seed}")
         faults = attrs.evolve(

@@ -109,6 +109,11 @@ class ProcessEnsemble(ABC):
     def pids(self) -> list[int]:
         return [p.pid for p in self.processes.values() if p.running]
 
+    def anonymous_mb(self) -> float:
+        """Return the largest resident anonymous memory among the running servers."""
+        statuses = [Path(f"/proc/{pid}/status").read_text() for pid in self.pids]
+        return max(int(text.partition("RssAnon:")[2].split()[0]) / 1024 for text in statuses)
+
     def cpu_seconds(self) -> float:
         return sum(p.cpu_seconds() for p in self.processes.values() if p.running)
 

@@ -2,9 +2,9 @@
 
 from types import SimpleNamespace
 
-from benchmarks.papers.virtual import Conditions, VirtualClient, VirtualEnsemble
 from coord.virtual.ensemble import PipedLinkEnd
 from coord.virtual.process import ConnectionEnd
+from tests.support.timed_ensemble import Conditions, VirtualClient, VirtualEnsemble
 
 AT_ONCE = Conditions(travel_ms=lambda _from, _to: 0.0)
 

@@ -6,7 +6,6 @@ import shutil
 
 import pytest
 
-from benchmarks.history import revertible
 from coord import client
 from coord.client import Acl, Id, Permission
 from coord.state.permissions import digest_id
@@ -145,11 +144,6 @@ def test_the_oldest_versions_make_room_and_an_undo_never_reaches_into_the_gap(se
     assert sum(each.stat().st_size for each in folder.iterdir()) <= BYTES_MAX
     done = history(servers.hosts, f"revert /large -r -y --to {stat.czxid:#x}")
     assert (done.returncode, "is not known" in done.stderr) == (1, True)
-
-
-def test_locks_and_a_tree_far_larger_than_the_history_leave_the_releases(tmp_path):
-    with CoordEnsemble(tmp_path, 1, history=True, history_bytes_max=1 << 20) as small:
-        assert revertible(small, locks=3000, megabytes=4, releases=3) == 3
 
 
 def files_of(servers, replica):

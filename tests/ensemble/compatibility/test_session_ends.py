@@ -24,9 +24,7 @@ def test_a_client_that_learns_of_a_sessions_end_finds_none_of_its_znodes(ensembl
     follower = ensemble.followers()[0]
     base = f"/e{count}"  # short: ZooKeeper's servers fail if an ended session's paths exceed 1 MB
     paths = [f"{base}/{number:05}" for number in range(count)]
-    first = paths[0]
-    middle = paths[count // 2]
-    last = paths[-1]
+    first, middle, last = paths[0], paths[count // 2], paths[-1]
     with connected(leader) as owner:
         owner.create(base)
         fill(owner, paths)

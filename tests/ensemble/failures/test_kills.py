@@ -5,7 +5,6 @@
 
 import pytest
 
-from benchmarks.kills import VICTIMS
 from tests.ensemble.storm import Storm
 from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble
@@ -24,7 +23,7 @@ def test_followers_leaders_and_all_replicas_are_killed_and_nobody_else_is_distur
     quorums = "weighted 1=1 2=1 3=1 R=2"
     patient = CoordEnsemble(tmp_path, quorums=quorums, election_ms="90s")
     with patient as ensemble, Storm(ensemble) as storm:
-        alone = [storm.kill(VICTIMS[who](ensemble)) for who in ("follower", "leader")]
+        alone = [storm.kill(ensemble.followers()[:1]), storm.kill([ensemble.leader()])]
         assert [felt.needlessly_lost for felt in alone] == [0, 0]
         assert max(felt.gap_s for felt in alone) < GAP_S_MAX
         storm.kill(list(ensemble.ids))

@@ -5,7 +5,6 @@ import struct
 import pytest
 import trio
 
-from benchmarks.restart import anonymous_mb
 from coord import client
 from tests.support import frames
 from tests.support.probe import Probe, remove_tree
@@ -49,7 +48,7 @@ async def write_on(zk, path, written):
 async def test_a_batch_reads_a_hundred_megabytes_between_writes_and_nobody_waits(
     coord, hosts, large, base
 ):
-    before_mb = anonymous_mb(coord)
+    before_mb = coord.anonymous_mb()
     written: list[client.Stat] = []
     async with (
         client.connect(hosts) as zk,
@@ -68,11 +67,11 @@ async def test_a_batch_reads_a_hundred_megabytes_between_writes_and_nobody_waits
         assert last.result().data == b"900"
         nursery.cancel_scope.cancel()
     assert len(written) >= WRITES_MIN
-    assert anonymous_mb(coord) < before_mb + MORE_MB
+    assert coord.anonymous_mb() < before_mb + MORE_MB
 
 
 def test_nothing_is_kept_of_clients_that_vanish_with_replies_unsent(coord, hosts, large):
-    before_mb = anonymous_mb(coord)
+    before_mb = coord.anonymous_mb()
     host, port = hosts.split(":")
     clients = [Probe((host, int(port))) for _ in range(100)]
     for number, each in enumerate(clients):
@@ -80,7 +79,7 @@ def test_nothing_is_kept_of_clients_that_vanish_with_replies_unsent(coord, hosts
         each.socket.sendall(400 * (struct.pack(">iii", 8 + len(body), 1, frames.GET_DATA) + body))
     for each in clients:
         assert len(each.receive().body) > LARGE
-    assert anonymous_mb(coord) < before_mb + MORE_MB
+    assert coord.anonymous_mb() < before_mb + MORE_MB
     for each in clients:
         each.drop()
-    wait_for(lambda: anonymous_mb(coord) < before_mb + LEFT_MB, "their memory is given back")
+    wait_for(lambda: coord.anonymous_mb() < before_mb + LEFT_MB, "their memory is given back")

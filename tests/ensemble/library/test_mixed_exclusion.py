@@ -6,9 +6,9 @@
 import pytest
 
 from tests.client.flavours.test_beside_curator import require_curator
-from tests.ensemble.benchmarks.test_slower_machine import needs_compiler
 from tests.ensemble.exclusion import Overlap
 from tests.ensemble.mixed_exclusion import KINDS, clock_error_s, mixed_contest
+from tests.ensemble.test_slower_machine import needs_compiler
 from tests.support.commands import coord_after
 
 pytestmark = needs_compiler

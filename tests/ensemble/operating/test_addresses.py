@@ -2,11 +2,11 @@
 
 import pytest
 
-from benchmarks.machine import slow_links
 from coord.client import blocking
 from tests.ensemble import zkcli
-from tests.ensemble.benchmarks.test_slower_machine import needs_compiler
+from tests.ensemble.test_slower_machine import needs_compiler
 from tests.support.commands import coord_here
+from tests.support.machine import slow_links
 from tests.support.processes import has_ipv6, reserve_ports
 from tests.support.servers import CoordEnsemble, kazoo
 

@@ -91,7 +91,7 @@ def documented(proxy):
 
 
 def localized(text, site, folder, port):
-    """Adapt the manual's proxy configuration to local addresses and paths, and to run unprivileged."""
+    """Adapt the manual's proxy configuration to local addresses, paths and an ordinary user."""
     first, second = site.gateways
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     for pattern, local in {

@@ -2,10 +2,8 @@
 
 import pytest
 
-from benchmarks.papers import main
-from benchmarks.papers.virtual import Conditions, VirtualClient, VirtualEnsemble, overwrite
-from benchmarks.papers.windows import meet
 from tests.storage.samples import persist
+from tests.support.timed_ensemble import Conditions, VirtualClient, VirtualEnsemble, overwrite
 
 MESSAGE_MS = 10.0
 
@@ -28,20 +26,6 @@ def test_a_write_waits_for_the_expected_number_of_message_delays(
         client = VirtualClient(ensemble, place)
         client.run(overwrite, 1)  # it may be put together with what others have just begun
         assert client.run(overwrite, 2) == [messages * MESSAGE_MS] * 2
-
-
-def test_the_leader_decides_a_collision_and_tells_the_voters() -> None:
-    """Two messages until it sees that two writes have met, one to append both, and one to tell."""
-    assert set(meet(5, "simple L=3 R=3 F=4", races=10)) == {(2, 2), (4, 4)}
-
-
-def test_as_many_followers_may_be_slow_as_the_replication_quorum_leaves(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    """What `python -m benchmarks papers` says of the paper's rule, and of coord."""
-    assert main(["B4"]) == 0
-    _, _, *rows, _, _ = capsys.readouterr().out.splitlines()
-    assert [row.split()[-2:] for row in rows] == [["4", "4"], ["5", "5"], ["8", "8"]]
 
 
 def test_writes_that_arrive_during_a_flush_wait_for_its_end() -> None:

@@ -42,7 +42,7 @@ class StallFreeClock(trio.abc.Clock):
 def has_real_servers(item: pytest.Item) -> bool:
     real_server = getattr(item, "callspec", None) and item.callspec.params.get("real_server")
     return (
-        item.nodeid.startswith("tests/ensemble/")
+        item.nodeid.startswith(("tests/ensemble/", "benchmarks/"))
         or real_server in ("coord", "zookeeper")
         or item.config.getoption("--servers", None) is not None
     )

@@ -6,13 +6,12 @@ has come together during the one before. All times are in ms.
 
 import math
 import random
+import struct
 from collections import deque
 from collections.abc import Callable
 
 import attrs
 
-from benchmarks import workloads
-from benchmarks.load import HEADER, WrongReply
 from coord import jute
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
@@ -23,6 +22,7 @@ from coord.virtual.process import ConnectionEnd
 from coord.virtual.timeline import Timeline
 from coord.wire.frames import FrameBuffer, encode_frame
 from coord.wire.records import ConnectRequest
+from tests.support.frames import SET_DATA, buffer, int32
 
 SESSION_MS = 40_000
 FRAME_BYTES = 78
@@ -30,9 +30,9 @@ FRAME_BYTES = 78
 ANY_LENGTH = (1 << 31) - 1
 WAIT_MS = 600_000
 """After so long something is taken for never."""
-PATH = workloads.text(b"/zookeeper")
+PATH = buffer(b"/zookeeper")
 """A znode that is there from the beginning."""
-VALUE = workloads.text(bytes(64)) + b"\xff" * 4
+VALUE = buffer(bytes(64)) + b"\xff" * 4
 
 Request = Callable[[int], bytes]
 """Returns the next request, with this xid."""
@@ -56,7 +56,7 @@ class Conditions:
 
 def overwrite(xid: int) -> bytes:
     """Write 64 bytes to the one znode."""
-    return workloads.frame(xid, workloads.SET_DATA, PATH + VALUE)
+    return buffer(int32(xid) + int32(SET_DATA) + PATH + VALUE)
 
 
 class MeteredNetwork(VirtualNetwork):
@@ -193,8 +193,8 @@ class VirtualClient(ConnectionEnd):
                 self._is_greeted = True
             else:
                 xid, departure_ms = self._departures.popleft()
-                _length, found, _zxid, error = HEADER.unpack_from(bytes(4) + frame)
+                found, _zxid, error = struct.unpack_from(">iqi", frame)
                 if found != xid or error:
-                    raise WrongReply(f"xid {found}, error {error} instead of xid {xid}")
+                    raise AssertionError(f"xid {found}, error {error} instead of xid {xid}")
                 self.latencies_ms.append(self._ensemble.now_ms - departure_ms)
                 self._go_on(self._pause_ms)

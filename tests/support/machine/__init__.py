@@ -1,4 +1,4 @@
-"""A machine that is slower in a known way: what the servers of a benchmark seem to run on."""
+"""Gives real server processes a slow disk, slow links or a wrong clock, through small C files."""
 
 import os
 import subprocess
@@ -9,15 +9,16 @@ from pathlib import Path
 from tests.support.processes import ServerProcess
 
 COMPILER = "cc"
+HERE = Path(__file__).parent
 
 
 class NotCompiled(Exception):  # noqa: N818 - it names what was found
     """A C compiler is missing, or lacks something."""
 
 
-def compiled(name: str, folder: Path, *options: str) -> Path:
-    """Compile a C file that stands beside this module into a folder."""
-    source, program = Path(__file__).with_name(f"{name}.c"), folder / name
+def compiled(source: Path, folder: Path, *options: str) -> Path:
+    """Compile a C file into a folder, and return the path of the result."""
+    program = folder / source.stem
     command = [COMPILER, "-O2", "-o", str(program), str(source), *options]
     try:
         subprocess.run(command, check=True)
@@ -32,7 +33,7 @@ def compiled(name: str, folder: Path, *options: str) -> Path:
 
 def preloaded(name: str, folder: Path) -> dict[str, str]:
     """Return what a process's environment needs so that a C file beside this module has a say."""
-    library = compiled(name, folder, "-shared", "-fPIC", "-ldl")
+    library = compiled(HERE / f"{name}.c", folder, "-shared", "-fPIC", "-ldl")
     # What is preloaded already stays.
     return {"LD_PRELOAD": ":".join([str(library), *os.environ.get("LD_PRELOAD", "").split()])}
 
@@ -55,7 +56,7 @@ def slow_links(
 
     `jitter_ms`: the mean of a random part that comes to it.
     """
-    program = compiled("slow_links", folder, "-pthread", "-lm")
+    program = compiled(HERE / "slow_links.c", folder, "-pthread", "-lm")
     ports = [str(port) for pair in targets.items() for port in pair]
     times = [str(round(each * 1e6)) for each in (delay_ms, jitter_ms)]
     relay = ServerProcess([str(program), *times, *ports], folder)

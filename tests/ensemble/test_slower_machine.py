@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from benchmarks.machine import COMPILER, slow_clock, slow_disk, slow_links
 from tests.support.commands import run_python
+from tests.support.machine import COMPILER, slow_clock, slow_disk, slow_links
 from tests.support.processes import reserve_ports, wait_for
 
 DELAY_MS = 50.0

@@ -13,7 +13,7 @@ from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
 from benchmarks.uses.rates import passed_share
 from benchmarks.uses.rows import BARE, PLAIN, ROWS, WRITES, verdict
-from tests.ensemble.benchmarks.test_slower_machine import needs_compiler
+from tests.ensemble.test_slower_machine import needs_compiler
 from tests.support.processes import REPOSITORY, stretched
 
 PROGRAM = """

@@ -1,0 +1,1 @@
+"""Tests that import the benchmarks. `benchmarks` imports `tests`, and never the reverse."""
