@@ -188,7 +188,7 @@ def _cpu_s(processes: Sequence[ServerProcess]) -> float:
     return sum(each.cpu_seconds() for each in processes)
 
 
-def _rest(gateways: Sequence[ServerProcess]) -> None:
+def _wait_until_idle(gateways: Sequence[ServerProcess]) -> None:
     """Wait until the gateways use no CPU, the only sign that all long polls are registered."""
 
     def are_idle() -> bool:
@@ -228,7 +228,7 @@ def last_waiter(stage: UseStage, count: int) -> Figure:
             expected = writer.encoded(value)
             for each in waiters:
                 each.wait(stage.name)
-            _rest(gateways)
+            _wait_until_idle(gateways)
             began = now()
             writer.put(stage.name, value)
             for each in waiters:
@@ -249,7 +249,7 @@ def memory(stage: UseStage, _count: int) -> Figure:
             # Let the gateway catch up. On a slow machine it would reject later requests with 503.
             if number % BURST == 0:
                 writer.call("GET", f"/v1/data{stage.name}")
-        _rest([gateway])
+        _wait_until_idle([gateway])
         for number, each in enumerate(waiters):
             writer.put(f"{stage.name}/{number}", b"%d" % number)
             if each.read() != b"%d" % number:

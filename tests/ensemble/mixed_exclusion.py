@@ -3,7 +3,7 @@
     python -m tests.ensemble.mixed_exclusion --rounds 40
 
 In each round a holder, a gateway, the leader or all replicas are killed or paused during a long
-hold, and each replica's time of day jumps by up to a month. 40 rounds try each mishap on each kind
+hold, and each replica's time of day jumps by up to a month. 40 rounds try each fault on each kind
 of holder. No two claims (see mixed_holders.py) may overlap, and tokens must rise. Sessions and
 reservations last --timeout seconds.
 """
@@ -91,7 +91,7 @@ class MixedContest:
                     clock.write(struct.pack("q", self.chance.randint(least, most)))
             time.sleep(self.timeout_s / 6)  # how long the fault lasts
 
-    def befall(self, verb: str, victim: str, kind: str) -> None:
+    def inject_fault(self, verb: str, victim: str, kind: str) -> None:
         """Kill or pause `victim` while a client of this kind holds the lock.
 
         Check that the workers keep acquiring the lock, during the fault and after it.
@@ -169,15 +169,15 @@ def mixed_contest(
 
 def main() -> None:
     given = options(__doc__, rounds=40, seed=1, timeout=3.0)
-    mishaps = [*itertools.product(("kill", "pause"), VICTIMS, KINDS)]
-    random.Random(given.seed).shuffle(mishaps)
+    faults = [*itertools.product(("kill", "pause"), VICTIMS, KINDS)]
+    random.Random(given.seed).shuffle(faults)
     with (
         TemporaryDirectory() as folder,
         mixed_contest(Path(folder), given.timeout, given.seed) as contest,
     ):
         for number in range(1, given.rounds + 1):
-            verb, victim, kind = mishaps[number % len(mishaps)]
-            contest.befall(verb, victim, kind)
+            verb, victim, kind = faults[number % len(faults)]
+            contest.inject_fault(verb, victim, kind)
             holds = ", ".join(f"{count} {by}" for by, count in contest.verify().items())
             print(f"{number}: {verb} {victim} while {kind} holds: {holds}", flush=True)
     print("no two holds at once, and tokens rose")

@@ -2,9 +2,10 @@
 
     python -m tests.ensemble.mixed_holders KIND HOSTS TIMEOUT GATEWAY_PORT...
 
-A holder that is promised a time claims all of it, and takes the rest back before it releases. So
-the claim of a killed or paused holder stands. kazoo promises no time: its holder claims up to its
-last write that found its znode. A file named KIND asks for a hold that outlasts TIMEOUT.
+Such an interval is a *claim*. If the library says how long the lock stays valid, the worker claims
+all that time, and shortens the claim before it releases. A killed or paused worker thus keeps its
+full claim. kazoo gives no such time, so its claim ends at the last write that found its lock znode.
+Creating a file named KIND makes the worker hold the lock for longer than TIMEOUT.
 """
 
 import argparse

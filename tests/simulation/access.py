@@ -1,12 +1,15 @@
-"""Users, grants and the mode of access at every zxid: a model that shares no code with the replica.
+"""An independent model of users, grants and the access mode at every zxid.
 
-42. A write, and each part of a multi, is judged by the grants at its place in the log. A read, a
-    setWatches and an event are judged by the state that their replica has applied.
-43. A login is proven by the password that it has shown, unless that password was removed.
-44. A barred session gets no handshake, no answer to a ping from the bar's state on, and no write.
-    It expires no earlier than its timeout after the bar: rule 29 counts the bar as an answer.
-45. No session of the user `STEADY` is barred. In the end, no session lives whose password is
-    removed, or whose ephemeral znode has no grant.
+The servers evict a session that has lost its access by *barring* it: the session can neither write
+nor be resumed, but keeps its ephemeral znodes until it expires. The simulation checks that:
+
+42. A write, and each part of a multi, is authorized by the grants at its position in the log. A
+    read, a setWatches and a watch event are authorized by the state that their replica has applied.
+43. A client is authenticated by the password that it has sent, unless that password was removed.
+44. A barred session cannot reconnect or write, and a replica that has applied the bar answers none
+    of its pings. The session expires no earlier than one session timeout after the bar.
+45. No session of the user `STEADY` is barred. At the end of a run, no live session has a removed
+    password, or an ephemeral znode without a grant.
 """
 
 from bisect import bisect_right

@@ -117,7 +117,7 @@ class ObservedHistory:
         self.model = Model()
         self.access = AccessHistory(self.model, world.counts)
         self.bars: dict[int, tuple[int, int]] = {}
-        """For each session evicted after losing access: the zxid and time of the eviction."""
+        """For each session barred (evicted) after losing access: the zxid and time of the bar."""
         self._logins: dict[int, Login] = {}
         """The login of each session, as recorded in the log."""
         self.configuration: Configuration | None = None

@@ -283,3 +283,23 @@ def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) ->
         has_feeds=slicing.choice((True, False)),
     )
     return with_placement(plan) if may_place else plan
+
+
+def access_only_plan(seed: int) -> Plan:
+    """Return a plan with nearly idle clients, frequent access changes and no other faults.
+
+    In most of its runs, a removed user's client keeps pinging a replica that has not applied the
+    removal. That is rare with a drawn plan.
+    """
+    return attrs.evolve(
+        draw_plan(seed, may_be_fast=False, may_place=False),
+        voters=3,
+        observers=0,
+        quorums="majority",
+        tick_ms=400,
+        clients=5,
+        think_us=400_000,
+        operations=100,
+        faulty_ms=5000,
+        faults=Faults(access=60),
+    )

@@ -1,15 +1,15 @@
 """Reservations and `zk.lock` on one path, while the replicas' clocks jump and the replicas pause.
 
-The rules of `programs` hold, above all 50: one holder, and 51: tokens rise. Two blocks of one
-ticket count as two holders, but share their token. Besides:
+The invariants in programs.py apply: a lock has one holder (50), and fencing tokens rise (51). Two
+`with` blocks that resume one ticket count as two holders, but share their token. In addition:
 
 80. A reservation is granted only at the head of the queue, and no other body begins while it holds.
-81. Unless it is released, it lasts each time that it was given, by the true time.
-82. It ends at most `LATE` later, plus the time in which no leader could work.
+81. Unless it is released, it lasts for every TTL that it was granted, whatever the clocks say.
+82. It expires at most `LATE` after its TTL, plus the time in which no leader could work.
 83. No renewal succeeds after its end.
 84. One write creates all its znodes, and one deletes them all.
-85. A block never counts on more time than its reservation was given.
-86. A withdrawal ends no holder, and no waiter that has asked again since the request that departed.
+85. A client never assumes that its reservation is valid for longer than the servers granted.
+86. Withdrawing an abandoned request removes neither a holder nor a waiter that has since retried.
 """
 
 import random
@@ -39,11 +39,11 @@ from tests.simulation.programs import Locking
 LOCK = "/lock"
 LATE = SECOND
 """How late a reservation may expire. Each new leader may add this much: it lacks unlogged time."""
-LOOK = 20 * MS
+CHECK_INTERVAL = 20 * MS
 
 
 @attrs.define
-class Promised:
+class ExpiryBounds:
     """The earliest and latest time at which a reservation may expire, in simulated microseconds."""
 
     stage: int
@@ -58,7 +58,7 @@ class Witness(Audience):
     def __init__(self, world: LibraryWorld) -> None:
         self._world = world
         self._machine = StateMachine(DictStore())
-        self.living: dict[int, Promised] = {}
+        self.living: dict[int, ExpiryBounds] = {}
         """The expiry bounds of each live reservation, keyed by its fencing token."""
         self._queue: dict[str, int] = {}
         """The czxid of each child of the lock."""
@@ -66,7 +66,7 @@ class Witness(Audience):
         self._events: Counter[tuple[int, int]] = Counter()
         """Counts the watch events of the current write, by event type and fencing token."""
         self._leaders = 0
-        world.timeline.after(LOOK, self._look)
+        world.timeline.after(CHECK_INTERVAL, self._check_deadlines)
 
     def _require(self, condition: bool, rule: str) -> None:
         require(condition, rule)
@@ -134,7 +134,7 @@ class Witness(Audience):
         promised = self.living.get(token)
         now = self._world.timeline.now
         if promised is None or promised.stage != stage:
-            promised = self.living[token] = Promised(stage)
+            promised = self.living[token] = ExpiryBounds(stage)
         if stage == Stage.HELD:
             # Count only contenders: a released lock's companion znodes may be deleted slightly
             # later.
@@ -145,15 +145,15 @@ class Witness(Audience):
         promised.earliest = max(promised.earliest, now + time_ms * MS - drift)
         promised.latest = max(promised.latest, now + time_ms * MS + LATE)
 
-    def _look(self) -> None:
+    def _check_deadlines(self) -> None:
         world = self._world
         leaders = self._world.counts["role established"]
-        excused = LOOK * self._is_troubled() + LATE * (leaders - self._leaders)
+        excused = CHECK_INTERVAL * self._is_troubled() + LATE * (leaders - self._leaders)
         self._leaders = leaders
         for token, promised in self.living.items():
             promised.latest += excused
             self._require(world.timeline.now <= promised.latest, f"82: {token} ends too late")
-        world.timeline.after(LOOK, self._look)
+        world.timeline.after(CHECK_INTERVAL, self._check_deadlines)
 
     def _is_troubled(self) -> bool:
         world = self._world
@@ -216,7 +216,7 @@ class Reserving(Locking):
     def _check_proof(self, user, held, duration: float) -> None:
         super()._check_proof(user, held, duration)
         if hasattr(held, "seconds") and (left := held.seconds_left()):
-            promised = self._witness.living.get(held.token, Promised(Stage.OVER))
+            promised = self._witness.living.get(held.token, ExpiryBounds(Stage.OVER))
             more = user.line.world.timeline.now + left * SECOND - promised.earliest
             self.require(more <= 0, f"85: {held.token} counts on {more // MS} ms too much")
 

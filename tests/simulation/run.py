@@ -50,7 +50,7 @@ class Run:
         for client in world.clients:
             client.is_working = False
         if world.warden is not None:
-            self._bar()
+            self._require_evictions()
         self._demand("answer everything", self._all_idle)
         living = [client for client in world.clients if not client.is_dead]
         for client in living:
@@ -75,7 +75,7 @@ class Run:
             world.invariants.ended(host.life)
         world.counts["premise 32"] += 1
 
-    def _bar(self) -> None:
+    def _require_evictions(self) -> None:
         """Require that every session that has lost its access is evicted (invariant 45)."""
         world = self.world
         self._demand("bring everybody level", self._all_applied)

@@ -5,7 +5,7 @@ import pytest
 
 from tests.simulation.device import needs_device
 from tests.simulation.library import PROGRAMS, LibraryRun
-from tests.simulation.plan import Faults
+from tests.simulation.plan import Faults, access_only_plan
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 from tests.support.commands import run_python
@@ -20,7 +20,7 @@ def test_a_simulated_run_keeps_all_invariants_and_recovers_after_its_faults():
 
 
 def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
-    run = Run.of(22176)
+    run = Run(access_only_plan(0))
     run.to_the_end()
     met = {name for name, count in run.world.counts.items() if count}
     assert {"access: barred for a password", "access: barred for a grant", "premise 44"} <= met

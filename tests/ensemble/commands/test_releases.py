@@ -129,7 +129,7 @@ def test_a_revert_leaves_a_kazoo_lease_untouched(servers, coord, apply, zk, tmp_
     assert zk.get("/app/rate", sync=True).data == b"5"
 
 
-def test_an_ancestor_of_a_lease_is_deleted_only_after_the_lease_is_released(coord, apply, zk):
+def test_a_revert_deletes_an_ancestor_of_a_lease_only_after_the_lease_is_released(coord, apply, zk):
     name = apply({"rate": b"5"})
     apply({"rate": b"5000", "job": b"1"})
     with zk.lease("/app/job/lease", 3600):

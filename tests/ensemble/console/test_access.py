@@ -75,7 +75,7 @@ class Teams(AdminEnsemble):
             return coord_here(*words)
 
 
-def live_in(zk, top, name):
+def populate(zk, top, name):
     """Put a team's name into a value, a lock, a reader's report, a watch and an ACL."""
     config = f"{top}/{name}-config"
     value = name.encode() * 3
@@ -102,7 +102,7 @@ def teams(tmp_path_factory):
         it.administer(*added, mode="warn")
         for name in ("shop", MARK):
             zk = stack.enter_context(kazoo(it.hosts, auth_data=[("digest", f"{name}:pw")]))
-            live_in(zk, f"/teams/{name}", name)
+            populate(zk, f"/teams/{name}", name)
         zk.exists(f"/{MARK}")
         assert MARK in it.fetch("/metrics")[1]
         it.administer(mode="closed")
@@ -110,7 +110,7 @@ def teams(tmp_path_factory):
         yield it
 
 
-def tells(answer, asked=""):
+def leaks(answer, asked=""):
     """Return whether a response contains the secret marker, ignoring an echo of the request."""
     rest = answer.replace(asked, "") if MARK in asked else answer
     return MARK in rest or b64encode(MARK.encode()).decode() in rest
@@ -124,12 +124,12 @@ def pages_that_tell(teams, login):
         *(f"/commands/{name}" for name in (*COMMANDS, *SYNONYMS)),
         *(f"/console{name}" for name in FILES),
     ]
-    found = {each for each in pages if tells(teams.fetch(each, login)[1])}
+    found = {each for each in pages if leaks(teams.fetch(each, login)[1])}
     for path in PATHS:
         for route in console._answers:
             status, answer = teams.fetch(f"/console{route}?{urlencode({'path': path})}", login)
             assert status < 500, answer
-            found |= {f"/console{route}"} if tells(answer, path) else set()
+            found |= {f"/console{route}"} if leaks(answer, path) else set()
     return found
 
 
@@ -148,7 +148,7 @@ def test_no_console_page_leaks_znode_names_or_values_to_an_unauthorized_user(tea
 @pytest.mark.parametrize("word", [*WORDS, *SLICED])
 def test_no_four_letter_word_leaks_a_znode_name(teams, word):
     answer = teams.ask(1, word)
-    assert not tells(answer)
+    assert not leaks(answer)
     assert ("(no grant)" in answer) == (word in ("dump", "wchc", "wchp"))
 
 
@@ -189,7 +189,7 @@ def test_history_records_znodes_created_by_a_grant_and_hides_them_from_other_tea
     for path in ("/", "/teams", THEIRS):
         refused = teams.command_line("shop:pw", "history", path, "--recursive")
         assert refused.returncode
-        assert not tells(refused.stdout + refused.stderr, path)
+        assert not leaks(refused.stdout + refused.stderr, path)
 
 
 def test_an_export_warns_that_zookeeper_cannot_store_users_and_grants(teams, tmp_path):

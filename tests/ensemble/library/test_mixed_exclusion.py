@@ -22,12 +22,12 @@ BROKEN_GATEWAYS = {
 def test_holders_of_all_kinds_exclude_each_other(tmp_path):
     require_curator()
     with mixed_contest(tmp_path, 3) as contest:
-        contest.befall("pause", "the holder", "http")
-        contest.befall("kill", "the holder", "reserve")
-        contest.befall("kill", "a gateway", "http")
-        contest.befall("pause", "a gateway", "kazoo")
-        contest.befall("kill", "the leader", "http")
-        contest.befall("pause", "the leader", "curator")
+        contest.inject_fault("pause", "the holder", "http")
+        contest.inject_fault("kill", "the holder", "reserve")
+        contest.inject_fault("kill", "a gateway", "http")
+        contest.inject_fault("pause", "a gateway", "kazoo")
+        contest.inject_fault("kill", "the leader", "http")
+        contest.inject_fault("pause", "the leader", "curator")
         assert set(contest.verify()) == set(KINDS)
         assert clock_error_s(contest.ensemble) > 3600
 
@@ -40,7 +40,7 @@ def test_the_mutual_exclusion_check_detects_a_bug_planted_in_the_gateway(tmp_pat
         def provoke():
             # Retry: on a busy machine, the holder may release the lock before it is paused.
             for _ in range(5):
-                contest.befall("pause", "the holder", "http" if "time" in fault else "lock")
+                contest.inject_fault("pause", "the holder", "http" if "time" in fault else "lock")
                 contest.verify()
 
         with pytest.raises(Overlap):

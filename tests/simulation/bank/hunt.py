@@ -26,7 +26,7 @@ from tests.simulation.bank import (
 )
 from tests.simulation.invariants import Violation
 from tests.simulation.library import PROGRAMS, LibraryRun
-from tests.simulation.plan import SMALL, TINY, Plan, draw_plan
+from tests.simulation.plan import SMALL, TINY, Plan, access_only_plan, draw_plan
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 
@@ -162,10 +162,12 @@ def _run_of(bug: Bug) -> type[Run]:
 def _plan_of(seed: int, bug: Bug) -> Plan:
     """Return the simulation plan with which to search for a bug.
 
-    Bugs in access control or reservations use the seed's plan unchanged. Other bugs run without
+    Most bugs in access control or reservations use the seed's own plan. Other bugs run without
     users and sites, and hosts wake on every tick. Only bugs in the deletion of a session's
     ephemeral znodes get a tiny work budget, which spreads that deletion over several rounds.
     """
+    if bug is access.pings_at_a_lagging_replica_do_not_count:
+        return access_only_plan(seed)
     is_library = bug in OF_LIBRARY_RUNS
     if bug in OF_ACCESS + OF_RESERVATIONS:
         return _run_of(bug).draw_plan(seed)

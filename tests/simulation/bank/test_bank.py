@@ -17,7 +17,7 @@ FIRST_SEED = {
     quorums.reads_confirmed_by_a_majority: 5,
     changes.no_joint_phase: 8,
     changes.commits_by_the_new_quorums: 8,
-    changes.reads_confirmed_by_the_new_quorums: 758,
+    changes.reads_confirmed_by_the_new_quorums: 1690,
     changes.a_candidate_judges_by_its_own_log: 502,
     changes.a_new_disk_counts_as_the_old_one: 30,
     changes.changes_that_overlap: 67,
@@ -46,11 +46,13 @@ FIRST_SEED = {
     access.a_watch_outlives_its_grant: 6,
     access.a_removal_ends_sessions_at_once: 6,
     access.a_removal_passes_a_lock_on_at_once: 20,
-    access.pings_at_a_lagging_replica_do_not_count: 22176,
     storage.a_received_tree_is_named_before_its_flush: 883,
     client.a_put_whose_reply_is_lost_counts_as_done: 184,
 }
-"""Where a bug shows soon; the command begins at 0 for all."""
+"""The seed at which each search starts, chosen so that it finds the bug quickly; by default 0.
+
+After a protocol change, find new seeds with `python -m tests.simulation.bank --bugs NAME`.
+"""
 
 
 def test_the_bank_lists_every_bug_of_its_modules():
