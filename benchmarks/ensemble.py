@@ -21,9 +21,9 @@ import attrs
 from benchmarks import etcd, plot, workloads
 from benchmarks.load import Load, LoadSession, LoadSource, Measurement, Pipeline, close, pipeline
 from benchmarks.login import login_at
-from benchmarks.machine import NotCompiled, slow_disk, slow_links
 from benchmarks.workloads import EncodedRequests
 from coord.text.duration import seconds_of
+from tests.support.machine import NotCompiled, slow_disk, slow_links
 from tests.support.processes import reserve_ports
 from tests.support.runs import print_version
 from tests.support.secure_servers import SecureCoordEnsemble, SecureZooKeeperEnsemble
@@ -182,7 +182,8 @@ def measure(
     """Run one load once; synchronous clients may pause before each request."""
     clients = etcd_clients if ensemble.kind == "etcd" else zookeeper_clients
     with clients(ensemble, row) as start:
-        syncs, cpu = log_syncs(ensemble), [0.0, 0.0]
+        syncs = log_syncs(ensemble)
+        cpu = [0.0, 0.0]
         result = Load(start(), pause_ms / 1000 if row.depth == 1 else 0.0).run(
             warm_up=warm_up,
             seconds=seconds,

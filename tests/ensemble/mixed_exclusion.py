@@ -1,9 +1,9 @@
-"""Holders over HTTP, by zk.lock, by zk.reserve, by kazoo and by Curator share one lock.
+"""Check mutual exclusion among HTTP, zk.lock, zk.reserve, kazoo and Curator clients of one lock.
 
     python -m tests.ensemble.mixed_exclusion --rounds 40
 
 In each round a holder, a gateway, the leader or all replicas are killed or paused during a long
-hold, and each replica's time of day jumps by up to a month. 40 rounds try each mishap on each kind
+hold, and each replica's time of day jumps by up to a month. 40 rounds try each fault on each kind
 of holder. No two claims (see mixed_holders.py) may overlap, and tokens must rise. Sessions and
 reservations last --timeout seconds.
 """
@@ -24,12 +24,12 @@ from tempfile import TemporaryDirectory
 
 import attrs
 
-from benchmarks.machine import preloaded
 from coord import client
 from tests.client.flavours.test_beside_curator import CLASSPATH, JVM
 from tests.ensemble.exclusion import verify
 from tests.ensemble.holders import PATH, BodyRun
 from tests.support.gateways import COORD, GatewayProcess
+from tests.support.machine import preloaded
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 from tests.support.runs import options
 from tests.support.servers import CoordEnsemble
@@ -45,13 +45,13 @@ class MixedContest:
     ensemble: CoordEnsemble
     gateways: Sequence[GatewayProcess]
     workers: Sequence[tuple[str, ServerProcess]]
-    """Each with its kind."""
+    """Pairs of a client kind, such as "kazoo", and the process that runs it."""
     timeout_s: float
     chance: random.Random
 
     @property
     def claims(self) -> list[BodyRun]:
-        """The last claim of each hold, in the order of their starts."""
+        """Return the last reported interval of each lock acquisition, sorted by start time."""
         last = {}
         for _, worker in self.workers:
             for line in re.findall(r"^claim (.*)\n", worker.output, re.MULTILINE):
@@ -60,8 +60,9 @@ class MixedContest:
         return [last[key] for key in sorted(last)]
 
     def verify(self) -> Counter[str]:
-        """Raise Overlap, or count the holds by their kinds."""
-        # A hold that begins while the files are read may meet a claim that was since taken back.
+        """Raise Overlap if two clients held the lock at once. Count acquisitions by client kind."""
+        # Ignore acquisitions that start while we read the logs: the previous holder may have
+        # shortened its interval after we read its log.
         began = time.monotonic()
         claims = [each for each in self.claims if each.start < began]
         verify(claims, {})
@@ -70,7 +71,7 @@ class MixedContest:
         return Counter(each.kind for each in claims)
 
     def progress(self, but: Sequence[ServerProcess] = ()) -> None:
-        """Wait until each worker has begun a new hold."""
+        """Wait until each worker, except those in `but`, has acquired the lock again."""
         began = time.monotonic()
         for kind, worker in self.workers:
 
@@ -83,15 +84,18 @@ class MixedContest:
                 wait_for(has_held, f"a new hold by {kind}")
 
     def jump(self) -> None:
-        """Set each replica's time of day back, then ahead, then anywhere."""
+        """Move each replica's wall clock backwards, then forwards, then to a random offset."""
         for least, most in ((-MONTH_S, -3600), (3600, MONTH_S), (-MONTH_S, MONTH_S)):
             for replica in self.ensemble.processes.values():
                 with (replica.folder / "clock").open("r+b") as clock:
                     clock.write(struct.pack("q", self.chance.randint(least, most)))
             time.sleep(self.timeout_s / 6)  # how long the fault lasts
 
-    def befall(self, verb: str, victim: str, kind: str) -> None:
-        """Kill or pause a victim while a kind holds; see the lock go round, then and afterwards."""
+    def inject_fault(self, verb: str, victim: str, kind: str) -> None:
+        """Kill or pause `victim` while a client of this kind holds the lock.
+
+        Check that the workers keep acquiring the lock, during the fault and after it.
+        """
         holder = dict(self.workers)[kind]
         victims = {
             "the holder": [holder],
@@ -117,7 +121,7 @@ class MixedContest:
 
 
 def clock_error_s(ensemble: CoordEnsemble) -> float:
-    """Write the lock's znode, and return how wrong its time is."""
+    """Write the lock's znode, and return how far its mtime is from the real time."""
     with client.blocking.fail_after(PATIENCE_S), client.blocking.connect(ensemble.hosts) as zk:
         while True:
             with suppress(client.ConnectionLoss):
@@ -140,7 +144,7 @@ def mixed_contest(
     kinds: Sequence[str] = ("http", *KINDS),
     coord: Sequence[str] = COORD,
 ) -> Iterator[MixedContest]:
-    """Three replicas, two gateways that the command `coord` runs, and a worker for each kind."""
+    """Start three replicas, two gateways, and one worker for each kind of client."""
     ensemble = CoordEnsemble(folder, tick_ms=round(500 * timeout_s))
     jumping = preloaded("jumping_clock", folder)
     for replica in ensemble.processes.values():
@@ -149,7 +153,8 @@ def mixed_contest(
     with ensemble, ExitStack() as stack:
         assert clock_error_s(ensemble) < PATIENCE_S
         gateways = [GatewayProcess(folder, ensemble.hosts, coord) for _ in range(2)]
-        ports, workers = [stack.enter_context(each).port for each in gateways], []
+        ports = [stack.enter_context(each).port for each in gateways]
+        workers = []
         for number, kind in enumerate(kinds):
             command = worker_command(kind, ensemble.hosts, timeout_s, ports)
             environment = {"PYTHONPATH": python_path()}
@@ -164,15 +169,15 @@ def mixed_contest(
 
 def main() -> None:
     given = options(__doc__, rounds=40, seed=1, timeout=3.0)
-    mishaps = [*itertools.product(("kill", "pause"), VICTIMS, KINDS)]
-    random.Random(given.seed).shuffle(mishaps)
+    faults = [*itertools.product(("kill", "pause"), VICTIMS, KINDS)]
+    random.Random(given.seed).shuffle(faults)
     with (
         TemporaryDirectory() as folder,
         mixed_contest(Path(folder), given.timeout, given.seed) as contest,
     ):
         for number in range(1, given.rounds + 1):
-            verb, victim, kind = mishaps[number % len(mishaps)]
-            contest.befall(verb, victim, kind)
+            verb, victim, kind = faults[number % len(faults)]
+            contest.inject_fault(verb, victim, kind)
             holds = ", ".join(f"{count} {by}" for by, count in contest.verify().items())
             print(f"{number}: {verb} {victim} while {kind} holds: {holds}", flush=True)
     print("no two holds at once, and tokens rose")
