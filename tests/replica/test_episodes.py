@@ -13,7 +13,7 @@ from tests.support.episodes import twice
 
 pytestmark = pytest.mark.costly
 
-CLOCKS = "now_ms echoed_ms heard_ms quiet_since_ms paused_ms look_ms next_poll_ms"
+CLOCKS = "now_ms echoed_ms heard_ms quiet_since_ms paused_ms next_poll_ms"
 INDEXES = (
     "RefusalLog.count admitted first_pending applied Transfers.<number> PendingChanges.<number>"
 )
