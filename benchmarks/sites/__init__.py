@@ -1,14 +1,14 @@
 """Measure lock latency across three sites, with automatic and with manual placement.
 
     python -m benchmarks sites
-    python -m benchmarks sites --systems two-sites etcd --events outage --settle 90
+    python -m benchmarks sites --systems two-sites etcd --events outage --settle 120
 
 Sites A, B and C have 2, 2 and 1 servers. One way, A-B takes 20 ms, A-C 40 ms and B-C 50 ms.
 Programs in each site name all servers. They live through the founding, a kill of the leader, a
 rolling restart and an outage of A's servers, and are measured after each. In the end the leader is
 moved to A by hand, and new programs name only their own site's servers.
 
-It needs Linux and root, and takes about 11 minutes. The exit status is 1 if coord misses a target.
+It needs Linux and root, and takes about 13 minutes. The exit status is 1 if coord misses a target.
 """
 
 import argparse
@@ -16,7 +16,7 @@ import json
 import logging
 import sys
 import tempfile
-import threading
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -69,34 +69,35 @@ def print_row(event: str, system: str, leader: str, cells: Sequence[str]) -> Non
 
 
 def run(deployments: Mapping[str, Deployment], options: argparse.Namespace) -> dict[str, Result]:
-    """Put all systems through each event side by side, and print the table."""
-    results = {system: Result() for system in deployments}
-    ended = threading.Event()
+    """Put all systems through each event side by side, and print the table.
 
-    def record(event: str, system: str, measurement: Measurement) -> None:
+    The systems are measured one after another, so that they do not compete for the processors.
+    """
+    results = {system: Result() for system in deployments}
+
+    def record(event: str, system: str) -> None:
+        measurement = deployments[system].measure(options.samples)
         results[system].measured[event] = measurement
         cells = [f"{measurement.mean_ms(call, site):.1f}" for call, site in COLUMNS]
         print_row(event, system, SITE_OF[measurement.leader], cells)
 
-    def go_through(event: str, deployment: Deployment) -> Measurement:
+    def go_through(event: str, deployment: Deployment) -> float:
         EVENTS[event](deployment)
-        ended.wait(options.settle)
-        return deployment.measure(options.samples)
+        return time.monotonic()
 
     print_row("ms after", "system", "leader", [f"{call} {site}" for call, site in COLUMNS])
     # A server process is killed when the thread that started it exits, so one thread pool must live
     # for the whole run.
-    with ThreadPoolExecutor(len(deployments)) as pool, ExitStack() as stack:
-        stack.callback(ended.set)
+    with ThreadPoolExecutor(len(deployments)) as pool:
         for event in (FOUNDING, *options.events):
-            found = pool.map(go_through, [event] * len(deployments), deployments.values())
-            for system, measurement in zip(deployments, found, strict=True):
-                record(event, system, measurement)
+            ends = list(pool.map(go_through, [event] * len(deployments), deployments.values()))
+            for system, ended_at in zip(deployments, ends, strict=True):
+                time.sleep(max(0, ended_at + options.settle - time.monotonic()))
+                record(event, system)
         # Finish all placements before measuring: starting processes would distort the timings.
         list(pool.map(Deployment.place_by_hand, deployments.values()))
-        placed = pool.map(lambda each: each.measure(options.samples), deployments.values())
-        for system, measurement in zip(deployments, placed, strict=True):
-            record(BY_HAND, system, measurement)
+        for system in deployments:
+            record(BY_HAND, system)
         for system, deployment in deployments.items():
             if isinstance(deployment.servers, CoordServers):
                 predicted_ms = deployment.servers.predicted_write_ms()
@@ -130,7 +131,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--events", nargs="*", choices=FAILURES, default=[*FAILURES], help="after the founding"
     )
-    parser.add_argument("--settle", type=float, default=120.0, help="seconds after each event")
+    parser.add_argument("--settle", type=float, default=80.0, help="seconds after each event")
     parser.add_argument("--outage", type=float, default=15.0, help="seconds for which A is down")
     parser.add_argument("--programs", type=int, default=5, help="in each site")
     parser.add_argument("--samples", type=int, default=7, help="of each call by each program")
