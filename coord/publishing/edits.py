@@ -39,30 +39,32 @@ class ZnodeEdit:
     """For a create; None permits everything to everybody."""
     only_checks: bool = False
     """Whether it writes nothing, and only demands the version of `before`."""
-    is_passing: bool = False
-    """Whether the transaction deletes the new znode again, so that only the history has it."""
+    is_history_only: bool = False
+    """Whether one transaction creates and deletes the znode, so only the history records it."""
 
     @property
     def request_bytes(self) -> int:
         """An upper bound of its size in a request."""
         acl = sum(12 + len(f"{each.id.scheme}{each.id.id}".encode()) for each in self.acl or ())
         written = 0 if self.only_checks else len(self.after or b"") + acl
-        return (PART_BYTES + len(self.path.encode())) * (1 + self.is_passing) + written
+        return (PART_BYTES + len(self.path.encode())) * (1 + self.is_history_only) + written
 
 
 def transactions_of(
     edits: Sequence[ZnodeEdit], spare: int = 0, reserve: int = 0
 ) -> Iterator[Sequence[ZnodeEdit]]:
-    """Cut edits into as few transactions as possible.
+    """Split edits into as few transactions as possible.
 
-    spare, reserve: extra bytes for each edit, and for each transaction.
+    Leave room for `spare` extra bytes per edit, and for `reserve` extra bytes per transaction.
     """
-    first, size = 0, reserve
+    first = 0
+    size = reserve
     for number, edit in enumerate(edits):
         size += edit.request_bytes + spare
         if number > first and (size > FRAME_BYTES_MAX or number - first == TRANSACTION_EDITS_MAX):
             yield edits[first:number]
-            first, size = number, reserve + edit.request_bytes + spare
+            first = number
+            size = reserve + edit.request_bytes + spare
     if edits:
         yield edits[first:]
 
@@ -112,7 +114,7 @@ async def commit(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
         else:
             transaction.set_data(edit.path, edit.after, edit.before.stat.version)
     for edit in edits:
-        if edit.is_passing:
+        if edit.is_history_only:
             transaction.delete(edit.path)
     try:
         results = await transaction.commit()

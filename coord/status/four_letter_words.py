@@ -188,7 +188,8 @@ def _joined(lines: Iterable[bytes]) -> Slices:
         size += len(line)
         if size - end + len(portion) * LINE_BYTES >= PORTION_BYTES:
             parts.append(b"".join(portion))
-            portion, end = [], size
+            portion = []
+            end = size
             if size > LISTED_BYTES_MAX:
                 return [*parts, CUT_OFF]
             yield
@@ -197,7 +198,8 @@ def _joined(lines: Iterable[bytes]) -> Slices:
 
 def figures(status: Status) -> Figures:
     """Return the monitored figures. coord's own begin with `coord_`; the rest are ZooKeeper's."""
-    clients, measurements = status.replica.clients, status.replica.measurements
+    clients = status.replica.clients
+    measurements = status.replica.measurements
     least, mean, greatest = extremes(clients.latency.durations())
     process = measurements.process()
     rows: Figures = [
@@ -263,9 +265,13 @@ def _durations(name: str, durations: Durations) -> Figures:
 
 
 def _own_figures(status: Status) -> Figures:
-    node, room, server = status.replica.node, status.replica.disk_reserve, status.server
-    counts, configuration, voters = node.window_counts, status.configuration, status.voters
-    newest, undecided = node.newest_uncommitted(NEWEST_SHOWN), node.newest_votes(NEWEST_SHOWN)
+    node = status.replica.node
+    server = status.server
+    counts = node.window_counts
+    configuration = status.configuration
+    voters = status.voters
+    newest = node.newest_uncommitted(NEWEST_SHOWN)
+    undecided = node.newest_votes(NEWEST_SHOWN)
     system = needed(node.membership)
     return [
         ("coord_replica", status.replica_id),
@@ -297,6 +303,18 @@ def _own_figures(status: Status) -> Figures:
         ("coord_spare_for_election", spare(system.elects, voters.counting)),
         ("coord_spare_for_replication", spare(system.replicates, voters.counting)),
         ("coord_warnings", len(status.warnings)),
+        *_disk_figures(status),
+        ("coord_writes_held_back", int(status.holds_writes)),
+        ("coord_refusals_total", status.total.refused),
+        ("coord_backup_until_seconds", server.followed_until_s),
+        ("coord_backup_rehearsed_seconds", server.rehearsed_s),
+    ]
+
+
+def _disk_figures(status: Status) -> Figures:
+    room = status.replica.disk_reserve
+    server = status.server
+    return [
         ("coord_disk_free_bytes", room.data.free_bytes),
         ("coord_log_disk_free_bytes", room.log.free_bytes),
         ("coord_files_gone", int(server.files_gone)),
@@ -306,10 +324,6 @@ def _own_figures(status: Status) -> Figures:
         ("coord_disk_filling", int(room.data.is_filling)),
         ("coord_log_disk_filling", int(room.log.is_filling)),
         ("coord_writes_refused", int(room.is_refused)),
-        ("coord_writes_held_back", int(status.holds_writes)),
-        ("coord_refusals_total", status.total.refused),
-        ("coord_backup_until_seconds", server.followed_until_s),
-        ("coord_backup_rehearsed_seconds", server.rehearsed_s),
     ]
 
 

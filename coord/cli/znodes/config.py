@@ -57,7 +57,7 @@ from coord.publishing.notes import MESSAGE_BYTES_MAX
 from coord.publishing.permissions import secrets_among
 from coord.publishing.reader_reports import read_readers
 from coord.publishing.release_folder import SwitchedFolder
-from coord.publishing.subtree import Copies, LiveSubtree, read_subtree
+from coord.publishing.subtree import LiveSubtree, SubtreeCache, read_subtree
 from coord.text.difference import first_few, visible
 
 DIFFERS: Final = 1
@@ -120,7 +120,8 @@ def diff(folders: Sequence[Path], path: str, hosts: str, **flags: bool) -> None:
     with explained(ENDS):
         job = ApplyJob.of(folders, path, hosts, None, flags)
         plan = job.show(in_session(hosts, job.settings, job.review, WRONG))
-        sys.stdout.flush()  # a failure must not look like a difference
+        # Flush here, so that a write error exits with status 2. Status 1 means "differs".
+        sys.stdout.flush()
     sys.exit(DIFFERS if plan.edits else 0)
 
 
@@ -168,23 +169,24 @@ def apply(folders: Sequence[Path], path: str, hosts: str, acl: str | None, **fla
     is_approved = flags["yes"] or flags["approved"] is not None
 
     async def review_and_publish(zk: Client) -> tuple[ApplyPlan, Outcome | None]:
-        """Without a question in between, one reading of the subtree serves all steps."""
-        with Copies(zk) as copies:
-            plan = job.show(await job.review(zk, copies))
+        """Compare and write in one session, so that the subtree is read only once."""
+        with SubtreeCache(zk) as subtrees:
+            plan = job.show(await job.review(zk, subtrees))
             await say_if_guessed()
             if _objection(job, plan) or (plan.edits and not is_approved):
                 return plan, None
-            return plan, await job.publish(zk, copies, plan)
+            return plan, await job.publish(zk, subtrees, plan)
 
     async def publish(zk: Client) -> Outcome:
-        with Copies(zk) as copies:
-            return await job.publish(zk, copies, plan)
+        with SubtreeCache(zk) as subtrees:
+            return await job.publish(zk, subtrees, plan)
 
     with explained(ENDS):
         flags["timeout"] = flags["timeout"] or TIMEOUT_S
         job = ApplyJob.of(folders, path, hosts, parse_acl(acl) if acl else None, flags)
         if flags["dry_run"] or not (is_approved or flags["wait"]):
-            plan, outcome = job.show(in_session(hosts, job.settings, job.review)), None
+            plan = job.show(in_session(hosts, job.settings, job.review))
+            outcome = None
             trio.run(say_if_guessed)
             if flags["dry_run"] or not plan.edits:
                 return
@@ -196,7 +198,7 @@ def apply(folders: Sequence[Path], path: str, hosts: str, acl: str | None, **fla
         confirm("Apply?")
         outcome = in_session(hosts, job.settings, publish)
     if flags["wait"]:
-        require_taken(outcome.rows, flags["readers"], outcome.doubt)
+        require_taken(outcome.rows, flags["readers"], outcome.why_incomplete)
 
 
 def _objection(job: ApplyJob, plan: ApplyPlan) -> str:
@@ -208,9 +210,11 @@ def _objection(job: ApplyJob, plan: ApplyPlan) -> str:
             " config diff` again, and review the new plan"
         )
     erases = any(edit.before and edit.after in (None, b"") for edit in plan.edits)
-    is_empty = all(each.data is None for each in job.local.values())
+    is_empty = all(each.data is None for each in job.publication.local.values())
     if erases and is_empty and not job.flags["allow_empty"]:
-        return _ERASES.format(f"{visible(str(job.folders[-1]))} has no files", visible(job.path))
+        return _ERASES.format(
+            f"{visible(str(job.folders[-1]))} has no files", visible(job.publication.path)
+        )
     return ""
 
 
