@@ -93,7 +93,9 @@ class ChangeReader(EventListener):
 
     def __init__(self, calls: Calls, path: str, since: int | None, *, recursive: bool) -> None:
         super().__init__(bell_of(path, is_recursive=recursive), recursive=False)
-        self._calls, self._top, self._is_deep = calls, path, recursive
+        self._calls = calls
+        self._top = path
+        self._is_deep = recursive
         self.fetched: deque[ChangeSet] = deque()
         self._partial: list[Changed] = []
         """The changes of the place's zxid so far, if a reply has ended within that zxid."""
@@ -175,7 +177,8 @@ class ChangeReader(EventListener):
         return ChangesRequest(self._top, self._is_deep, *self._place, watch)
 
     async def _fetch(self, connection: SessionConnection) -> None:
-        request, self.asked = self._request(watch=True), True
+        request = self._request(watch=True)
+        self.asked = True
 
         taken: list[ChangesReply] = []
 
@@ -195,7 +198,8 @@ class ChangeReader(EventListener):
             await self._catch_up(request.zxid)
 
     def _take(self, request: ChangesRequest, reply: ChangesReply) -> None:
-        asked, end = (request.zxid, request.number), (reply.zxid, reply.number)
+        asked = (request.zxid, request.number)
+        end = (reply.zxid, reply.number)
         if asked != self._place or end < asked:  # the consumer was cancelled, and has asked again
             return
         zxid = request.zxid
@@ -235,18 +239,22 @@ class ChangeReader(EventListener):
 
     async def _fetch_elsewhere(self, lost_zxid: int) -> None:
         """Fetch from the other replicas, until the client's own can go on (rule 3)."""
-        loop, goal, before = self._calls.loop, (lost_zxid, ALL_OF_ZXID), self._place
+        loop = self._calls.loop
+        goal = (lost_zxid, ALL_OF_ZXID)
+        before = self._place
         for address in loop.servers:
             with suppress(*VISIT_FAILURES):
                 async with visit(loop, address) as server:
                     is_useful = await server.can(ABILITY)
                     while is_useful and self._place is not None and self._place < goal:
-                        place, request = self._place, self._request(watch=False)
+                        place = self._place
+                        request = self._request(watch=False)
                         self._take(request, await server.ask(OpCode.CHANGES, request))
                         is_useful = self._place != place
             if self._place != before:
                 return
-        path, since = self._calls.user_path(self._top), self.zxid or 0
+        path = self._calls.user_path(self._top)
+        since = self.zxid or 0
         if await is_unchanged(self._calls, self._top, since, recursive=self._is_deep):
             self._place = max(self._place or goal, goal)
             return

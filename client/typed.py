@@ -200,7 +200,8 @@ class Typed(Generic[T]):
         self, operation: exactly_once.Operation, stat: Stat, value: T, *guards: MultiOperation
     ) -> T:
         """Make one attempt; raise BadVersion after a conflict, NotDone if the attempt was lost."""
-        calls, data = self._calls, await self._encode(value)
+        calls = self._calls
+        data = await self._encode(value)
         if not stat.ephemeral_owner:
             pin = child_of(self._full, MARK + new_marker())
             try:

@@ -2,11 +2,11 @@
 
 A report of PATH is the ephemeral znode `PATH.coord-readers/NAME@MARKER`, with JSON as its data.
 
-1. Reports lie beside the configuration, so writing one wakes no reader.
+1. Reports are stored outside the configuration's subtree, so writing a report wakes no reader.
 2. Each session of a reader writes a znode of its own. So readers may share a name, and a reader
    that restarts need not wait for its old session to expire.
-3. Reporting never delays or stops a reader. A refusal by the servers is logged once, and retried.
-4. Others may read a report, so it tells nothing of closed znodes: see `discretion`.
+3. Reporting never delays or stops a reader. A rejected write is logged once, and retried.
+4. Other users may read a report, so it omits data that an ACL protects: see `redaction`.
 """
 
 import json
@@ -18,7 +18,7 @@ from typing import Literal, Self
 import attrs
 import trio
 
-from coord.client._configuration.discretion import discreet
+from coord.client._configuration.redaction import redacted
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
@@ -56,7 +56,7 @@ class ReaderReport:
     """When the report was written, by the servers' clock."""
     host: str | None = None
     pid: int | None = None
-    """With `host`, it tells forked workers apart, which share a name. Older readers omit both."""
+    """The process id, which distinguishes workers that share a name. Older readers omit it."""
 
     @classmethod
     def read(cls, znode: Znode) -> Self | None:
@@ -103,7 +103,8 @@ class ReleaseReporter:
 
     def uses(self, release: Release | None) -> None:
         """Report that the reader uses this release, or none so far."""
-        self.report, self._quoted = ReaderReport(self.report.name, release), {}
+        self.report = ReaderReport(self.report.name, release)
+        self._quoted = {}
         self._wake()
 
     def refuses(
@@ -122,7 +123,8 @@ class ReleaseReporter:
         """Write the report after each change and in each new session; delete it when cancelled."""
         # The waiter sets no watch. Its flag is raised when the connection is lost.
         waiter = self._calls.watches.wait_for(self._folder, WatcherType.DATA)
-        self._wake, is_refused = waiter.raise_flag, False
+        self._wake = waiter.raise_flag
+        is_refused = False
         try:
             while True:
                 waiter.lower_flag()
@@ -161,18 +163,21 @@ class ReleaseReporter:
         )
 
     async def _write(self) -> None:
-        calls, session = self._calls, await self._calls.loop.attached()
+        calls = self._calls
+        session = await self._calls.loop.attached()
         if session is not self._session:
             name = "".join(c if c.isascii() and c.isalnum() else "-" for c in self.report.name)
             self._path = f"{self._folder}/{name[:100]}@{new_marker()[:12]}"
-            self._session, self._written = session, None
+            self._session = session
+            self._written = None
         while self._written != (report := self.report):
             raw = attrs.asdict(report, filter=lambda field, _: field.name != "since_ms")
-            problems = await discreet(calls, self._full, report.problems, self._quoted)
+            problems = await redacted(calls, self._full, report.problems, self._quoted)
             process = this_process()
             raw |= {"problems": problems, "host": process.host, "pid": process.pid}
             data = json.dumps(raw).encode()
-            exists, self._written = self._written is not None, None
+            exists = self._written is not None
+            self._written = None
             try:
                 if not exists:
                     with suppress(NodeExists):  # an earlier reply was lost

@@ -33,7 +33,7 @@ _LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")
 _INSTALLED = {"site-packages", "dist-packages"}
 _CLIENT = f"{Path(__file__).parents[1]}{os.sep}"
 _COMMANDS = f"{Path(coord.__file__).with_name('cli')}{os.sep}"
-"""coord's commands use the client too. Their user cannot change a line of them."""
+"""The folder of coord's own commands. Warnings skip its frames, which a user cannot change."""
 _LOCKING = f"{Path(_CLIENT, 'recipes', '_locking')}{os.sep}"
 _RELEASES = {"__aexit__", "release", "remove", "_remove_by"}
 """The functions in that folder in which a task waits, briefly, for the release of another hold."""
@@ -69,7 +69,8 @@ def line_awaited(coroutine: object) -> str | None:
 
 
 def _line_in(stack: Iterable[traceback.FrameSummary]) -> str | None:
-    installed, own = [], []
+    installed = []
+    own = []
     for each in stack:
         if each.filename.startswith((_CLIENT, _COMMANDS, *_LOOPS)):
             continue
@@ -177,7 +178,8 @@ class Lookout(trio.abc.Instrument):
         self._over.set()
 
     def _watch_loop(self) -> None:
-        looked, turns = monotonic(), -1
+        looked = monotonic()
+        turns = -1
         while not self._over.wait(PATIENCE_SECONDS):
             before, looked = looked, monotonic()
             has_run = looked - before < 2 * PATIENCE_SECONDS  # else the whole process was paused

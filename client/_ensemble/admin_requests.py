@@ -53,7 +53,7 @@ async def alter(zk: Operations, wanted: ReconfigRequest, *, is_trial: bool = Fal
     /zookeeper/config, and Unimplemented from ZooKeeper or an older coord. After ConnectionLoss the
     outcome is unknown.
     """
-    requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    requests = zk._requests  # noqa: SLF001 - admin requests are not in the public API
     request = AlterRequest(wanted, is_trial, ASKS_FOR_SITES)
     reply: AlterReply = await requests.read(OpCode.ALTER, request)
     return reply
@@ -66,45 +66,47 @@ async def log_entries(zk: Operations, after: int, rehearsed_s: int = 0) -> Entri
     Raises NoAuth, Unimplemented from ZooKeeper or an older coord, and BadArguments if the server
     has trimmed those entries.
     """
-    requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    requests = zk._requests  # noqa: SLF001 - admin requests are not in the public API
     reply: EntriesReply = await requests.read(OpCode.ENTRIES, EntriesRequest(after, rehearsed_s))
     return reply
 
 
 async def whereabouts(zk: Operations, paths: Sequence[str]) -> dict[str, WhereaboutsReply]:
-    """Return where the owners of ephemeral znodes run, as far as the server knows and tells."""
+    """Return the host and process of each ephemeral znode's owner, if the server reveals them."""
     requests = {path: WhereaboutsRequest(zk._full(path)) for path in paths}  # noqa: SLF001
-    return await _ask_if_able(zk, WHEREABOUTS, OpCode.WHEREABOUTS, requests)
+    return await _request_if_supported(zk, WHEREABOUTS, OpCode.WHEREABOUTS, requests)
 
 
 async def reservations(zk: Operations, owners: Mapping[str, int]) -> dict[str, ReservationReply]:
-    """Return the reservations of these znodes with these owners, as far as the server tells."""
+    """Return the reservation behind each znode, given a mapping from path to ephemeral owner."""
     requests = {
         path: GetReservationRequest(zk._full(parent_of(path)), owner)  # noqa: SLF001
         for path, owner in owners.items()
     }
-    return await _ask_if_able(zk, ABILITY, OpCode.GET_RESERVATION, requests)
+    return await _request_if_supported(zk, ABILITY, OpCode.GET_RESERVATION, requests)
 
 
 async def top(zk: Operations, survey: int) -> TopReply | None:
-    """Ask for the ensemble's load; None if the server cannot tell it."""
-    replies = await _ask_if_able(zk, "top", OpCode.TOP, {"": TopRequest(survey)})
+    """Return the load statistics for `coord top`; None if the server does not provide them."""
+    replies = await _request_if_supported(zk, "top", OpCode.TOP, {"": TopRequest(survey)})
     return replies.get("")
 
 
-async def _ask_if_able(
+async def _request_if_supported(
     zk: Operations, ability: str, opcode: OpCode, requests: Mapping[str, object]
 ) -> dict[str, Any]:
-    loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    loop = zk._requests.loop  # noqa: SLF001 - admin requests are not in the public API
     found: dict[str, Any] = {}
-    left, able = [*requests], None
+    left = [*requests]
+    verified = None
     while left:
         connection = await loop.room()
-        if connection is not able:  # another server may drop a client that sends this op code
+        # Check each new server first: it may disconnect on an unknown op code.
+        if connection is not verified:
             connection.post(asked := Pending(OpCode.GET_DATA, ASK_ABILITIES))
             await asked.settled()
             if asked.error == 0 and ability in abilities_in(asked.reply):
-                able = connection
+                verified = connection
             elif not (asked.is_lost or asked.is_unsent):
                 break
             continue
@@ -122,75 +124,77 @@ async def _ask_if_able(
 
 
 async def kept_history(zk: Operations, request: HistoryRequest) -> bytes | None:
-    """Return the best answer of the replicas that keep a history; None if no replica does.
+    """Return the most complete history that the replicas have; None if no replica keeps one.
 
-    It asks until one has no gap. The request's path includes the chroot. Raises NoAuth, and Away if
-    none answers but one that is silent may keep a history.
+    Replicas are queried until an answer has no gap. The request's path includes the chroot. Raises
+    NoAuth, and Away if no replica returned a history and some were unreachable.
     """
-    answers, silent = await history_answers(zk, request)
-    if silent and not answers:
+    answers, unreachable = await history_answers(zk, request)
+    if unreachable and not answers:
         raise Away(
-            f"cannot read the history, because these replicas do not answer: {', '.join(silent)}."
-            " Start them, or try again later"
+            "cannot read the history, because these replicas do not answer:"
+            f" {', '.join(unreachable)}. Start them, or try again later"
         )
-    return json.dumps(_joined(answers)).encode() if answers else None
+    return json.dumps(_merged(answers)).encode() if answers else None
 
 
 async def history_answers(
     zk: Operations, request: HistoryRequest, *, asks_all: bool = False
 ) -> tuple[list[Any], list[str]]:
-    """Return the replicas' answers as JSON's types, and the addresses of the silent ones."""
-    loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
-    answers, silent = [], []
+    """Return each replica's history as parsed JSON, and the addresses of unreachable replicas."""
+    loop = zk._requests.loop  # noqa: SLF001 - admin requests are not in the public API
+    answers = []
+    unreachable = []
     for address in loop.servers:
         try:
             async with visit(loop, address) as server:
                 with suppress(Unimplemented):
                     if await server.can("history"):
                         answers.append(json.loads(await _history_pieces(server, request)))
-        except (*VISIT_FAILURES, BadArguments):  # the latter: this process stood still
-            silent.append("{}:{}".format(*address))
-        if answers and _lack_of(answers[-1]) == (0, 0) and not asks_all:
+        except (*VISIT_FAILURES, BadArguments):
+            # BadArguments: this process paused, and the query expired.
+            unreachable.append("{}:{}".format(*address))
+        if answers and _incompleteness(answers[-1]) == (0, 0) and not asks_all:
             break
-    return answers, silent
+    return answers, unreachable
 
 
-def _lack_of(answer: Any) -> tuple[int, float]:
-    """Rank an answer by its failure, and by the zxid at which its last gap ends."""
+def _incompleteness(answer: Any) -> tuple[int, float]:
+    """Return a sort key that puts complete histories first, then older gaps, then failures."""
     if "events" not in answer:
         return 1 + ("error" in answer), math.inf
-    return 0, max([0, *(_place_of(each) for each in answer["events"] if "reason" in each)])
+    return 0, max([0, *(_sort_zxid(each) for each in answer["events"] if "reason" in each)])
 
 
-def _place_of(event: Any) -> float:
+def _sort_zxid(event: Any) -> float:
     if "reason" not in event:
         return float(event["zxid"])
     return math.inf if event["until_ms"] is None else (event["zxids"] or [0, 0])[1] + 0.5
 
 
-def _joined(answers: list[Any]) -> Any:
-    """Return the answer that lacks least, with the changes that others have of its gaps."""
-    best, *others = sorted(answers, key=_lack_of)
+def _merged(answers: list[Any]) -> Any:
+    """Return the most complete history, with its gaps filled from the other replicas' answers."""
+    best, *others = sorted(answers, key=_incompleteness)
     for other in (each for each in others if "events" in each):
-        told = [each for each in best["events"] if "action" in each]
-        known = {(each["zxid"], each["path"]) for each in told}
+        changes = [each for each in best["events"] if "action" in each]
+        known = {(each["zxid"], each["path"]) for each in changes}
         more = [
             each
             for each in other["events"]
             if "action" in each
             and (each["zxid"], each["path"]) not in known
-            and each["zxid"] < _lack_of(best)[1]
+            and each["zxid"] < _incompleteness(best)[1]
             and each["zxid"] > best["closed_zxid"]
         ]
         if more:
-            best["events"] = sorted(best["events"] + more, key=_place_of)
+            best["events"] = sorted(best["events"] + more, key=_sort_zxid)
     return best
 
 
 async def set_forget_mark(zk: Operations, path: str, *, is_recursive: bool) -> ForgetReply:
-    """Set a mark of `coord history forget`. The path includes the chroot; raises NoAuth."""
-    loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
-    silent = []
+    """Ask the ensemble to erase a path's history. The path includes the chroot; raises NoAuth."""
+    loop = zk._requests.loop  # noqa: SLF001 - admin requests are not in the public API
+    unreachable = []
     for address in loop.servers:
         try:
             async with visit(loop, address) as server:
@@ -202,10 +206,10 @@ async def set_forget_mark(zk: Operations, path: str, *, is_recursive: bool) -> F
                     OpCode.FORGET, ForgetRequest(path, is_recursive)
                 )
                 return reply
-        except VISIT_FAILURES:  # a second mark does no harm
-            silent.append("{}:{}".format(*address))
+        except VISIT_FAILURES:  # repeating the request at the next replica is harmless
+            unreachable.append("{}:{}".format(*address))
     raise Away(
-        f"cannot forget, because these replicas do not answer: {', '.join(silent)}. Start"
+        f"cannot forget, because these replicas do not answer: {', '.join(unreachable)}. Start"
         " them, and run the command again"
     )
 
@@ -229,7 +233,7 @@ ASK_AGAIN_S: Final = 0.1
 
 async def backup_pieces(zk: Operations, number: int) -> list[bytes]:
     """Return piece `number` of a running backup and some after it. Raises as `backup_piece`."""
-    requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    requests = zk._requests  # noqa: SLF001 - admin requests are not in the public API
     asked = [Pending(OpCode.BACKUP, BackupRequest(number + more)) for more in range(BACKUP_PIECES)]
     await requests.exchange_all(asked)
     # Requests past the last piece fail, and so do lost ones. The caller asks again for the rest.
@@ -244,7 +248,7 @@ async def backup_piece(zk: Operations, number: int) -> bytes:
     Raises NoAuth, and Unimplemented from ZooKeeper or an older coord. BadArguments means that the
     server has changed or the backup took too long: start again.
     """
-    requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    requests = zk._requests  # noqa: SLF001 - admin requests are not in the public API
     while True:
         reply: BackupReply = await requests.read(OpCode.BACKUP, BackupRequest(number))
         if reply.piece is not None:

@@ -85,7 +85,8 @@ def refuse_green(module: str) -> None:
 
     Trio cannot run there, and a greenlet that waited for a client would block all others.
     """
-    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    gevent = sys.modules.get("gevent.monkey")
+    eventlet = sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_module_patched(module.replace("thread", "threading")):
         name = "gevent"
     elif eventlet is not None and eventlet.is_monkey_patched(module):
@@ -105,13 +106,15 @@ class TrioThread:
 
     def __init__(self, mailbox: Mailbox, nursery: trio.Nursery) -> None:
         """Call this in that thread."""
-        self._mailbox, self._nursery = mailbox, nursery
-        self._ident, self._process = get_ident(), getpid()
+        self._mailbox = mailbox
+        self._nursery = nursery
+        self._ident = get_ident()
+        self._process = getpid()
         self.unfinished: set[Errand] = set()
         self.has_failed = False
 
     def fail_errands(self, reason: str) -> None:
-        """End all calls and blocks that have begun, without Trio."""
+        """Fail all unfinished calls and `with` blocks. This works after Trio has crashed."""
         for errand in list(self.unfinished):
             errand.fail(reason)
 
@@ -193,7 +196,7 @@ def is_body_error(outcome: Outcome[Any], error: BaseException | None) -> bool:
 
 
 def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
-    """Undo a result that came after its caller gave up: a watch's change, or a ticket."""
+    """Undo a result whose caller was cancelled: requeue a watch's change, or release a ticket."""
     if function.func in (Iteration.__anext__, Client.reserve) and isinstance(outcome, Value):
         thread.soon(function.args[0]._take_back, outcome.value)
 
@@ -213,7 +216,7 @@ def loss_in(value: Any, thread: TrioThread) -> LockLost | None:
     return None
 
 
-_beginning = threading.RLock()  # a signal handler may call the client while the thread starts
+_beginning = threading.RLock()  # reentrant: a signal handler may use the client during the start
 _thread: TrioThread | None = None
 
 
@@ -232,13 +235,15 @@ def _begin_once() -> TrioThread:
     global _thread
     with _beginning:
         begun = _working() or TrioThread.begin()
-        thread = _thread = _working() or begun  # that handler may have started one meanwhile
+        # A signal handler may have started another thread meanwhile.
+        thread = _thread = _working() or begun
     return thread
 
 
 def _forget() -> None:
     global _thread, _beginning
-    _thread, _beginning = None, threading.RLock()
+    _thread = None
+    _beginning = threading.RLock()
 
 
 FORGETTERS.append(_forget)
@@ -280,7 +285,9 @@ class Body:
 
     def begin(self, value: Any) -> None:
         """Record that the body begins in the calling thread with this value."""
-        self.runs_in, self.holds = get_ident(), holds_in(value)
+        holds = holds_in(value)  # first, so that Ctrl-C cannot separate the next two lines
+        self.runs_in = get_ident()
+        self.holds = holds
         for each in self.holds:
             PROCESS.runs_in[each] = threading.current_thread()
 
@@ -312,7 +319,9 @@ class Body:
 
     def let_go(self) -> None:
         """Drop the references to the caller's side, so that no garbage collector is needed."""
-        self._on_over, self._line, self._is_gone = nothing, nothing, None
+        self._on_over = nothing
+        self._line = nothing
+        self._is_gone = None
 
     def must_end(self) -> None:
         """Tell a body that still runs that it has to end, and cancel its calls."""
@@ -375,7 +384,8 @@ class Visit:
     """A callback of the program, sent from the Trio thread to the waiting caller to run there."""
 
     def __init__(self, run: Callable[[], Any], body: Body) -> None:
-        self.run, self.body = run, body
+        self.run = run
+        self.body = body
 
     def refuse(self) -> None:
         """Skip the callback, because the caller has given up."""
@@ -393,7 +403,10 @@ class Errand:
         asker: Asker,
         within: Sequence[Body] = (),
     ) -> None:
-        self.thread, self._function, self._tell, self._asker = thread, function, tell, asker
+        self.thread = thread
+        self._function = function
+        self._tell = tell
+        self._asker = asker
         self._within = within
         """The bodies that the caller is in. If one has to end, the errand is cancelled."""
         self.context = copy_context()
@@ -401,7 +414,7 @@ class Errand:
         self._is_cancelled = False
         self._visit: Visit | None = None
         self.body: Body | None = None
-        """The body of the block that this errand keeps open."""
+        """The caller's `with` body, if this errand keeps a context manager open."""
         self.outcome: Outcome[Any] | None = None
         """The outcome. Ctrl-C may make the caller drop the copy that `_tell` gave it."""
 
@@ -415,7 +428,7 @@ class Errand:
         self.thread.spawn(self._run, self.context)
 
     def fail(self, reason: str) -> None:
-        """Tell the caller and its body that the Trio thread has failed."""
+        """Fail the call, and interrupt its `with` body, because the Trio thread has crashed."""
         lost: Exception | None = None
         if (body := self.body if self._visit is None else self._visit.body) is not None:
             body.must_end()
@@ -477,10 +490,12 @@ class Errand:
     def _end(self, outcome: Outcome[Any]) -> None:
         self.detach()
         self.thread.unfinished.discard(self)
-        self.outcome, self.body = outcome, None
+        self.outcome = outcome
+        self.body = None
         # Without references back to its block, all is freed at once and not by the collector.
         tell, self._tell = self._tell, nothing
-        self._function, self._scope = trio.lowlevel.checkpoint, None
+        self._function = trio.lowlevel.checkpoint
+        self._scope = None
         tell(outcome)
 
 
@@ -500,7 +515,8 @@ class ReadErrand(Errand):
     ) -> None:
         """`post` sends the request if it can, and returns whether it did."""
         super().__init__(thread, function, tell, asker, within)
-        self._answer, self._post = answer, post
+        self._answer = answer
+        self._post = post
         self._is_posted = False
 
     def _send(self) -> None:

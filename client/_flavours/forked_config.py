@@ -1,4 +1,4 @@
-"""Makes a configuration of a shared client follow into a forked child, such as a web worker.
+"""Keeps a shared client's `zk.config` working in a forked child, such as a web worker.
 
 1. The child makes its own `ConfigWatch`, which begins with the parent's last valid release. Its
    client does not wait for a session, so a worker also starts while the servers are down.
@@ -29,33 +29,36 @@ from coord.client.conversion import JSON
 from coord.client.releases import release_of
 
 DELAY_SECONDS = 0.2
-"""Before the thread of rule 3 begins. A child may first close all files, fork again, or exec."""
+"""The delay before a forked child resumes `on_change`. It may first close files, fork or exec."""
 
 _log = LibraryLog("readers")
 
 
-class Generation(NamedTuple):
-    """The watch of one process."""
+class ProcessWatch(NamedTuple):
+    """The `ConfigWatch` that one process uses, with the Trio thread that runs it."""
 
     process: int
     thread: TrioThread
     watch: ConfigWatch[Any]
     answered: threading.Event
-    """Set once a use need not wait for the servers (rule 2)."""
+    """Set once the servers have answered after the fork, or the wait for them has timed out."""
 
 
-class Lineage:
-    """One call of `config`, and its watch in the latest process that has used it."""
+class ForkableConfig:
+    """Remembers a call of `zk.config`, and repeats it in each forked child that uses the result."""
 
     def __init__(self, flavour: Flavour, client: Any, call: "partial[Any]") -> None:
-        """call: `Client.config` with all arguments but the client."""
-        self._flavour, self._client, self._call = flavour, client, call
+        """Start the watch. `call` is `Client.config` with all arguments bound but the client."""
+        self._flavour = flavour
+        self._client = client
+        self._call = call
         self._on_change = call.keywords.get("on_change")
         self._has_loop = flavour.running_loop() is not None
         self._calling: int | None = None
         """The thread in which `on_change` runs now."""
         self.proxy: Callable[[], object] = lambda: None
-        # A fork without hooks could copy another thread's unfinished import, and wait for ever.
+        # Trigger the lazy imports now. A child that is forked without Python's fork hooks during
+        # another thread's import would deadlock on the import lock.
         _ = JSON.converter, release_of({})
         self.latest = self._begin(client, None)
         if self._on_change is not None:
@@ -68,8 +71,8 @@ class Lineage:
         """Whether the watch has not been stopped."""
         return not self.latest.watch._is_closed
 
-    def here(self) -> Generation:
-        """Return the watch of this process."""
+    def here(self) -> ProcessWatch:
+        """Return this process's watch, and create it at the first use after a fork."""
         if self.latest.process != os.getpid():
             notice_fork()
             with _lock:
@@ -81,8 +84,10 @@ class Lineage:
             latest.answered.set()
         return latest
 
-    def _begin(self, client: Any, parent: ConfigWatch[Any] | None) -> Generation:
-        target, thread, options = client._target, client._thread, dict(self._call.keywords)
+    def _begin(self, client: Any, parent: ConfigWatch[Any] | None) -> ProcessWatch:
+        target = client._target
+        thread = client._thread
+        options = dict(self._call.keywords)
         if parent is not None and self._has_loop and self._flavour.running_loop() is None:
             self._on_change = None
         if callable(self._on_change):
@@ -94,7 +99,7 @@ class Lineage:
         def make() -> ConfigWatch[Any]:
             watch: ConfigWatch[Any] = self._call.func(target, *self._call.args, **options)
             vars(watch)["_proxy"] = self.proxy
-            if parent is None or not watch._succeed(parent):
+            if parent is None or not watch._take_over_from(parent):
                 answered.set()
             return watch
 
@@ -105,7 +110,7 @@ class Lineage:
         watch = thread.ask(make)
         if not answered.is_set():
             thread.spawn(await_answer, Context())
-        return Generation(os.getpid(), thread, watch, answered)
+        return ProcessWatch(os.getpid(), thread, watch, answered)
 
     def _call_back(self, value: object) -> object:
         on_change: Any = self._on_change
@@ -116,7 +121,7 @@ class Lineage:
             self._calling = None
 
     def forked(self) -> None:
-        """Go on calling `on_change` in this new child (rules 3 and 4)."""
+        """Resume the calls of `on_change` in a new child, unless `on_change` itself forked it."""
         calling, self._calling = self._calling, None
         if calling == threading.get_ident():
             self._on_change = None
@@ -134,26 +139,26 @@ class Lineage:
         timer.start()
 
 
-class _Following:
+class _ConfigProxy:
     """The proxy of a shared client's configuration."""
 
-    def __init__(self, lineage: Lineage) -> None:
-        self._lineage = lineage
-        lineage.proxy = vars(lineage.latest.watch)["_proxy"] = ref(self)
+    def __init__(self, forkable: ForkableConfig) -> None:
+        self._forkable = forkable
+        forkable.proxy = vars(forkable.latest.watch)["_proxy"] = ref(self)
 
     @property
     def _thread(self) -> TrioThread:
-        return self._lineage.here().thread
+        return self._forkable.here().thread
 
     @property
     def _target(self) -> ConfigWatch[Any]:
-        return self._lineage.here().watch
+        return self._forkable.here().watch
 
     def __repr__(self) -> str:
-        return repr(self._lineage.latest.watch)
+        return repr(self._forkable.latest.watch)
 
     def __del__(self) -> None:
-        latest = self._lineage.latest
+        latest = self._forkable.latest
         if not latest.thread.is_foreign:
             latest.thread.soon(latest.watch._dropped)
 
@@ -162,19 +167,19 @@ def following_config(flavour: Flavour) -> Callable[..., Any]:
     """Return the method `config` of a shared client."""
     remote = flavour.remote_class(ConfigWatch)
     assert remote is not None
-    cls = type(remote.__name__, (_Following, remote), {"__doc__": remote.__doc__})
+    cls = type(remote.__name__, (_ConfigProxy, remote), {"__doc__": remote.__doc__})
 
     @wraps(Client.config)
     def config(client: Any, *arguments: Any, **options: Any) -> Any:
-        return cls(Lineage(flavour, client, partial(Client.config, *arguments, **options)))
+        return cls(ForkableConfig(flavour, client, partial(Client.config, *arguments, **options)))
 
     config.__doc__ = flavour.explain(Client.config.__doc__)
     return config
 
 
 _lock = threading.RLock()
-_calling_back: list[Lineage] = []
-"""The configurations that have an `on_change`. The program need not keep a reference to these."""
+_calling_back: list[ForkableConfig] = []
+"""Keeps configurations with an `on_change` alive, even if the program drops its reference."""
 
 
 def _after_fork() -> None:
@@ -186,7 +191,7 @@ def _after_fork() -> None:
 
 
 def _hook_into_uwsgi() -> None:
-    """Hear of uWSGI's forks, which call none of Python's hooks."""
+    """Register a post-fork hook with uWSGI, whose forks bypass `os.register_at_fork`."""
     uwsgi: Any = sys.modules.get("uwsgi")
     if uwsgi is not None and not _calling_back:
         earlier = getattr(uwsgi, "post_fork_hook", None)

@@ -1,7 +1,7 @@
-"""YAML, by PyYAML's safe loader: between bytes and dicts, lists and the like.
+"""Parses and writes YAML with PyYAML's safe loader and dumper.
 
-Beyond that loader it refuses duplicate keys, aliases that blow a text up, and the types that a
-conversion would misread.
+Parsing also rejects duplicate keys, aliases that expand too much ("billion laughs"), and tags such
+as `!!binary`, whose values the conversion to classes would misread.
 """
 
 import json
@@ -18,10 +18,10 @@ else:
     yaml = LazyModule("yaml")
 
 GROWTH_MAX = 1_000_000
-"""How many characters the aliases may add to a text. Each value counts as 10 more than it has."""
+"""How many characters expanding aliases may add. Each node counts as its length plus 10."""
 
 DIGITS_MAX = 4300
-"""Python's own limit. The loader needs quadratic time for a longer number such as 1:2:3."""
+"""The longest number, as in Python's `int`. PyYAML parses base 60 (1:2:3) in quadratic time."""
 
 _REFUSED = ("binary", "omap", "pairs", "set")
 
@@ -30,7 +30,7 @@ class NoYaml(ValueError):  # noqa: N818  (says what is missing)
     """PyYAML is not installed."""
 
 
-def _demand_package() -> None:
+def _require_pyyaml() -> None:
     try:
         yaml.SafeLoader  # noqa: B018  (imports it)
     except ImportError:
@@ -41,7 +41,7 @@ def _demand_package() -> None:
 
 def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> Any:
     """Parse one YAML document for a reader of `cls`; raise ValueError if it is invalid."""
-    _demand_package()
+    _require_pyyaml()
     try:
         loader: Any = yaml.SafeLoader(decoded(data))
         if not loader.check_node():
@@ -52,7 +52,7 @@ def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> An
                 "this is a multi-document YAML file, but a reader takes a single document: remove"
                 f" the second document in {_line(loader.peek_event())}, or give it its own file"
             )
-        _Inspection().size_of(node)
+        _NodeChecker().size_of(node)
         node = retagged(node, [cls], convert)
         _refuse_duplicates(loader, node)
         return loader.construct_document(node)
@@ -64,12 +64,12 @@ def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> An
 
 
 def to_yaml(raw: Any) -> bytes:
-    """Return YAML; raise ValueError for a value that JSON lacks."""
-    _demand_package()
+    """Serialize to YAML; raise ValueError for a value that JSON cannot represent."""
+    _require_pyyaml()
     return yaml.safe_dump(json.loads(to_json(raw)), sort_keys=False).encode()
 
 
-class _Inspection:
+class _NodeChecker:
     """Checks the nodes of a document before the loader expands its aliases and merges."""
 
     def __init__(self) -> None:
@@ -85,7 +85,7 @@ class _Inspection:
                     f" to the text: use fewer aliases of the value in {_line(node)}"
                 )
             return self._sizes[node]
-        self._sizes[node] = GROWTH_MAX + 1  # what an alias inside this node would add
+        self._sizes[node] = GROWTH_MAX + 1  # so that a recursive alias exceeds the limit
         kind = node.tag.removeprefix(PREFIX)
         if kind in _REFUSED:
             raise ValueError(f"the tag !!{kind} in {_line(node)} is not supported: remove it")

@@ -1,8 +1,18 @@
-"""Gives YAML's unquoted scalars the meaning that their declared types ask for.
+"""Reads unquoted YAML values by the declared types of their fields.
 
-YAML 1.1 guesses a type from the spelling: `22:30` is 1350, `3.10` is 3.1 and `on` is True. The
-spelling is lost once the value is built, so this module corrects the tags of the nodes before that.
-It copies the nodes, because an alias may bring one node to fields of different types.
+YAML 1.1 guesses a value's type from its spelling, and often guesses wrong:
+
+    YAML             declared type   YAML's guess   with this module
+    version: 3.10    str             3.1            "3.10"
+    country: no      str             False          "no"
+    closes: 22:30    time            1350           time(22, 30)
+    ratio: 1e3       float           "1e3"          1000.0
+    name: null       str             None           an error that advises quotes
+
+PyYAML first parses a document into nodes. A scalar node has the original text, and the guess as its
+*tag*. `retagged` walks the nodes together with the declared types, and corrects the tags before
+PyYAML builds the values. It copies the nodes, because an alias may use one node for fields of
+different types.
 """
 
 import re
@@ -32,12 +42,26 @@ else:
 
 PREFIX = "tag:yaml.org,2002:"
 
-_TEXTS = {"str", "bytes", "PurePath", "PathLike", "Pattern", "UUID", "SecretStr", "SecretBytes"}
-_DATETIMES = {"datetime", "AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"}
-_MOMENTS = {"date", "PastDate", "FutureDate", *_DATETIMES}
-_NUMBERS = {"int", "float", "Decimal", "timedelta"}
-_TAKERS = {"bool": {"bool"}, "int": _NUMBERS, "float": _NUMBERS - {"int"}, "timestamp": _MOMENTS}
-"""The classes that take each of YAML's guesses. They go by name, so that none must be imported."""
+_STRING_TYPES = {
+    "str",
+    "bytes",
+    "PurePath",
+    "PathLike",
+    "Pattern",
+    "UUID",
+    "SecretStr",
+    "SecretBytes",
+}
+_DATETIME_TYPES = {"datetime", "AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"}
+_DATE_TYPES = {"date", "PastDate", "FutureDate", *_DATETIME_TYPES}
+_NUMBER_TYPES = {"int", "float", "Decimal", "timedelta"}
+_TYPES_BY_TAG = {
+    "bool": {"bool"},
+    "int": _NUMBER_TYPES,
+    "float": _NUMBER_TYPES - {"int"},
+    "timestamp": _DATE_TYPES,
+}
+"""For each YAML tag, the classes that accept such a value. Using names avoids importing them."""
 
 _OCTAL = r"[-+]?0[0-7_]+"
 _DECIMAL = r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d\d?)?"
@@ -52,7 +76,7 @@ class Misread(ValueError):  # noqa: N818  (says what would happen)
 
 
 def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) -> "yaml.Node":
-    """Return the node as a value of one of the declared types. Raises Misread.
+    """Return the node with its tags corrected for the declared types. Raises Misread.
 
     convert: None if pydantic will build the value.
     """
@@ -60,19 +84,19 @@ def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) ->
     if not kinds or Any in kinds or object in kinds:
         return node
     if isinstance(node, yaml.ScalarNode):
-        if not _is_guessed(node):
+        if not _has_implicit_tag(node):
             return node
         if convert and _hook_wants_text(node, kinds, convert):
-            return _as("str", node)
+            return _with_tag("str", node)
         if not convert and kinds[0] is str and node.tag == f"{PREFIX}timestamp":
-            return _as("str", node)  # pydantic picks the `str` of `str | datetime`
-        return _scalar(node, kinds)
+            return _with_tag("str", node)  # pydantic picks the `str` of `str | datetime`
+        return _retag_scalar(node, kinds)
     if isinstance(node, yaml.MappingNode):
         if len(kinds) > 1:
-            kinds = _likely(node, kinds)
+            kinds = _best_union_members(node, kinds)
         if any(map(is_model, kinds)):
             convert = None
-        parts: list[Any] = [_entry(key, value, kinds, convert) for key, value in node.value]
+        parts: list[Any] = [_retag_entry(key, value, kinds, convert) for key, value in node.value]
     else:
         length = len(node.value)
         parts = [
@@ -84,139 +108,169 @@ def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) ->
     return type(node)(node.tag, parts, node.start_mark, node.end_mark)
 
 
-def _likely(node: "yaml.Node", kinds: list[Any]) -> list[Any]:
-    """Drop the classes of a union that fit the mapping's keys and choices worse than another."""
+def _best_union_members(node: "yaml.Node", kinds: list[Any]) -> list[Any]:
+    """Narrow a union to the classes that best match the mapping's keys and `Literal` values."""
     written = {key.value: value for key, value in node.value if isinstance(key.value, str)}
 
-    def misfit(kind: Any) -> tuple[int, int]:
+    def mismatches(kind: Any) -> tuple[int, int]:
         fields = declared_fields(kind)
         wrong = 0
         for key in written.keys() & fields.keys():
-            choices = [_choices(each) for each in alternatives(*fields[key])]
+            choices = [_allowed_values(each) for each in alternatives(*fields[key])]
             spellings = [str(each).lower() for some in choices for each in some]
             wrong += all(choices) and str(written[key].value).lower() not in spellings
         return wrong, len(written.keys() - fields.keys())
 
-    least = min(map(misfit, filter(has_fields, kinds)), default=None)
-    return [kind for kind in kinds if not has_fields(kind) or misfit(kind) == least]
+    fewest = min(map(mismatches, filter(has_fields, kinds)), default=None)
+    return [kind for kind in kinds if not has_fields(kind) or mismatches(kind) == fewest]
 
 
-def _entry(
+def _retag_entry(
     key: "yaml.Node", value: "yaml.Node", kinds: list[Any], convert: Convert | None
 ) -> "tuple[yaml.Node, yaml.Node]":
+    """Retag one key and value of a mapping, or the mappings that a `<<` key merges in."""
     if key.tag == f"{PREFIX}merge":
         sources = value.value if isinstance(value, yaml.SequenceNode) else [value]
         merged = [retagged(each, kinds, convert) for each in sources]
         return key, yaml.SequenceNode(f"{PREFIX}seq", merged, value.start_mark, value.end_mark)
-    if not isinstance(key, yaml.ScalarNode):  # the loader refuses it
+    if not isinstance(key, yaml.ScalarNode):  # PyYAML rejects such a key later
         return key, value
     value = retagged(
         value, [each for kind in kinds for each in value_types(kind, key.value)], convert
     )
     key_types = alternatives(*((*get_args(kind), Any)[0] for kind in kinds if is_mapping(kind)))
     if any(has_fields(kind) or isinstance(kind, AliasStep) for kind in kinds):
-        # A hook of the class may expect numbers as keys.
-        key_types += [str, int] if _keeps_spelling(key.value) else [str]
+        # Field names are strings, but a custom hook for the class may expect integer keys.
+        key_types += [str, int] if _round_trips(key.value) else [str]
     if key.tag == f"{PREFIX}null" and str in key_types and NoneType not in key_types:
-        return _as("str", key), value
+        return _with_tag("str", key), value
     return retagged(key, key_types, convert), value
 
 
-def _is_guessed(node: "yaml.ScalarNode") -> bool:
-    """Whether the scalar has neither quotes nor a tag that contradicts its spelling."""
+def _has_implicit_tag(node: "yaml.ScalarNode") -> bool:
+    """Whether YAML inferred the scalar's tag: it has no quotes, and no differing explicit tag."""
     resolver: Any = yaml.resolver.Resolver()
     return not node.style and node.tag == resolver.resolve(type(node), node.value, (True, False))
 
 
 def _hook_wants_text(node: "yaml.Node", kinds: list[Any], convert: Convert) -> bool:
-    """Whether the hook of a program's own class refuses YAML's guess, or takes it as a text."""
+    """Whether a custom class's hook should get the original text instead of YAML's guess.
+
+    The hook is tried with both. It gets the text if it rejects the guess, or treats the guess like
+    a string, as a version class would that turns 3.10 into "3.1".
+    """
     classes = [kind for kind in kinds if kind is not NoneType]
-    if len(classes) != 1 or node.tag.removeprefix(PREFIX) not in _TAKERS:
+    if len(classes) != 1 or node.tag.removeprefix(PREFIX) not in _TYPES_BY_TAG:
         return False
     cls = classes[0]
-    is_known = {"bool", "time", *_TEXTS, *_NUMBERS, *_MOMENTS}.intersection(_class_names(cls))
-    if is_known or is_model(cls) or _choices(cls):
+    is_known = {"bool", "time", *_STRING_TYPES, *_NUMBER_TYPES, *_DATE_TYPES}.intersection(
+        _class_names(cls)
+    )
+    if is_known or is_model(cls) or _allowed_values(cls):
         return False
 
-    def state_from(value: Any) -> Any:
+    def hook_result(value: Any) -> Any:
         try:
             made = convert(value, cls)
         except Exception:  # noqa: BLE001  (a hook may raise anything)
             return None
-        return getattr(made, "__dict__", None) or [made]  # the class may lack `==`
+        # Compare attributes: the class may lack `==`.
+        return getattr(made, "__dict__", None) or [made]
 
     text: str = node.value
-    if (written := state_from(text)) is None:
+    if (written := hook_result(text)) is None:
         return False
     guess = yaml.safe_load(text)
-    if (guessed := state_from(guess)) is None:
+    if (guessed := hook_result(guess)) is None:
         return True
-    # `int` takes texts too, but would make 644 of 0644. So such a spelling must survive the hook.
+    # A hook that calls `int` accepts text too, but would read the octal 0644 as 644. So pass an
+    # integer as text only if the hook's result preserves that text.
     is_safe = "." in text or ":" in text or repr(text) in repr(written)
-    return is_safe and guessed == state_from(str(guess))
+    return is_safe and guessed == hook_result(str(guess))
 
 
-def _scalar(node: "yaml.Node", kinds: list[Any]) -> "yaml.Node":
+def _retag_scalar(node: "yaml.Node", kinds: list[Any]) -> "yaml.Node":
+    """Keep YAML's guess if a declared type accepts it. Otherwise prefer the original text."""
     text: str = node.value
     guess = node.tag.removeprefix(PREFIX)
-    names = {name for kind in kinds for name in _class_names(kind)}
-    choices = [each for kind in kinds for each in _choices(kind)]
+    type_names = {name for kind in kinds for name in _class_names(kind)}
+    choices = [each for kind in kinds for each in _allowed_values(kind)]
     if guess == "str":  # YAML 1.1 knows neither 1e3 nor 08 as a number
         is_float = all(each in (float, NoneType) for each in kinds) and len(text) < 100
-        return _as("float", node) if is_float and re.fullmatch(_DECIMAL, text) else node
+        return _with_tag("float", node) if is_float and re.fullmatch(_DECIMAL, text) else node
     if guess == "null":
-        return _null(node, kinds, names, choices)
-    if Preprocessed in kinds and _keeps_spelling(text):
+        return _retag_null(node, kinds, type_names, choices)
+    if Preprocessed in kinds and _round_trips(text):
         return node
-    is_text = bool(names & _TEXTS) or text in choices
-    is_text |= any(isinstance(each, str) for each in choices) and not (
-        names & _NUMBERS or _keeps_spelling(text)
+    accepts_text = bool(type_names & _STRING_TYPES) or text in choices
+    accepts_text |= any(isinstance(each, str) for each in choices) and not (
+        type_names & _NUMBER_TYPES or _round_trips(text)
     )
-    names |= {type(each).__name__ for each in choices}
+    type_names |= {type(each).__name__ for each in choices}
     if guess in ("int", "float") and (":" in text or re.fullmatch(_OCTAL, text)):
         return (
-            _as("str", node) if text in choices else _in_another_base(node, names, is_text=is_text)
+            _with_tag("str", node)
+            if text in choices
+            else _retag_octal_or_base_60(node, type_names, accepts_text=accepts_text)
         )
-    has_clock = guess == "timestamp" and ":" in text
-    if not names & (_DATETIMES if has_clock else _TAKERS.get(guess, set())):
-        if is_text and "bool" in names and text in ("0", "1") and text not in choices:
-            return _as("bool", node, str(text == "1"))  # the text "0" would count as true
-        if is_text:
-            return _as("str", node)
-        if "time" in names and re.fullmatch(r"\d\d?\.\d\d", text) and Preprocessed not in kinds:
-            raise _refusal(node, 'a number, but its field needs a time such as "07:30"')
-    is_exact = names & _TAKERS["float"] == {"Decimal"} and not is_text and Preprocessed not in kinds
-    if guess == "float" and is_exact and re.fullmatch(_DECIMAL, digits := text.replace("_", "")):
-        return _as("str", node, digits)
+    has_time = guess == "timestamp" and ":" in text
+    if not type_names & (_DATETIME_TYPES if has_time else _TYPES_BY_TAG.get(guess, set())):
+        if accepts_text and "bool" in type_names and text in ("0", "1") and text not in choices:
+            return _with_tag("bool", node, str(text == "1"))  # the text "0" would count as true
+        if accepts_text:
+            return _with_tag("str", node)
+        if (
+            "time" in type_names
+            and re.fullmatch(r"\d\d?\.\d\d", text)
+            and Preprocessed not in kinds
+        ):
+            raise _needs_quotes(node, 'a number, but its field needs a time such as "07:30"')
+    needs_decimal = (
+        type_names & _TYPES_BY_TAG["float"] == {"Decimal"}
+        and not accepts_text
+        and Preprocessed not in kinds
+    )
+    if (
+        guess == "float"
+        and needs_decimal
+        and re.fullmatch(_DECIMAL, digits := text.replace("_", ""))
+    ):
+        return _with_tag("str", node, digits)
     return node
 
 
-def _null(node: "yaml.Node", kinds: list[Any], names: set[str], choices: list[Any]) -> "yaml.Node":
+def _retag_null(
+    node: "yaml.Node", kinds: list[Any], type_names: set[str], choices: list[Any]
+) -> "yaml.Node":
     text: str = node.value
     if not text or NoneType in kinds or None in choices or Preprocessed in kinds:
         return node
-    if names & _TEXTS and text not in choices:
-        raise _refusal(node, "null, but its field needs a text")
-    return _as("str", node) if text in choices else node
+    if type_names & _STRING_TYPES and text not in choices:
+        raise _needs_quotes(node, "null, but its field needs a text")
+    return _with_tag("str", node) if text in choices else node
 
 
-def _in_another_base(node: "yaml.Node", names: set[str], *, is_text: bool) -> "yaml.Node":
+def _retag_octal_or_base_60(
+    node: "yaml.Node", type_names: set[str], *, accepts_text: bool
+) -> "yaml.Node":
     """Correct a scalar that YAML reads as a number in base 60 or 8."""
     text: str = node.value
-    is_number = "timedelta" in names if ":" in text else bool(names & _NUMBERS)
-    if (is_text and not is_number) or (":" in text and names & {"IPv6Address", "IPvAnyAddress"}):
-        return _as("str", node)
-    if "time" in names and re.fullmatch(_TIME, text):
-        return _as("str", node, f"0{text}" if text[1] == ":" else text)
-    if names & {"time", *_MOMENTS} and not names & _NUMBERS:
-        raise _refusal(node, 'a number, but its field needs a date or a time such as "07:30"')
-    if ":" not in text and names & _NUMBERS and "int" not in names:
-        return _as("int", node, str(int(text.replace("_", ""))))
+    is_number = "timedelta" in type_names if ":" in text else bool(type_names & _NUMBER_TYPES)
+    if (accepts_text and not is_number) or (
+        ":" in text and type_names & {"IPv6Address", "IPvAnyAddress"}
+    ):
+        return _with_tag("str", node)
+    if "time" in type_names and re.fullmatch(_TIME, text):
+        return _with_tag("str", node, f"0{text}" if text[1] == ":" else text)
+    if type_names & {"time", *_DATE_TYPES} and not type_names & _NUMBER_TYPES:
+        raise _needs_quotes(node, 'a number, but its field needs a date or a time such as "07:30"')
+    if ":" not in text and type_names & _NUMBER_TYPES and "int" not in type_names:
+        return _with_tag("int", node, str(int(text.replace("_", ""))))
     return node
 
 
-def _keeps_spelling(text: str) -> bool:
-    """Whether the value that YAML guesses still tells what was written."""
+def _round_trips(text: str) -> bool:
+    """Whether YAML's guess prints as the same text again: true for `3.1`, false for `3.10`."""
     if re.fullmatch(r"-?\d+\.\d+", text):
         return str(float(text)) == text
     return re.fullmatch(r"0|-?[1-9]\d*|true|false", text) is not None
@@ -234,18 +288,19 @@ def _class_names(kind: Any) -> list[str]:
     return [base.__name__ for base in cls.__mro__]
 
 
-def _choices(kind: Any) -> list[Any]:
+def _allowed_values(kind: Any) -> list[Any]:
+    """Return the values of a `Literal` or an `Enum`; an empty list for other types."""
     members: Any = get_args(kind) if get_origin(kind) is Literal else ()
     if isinstance(kind, EnumType):
         members = kind
     return [each.value if isinstance(each, Enum) else each for each in members]
 
 
-def _as(tag: str, node: "yaml.Node", text: str = "") -> "yaml.Node":
+def _with_tag(tag: str, node: "yaml.Node", text: str = "") -> "yaml.Node":
     return yaml.ScalarNode(PREFIX + tag, text or node.value, node.start_mark, node.end_mark)
 
 
-def _refusal(node: "yaml.Node", reading: str) -> Misread:
+def _needs_quotes(node: "yaml.Node", reading: str) -> Misread:
     return Misread(
         f"YAML reads the value in line {node.start_mark.line + 1} as {reading}: check the value"
         " and put it in quotes"

@@ -239,14 +239,15 @@ class Pipeline:
         self.lost: str | None = None
         """Why the connection ended; None while it lives."""
         self.is_paused = False
-        """Whether it has no room because the client is about to move to another server."""
+        """Whether new requests must wait, because the client is about to switch servers."""
         self.stream = stream
         self._in_flight = in_flight
         self._clock = clock
         self._now: Callable[[], float] = trio.lowlevel.current_clock().current_time
         self.heard_at = self._now()
         """When the server was last heard, by Trio's clock."""
-        self._on_event, self._on_room = on_event, on_room
+        self._on_event = on_event
+        self._on_room = on_room
         self._wire = ClientConnection(REPLY_BYTES_MAX)
         self._xid = 0
         self._last_ordered_zxid = zxid
@@ -266,13 +267,14 @@ class Pipeline:
         self.refused = ""
         """Why the server refused a credential, after which it closes the connection; else ""."""
         self.on_abilities: Callable[[Reply], bool] | None = None
-        """Hears the server's abilities before a NoAuth; returns whether to ask at the next too."""
+        """Called with the server's abilities before a NoAuth is delivered, so that the error can
+        explain itself. Returns whether to read the abilities at the next NoAuth too."""
         self._held: list[ClientEvent] = []
-        """That refusal and all after it, until the abilities come. They keep their order."""
+        """A NoAuth reply and all later messages, buffered in order until the abilities arrive."""
         self._abilities_xid = 0
 
     def _settle_all(self) -> None:
-        self._held.clear()  # as if the connection had broken before they came
+        self._held.clear()  # buffered replies count as lost with the connection
         sent = len(self._pending) - self._unsent
         for number, pending in enumerate(self._pending):
             pending.settle(self._loss_of(pending) if number < sent else NotSent())
@@ -320,7 +322,8 @@ class Pipeline:
 
     def post_together(self, requests: Sequence[Pending]) -> None:
         """Send a few requests with one write. One that cannot be encoded gets that error."""
-        is_idle, frames = len(self._pending) < UNBATCHED_MAX, []
+        is_idle = len(self._pending) < UNBATCHED_MAX
+        frames = []
         for each in requests:
             try:
                 frames.append(Pipeline._enqueue(self, each))
@@ -411,8 +414,10 @@ class Pipeline:
         if not data:
             raise ConnectionBroken("the server closed the connection, so the client reconnects")
         self.heard_at = self._now()
-        items, functions = self._wire.receive(data), self._afterwards
-        self._is_amid_reply, self._is_taking = not items, True
+        items = self._wire.receive(data)
+        functions = self._afterwards
+        self._is_amid_reply = not items
+        self._is_taking = True
         try:
             for item in items:
                 Pipeline._take(self, item)
@@ -436,7 +441,8 @@ class Pipeline:
             assert isinstance(item, Notification)
             self._on_event(item)
             return
-        xid, error = item.xid, item.error
+        xid = item.xid
+        error = item.error
         queue = self._pending
         if xid < 0:
             queue = self._pings if xid == Xid.PING else self._auths
@@ -486,7 +492,7 @@ class Pipeline:
             proofs.add(pending.sent_at, ordered=is_ordered)
 
     def _refuse_all(self, reply: Reply) -> NoReturn:
-        """Give every request the refusal of a server that requires a login.
+        """Fail all pending requests with the server's "login required" error.
 
         The server answers only the first request, and runs none. If the others counted as lost, a
         read behind a sync would be repeated for ever.

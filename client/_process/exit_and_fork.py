@@ -66,7 +66,7 @@ FORGETTERS: list[Callable[[], object]] = []
 """Called once in each fork."""
 
 _process = os.getpid()
-_forgetting = threading.RLock()  # a signal handler may call the client meanwhile
+_forgetting = threading.RLock()  # reentrant: a signal handler may use the client meanwhile
 
 
 def notice_fork() -> None:
@@ -264,7 +264,8 @@ _farewells: list[Farewell] = []
 
 def _prepare_farewell(loop: SessionLoop) -> Farewell | None:
     """Connect to the server that has the session. Where that fails, the session expires."""
-    session, stream = loop.session, loop.stream
+    session = loop.session
+    stream = loop.stream
     if session is None or session.is_exported or not loop.servers.uses_dns:
         return None
     plain = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream

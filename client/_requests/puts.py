@@ -43,7 +43,7 @@ async def put(  # noqa: PLR0913
         try:
             try:
                 stat = await calls.exists(path)
-            except NoAuth:  # a grant to read would not do
+            except NoAuth:  # report the missing right as "write", although a read was rejected
                 raise calls.user_path.refusal(path, SetDataRequest(path, b"", -1)) from None
             if stat is not None:
                 return await calls.set(path, data)
@@ -75,7 +75,8 @@ class Puts:
             left = await self._put_at_once(znodes)
 
         async def put_alone(path: str) -> None:
-            data, lost = znodes[path], left[path]
+            data = znodes[path]
+            lost = left[path]
             try:
                 await put(self._calls, path, data, self._acls, idempotent=True, lost=lost)
             except (ZooKeeperError, ValueError) as error:

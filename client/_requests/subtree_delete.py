@@ -22,10 +22,11 @@ class _Listing:
     """The paths of a subtree, as far as this client may list them."""
 
     def __init__(self, calls: Calls, root: str) -> None:
-        self._calls, self._root = calls, root
+        self._calls = calls
+        self._root = root
         self._children: dict[str, list[str]] = {}
         self.unlistable: set[str] = set()
-        """A client may delete these if they have no children."""
+        """The znodes whose listing raised NoAuth. Deleting them still works if they are leaves."""
 
     async def read(self, busy: set[str]) -> list[str] | None:
         """Return the paths, children first; None if one request cannot hold them.
@@ -33,7 +34,8 @@ class _Listing:
         busy: the folders to list once more at the end, because others keep changing them.
         """
         self._children.clear()
-        level, size = [self._root], 0
+        level = [self._root]
+        size = 0
         while level:
             size += sum(_DELETE_BYTES + len(path.encode()) for path in level)
             if size > FRAME_BYTES_MAX:
@@ -45,7 +47,8 @@ class _Listing:
         paths = [self._root]
         for path in paths:
             paths += self._children.get(path, ())
-        # The highest numbers first: a lock's waiter hears of its own end before its blocker's.
+        # Delete the highest sequence numbers first. A lock's waiter then sees its own znode go
+        # before its predecessor's, and does not believe that it has the lock.
         return sorted(paths, key=lambda path: (path.count("/"), path[-10:]), reverse=True)
 
     async def _list(self, path: str) -> list[str]:
@@ -61,7 +64,8 @@ async def delete_at_once(calls: Calls, root: str, version: int) -> bool:
 
     Raises NoAuth and BadVersion, and has then deleted nothing.
     """
-    listing, busy = _Listing(calls, root), set[str]()
+    listing = _Listing(calls, root)
+    busy = set[str]()
     for _ in range(TRIES):
         if (paths := await listing.read(busy)) is None:
             return False
@@ -69,7 +73,7 @@ async def delete_at_once(calls: Calls, root: str, version: int) -> bool:
         with suppress(ReplyLost):  # the next listing shows what is left
             try:
                 failed, code = await _first_failure(calls, deletes)
-            except ValueError:  # a lock's guard takes room too
+            except ValueError:  # the request is too large once a lock's guard is added
                 return False
             if failed is None or (failed.path, code) == (root, NoNode.code):
                 return True

@@ -93,7 +93,7 @@ class WatchRegistry:
         """The watches that the program has set on this connection with `add_watch`."""
 
     def irreplaceable(self) -> list[object]:
-        """Return the watches whose events a new connection cannot make up for."""
+        """Return the watches that would lose events during a reconnect."""
         return [*self.raw, *(each for each in self._all_listeners() if each.shows_gaps)]
 
     def check_seconds(self) -> float:
@@ -138,7 +138,8 @@ class WatchRegistry:
         self._raise_flags(path)
         for each in self._all_listeners():
             if each.path == path or (each.is_piecemeal and each.covers(path)):
-                each.has_watch, each.asking = False, None  # a request in flight is void too
+                each.has_watch = False
+                each.asking = None  # a request in flight is void too
                 each.drop(trio.current_time())
 
     def _all_listeners(self) -> Iterator[EventListener]:
@@ -169,7 +170,8 @@ class WatchRegistry:
 
     def notify(self, notification: Notification) -> None:
         """Pass a notification to its waiters and listeners."""
-        kind, path = EVENT_TYPES.get(notification.event.event_type), notification.event.path or ""
+        kind = EVENT_TYPES.get(notification.event.event_type)
+        path = notification.event.path or ""
         if kind is None:
             return
         for watch, told in _TOLD.items():
@@ -192,7 +194,8 @@ class WatchRegistry:
             if waiter.cut_at is None:
                 waiter.cut_at = since
         for listener in self._all_listeners():
-            listener.has_watch, listener.asking = False, None
+            listener.has_watch = False
+            listener.asking = None
             listener.drop(since)
 
     def sweep(self) -> Iterator[tuple[str, WatcherType]]:

@@ -22,9 +22,11 @@ _supervisors: dict[trio.Nursery, Callable[[BaseException], object]] = {}
 
 
 @contextmanager
-def supervised(nursery: trio.Nursery, tell: Callable[[BaseException], object]) -> Iterator[None]:
-    """Call `tell` with the error of a task from here, before that error cancels the nursery."""
-    _supervisors[nursery] = tell
+def supervised(
+    nursery: trio.Nursery, on_error: Callable[[BaseException], object]
+) -> Iterator[None]:
+    """Call `on_error` when a task that `spawn` started fails, before the nursery is cancelled."""
+    _supervisors[nursery] = on_error
     try:
         yield
     finally:
@@ -64,10 +66,10 @@ async def _reported(
     except trio.Cancelled:
         raise
     except BaseException as error:
-        # Only at Python's end is a supervised task closed: else its GeneratorExit is an error too.
-        tell = None if sys.is_finalizing() else _supervisors.get(nursery)
-        if tell is not None and (cause := without(error, trio.Cancelled)) is not None:
-            tell(cause)
+        # GeneratorExit is normal while the interpreter shuts down. At other times, report it too.
+        on_error = None if sys.is_finalizing() else _supervisors.get(nursery)
+        if on_error is not None and (cause := without(error, trio.Cancelled)) is not None:
+            on_error(cause)
         raise
 
 

@@ -70,7 +70,8 @@ class Held(BaseHold):
         Once the session has ended, every request raises SessionChanged. A write that cannot be part
         of a transaction, such as `set_acls`, raises ValueError.
         """
-        loop, watches = self._calls.loop, self._calls.watches
+        loop = self._calls.loop
+        watches = self._calls.watches
         return Operations(
             PinnedCalls(loop, watches, session=self.session, guard=self._guard(), lost=self._error)
         )
@@ -158,7 +159,8 @@ class Held(BaseHold):
             spawn(self._source.nursery, self._watch_znodes, self._watching)
 
     async def _watch_znodes(self, watching: trio.CancelScope) -> None:
-        calls, place = self._calls, self._place
+        calls = self._calls
+        place = self._place
         with watching:
             try:
                 while place.presence.is_blind and not watching.cancel_called:
@@ -222,7 +224,7 @@ def _entering(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) ->
     if loop.instruments:
         try:
             loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
-        except BaseException:  # such as SystemExit: no block would release the place
+        except BaseException:  # such as SystemExit: release now, because `__exit__` will not run
             yield from source.releasing(place)
             raise
     return (yield from held._entering())

@@ -54,7 +54,7 @@ DOOR_SECONDS = 1.0
 """How long a client that does not want to wait gives others to pass the door."""
 
 WARNINGS_MAX = 1000
-"""A client warns of this many limits that differ from the stored ones."""
+"""The most warnings that a client logs about semaphore limits that differ from the stored ones."""
 
 _log = LibraryLog("recipes.semaphore")
 
@@ -158,7 +158,8 @@ class Semaphore(Acquirer):
         self, session: Session, watched: WatchSet | None = None, *, is_synced: bool = False
     ) -> _Count:
         """Read the root and then the permits. Only a watch needs their names."""
-        watches, watch = self.calls.watches, False
+        watches = self.calls.watches
+        watch = False
         permits = Pending(OpCode.EXISTS, ExistsRequest(self.permits, watch=False))
         if watched is not None:
             watched.expect(self.root, WatcherType.DATA)
@@ -194,7 +195,8 @@ class Semaphore(Acquirer):
         return self.limit if data or not self.layout.stores_limit else None
 
     def _warn_if_other(self, stored: int) -> None:
-        case, warned = (self.root, self.limit, stored), self.queues.odd_limits
+        case = (self.root, self.limit, stored)
+        warned = self.queues.odd_limits
         if self.limit in (None, stored) or case in warned or len(warned) >= WARNINGS_MAX:
             return
         warned.add(case)
@@ -220,7 +222,9 @@ class Semaphore(Acquirer):
 
         count: taken in the door. It spares the listing if it accounts for all children of the root.
         """
-        calls, layout, session = self.calls, self.layout, own.session
+        calls = self.calls
+        layout = self.layout
+        session = own.session
         if count is not None and not count.is_kazoo_waiting and self.permits != self.root:
             ours = 1 + (count.permits is not None) + (count.taken if layout.twin else 0)
             if count.root is None or count.root.stat.num_children <= ours:
@@ -241,7 +245,8 @@ class Semaphore(Acquirer):
     async def _other_library(
         self, listing: Listing, session: Session, count: _Count | None
     ) -> str | None:
-        names, own = listing.others, self.layout.library
+        names = listing.others
+        own = self.layout.library
         if own == "coord" and (
             (count and count.is_kazoo_waiting) or any(map(BARE_KAZOO.fullmatch, names))
         ):
@@ -254,7 +259,9 @@ class Semaphore(Acquirer):
 
     async def _take(self, place: Place, entry: Place, count: _Count) -> None:
         """Create the permit and leave the door; raise Displaced if door or limit changed."""
-        calls, layout, acl = self.calls, self.layout, self.calls.default_acl
+        calls = self.calls
+        layout = self.layout
+        acl = self.calls.default_acl
         name = layout.name(place.marker, place.session.id)
         flag = CreateFlag.EPHEMERAL_SEQUENTIAL if layout.sequential else CreateFlag.EPHEMERAL
         wanted = [(f"{self.permits}/{name}", flag)]
@@ -272,7 +279,7 @@ class Semaphore(Acquirer):
             before = [] if count.permits else [parent]
             await create(calls, place, requests, also=also, before=before, behind=after)
 
-        entry.leave_line()  # the next task's create travels behind this multi
+        entry.leave_line()  # admit this client's next task: its create is ordered after our multi
         try:
             await join(calls, place, make, container=is_container)
         except MultiFailed as failed:

@@ -222,7 +222,8 @@ class KitConnection(ConnectionEnd):
             self._request(frame)
 
     def _request(self, frame: bytes) -> None:
-        xid, opcode = 0, int(OpCode.CREATE_SESSION)
+        xid = 0
+        opcode = int(OpCode.CREATE_SESSION)
         if self._is_greeted:
             xid = int.from_bytes(frame[:4], signed=True)
             opcode = int.from_bytes(frame[4:8], signed=True)

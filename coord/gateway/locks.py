@@ -1,4 +1,7 @@
-"""/v1/locks: takes, renews and releases reservations. No hold depends on a connection."""
+"""Handlers for /v1/locks: acquire, renew and release.
+
+These locks are reservations: they last for a TTL, and do not depend on any connection or session.
+"""
 
 import json
 from typing import Final
@@ -22,7 +25,7 @@ from coord.wire.multi import MultiOperation
 from coord.wire.reservations import DATA_BYTES_MAX
 
 CLOCK_RATE: Final = 0.99
-"""The caller's clock may be this much slower than the gateway's."""
+"""Allows for clock drift in `valid_ms`: the caller's clock may be 1% slower than the gateway's."""
 
 
 def _lost(path: str, token: int) -> Problem:
@@ -34,13 +37,19 @@ def _lost(path: str, token: int) -> Problem:
 
 
 async def before_write(zk: Client, call: Call) -> None:
-    """Wait for a connection. A request that fails before it has one has changed nothing."""
+    """Wait for a server connection, then note that the request may have written.
+
+    A request that times out during this wait can be reported as having changed nothing.
+    """
     await calls_of(zk).loop.room()
     call.may_have_written = True
 
 
 async def guard_of(zk: Client, call: Call) -> tuple[MultiOperation, ...]:
-    """Return the checks for the hold that a write names, if any. Raises Problem if it is lost."""
+    """Return the multi checks that make a write conditional on holding a lock.
+
+    The result is empty if the request names no lock. Raises Problem if the lock is already lost.
+    """
     if not any(named := (call.lock, call.holder, call.token)):
         return ()
     if not all(named):
@@ -55,7 +64,7 @@ async def put(call: Call, login: Login, topics: Topics) -> Response:
     """Take a lock, or with `token` renew it. Others see the body of a take."""
     if len(call.body) > DATA_BYTES_MAX:
         raise Problem("too-large", f"a lock's body may have {DATA_BYTES_MAX} bytes: shorten it")
-    if (granted := await login.run(_hold, call)) is not None:
+    if (granted := await login.run(_acquire_or_renew, call)) is not None:
         valid = (granted.sent_at - call.arrived) * CLOCK_RATE + granted.deadline - granted.sent_at
         return respond(200, {"token": granted.token, "valid_ms": max(0, int(valid * 1000))})
     if call.token:
@@ -69,7 +78,7 @@ async def put(call: Call, login: Login, topics: Topics) -> Response:
     )
 
 
-async def _hold(zk: Client, call: Call) -> Granted | None:
+async def _acquire_or_renew(zk: Client, call: Call) -> Granted | None:
     path = full_lock_path(zk, call.path)
     await before_write(zk, call)
     if call.token:
@@ -83,11 +92,11 @@ async def _hold(zk: Client, call: Call) -> Granted | None:
 
 async def delete(call: Call, login: Login, _topics: Topics) -> Response:
     """Leave a lock's queue, or with `token` release the hold."""
-    await login.run(_give_up, call)
+    await login.run(_release_or_leave, call)
     return respond(204)
 
 
-async def _give_up(zk: Client, call: Call) -> None:
+async def _release_or_leave(zk: Client, call: Call) -> None:
     path = full_lock_path(zk, call.path)
     await before_write(zk, call)
     if call.token:

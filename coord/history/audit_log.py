@@ -35,7 +35,7 @@ def with_audit(history: ZnodeHistory, logs: Iterable[Path]) -> ZnodeHistory:
 
 
 def _joined(replayed: Author, logged: Author | None) -> Author:
-    """Return the logged author. Only the replay knows the ACL that may have proven a login."""
+    """Prefer the audit log's author, but keep the logins that the replay verified by an ACL."""
     if logged is None:
         return replayed
     proven = set(replayed.users) - set(replayed.claimed)
@@ -52,7 +52,7 @@ def _authors_in(log: Path) -> Iterator[tuple[int, Author]]:
             if '"audit"' not in line:
                 continue
             with suppress(ValueError, LookupError, TypeError):  # cut off, or another kind of line
-                told = json.loads(line[line.index("{") :])["audit"]
-                users = tuple(dict.fromkeys(u for u in told["users"] if u != "super:"))
-                author = Author(int(told["session"], 16), users, told["address"])
-                yield int(told["zxid"], 16), author
+                fields = json.loads(line[line.index("{") :])["audit"]
+                users = tuple(dict.fromkeys(u for u in fields["users"] if u != "super:"))
+                author = Author(int(fields["session"], 16), users, fields["address"])
+                yield int(fields["zxid"], 16), author

@@ -1,8 +1,8 @@
-"""Makes sure that `apply --wait` can hear every reader.
+"""Makes sure that every reader of a configuration can report to `apply --wait`.
 
-A reader that may not create its report only logs a warning, and the wait would miss it. So all who
-may read the configuration's root must be allowed to create znodes in the folder of its reports.
-A missing folder is created so. The ACL of an existing one is somebody's decision, and stays.
+A reader that may not create its report znode only logs a warning, and the wait would miss it. So
+every client that may read the configuration needs the CREATE permission on the report folder. A
+missing folder is created with such an ACL. The ACL of an existing folder is never changed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -19,40 +19,40 @@ from coord.state.permissions import user_name
 _TO_REPORT: Final = Permission.CREATE | Permission.DELETE | Permission.READ
 
 
-class Hearing(NamedTuple):
-    """Whether all readers can report."""
+class ReportAccess(NamedTuple):
+    """Whether the ACLs let all readers of a configuration create their report znodes."""
 
-    was_opened: bool = False
-    """Whether this command has just created the folder for them."""
-    doubt: str = ""
-    """Why some cannot."""
-    hears_writers: bool = False
-    """Whether at least those can who may write the root: a team with one login loses no reader."""
+    was_created: bool = False
+    """Whether this command has just created the report folder."""
+    why_incomplete: str = ""
+    """Why some readers cannot report; empty if all can."""
+    writers_can_report: bool = False
+    """Whether at least the logins that may write the configuration can report."""
 
 
-async def let_readers_report(zk: Client, root: str) -> Hearing:
-    """Create the folder of the reports if some readers could not; say whether all can report."""
+async def let_readers_report(zk: Client, root: str) -> ReportAccess:
+    """Create the report folder if the readers cannot, and return whether all of them can report."""
     folder = root + REPORTS
     own = None if root == "/" else await _acl_of(zk, root)
     if own is None:
-        return Hearing()
+        return ReportAccess()
     readers = [Acl(e.perms | _TO_REPORT, e.id) for e in own if e.perms & Permission.READ]
-    hears_writers = False
+    writers_can_report = False
     with suppress(NoAuth):
         if await zk.exists(folder) is None:
             if await _can_create_folder(zk, root, own, readers):
-                return Hearing()
+                return ReportAccess()
             with suppress(NodeExists):
                 if known := [each for each in readers if not is_masked(each)]:
                     await zk.create(folder, acl=known, idempotent=True)
-                    if not _shut_out(readers, known):
-                        return Hearing(was_opened=True)
+                    if not _lacking_create(readers, known):
+                        return ReportAccess(was_created=True)
         with suppress(NoNode):
-            if not (unheard := _shut_out(readers, (await zk.get_acls(folder))[0])):
-                return Hearing()
-            hears_writers = not any(each.perms & Permission.WRITE for each in unheard)
-    doubt = f"not all who may read {root} may create a report below {folder}"
-    return Hearing(doubt=doubt, hears_writers=hears_writers)
+            if not (unheard := _lacking_create(readers, (await zk.get_acls(folder))[0])):
+                return ReportAccess()
+            writers_can_report = not any(each.perms & Permission.WRITE for each in unheard)
+    why_incomplete = f"not all who may read {root} may create a report below {folder}"
+    return ReportAccess(why_incomplete=why_incomplete, writers_can_report=writers_can_report)
 
 
 async def _acl_of(zk: Client, path: str) -> Sequence[Acl] | None:
@@ -64,16 +64,19 @@ async def _acl_of(zk: Client, path: str) -> Sequence[Acl] | None:
 async def _can_create_folder(
     zk: Client, root: str, own: Sequence[Acl], readers: Sequence[Acl]
 ) -> bool:
-    """Whether the first reader may create the folder, and will leave it open to the others."""
+    """Whether a reader can create the report folder itself, with an ACL that admits the others."""
     if not is_public(own, Permission.CREATE):
-        return False  # such a team's programs have a default ACL too
+        # The root has a restrictive ACL. Its readers probably use such an ACL by default too, so a
+        # folder created by one reader would lock out the others.
+        return False
     if await access_mode(zk) != OPEN:
-        return True  # the parent is outside the team's grant
+        # Do not check the parent's ACL: the user's grant usually does not cover the parent.
+        return True
     parent = await _acl_of(zk, parent_of(root))
-    return parent is not None and not _shut_out(readers, parent)
+    return parent is not None and not _lacking_create(readers, parent)
 
 
-def _shut_out(readers: Iterable[Acl], acl: Sequence[Acl]) -> list[Acl]:
+def _lacking_create(readers: Iterable[Acl], acl: Sequence[Acl]) -> list[Acl]:
     """Return the readers to whom an ACL does not give the permission CREATE."""
     if is_public(acl, Permission.CREATE):
         return []

@@ -184,7 +184,8 @@ class FakeConnection:
         while self.outbox or not self.is_ending:
             await self.wake.wait()
             self.wake = trio.Event()
-            data, self.outbox = b"".join(self.outbox), []
+            data = b"".join(self.outbox)
+            self.outbox = []
             await self.stream.send_all(data)
 
 
@@ -203,7 +204,8 @@ class Fake(StagedEnsemble):
     def __init__(self, nursery: trio.Nursery) -> None:
         super().__init__(nursery)
         self.tree = FakeZnodes()
-        self.cut_off, self.alone = set(), set()
+        self.cut_off = set()
+        self.alone = set()
         self._deferred: list[Callable[[], None]] = []
         self._next_alone = -1
 
@@ -285,7 +287,8 @@ class Fake(StagedEnsemble):
     def _greet_read_only(self, connection: FakeConnection, hello: ConnectRequest) -> bool:
         if not hello.read_only or hello.session_id:
             return False
-        number, password = self._next_alone, b"alone".ljust(16)
+        number = self._next_alone
+        password = b"alone".ljust(16)
         self._next_alone -= 1
         connection.session = StagedSession(number, password, hello.timeout_ms)
         self.sessions[number] = connection.session
@@ -317,9 +320,11 @@ class Fake(StagedEnsemble):
             self._deferred.append(lambda: self._carry_out(connection, opcode, frame[8:]))
             return False
         if session.id not in self.sessions and opcode != OpCode.PING and not is_cut_off:
-            error, answer = SessionExpired.code, b""
+            error = SessionExpired.code
+            answer = b""
         elif mishap.kind.startswith("-"):
-            error, answer = int(mishap.kind), b""
+            error = int(mishap.kind)
+            answer = b""
         else:
             error, answer = self._answer(connection, opcode, frame[8:])
         if mishap.kind == "reply":
@@ -340,7 +345,8 @@ class Fake(StagedEnsemble):
         return super().mishap(opcode)
 
     def _carry_out(self, connection: FakeConnection, opcode: OpCode, body: bytes) -> None:
-        session, attached = connection.session, connection.attached
+        session = connection.session
+        attached = connection.attached
         if session is not None and attached is not None and session.id in self.sessions:
             attached.attachment = self.tree.attachment_of(session.id)  # as if it had come in time
             self._answer(connection, opcode, body)

@@ -102,7 +102,8 @@ class RelayedConnection:
         self.hang_up()
 
     async def _up(self) -> None:
-        frames, is_greeted = FrameBuffer(FRAME_BYTES_MAX), False
+        frames = FrameBuffer(FRAME_BYTES_MAX)
+        is_greeted = False
         while data := await self.stream.receive_some():
             for frame in frames.feed(bytes(data)):
                 if not is_greeted:
@@ -148,7 +149,8 @@ class RelayedConnection:
             self.hang_up()
             return False
         if asked.opcode in relay.unknown:
-            asked.answer, asked.hangs_up = encode_reply(xid, 0, Unimplemented.code), True
+            asked.answer = encode_reply(xid, 0, Unimplemented.code)
+            asked.hangs_up = True
         elif mishap.kind.startswith("-"):
             asked.answer = encode_reply(xid, 0, int(mishap.kind))
         self.asked.append(asked)
@@ -199,7 +201,8 @@ class RelayedConnection:
         if response.timeout_ms <= 0:
             return frame
         if response.session_id not in self.relay.sessions:
-            session.id, session.password = response.session_id, response.password
+            session.id = response.session_id
+            session.password = response.password
             self.relay.begin(session)
         session.touched_at = trio.current_time()
         self.relay.hang_up(session, but=self)
@@ -336,7 +339,8 @@ class Pace:
             try:
                 await self._quiet()
             except Exception as error:  # noqa: BLE001  (`leave` raises it)
-                self._relay, self._failure = None, error
+                self._relay = None
+                self._failure = error
             waiting, self._waiting = self._waiting, []
             for event in waiting:
                 event.set()

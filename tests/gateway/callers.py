@@ -1,4 +1,4 @@
-"""Calls a gateway with the standard library, which sends a target exactly as it is written."""
+"""An HTTP client for tests. It uses `http.client`, which sends URLs without normalizing them."""
 
 import json
 import socket
@@ -12,14 +12,17 @@ PATIENT = """
 import functools, coord.gateway.process as process
 process.Limits = functools.partial(process.Limits, quorum_s=60, work_s=60)
 """
-"""For `coord_after`: a gateway that takes no stall of a busy machine for a lost quorum."""
+"""Set-up code for `coord_after`. It raises the gateway's timeouts, so that a stall of a busy test
+machine is not mistaken for a lost quorum."""
 
 
 class Answer:
     def __init__(self, sock, method="GET"):
         with HTTPResponse(sock, method=method) as response:
             response.begin()
-            self.status, self.headers, self.body = response.status, response.msg, response.read()
+            self.status = response.status
+            self.headers = response.msg
+            self.body = response.read()
         self.tag = self.headers["etag"]
 
     @property
@@ -36,11 +39,12 @@ class Answer:
 
 
 class Caller(ExitStack):
-    """Each request has a connection of its own. All are closed at the end of the block."""
+    """An HTTP client that opens one connection per request, and closes all of them on exit."""
 
     def __init__(self, port, tls=None):
         super().__init__()
-        self.port, self.tls = port, tls
+        self.port = port
+        self.tls = tls
 
     def raw(self, data=b""):
         sock = self.enter_context(socket.create_connection(("127.0.0.1", self.port), PATIENCE_S))

@@ -11,7 +11,8 @@ from coord.driver.net.sockets import NOT_SENT_BYTES, limit_silence, limit_unsent
 from coord.host.tcp import ends_of
 from tests.support.systems.stubs import LIKE
 
-CLIENT, SERVER = ("10.0.0.1", 40000), ("10.0.0.2", 2181)
+CLIENT = ("10.0.0.1", 40000)
+SERVER = ("10.0.0.2", 2181)
 
 
 def test_mapped_addresses_and_interfaces_do_not_change_the_name():
@@ -54,7 +55,7 @@ def test_unsent_bytes_are_limited_also_by_a_python_that_does_not_name_the_option
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the number is Linux's")
-def test_silence_is_limited_also_by_a_python_that_does_not_name_the_option(monkeypatch):
+def test_tcp_user_timeout_is_set_even_if_python_lacks_its_constant(monkeypatch):
     number = getattr(socket, "TCP_USER_TIMEOUT", 18)
     monkeypatch.delattr(socket, "TCP_USER_TIMEOUT", raising=False)
     with socket.socket() as sock:

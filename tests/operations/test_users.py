@@ -16,18 +16,23 @@ from tests.operations.server import SETTINGS, error_of
 from tests.operations.shell import MachineShell, answers, user_change
 
 SHOP = "user add shop old w:/shop"
-NEW, DROP = "user add_password shop new", "user drop_old_passwords shop"
+NEW = "user add_password shop new"
+DROP = "user drop_old_passwords shop"
 OWN = f"digest:{digest_id(b'shop:before')}:31"
 
-test_logins = answers(
+test_only_a_current_password_gives_a_users_rights = answers(
     ("a user logs in", f"{SHOP}; auth digest shop:old; whoami", "ip:127.0.0.1 digest:shop"),
     ("a wrong password is refused", f"{SHOP}; access closed; auth digest shop:x", "-115"),
-    ("that of the super user too", "access closed; auth digest super:x", "-115"),
-    ("an unknown name is not", f"{SHOP}; access closed; auth digest eve:x", ""),
-    ("nor any while access is warn", f"{SHOP}; access warn; auth digest shop:x", ""),
-    ("but it has no grant", f"{SHOP}; auth digest shop:x; access closed; get /shop", "-102"),
+    ("a wrong super password is refused", "access closed; auth digest super:x", "-115"),
+    ("an unknown name is accepted", f"{SHOP}; access closed; auth digest eve:x", ""),
+    ("warn mode accepts a wrong password", f"{SHOP}; access warn; auth digest shop:x", ""),
     (
-        "a password cannot forge the mark",
+        "a wrong password gives no grant",
+        f"{SHOP}; auth digest shop:x; access closed; get /shop",
+        "-102",
+    ),
+    (
+        "a password cannot forge a verified identity",
         f"{SHOP}; auth digest shop:#2; access closed; get /shop",
         "-102",
     ),
@@ -37,12 +42,12 @@ test_logins = answers(
         "",
     ),
     (
-        "until the old is dropped",
+        "a dropped password is refused",
         f"{SHOP}; {NEW}; {DROP}; access closed; auth digest shop:old",
         "-115",
     ),
     (
-        "which spares the new",
+        "dropping old passwords keeps the newest",
         f"{SHOP}; auth digest shop:old; {NEW}; auth digest shop:new; {DROP}; set /shop x",
         "1",
     ),
@@ -51,63 +56,67 @@ test_logins = answers(
         f"{SHOP}; auth digest shop:old; user remove shop; create /a",
         "-102",
     ),
-    ("and reads nothing", f"{SHOP}; auth digest shop:old; user remove shop; get /", "-102"),
     (
-        "also if the name is given again",
+        "a removed user cannot read",
+        f"{SHOP}; auth digest shop:old; user remove shop; get /",
+        "-102",
+    ),
+    (
+        "adding a removed user again does not revive old logins",
         f"{SHOP}; auth digest shop:old; user remove shop; {SHOP}; get /",
         "-102",
     ),
     (
-        "which has lost its grants",
+        "a user that is added again has no old grants",
         f"{SHOP}; user remove shop; user add shop x; access closed; auth digest shop:x; get /shop",
         "-102",
     ),
 )
 
-test_a_user_is_a_name = answers(
+test_digest_acls_match_a_verified_user_by_name = answers(
     ("it matches any hash", f"create /a x {OWN}; {SHOP}; auth digest shop:old; get /a", "x"),
-    ("a claim does not", f"create /a x {OWN}; {SHOP}; auth digest shop:x; get /a", "-102"),
-    ("nor another name", f"create /a x {OWN}; user add sho p; auth digest sho:p; get /a", "-102"),
+    ("a wrong password fails", f"create /a x {OWN}; {SHOP}; auth digest shop:x; get /a", "-102"),
+    ("other users fail", f"create /a x {OWN}; user add sho p; auth digest sho:p; get /a", "-102"),
     (
         "`auth` stores no hash",
         f"{SHOP}; auth digest shop:old; create /a x auth::31; acl /a",
         "digest:shop:#:31",
     ),
     (
-        "and outlasts the password",
+        "an `auth` ACL outlasts a password change",
         f"{SHOP}; auth digest shop:old; create /a x auth::31; {NEW}"
         f"; {DROP}; 2: auth digest shop:new; 2: get /a",
         "x",
     ),
 )
 
-test_grants = answers(
-    ("one creates its path", "user grant anyone r:/a/b/c; count /a", "2"),
-    ("and keeps what is there", "create /a v; user grant anyone r:/a; get /a", "v"),
-    ("its watchers hear of it", "existsw /a; user grant anyone r:/a/b; events", "created /a"),
+test_granting_creates_persistent_paths_and_revoking_removes_rights = answers(
+    ("a grant creates its path", "user grant anyone r:/a/b/c; count /a", "2"),
+    ("a grant keeps existing data", "create /a v; user grant anyone r:/a; get /a", "v"),
+    ("the create fires watches", "existsw /a; user grant anyone r:/a/b; events", "created /a"),
     (
         "a container stays for good",
         "container /a; user grant anyone w:/a/b; delete /a/b; wait 999999; reap; exists /a",
         "0",
     ),
-    ("so does a TTL node", "ttl:5 /a 10; user grant anyone w:/a; wait 999; reap; exists /a", "0"),
+    ("a TTL node stays", "ttl:5 /a 10; user grant anyone w:/a; wait 999; reap; exists /a", "0"),
     (
-        "reading stays after writing goes",
+        "revoking write keeps a read grant",
         "user grant anyone r:/a w:/a; user revoke anyone w:/a; access closed; ls /a",
         "",
     ),
     (
-        "writing goes with reading",
+        "revoking read also revokes write",
         "user grant anyone w:/a; user revoke anyone r:/a; access closed; ls /a",
         "-102",
     ),
     (
-        "the way goes with its last grant",
+        "an ancestor is hidden after the last grant below it is removed",
         "user grant anyone r:/a/b r:/a/c; user remove anyone; access closed; exists /a",
         "-102",
     ),
     (
-        "and not before",
+        "an ancestor stays visible while a grant below it remains",
         "user grant anyone r:/a/b r:/a/c; user revoke anyone r:/a/b; access closed; exists /a",
         "0",
     ),
@@ -115,7 +124,7 @@ test_grants = answers(
 
 
 @pytest.mark.parametrize("credential", [b"shop:old", b"super:test"])
-def test_a_password_from_a_file_is_right_with_its_newline_too(credential):
+def test_a_password_is_accepted_with_or_without_a_trailing_newline(credential):
     shell = MachineShell()
     shell.run(f"{SHOP}; access closed")
     for sent in (credential, credential + b"\n"):
@@ -123,7 +132,7 @@ def test_a_password_from_a_file_is_right_with_its_newline_too(credential):
     assert (shell.run("set /shop x"), shell.server.machine.refusals.unproven_logins) == ("1", 0)
 
 
-def test_a_password_that_is_set_again_keeps_its_sessions():
+def test_sessions_stay_valid_when_their_old_password_is_made_the_newest_again():
     script = f"{SHOP}; auth digest shop:old; {NEW}; user add_password shop old; {DROP}; set /shop x"
     assert MachineShell().run(script) == "1"
 
@@ -168,13 +177,15 @@ def test_a_refused_change_says_why_and_changes_nothing(change, reason):
         ("PASSWORDS_MAX", "add_password shop x", "--drop-old"),
     ],
 )
-def test_more_than_a_limit_is_refused(limit, change, reason, monkeypatch):
+def test_exceeding_the_limit_on_users_grants_or_passwords_is_rejected(
+    limit, change, reason, monkeypatch
+):
     monkeypatch.setattr(users, limit, 1)
     assert reason in MachineShell().run(f"{SHOP}; user {change}")
 
 
 @pytest.mark.parametrize("change", [SHOP, NEW, "user grant shop r:/b"])
-def test_a_change_may_be_sent_again(change):
+def test_repeating_a_user_or_grant_change_is_idempotent(change):
     shell = MachineShell()
     shell.run(f"{SHOP}; {change}")
     before = listed(shell)
@@ -184,7 +195,7 @@ def test_a_change_may_be_sent_again(change):
 @pytest.mark.parametrize(
     "fields", [(9, b"a", b""), (1, b"\xff", bytes(48)), (1, b"a", b"short")], ids=str
 )
-def test_a_malformed_change_is_the_result_of_its_write(fields):
+def test_a_malformed_user_change_fails_with_a_marshalling_error(fields):
     shell = MachineShell()
     shell.run(SHOP)
     action, *texts = *fields, b"", b""
@@ -205,7 +216,7 @@ def test_a_restarted_replica_has_the_same_users_grants_and_access():
     assert shell.run("auth digest shop:new; set /shop x") == "1"
 
 
-def test_neither_the_state_nor_a_write_holds_an_unsalted_hash():
+def test_no_unsalted_password_hash_appears_in_the_store_or_the_log():
     shell = MachineShell()
     shell.run(f"{SHOP}; auth digest shop:old; create /shop/a x auth::31")
     store = shell.server.machine.store

@@ -70,7 +70,9 @@ def in_line(
     alone: bool,
     until: float,
 ) -> Steps[Place]:
-    """Wait for this client's other tasks, then acquire a place, which keeps the position.
+    """Wait behind this client's other tasks that want the lock, then acquire it at the servers.
+
+    The returned place keeps its position in the local line until the release.
 
     until: when to stop waiting; minus infinity for a single try.
     """
@@ -104,21 +106,28 @@ class Acquisition:
         self._source = source
         self._queues: Queues = source.queues
         self._sender: AnySender = self._queues.sender
-        self._parent, self._layout, self._data = parent, layout, data
+        self._parent = parent
+        self._layout = layout
+        self._data = data
         self._kind: Kind = kind
-        self._base, self._purpose = base, purpose
-        self._until, self._waits = until, until > -math.inf
+        self._base = base
+        self._purpose = purpose
+        self._until = until
+        self._waits = until > -math.inf
 
     def steps(self) -> Steps[Place]:
         """Wait for this client's other tasks, and then for the other clients."""
         if self._base is not None:
             self._sender.check_use()
             return self._acquire(None)
-        lines, alone = self._source.lines, self._kind == "write"
+        lines = self._source.lines
+        alone = self._kind == "write"
         return in_line(lines, self._parent, self._acquire, alone=alone, until=self._until)
 
     def _acquire(self, position: Position | None) -> Steps[Place]:
-        queues, base, sweeps = self._queues, self._base, bool(self._layout.twins)
+        queues = self._queues
+        base = self._base
+        sweeps = bool(self._layout.twins)
         while True:
             session = base.session if base else self._sender.attached_now
             if session is None:
@@ -154,7 +163,8 @@ class Acquisition:
         return is_reader and self._queues.count(session, self._parent, sweeps=sweeps) >= FEW
 
     async def _refuse_if_held(self, session: Session) -> None:
-        calls, parent = self._queues.calls, self._parent
+        calls = self._queues.calls
+        parent = self._parent
         with suppress(SessionExpired):  # joining meets the same error, and starts over
             asked = Pending(OpCode.GET_CHILDREN2, GetChildren2Request(parent, watch=False))
             await calls.read_all([Pending(OpCode.SYNC, SyncRequest("/")), asked], session)
@@ -178,16 +188,16 @@ class Acquisition:
 
     def _join(self, place: QueuePlace) -> Steps[Listing]:
         """Create the znodes of a place; return a listing with all contenders ahead of them."""
-        queues, view, parent, layout = self._queues, place.view, self._parent, self._layout
+        queues = self._queues
+        view = place.view
+        parent = self._parent
+        layout = self._layout
         calls = queues.calls
         paths = layout.paths(parent, self._kind, place.marker, place.session.id)
         is_one_of_many = self._kind == "read" and len(view.places) > FEW
         is_listed = False
         while not place.path:
-            if is_one_of_many:
-                behind = Pending(OpCode.EXISTS, ExistsRequest(parent, watch=False))
-            else:
-                behind = view.question(is_busy=queues.busy == parent)
+            behind = self._read_behind_create(place, is_one_of_many=is_one_of_many)
             write = queues.creates.of(paths, self._data)
             requests = [write, behind]
             if queues.may_be_missing(parent):
@@ -196,7 +206,8 @@ class Acquisition:
             try:
                 yield from view.exchanging(requests)
                 made, place.token = created(calls, write, paths)
-                place.path, place.twins = made[0], tuple(made[1:])
+                place.path = made[0]
+                place.twins = tuple(made[1:])
             except SETBACKS as error:
                 setback = type(error)
             if setback is not None:
@@ -215,9 +226,17 @@ class Acquisition:
             raise Displaced
         return listing
 
+    def _read_behind_create(self, place: QueuePlace, *, is_one_of_many: bool) -> Pending:
+        """Return a listing of the queue; for one of many readers, only a read of its Stat."""
+        if is_one_of_many:
+            return Pending(OpCode.EXISTS, ExistsRequest(self._parent, watch=False))
+        return place.view.question(is_busy=self._queues.busy == self._parent)
+
     def _wait_for_blockers(self, place: QueuePlace, listing: Listing) -> Steps[None]:
         """Return when the place holds the lock, and its session has a recent proof."""
-        view, queues, prove = place.view, self._queues, self._source.prove
+        view = place.view
+        queues = self._queues
+        prove = self._source.prove
         wait: _Wait | None = None
         try:
             while True:
@@ -265,7 +284,9 @@ class Acquisition:
 
     async def _check(self, place: Place, listing: Listing) -> None:
         """Raise ValueError if this queue cannot give the exclusion that the user wants."""
-        calls, path, others = self._queues.calls, self._parent, listing.others
+        calls = self._queues.calls
+        path = self._parent
+        others = listing.others
         purpose = self._purpose
         if not listing.has_order:
             raise ValueError(
@@ -278,12 +299,14 @@ class Acquisition:
 
 
 class _Wait:
-    """Watches the blockers of one contender until they are gone (rules 5 and 6)."""
+    """Watches the znodes ahead of one contender in a lock's queue, until they are deleted."""
 
     def __init__(self, watches: WatchRegistry, place: QueuePlace, *, is_syncing: bool) -> None:
-        self._watches, self._place = watches, place
+        self._watches = watches
+        self._place = place
         self._ahead = Presence()
-        self._ahead.then, place.presence.then = self._on_blocker, self._on_own
+        self._ahead.then = self._on_blocker
+        place.presence.then = self._on_own
         self._groups: list[set[str]] = []
         """The watched blockers that are still there."""
         self._sees_all = False
@@ -294,7 +317,9 @@ class _Wait:
 
     def for_all(self, blockers: Sequence[Contender], until: float) -> Steps[bool]:
         """Wait for a change; return whether all blockers are gone, or False to list again."""
-        place, own, ahead = self._place, self._place.presence, self._ahead
+        place = self._place
+        own = self._place.presence
+        ahead = self._ahead
         groups = nearest_groups(blockers)
         paths = [[f"{place.parent}/{each.name}" for each in group] for group in groups]
         self._groups = [set(group) - ahead.gone for group in paths]

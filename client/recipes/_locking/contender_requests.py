@@ -66,7 +66,8 @@ class Creates:
 
 def created(calls: Calls, write: Pending, paths: list[str]) -> tuple[list[str], int]:
     """Return the paths that a write of `Creates` has made, and its zxid; else raise its error."""
-    reply, is_multi = write.reply, len(paths) > 1
+    reply = write.reply
+    is_multi = len(paths) > 1
     if reply.error or (is_multi and not is_applied(write)):
         answer = write.decoded(None, calls.user_path)
         try:
@@ -75,7 +76,9 @@ def created(calls: Calls, write: Pending, paths: list[str]) -> tuple[list[str], 
             raise failed.error from None
     # In a multi, ZooKeeper before 3.8.3 returns no Stat (ZOOKEEPER-4026). A write's reply has the
     # write's own zxid.
-    body, at, zxid = reply.body, 0, reply.zxid
+    body = reply.body
+    at = 0
+    zxid = reply.zxid
     made: list[str] = []
     try:
         for _ in paths:

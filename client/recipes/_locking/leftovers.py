@@ -193,13 +193,14 @@ class Janitor:
         return await Run(self.removing(place)).finish()
 
     def removing(self, place: Place) -> Steps[bool]:
-        """Send the delete and wait briefly; leave retries to a task. This is `remove` as steps."""
+        """Send the delete and wait briefly for its reply. A background task does any retries."""
         place.is_unwanted = True
         place.presence.then = None
         if place.is_done or place in self._leaving:
             return place.is_done
         self._leaving[place] = None
-        sender, is_first = self._sender, True
+        sender = self._sender
+        is_first = True
         try:
             if self._is_stuck or sender.is_forked:
                 return False
@@ -207,7 +208,8 @@ class Janitor:
             # Other clients wait for this delete, so it does not queue for room.
             connection = sender.connection_of(place.session)
             if connection is not None and (delete := place.usual_delete()) is not None:
-                is_first, ended = False, Flag(is_shielded=True)
+                is_first = False
+                ended = Flag(is_shielded=True)
                 connection.post(delete)
                 delete.when_settled(wake := ended.set)
                 self.timers.add(until, wake)
@@ -331,7 +333,7 @@ class Janitor:
 
 
 def _was_never_created(place: Place, error: ZooKeeperError) -> bool:
-    """Tell whether the refusal of a cleanup only repeats the refusal of the create."""
+    """Whether a cleanup's access error implies that the create failed too, and left no znode."""
     if place.token:
         return False
     if isinstance(error, NoAuth):

@@ -29,7 +29,7 @@ class PinnedCalls(Calls):
     """The requests of a client within one hold."""
 
     session: Session | None = attrs.field(kw_only=True)
-    """None for a hold that outlives sessions."""
+    """The session in which requests must run; None for a reservation, which outlives sessions."""
     guard: Guard = attrs.field(kw_only=True)
     lost: Callable[[str], LockLost] = attrs.field(kw_only=True)
     """Makes the error for a hold that has ended, from the reason."""
@@ -71,7 +71,8 @@ class PinnedCalls(Calls):
         checks = self.guard.checks
         guarded = MultiRequest((*checks, *operations))
         reply: MultiReply = await self._pin(super().write, OpCode.MULTI, guarded, None)
-        verdicts, results = reply.results[: len(checks)], reply.results[len(checks) :]
+        verdicts = reply.results[: len(checks)]
+        results = reply.results[len(checks) :]
         if any(_has_failed(each) for each in verdicts):
             raise self.lost(
                 "the holder's znode is gone, so nothing was written: acquire the lock again to"

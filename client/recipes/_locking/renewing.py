@@ -1,4 +1,4 @@
-"""Holds that last a time instead of a session: their renewals, and their deadline."""
+"""Renews leases and reservations, which have a TTL, and reports their loss at the deadline."""
 
 from typing import ClassVar, Final
 
@@ -14,22 +14,22 @@ from coord.client.recipes._locking.holding import BaseHold
 from coord.frozen import define
 from coord.wire.errors import NoNode, ZooKeeperError
 
-LOOK_SECONDS: Final = 1.0
+CLOCK_CHECK_SECONDS: Final = 1.0
 """The holder reads its clock this often, because the machine may have been suspended."""
 
 
 @define(eq=False)
 class RenewedHold(BaseHold):
-    """A hold that the client renews three times in each period."""
+    """A lease or reservation that the client renews three times per TTL."""
 
     _kind: ClassVar[str]
     _renews_when_lost: ClassVar[bool] = False
-    """Whether it still tries to keep others out after its deadline, until the body has ended."""
+    """Whether renewals continue after a reported loss, to keep others out until the body ends."""
 
     _sent_at: float = attrs.field(kw_only=True, repr=False)
     """When the last answered renewal was sent, by the client's clock."""
     _lasts: float = attrs.field(kw_only=True, repr=False)
-    """The period, in seconds."""
+    """The TTL: how many seconds each renewal is valid."""
     _renewing: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
     _stopped: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
 
@@ -89,13 +89,13 @@ class RenewedHold(BaseHold):
             left = self._seconds_proved()
             if left <= 0:
                 self._lose(f"no server confirmed the {self._kind}'s renewals in time")
-            await trio.sleep(min(left, LOOK_SECONDS))
+            await trio.sleep(min(left, CLOCK_CHECK_SECONDS))
 
     async def _renew_when_due(self) -> None:
         clock = self._calls.loop.clock
         due_in = self._sent_at + self._lasts / 3 - clock()
         if due_in > 0:
-            await self._rest(min(due_in, LOOK_SECONDS))
+            await self._rest(min(due_in, CLOCK_CHECK_SECONDS))
             return
         sent_at = clock()
         if await once_permitted(self._write):

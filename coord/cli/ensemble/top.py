@@ -55,8 +55,8 @@ CONFINED: Final = (
 Load = dict[str, Any]
 
 
-class _UnableError(Exception):
-    """The server does not know the request."""
+class _UnsupportedError(Exception):
+    """The server does not support the load statistics that `coord top` requests."""
 
 
 @click.command()
@@ -88,11 +88,12 @@ def top(*, hosts: str, rows: int | None, once: bool, as_json: bool) -> None:
     }
     with explained(ends):
         config = client_config(hosts)
-        with suppress(_UnableError):
+        with suppress(_UnsupportedError):
             run_connected(config, work)
             return
-        for member in _each_member(config):  # during an upgrade, another may be newer
-            with suppress(_UnableError, trio.TooSlowError):
+        # This server is too old. During a rolling upgrade another member may be newer, so try each.
+        for member in _each_member(config):
+            with suppress(_UnsupportedError, trio.TooSlowError):
                 run_connected(member, work)
                 return
     give_up(UNABLE, REFUSED)
@@ -113,8 +114,9 @@ async def _measure(zk: Client) -> Load:
                 return load
             survey = reply.survey
             await trio.sleep(ASK_AGAIN_S)
-        await zk.sync()  # raises the reason if the server refuses this client altogether
-    raise _UnableError
+        # If the server rejects every request of this client, `sync` raises the real reason.
+        await zk.sync()
+    raise _UnsupportedError
 
 
 async def _print(zk: Client, *, rows: int | None, as_json: bool) -> None:

@@ -53,7 +53,8 @@ class AdminSite:
     ) -> None:
         """Listen at the admin address; raises ListenError."""
         assert config.admin_address is not None
-        sockets, replica = listen("admin_address", config.admin_address), monitoring.replica
+        sockets = listen("admin_address", config.admin_address)
+        replica = monitoring.replica
         takes_posts = bool(config.console_editors)
         self.admin = Admin(sockets, self._answer, driver.complain, takes_posts=takes_posts)
         self._monitoring = monitoring
@@ -81,13 +82,13 @@ class AdminSite:
                 _console_file(name)
 
     async def _answer(self, request: AdminRequest) -> Page:
-        """Judge the request's login, or drop it: no page may see a password that is not judged."""
+        """Verify or strip the request's credentials, so that no handler sees unverified ones."""
         is_closed = self._monitoring.replica.machine.access.is_closed
         places = (ROOT, "/commands/") if is_closed else ROOT
         if not (request.path.startswith(places) and self._console.rules.is_own(request.host)):
             request = attrs.evolve(request, authorization=b"")
         try:
-            await self._logins.judge(request)
+            await self._logins.verify(request)
         except NotShownError as refused:
             stranger = attrs.evolve(request, authorization=b"")
             return self._console.json_page(stranger, refused.status, {"error": str(refused)})

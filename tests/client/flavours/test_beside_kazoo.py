@@ -63,7 +63,8 @@ def test_our_lock_and_kazoos_exclude_each_other(zk, kazoo, ours, theirs, layout)
 
 
 def test_both_libraries_list_the_holder_of_a_lock_in_kazoos_layout(zk, kazoo):
-    lock, election = Lock(kazoo, "/x", "theirs"), Election(kazoo, "/svc", "theirs")
+    lock = Lock(kazoo, "/x", "theirs")
+    election = Election(kazoo, "/svc", "theirs")
     with zk.lock("/x", b"ours", layout="kazoo"), zk.lead("/svc", b"ours", layout="kazoo"):
         assert lock.contenders() == election.contenders() == ["ours"]
     with election.lock:
@@ -71,7 +72,8 @@ def test_both_libraries_list_the_holder_of_a_lock_in_kazoos_layout(zk, kazoo):
 
 
 def test_readers_of_both_libraries_share_and_an_upgrade_waits_for_all(zk, kazoo):
-    reading, writing = ReadLock(kazoo, "/x"), WriteLock(kazoo, "/x")
+    reading = ReadLock(kazoo, "/x")
+    writing = WriteLock(kazoo, "/x")
     with zk.read_lock("/x", layout="kazoo") as ours:
         with reading:
             assert not writing.acquire(blocking=False)
@@ -102,7 +104,8 @@ def test_a_semaphore_that_is_shared_with_kazoo_keeps_its_limit(zk, kazoo, layout
 
 @pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's, from Python 3.12 on
 def test_our_lease_and_kazoos_exclude_each_other(zk, kazoo):
-    a_minute, no_time = timedelta(seconds=60), timedelta(seconds=-60)
+    a_minute = timedelta(seconds=60)
+    no_time = timedelta(seconds=-60)
     with zk.lease("/l", 60):
         assert not kazoo.NonBlockingLease("/l", a_minute, "theirs")
     assert kazoo.NonBlockingLease("/l", a_minute, "theirs")
@@ -184,7 +187,8 @@ def kazoo_takes(kazoo, recipe, path):
 @pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's, from Python 3.12 on
 def test_each_of_our_recipes_excludes_each_of_kazoos_on_one_path(zk, kazoo):
     locks = ("Lock", "ReadLock", "WriteLock")
-    ours_entered, theirs_entered = set(), set()
+    ours_entered = set()
+    theirs_entered = set()
     for ours, theirs in product(OURS, (*locks, "Semaphore", "NonBlockingLease")):
         with OURS[ours](zk, f"/{ours}-then-{theirs}"):
             kazoo.sync("/")
@@ -205,7 +209,7 @@ def test_each_of_our_recipes_excludes_each_of_kazoos_on_one_path(zk, kazoo):
 @pytest.mark.costly
 @pytest.mark.parametrize("recipe", [Lock, ReadLock, WriteLock, Election])
 @pytest.mark.coord_only
-def test_each_of_kazoos_recipes_waits_for_a_reservation_and_the_reverse(zk, kazoo, recipe):
+def test_kazoos_locks_and_reservations_exclude_each_other(zk, kazoo, recipe):
     def hold(body):
         with theirs:
             body()

@@ -75,13 +75,14 @@ def test_threads_that_make_a_proxy_class_together_get_the_same():
                 both.wait(60)  # each has begun to make the class
             return text
 
-    flavour, both = Meeting(object, object), threading.Barrier(2)
+    flavour = Meeting(object, object)
+    both = threading.Barrier(2)
     with ThreadPoolExecutor(2) as pool:
         first, second = pool.map(flavour.remote_class, [client.Barrier] * 2)
     assert first is second is flavour.remote_class(client.Barrier)
 
 
-def test_an_asyncio_client_takes_the_open_stream_of_the_test_kit_as_a_blocking_one_does():
+def test_an_asyncio_client_connects_through_the_test_kits_open_stream():
     async def main():
         async with (
             client.asyncio.entered(testing.ensemble(replicas=1)) as servers,

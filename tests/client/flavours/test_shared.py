@@ -71,7 +71,8 @@ def test_a_shared_client_tries_again_after_a_connect_that_failed():
 
 
 async def test_the_end_of_a_worker_is_hooked_once_for_all_its_clients(monkeypatch):
-    process, hooks = exit_and_fork.ProcessClients(), []
+    process = exit_and_fork.ProcessClients()
+    hooks = []
     monkeypatch.setattr(exit_and_fork, "_watch_worker", partial(hooks.append, "hook"))
     with process.registered("first"), process.registered("second"):
         assert hooks == ["hook"]
@@ -87,7 +88,7 @@ def test_a_fork_does_not_inherit_the_connection_of_a_shared_client(monkeypatch):
 
 
 def test_a_signal_handler_may_call_the_client_at_any_line_of_another_call(servers):
-    """The first use of a shared client included."""
+    """This includes the first call, during which the shared client connects."""
 
     def trace(frame, event, _argument):
         if event == "line" and "client" in frame.f_code.co_filename:
@@ -98,7 +99,9 @@ def test_a_signal_handler_may_call_the_client_at_any_line_of_another_call(server
         return trace
 
     for number in itertools.count(1):
-        zk, lines, answers = shared.SharedClient(client.ClientConfig("one:1")), [], []
+        zk = shared.SharedClient(client.ClientConfig("one:1"))
+        lines = []
+        answers = []
         zk._connect = partial(servers._target.connect, session_timeout=40)
         sys.settrace(trace)
         try:

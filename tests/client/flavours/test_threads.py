@@ -45,7 +45,8 @@ def test_each_hold_of_lock_all_tells_of_the_loss(servers, zk):
 
 
 def test_a_thread_checks_its_hold_while_the_clients_thread_is_busy(zk):
-    busy, waits = threading.Event(), []
+    busy = threading.Event()
+    waits = []
     with zk.lock("/lock") as held:
         zk._thread.soon(lambda: waits.append(busy.wait(20)))
         try:
@@ -118,7 +119,9 @@ def test_a_waiting_thread_notices_an_interrupt_that_does_not_wake_it(zk, without
         yield
         await interrupt_at("exit")
 
-    caller, noticed, was_late = ctypes.c_ulong(threading.get_ident()), trio.Event(), []
+    caller = ctypes.c_ulong(threading.get_ident())
+    noticed = trio.Event()
+    was_late = []
     with pytest.raises(InterruptedError) as caught, blocking.entered(slow()):
         pass
     zk._thread.ask(noticed.set)
@@ -127,7 +130,9 @@ def test_a_waiting_thread_notices_an_interrupt_that_does_not_wake_it(zk, without
 
 
 def test_a_block_reports_its_entry_once(zk):
-    entered, ended, body = SimpleQueue(), SimpleQueue(), Body(zk._thread, list)
+    entered = SimpleQueue()
+    ended = SimpleQueue()
+    body = Body(zk._thread, list)
     Block(body, partial(nullcontext, 7), (entered.put, ended.put), ThreadAsker(None)).life.start()
     assert entered.get(timeout=60).unwrap() == 7
     body.end(Value(None))
@@ -136,21 +141,23 @@ def test_a_block_reports_its_entry_once(zk):
 
 
 def test_a_request_stops_only_the_holds_of_its_own_thread_and_identity():
-    here, other = threading.current_thread(), threading.Thread()
+    here = threading.current_thread()
+    other = threading.Thread()
     holders = [ThreadAsker(here), ThreadAsker(other), ThreadAsker(here, identity=object())]
     assert [ThreadAsker(here).stops(each) for each in holders] == [True, False, False]
     assert ThreadAsker(None).describe() == "a `with` block that was left open"
 
 
 @pytest.mark.parametrize("kind", ["lock", "semaphore", "lease", "term"])
-def test_blocks_that_another_thread_leaves_are_freed(zk, kind):
+def test_locks_released_by_another_thread_are_garbage_collected(zk, kind):
     take = {
         "lock": zk.lock,
         "semaphore": partial(zk.semaphore, limit=1),
         "lease": partial(zk.lease, seconds=60),
         "term": partial(zk.lead, timeout=60),
     }[kind]
-    holds, earlier = [], ExitStack()
+    holds = []
+    earlier = ExitStack()
     with ThreadPoolExecutor(1) as pool:
         for number in range(20):
             stack = ExitStack()

@@ -74,7 +74,8 @@ class MirroredServer(MachineClient):
             return
         era, read = self.requests.popleft()
         path = "/r" + read.path if read.path != "/" else "/r"
-        node, zxid = self.tree.get(path), self.tree.zxid
+        node = self.tree.get(path)
+        zxid = self.tree.zxid
         if self.piecemeal and (node is not None or read.need == Need.STAT):
             kind = WatchKind.CHILDREN if read.need == Need.NAMES else WatchKind.DATA
             self.tree.machine.watches.add(self, path.encode(), kind)
@@ -247,7 +248,8 @@ class NumberingServer(MirroredServer):
 
 @pytest.mark.parametrize("name", ["lock-{:010d}", "member-{}", "job-{}/part"])
 def test_new_names_that_live_for_less_than_a_round_trip_do_not_hold_up_the_states(name):
-    world, numbers = NumberingServer(0), count(1)
+    world = NumberingServer(0)
+    numbers = count(1)
 
     def pass_on():
         for path in reversed([path for path, _ in world.tree.items("/r/busy")][1:]):
@@ -269,7 +271,8 @@ def test_new_names_that_live_for_less_than_a_round_trip_do_not_hold_up_the_state
 
 
 def test_a_transaction_that_replaces_znodes_is_not_split_for_the_sake_of_a_state():
-    world, numbers = NumberingServer(0), count(1)
+    world = NumberingServer(0)
+    numbers = count(1)
 
     def release():
         world.together = number = next(numbers)
@@ -314,7 +317,8 @@ class ClosingServer(MirroredServer):
     def serve(self):
         if not self.requests:
             return
-        (_, read), zxid = self.requests[0], self.tree.zxid
+        _, read = self.requests[0]
+        zxid = self.tree.zxid
         if read.need == Need.COUNT:
             total = len(list(self.tree.items("/r"))) - 1
             self.wire.append(lambda: self.mirror.counted(read, zxid, total))
@@ -334,7 +338,9 @@ class ClosingServer(MirroredServer):
 
 @pytest.mark.parametrize("few", [0, 32], ids=["counted", "listed"])
 @pytest.mark.parametrize("seed", range(20))
-def test_no_state_hides_that_its_transaction_created_an_unreadable_znode(seed, few, monkeypatch):
+def test_a_snapshot_reports_the_unreadable_znodes_created_by_its_transactions(
+    seed, few, monkeypatch
+):
     monkeypatch.setattr("coord.client._mirror.mirror.FEW_FOLDERS", few)
     world = ClosingServer(seed)
     for path in ("/r", "/r/a", "/r/b", "/r/c", "/r/name"):

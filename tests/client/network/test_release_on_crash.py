@@ -208,7 +208,8 @@ async def test_the_late_expiry_of_a_replica_that_was_cut_off_spares_a_resumed_se
 
 
 async def test_a_crash_during_an_election_ends_the_session_once_there_is_a_leader(servers):
-    leader, follower = servers.leader, servers.leader % 3 + 1
+    leader = servers.leader
+    follower = servers.leader % 3 + 1
     async with owner_of(servers, follower) as zk:
         servers.stop(leader)
         servers.crash(zk)

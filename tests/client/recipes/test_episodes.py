@@ -299,7 +299,8 @@ async def test_a_function_that_found_a_lease_taken_gets_it_once_it_has_run_out(f
 
 @pytest.mark.parametrize("absence", ["ejected", "draining"])
 async def test_an_instance_that_is_back_gets_its_share_and_no_more(zk, absence):
-    first, second = client.Instance("a:1"), client.Instance("b:1")
+    first = client.Instance("a:1")
+    second = client.Instance("b:1")
     async with (
         zk.member("/web", first.encode(), name="a") as member,
         zk.member("/web", second.encode(), name="b"),

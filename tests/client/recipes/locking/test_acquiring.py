@@ -177,7 +177,9 @@ async def test_a_slow_network_is_no_reason_to_refuse_a_permit(autojump_clock):
 
 @pytest.mark.parametrize("seed", range(3))
 async def test_readers_and_writers_exclude_each_other_through_all_mishaps(autojump_clock, seed):
-    chance, inside, entries = random.Random(seed), [], []
+    chance = random.Random(seed)
+    inside = []
+    entries = []
 
     async def contend(zk):
         while True:
@@ -233,7 +235,8 @@ async def test_a_waiter_reads_the_znode_ahead_once_for_each_write(fake, zk, nurs
     nursery.start_soon(is_waited_for, zk.lock("/x"))
     await until_quiet()
     reads = fake.requests[OpCode.GET_DATA]
-    fake.before(OpCode.GET_DATA, partial(fake.mute.add, OpCode.GET_DATA))  # or a loop never ends
+    # Stop answering, so that a faulty busy loop cannot hang the test.
+    fake.before(OpCode.GET_DATA, partial(fake.mute.add, OpCode.GET_DATA))
     fake.tree.put(ahead, b"new")
     await until_quiet()
     assert fake.requests[OpCode.GET_DATA] == reads + 1

@@ -33,7 +33,8 @@ def answered(write, record):
 
 
 async def test_the_creates_are_one_multi_whose_first_reply_has_a_stat(zk):
-    flag, acl = CreateFlag.EPHEMERAL_SEQUENTIAL, zk._calls.default_acl
+    flag = CreateFlag.EPHEMERAL_SEQUENTIAL
+    acl = zk._calls.default_acl
     opcodes = [OpCode.CREATE2, OpCode.CREATE, OpCode.CREATE]
     requests = [CreateRequest(path, b"me", acl, flag) for path in PATHS]
     records = MultiRequest(tuple(map(MultiOperation, opcodes, requests)))

@@ -1,0 +1,230 @@
+"""`coord history revert --recursive`: plans the writes that bring a subtree back to a zxid.
+
+Only persistent znodes belong to a release. Those of locks, members and readers stay as they are.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from coord.backups.replay import WantedState
+from coord.client import Client, NoAuth
+from coord.client.znodes import parent_of
+from coord.frozen import frozen
+from coord.history.changes import Gap, ZnodeChange, ZnodeVersion
+from coord.history.reading import NoSuchVersion, ZnodeHistory
+from coord.publishing.edits import (
+    ChangedMeanwhile,
+    PublishError,
+    ZnodeEdit,
+    fitting,
+    require_unchanged,
+    transactions_of,
+)
+from coord.publishing.notes import Note, commit_with, room_for
+from coord.publishing.reverts.releases import (
+    changes_of,
+    data_of,
+    differ,
+    earliest_possible,
+    is_forgotten,
+    lacks_beginning,
+    releases_in,
+)
+from coord.publishing.reverts.znode_revert import (
+    acl_to_restore,
+    matches_history,
+)
+from coord.publishing.subtree import read_subtree
+from coord.state.permissions import may_read
+
+
+@frozen
+class ChangedZnode:
+    """A znode whose data differ from those at the wanted zxid."""
+
+    path: str
+    wanted: ZnodeVersion | None
+    last: ZnodeVersion | None
+    """The znode's newest version in the history; None if it was deleted."""
+    with_last_acl: ZnodeVersion
+
+    @property
+    def is_public(self) -> bool:
+        """Whether everybody may read both versions."""
+        versions = (self.wanted, self.with_last_acl)
+        return all(may_read(each.encoded_acl, ()) for each in versions if each)
+
+
+def before_last_release(past: ZnodeHistory, since: int | None = None) -> int:
+    """Return the zxid to revert to in order to undo the last release.
+
+    Releases whose transactions interleave with it are undone too. `since` is the first zxid of the
+    last release, if an ancestor's history shows that it began earlier.
+    """
+    releases = releases_in(past)
+    if not releases:
+        raise NoSuchVersion(
+            f"the history has no change at or below {past.path}, so there is nothing to undo; if"
+            " you expected one, check the path"
+        )
+    first = min(releases[-1][-1].zxid, since or releases[-1][-1].zxid)
+    for release in reversed(releases):
+        if release[-1].zxid < first:
+            break
+        if lacks_beginning(past, release):
+            raise NoSuchVersion(
+                f"the last release of {past.path} took several transactions, and the history lacks"
+                " the first ones, so it cannot be undone whole: apply the earlier files again"
+            )
+        first = min(first, release[0].zxid)
+    return first - 1
+
+
+def start_in_ancestors(past: ZnodeHistory, read: Callable[..., ZnodeHistory]) -> int | None:
+    """Return the first zxid of the last release, if that release may have covered a larger tree.
+
+    The ancestors' histories then show which transactions belong together. Otherwise return None.
+    `read(path=, since=, until=)` returns the history of a subtree.
+    """
+    releases = releases_in(past)
+    path = past.path
+    if not releases or (began := earliest_possible(releases)) is releases[-1][0]:
+        return None
+    last = releases[-1][-1]
+    bounds = {"since": WantedState(zxid=began.zxid), "until": WantedState(zxid=last.zxid)}
+    first = last.zxid
+    # Stop at an ancestor that we may not read. Publishing there would have needed that right too.
+    with suppress(NoAuth):
+        while path != "/" and first > began.zxid:
+            path = parent_of(path)
+            around = releases_in(read(path=path, **bounds))
+            first = min([first, *(each[0].zxid for each in around if each[-1].zxid == last.zxid)])
+    return first
+
+
+def changed_since(past: ZnodeHistory, zxid: int) -> list[ChangedZnode]:
+    """Return the znodes that have changed since a zxid, in the order in which to revert them.
+
+    Creates and updates come first, parents before children. Deletes follow, children first.
+    """
+    for gap in past.events:
+        if isinstance(gap, Gap) and gap.zxids and gap.zxids[0] < zxid < gap.zxids[1]:
+            raise NoSuchVersion(
+                f"the state at zxid {zxid:#x} is not known: {gap.reason}. Name another zxid with"
+                " --to; `coord history -r PATH` lists them"
+            )
+    if past.closed_zxid > zxid:
+        raise NoSuchVersion(
+            f"znodes that you may not read have changed since zxid {zxid:#x}: log in as a user who"
+            " may read the whole subtree"
+        )
+    later = [each for each in changes_of(past) if each.zxid > zxid]
+    first = {each.path: each.before for each in reversed(later)}
+    if first.get(past.path, past.latest) is None:
+        raise NoSuchVersion(
+            f"{past.path} did not exist at zxid {zxid:#x}, so there is no earlier state to go back"
+            " to. To delete it, use `coord rm -r`"
+        )
+    found = []
+    for path, change in sorted({each.path: each for each in later}.items()):
+        wanted = first[path]
+        newest = change.after or change.before
+        if newest is not None and differ(wanted, change.after):
+            if is_forgotten(wanted) and data_of(wanted) is not None:
+                raise NoSuchVersion(
+                    f"the data that {path} had at zxid {zxid:#x} are forgotten, so that state"
+                    " cannot come back: apply its files again, or name a later state with --to"
+                )
+            found.append(
+                ChangedZnode(
+                    path, None if data_of(wanted) is None else wanted, change.after, newest
+                )
+            )
+    return [each for each in found if each.wanted] + [e for e in found[::-1] if not e.wanted]
+
+
+def is_behind(past: ZnodeHistory) -> bool:
+    """Whether the history lacks the most recent writes."""
+    return any(isinstance(each, Gap) and each.until_ms is None for each in past.events)
+
+
+@frozen
+class RevertPlan:
+    """The writes that bring a subtree back to its state at `zxid`."""
+
+    past: ZnodeHistory
+    zxid: int
+    undone: Sequence[ChangedZnode]
+    edits: Sequence[ZnodeEdit]
+    checks: Sequence[ZnodeEdit]
+    """Version checks of the subtree's other znodes, which the revert does not write."""
+    chroot_bytes: int
+
+    @property
+    def transactions(self) -> list[Sequence[ZnodeEdit]]:
+        """The edits, split into as few transactions as possible."""
+        return [*transactions_of(self.edits, self.chroot_bytes, room_for(""))]
+
+    async def write(self, zk: Client) -> None:
+        """Commit the edits. Raise ChangedMeanwhile if the subtree has changed since planning."""
+        # Compare the subtree with the history again: the user may have taken long to confirm.
+        await _edits_for(zk, self.past, self.zxid, self.undone)
+        await require_unchanged(zk, self.checks)
+        first, *later = self.transactions
+        guarded = [*fitting(self.checks, first, self.chroot_bytes), *first]
+        for number, part in enumerate((guarded, *later), 1):
+            try:
+                await commit_with(zk, part, self.past.path, Note(part=number), self.chroot_bytes)
+            except Exception as error:
+                if number > 1:
+                    error.add_note(
+                        f"only a part is reverted: run it again with --to {self.zxid:#x}"
+                    )
+                raise
+
+
+async def plan_revert(
+    zk: Client, past: ZnodeHistory, zxid: int, undone: Sequence[ChangedZnode], chroot_bytes: int
+) -> RevertPlan:
+    """Plan one edit for each znode in `undone`; raises ChangedMeanwhile and PublishError."""
+    edits, checks = await _edits_for(zk, past, zxid, undone)
+    return RevertPlan(past, zxid, undone, edits, checks, chroot_bytes)
+
+
+async def _edits_for(
+    zk: Client, past: ZnodeHistory, zxid: int, undone: Sequence[ChangedZnode]
+) -> tuple[list[ZnodeEdit], list[ZnodeEdit]]:
+    """Return the writes, and the checks of the subtree's other znodes.
+
+    Raises ChangedMeanwhile unless all of the subtree is as the history has it: else the result
+    would be a mixture of two releases.
+    """
+    live = (await read_subtree(zk, past.path)).znodes
+    known = max([zxid, *(each.zxid for each in past.events if isinstance(each, ZnodeChange))])
+    # A delete that the history lacks shows only in the parent's pzxid. Locks change the pzxid too,
+    # so it is compared only if the history lags behind.
+    has_ended = is_behind(past)
+    changed = [
+        path
+        for path, (data, stat) in live.items()
+        if (stat.mzxid > known and (data or stat.version)) or (has_ended and stat.pzxid > known)
+    ]
+    changed += [each.path for each in undone if not matches_history(live.get(each.path), each.last)]
+    if changed:
+        raise ChangedMeanwhile(
+            f"somebody has changed {changed[0]} since the last write in the history; nothing was"
+            " written. Run the command again"
+        )
+    there = {*live, *(each.path for each in undone if each.wanted)}
+    for parent in {parent_of(each.path) for each in undone if each.wanted} - there:
+        if await zk.exists(parent) is None:
+            raise PublishError(f"the parent {parent} is gone, too: revert or create it first")
+    edits = []
+    for each in undone:
+        now = live.pop(each.path, None)
+        acl = None if now else acl_to_restore(each.path, each.with_last_acl)
+        edits.append(ZnodeEdit(each.path, now, data_of(each.wanted), acl))
+    # Do not check empty leaves: such a znode may be a lock's folder, which can vanish at any time.
+    parents = {parent_of(path) for path in live}
+    files = ((path, znode) for path, znode in live.items() if znode.data or path in parents)
+    return edits, [ZnodeEdit(path, znode, znode.data, only_checks=True) for path, znode in files]
