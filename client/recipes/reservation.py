@@ -258,7 +258,8 @@ class Reservation(RenewedHold):
         self._place.act = Act.LEAVE
 
     def _lose(self, reason: str) -> None:
-        # Keep the ticket for a retry, except for `coord lock --at-least`.
+        # Do not release the reservation: a retry may enter it with the same ticket. Only `coord
+        # lock --at-least` releases it, with effect from the end of its minimum time.
         if self._place.stays_until == -math.inf:
             self._pass_on()
         super()._lose(reason)

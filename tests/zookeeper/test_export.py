@@ -28,7 +28,7 @@ def test_a_znode_is_exported_as_it_was_imported(owner, data, length, creates):
     ("data", "version", "owner"),
     [(b"set", 1, 0), (b"given", 0, CONTAINER_OWNER), (b"", 2, CONTAINER_OWNER)],
 )
-def test_export_turns_a_container_that_coord_keeps_for_its_data_persistent(
+def test_export_makes_a_container_persistent_only_if_it_holds_data_set_after_creation(
     tmp_path, data, version, owner
 ):
     path = tmp_path / "snapshot.0"

@@ -38,7 +38,7 @@ RETURN_SECONDS: Final = 0.5
 POLL_SECONDS: Final = 0.1
 """The pause between two listings of a lock that is free, or that changes hands quickly."""
 FORGET_SECONDS: Final = 5.0
-"""While one holder keeps the lock, the queue is listed this often to drop expired waiters."""
+"""How often to list a held lock's queue, to stop tracking abandoned waiters past their TTL."""
 
 
 @frozen

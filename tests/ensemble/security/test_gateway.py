@@ -80,7 +80,7 @@ def test_a_cached_subtree_is_not_served_after_its_grant_is_revoked(tmp_path, hos
 
 
 @pytest.mark.parametrize(("name", "status"), [("removed", 403), ("dropped", 401)])
-def test_revoking_a_users_access_ends_its_pending_long_polls(tmp_path, hosts, name, status):
+def test_removing_a_user_or_its_password_ends_its_long_polls(tmp_path, hosts, name, status):
     login = team(hosts, name)
     with gateway(tmp_path, hosts) as http:
         waiting = http.begin(f"GET data/{name}?wait=10m", login=login, if_none_match="*")
