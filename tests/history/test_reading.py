@@ -239,7 +239,7 @@ def test_a_backup_that_the_follower_removes_meanwhile_is_a_gap(night):
 
 
 def test_a_pass_that_is_given_up_early_loses_no_change(night, monkeypatch):
-    monkeypatch.setattr("coord.history.reading._TOLD_EVERY", 1)
+    monkeypatch.setattr("coord.history.reading._PROGRESS_EVERY", 1)
     night.run(f"create /b {'x' * 3000}; multi create:2 /n- + set /app a; set /app b")
     progress = []
     told = night.told("/app", advance=lambda *done: progress.append(done))
