@@ -24,6 +24,7 @@ WORDS = {
     "folders": "folder",
     "command": "-- true",
     "replica": "3",
+    "site": "fra",
     "replicas": "3",
     "peer": "127.0.0.1:1",
     "client": "127.0.0.1:2",

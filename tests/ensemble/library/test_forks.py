@@ -104,7 +104,7 @@ zk.config("/rate", int, on_change=lambda rate: told.put(rate))
 plain, unstarted = zk.config("/rate", int), zk.config("/rate", int)
 of_asyncio = client.asyncio.shared(os.environ["COORD_HOSTS"]).config("/rate", int)
 assert told.get() == plain.ready() == asyncio.run(of_asyncio.ready()) == 1
-while forked_config._calling_back[0].latest.watch._reader._told is None:
+while forked_config._calling_back[0].latest.watch._reader._delivered_digest is None:
     zk.sync()
 children = [
     in_child(lambda: until(2)),
