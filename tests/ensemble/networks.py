@@ -8,6 +8,7 @@ Replica N listens at 127.0.2.N. Its name coord-N.test leads to its middle at 127
 import json
 import math
 import random
+import re
 import shutil
 import signal
 import socket
@@ -16,6 +17,7 @@ import sys
 import threading
 import time
 from contextlib import contextmanager, suppress
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 
@@ -369,7 +371,21 @@ def a_slow_transfer_costs_no_link(site):
     before = site.replicas[4].output
     site.start(4)
     wait_for(site.all_serve, "the observer has caught up")
-    assert "is lost" not in site.replicas[4].output.removeprefix(before)
+    # If two replicas dial each other at once, they may drop the new link. A link that is taken for
+    # silent has lasted an election timeout.
+    ages_s = ages_of_lost_links(site.replicas[4].output.removeprefix(before))
+    assert all(age_s < 0.8 for age_s in ages_s)
+
+
+def ages_of_lost_links(log):
+    """Yield how many seconds each link had lasted when a replica logged its loss."""
+    connected_at = {}
+    for stamp, peer, event in re.findall(r"(?m)^(\S+) .* replica (\d+) is (connected|lost)", log):
+        moment = datetime.fromisoformat(stamp)
+        if event == "connected":
+            connected_at[peer] = moment
+        else:
+            yield (moment - connected_at[peer]).total_seconds()
 
 
 def a_pause_costs_no_link(site):

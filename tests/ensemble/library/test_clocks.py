@@ -53,7 +53,10 @@ async def main():
 asyncio.run(main())
 """
 TRIO = """
-import trio
+import logging, trio
+
+# freezegun scans all modules. On a busy machine, that blocks Trio long enough for a warning.
+logging.getLogger("coord.client.standstill").setLevel(logging.ERROR)
 
 async def main():
     async with client.connect(HOSTS) as zk, zk.lock("/trio") as held:
