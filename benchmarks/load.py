@@ -11,6 +11,7 @@ import gc
 import random
 import select
 import socket
+import ssl
 import struct
 import time
 from collections import deque
@@ -85,6 +86,24 @@ def open_socket(address: tuple[str, int]) -> socket.socket:
     limit = struct.pack("@ll", int(SECONDS_WITHOUT_REPLY_MAX), 0)
     opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, limit)
     return opened
+
+
+def receive_available(sock: socket.socket) -> bytes:
+    """Wait for data, and return what has arrived; b"" if the server has closed the connection.
+
+    A TLS socket returns one record per call, and coord puts each reply into its own record. Taking
+    only the first would make a pipeline send its next requests one by one.
+    """
+    data = sock.recv(RECEIVE_BYTES)
+    if not isinstance(sock, ssl.SSLSocket):
+        return data
+    records = [data]
+    sock.settimeout(0)
+    with contextlib.suppress(ssl.SSLWantReadError):
+        while record := sock.recv(RECEIVE_BYTES):
+            records.append(record)
+    sock.settimeout(SECONDS_WITHOUT_REPLY_MAX)
+    return b"".join(records)
 
 
 class LoadSession:
@@ -199,7 +218,7 @@ class Pipeline:
 
     def receive(self, latencies: list[tuple[int, int]]) -> int:
         """Take what has arrived, check it, note the latencies; the number of replies."""
-        data = self.socket.recv(RECEIVE_BYTES)
+        data = receive_available(self.socket)
         now = time.perf_counter_ns()
         if not data:
             raise ConnectionError("the server closed the connection")

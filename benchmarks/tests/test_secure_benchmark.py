@@ -1,11 +1,16 @@
 """`benchmarks ensemble --secure` measures over TLS, as an ordinary user under closed access."""
 
 import json
+import socket
+import ssl
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import trustme
 from kazoo.exceptions import NoAuthError
 
 from benchmarks.ensemble import ensemble_of, main, parse
+from benchmarks.load import receive_available
 from benchmarks.login import SUBTREE, kazoo_options, login_at
 from tests.ensemble.test_slower_machine import needs_compiler
 from tests.support.servers import kazoo, zookeeper_missing
@@ -31,6 +36,24 @@ def test_secure_servers_are_measured_with_delayed_links(tmp_path, kind):
     assert main(["--secure", f"--servers={kind}", "--delay-ms=10", f"--json={output}", *short]) == 0
     [row] = json.loads(output.read_text())["table"]
     assert row[kind]["p50_ms"] >= 20
+
+
+def test_the_load_generator_takes_all_waiting_tls_records_at_once():
+    authority = trustme.CA()
+    server_context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    authority.issue_cert("localhost").configure_cert(server_context)
+    client_context = ssl.create_default_context()
+    authority.configure_trust(client_context)
+    server_end, client_end = socket.socketpair()
+    with ThreadPoolExecutor() as pool:
+        accepted = pool.submit(server_context.wrap_socket, server_end, server_side=True)
+        client = client_context.wrap_socket(client_end, server_hostname="localhost")
+    with client:
+        with accepted.result() as server:
+            for reply in (b"one", b"two", b"three"):
+                server.sendall(reply)
+            assert receive_available(client) == b"onetwothree"
+        assert receive_available(client) == b""
 
 
 def test_etcd_without_tls_is_not_compared_with_secure_servers(capsys):
