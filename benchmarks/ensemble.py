@@ -1,10 +1,10 @@
-"""What an ensemble on loopback does: throughput, latency, processor time and log syncs.
+"""Measure an ensemble on loopback: throughput, latency, processor time and log syncs.
 
     python -m benchmarks ensemble --replicas 3 --against zookeeper etcd --json out.json
     python -m benchmarks ensemble --secure --against zookeeper
 
-All ensembles stand from the beginning; after a warm-up the rounds alternate between them, so that
-what else the machine does meets each. Every figure is the median of the rounds.
+All ensembles start together. After a warm-up the rounds alternate between them, so that background
+load affects them equally. Every figure is the median of the rounds.
 """
 
 import argparse

@@ -1,14 +1,14 @@
-"""How many instructions a write takes: the same however busy the machine is.
+"""Count the CPU instructions of a write, which do not depend on the machine's load.
 
     python -m benchmarks instructions --loads create --clients 64
 
-So it shows what a change of the code gains where a difference of a few percent is lost in the noise
-of all other figures. What the kernel does is not counted, nor what waiting for memory costs.
+The count shows gains of a few percent, which timings lose in their noise. It includes neither the
+kernel's work nor the cost of waiting for memory.
 
-The replicas run under Valgrind's callgrind, fifty times slower. Their clocks go slower, too: else
-what they do from time to time would seem to be a part of each write. A single client is at the
-first follower. Of what --keep leaves, `callgrind_annotate` and KCachegrind show which functions
-take how many. With --users, access is closed, and the clients are one of these users.
+The replicas run under Valgrind's callgrind, fifty times slower. Their clocks are slowed too, or
+their periodic work would inflate the cost of each write. A single client connects to the first
+follower. --keep saves the profiles, which `callgrind_annotate` and KCachegrind break down by
+function. With --users, access is closed, and the clients log in as one of these users.
 """
 
 import argparse

@@ -125,7 +125,7 @@ class ValidRelease(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """What a report says of a release that the program has not accepted."""
+    """A configuration release that the program has rejected, and the reasons to report."""
 
     release: Release
     problems: Sequence[str]
@@ -389,8 +389,9 @@ class ConfigReader:
             if self._below[1]:
                 refusal = Refusal(using, [_IGNORES % self.path])
             elif not self._below[0]:
-                # No children: report a subtree, so that files published later show this reader as
-                # behind.
+                # The znode has no children yet. Report the release as that of the whole subtree, so
+                # that this reader is shown as outdated if files are published below the znode
+                # later.
                 using = attrs.evolve(using, is_subtree=True)
         _update_report(self._reporter, using, refusal)
 

@@ -15,7 +15,7 @@ from coord.client._runtime.proofs import Proofs
 from coord.frozen import define, frozen
 from coord.host.clock import boottime as boottime
 
-# A `Session` that release 0.4 has pickled names this module.
+# Keep the old module name importable, so that a `Session` pickled by coord 0.4 still loads.
 sys.modules["coord.client._proofs"] = sys.modules[Proofs.__module__]
 
 Prove = Literal["ping", "sync"]

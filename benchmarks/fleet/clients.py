@@ -23,9 +23,10 @@ from tests.support import frames as f
 SESSION_S = 10
 PING_S = SESSION_S / 3
 SILENCE_S = SESSION_S * 2 / 3
-"""A connected client leaves a server that is silent for so long."""
+"""The read timeout: a client disconnects if its server sends nothing for this long."""
 CONNECTS_IN_A_PASS = 30
-"""Keeps a pass short. Otherwise this process, not the server, would make the pings late."""
+"""The most connections opened per iteration of the event loop. With more, this process would delay
+its own pings, and the benchmark would blame the server."""
 CURVE = "prime256v1"
 """Java offers keys for X25519 and for this curve. OpenSSL's choice would depend on the host."""
 RECORD_BYTES = 16384
@@ -48,7 +49,7 @@ class Team:
 
 @attrs.define
 class Tally:
-    """What the clients have seen so far."""
+    """Counters that all simulated clients of one event loop share."""
 
     connected: int = 0
     """Clients that are logged in and hold their watch now."""
@@ -75,7 +76,7 @@ class ClientLoop:
         self.tls.verify_mode = ssl.CERT_NONE
 
     def run_once(self, wait_s: float) -> None:
-        """Serve sockets before timers: a reply that waits here is not the server's silence."""
+        """Handle sockets before timers, so that a reply that has arrived causes no timeout."""
         now = time.monotonic()
         is_due = self.connects or (self.timers and self.timers[0][0] <= now)
         for descriptor, _ in self.poller.poll(0 if is_due else wait_s, len(self.handlers)):
@@ -120,7 +121,7 @@ class JavaLikeClient:
             self.reconnect()
 
     def reconnect(self) -> None:
-        """Pause for up to 1 s before the next attempt, and 1 s more once in each round."""
+        """Disconnect, and retry within 1 s. Wait 1 s longer each time all servers have failed."""
         if self._socket is not None:
             del self._loop.handlers[self._descriptor]
             self._socket.close()

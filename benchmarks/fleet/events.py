@@ -1,4 +1,4 @@
-"""What happens to a fleet. Each event yields its findings."""
+"""The fleet benchmark's scenarios, such as a rolling restart. Each yields lines for the report."""
 
 import json
 import math
@@ -37,7 +37,7 @@ class Finding:
 
 @attrs.frozen
 class Fleet:
-    """The servers and all who use them. `size` counts neither the readers nor the leaders."""
+    """The servers and their clients. `size` counts neither the readers nor the election leaders."""
 
     servers: FleetServers
     size: int
@@ -49,14 +49,14 @@ FleetEvent = Callable[[Fleet], Iterator[Finding]]
 
 
 def observe(fleet: Fleet, event: FleetEvent) -> Iterator[Finding]:
-    """Run an event, and add what it has cost the fleet."""
+    """Run a scenario and yield its results, then its side effects, such as lost leaderships."""
     before = fleet.clients.call(LoadGenerator.tally)
     cpu_before_s = fleet.clients.call(LoadGenerator.cpu_seconds)
     # A leader that has not recovered from the last event counts as lost in this one too.
     lost_before = sum(leader.terms_lost - (not leader.is_leading) for leader in fleet.leaders)
     begun = time.monotonic()
     yield from event(fleet)
-    # A client learns that its session has expired only when it gets back in.
+    # A client learns that its session has expired only when it reconnects.
     out = fleet.clients.wait_until_connected(RETURN_PATIENCE_S)
     after = fleet.clients.call(LoadGenerator.tally)
     cpu_s = fleet.clients.call(LoadGenerator.cpu_seconds) - cpu_before_s
@@ -72,9 +72,10 @@ def observe(fleet: Fleet, event: FleetEvent) -> Iterator[Finding]:
 
 
 def admission_rates(begun: float, times: Sequence[float]) -> list[int]:
-    """Count sorted times by the second, from the first time or at most 1 s after `begun`.
+    """Return how many clients connected in each second, given their sorted connection times.
 
-    The last second ends with the last time, and overlaps the one before, so that it is whole.
+    Counting starts at the first connection, or 1 s after `begun` if that is earlier. The last
+    interval ends at the last connection and overlaps the previous one, so it is a full second too.
     """
     first = min(times[0], begun + 1)
     if times[-1] - first < 1:
@@ -107,7 +108,7 @@ def restart(fleet: Fleet) -> Iterator[Finding]:
     begun = time.monotonic()
     for replica in (*ensemble.followers(), ensemble.leader()):
         ensemble.processes[replica].terminate()
-        # An operator's script waits for the replica, and knows nothing of the clients.
+        # Like an operator's script, wait only for the replica, not for the clients to reconnect.
         ensemble.restart(replica)
     fleet.clients.wait_until_connected(RETURN_PATIENCE_S)
     yield Finding("took, s", time.monotonic() - begun)

@@ -1,4 +1,4 @@
-"""A process that plays all clients of one team, and the benchmark's handle on it."""
+"""A subprocess that simulates all clients of one team, and the proxy that controls it."""
 
 import gc
 import multiprocessing
@@ -82,7 +82,7 @@ class LoadGenerator:
                 self._send_due_reads()
 
     def _send_due_reads(self) -> None:
-        """Spread them over the connected readers. After a long pass, each sends several at once."""
+        """Send the reads needed to keep up READS_PER_S, spread over the connected readers."""
         due = int((time.monotonic() - self._read_until) * READS_PER_S)
         self._read_until += due / READS_PER_S
         connected = [reader for reader in self._readers if reader.is_connected]
@@ -109,7 +109,7 @@ class RemoteGenerator:
         return result
 
     def wait_until_connected(self, patience_s: float) -> int:
-        """Return how many clients are still out when all are in or the time is up."""
+        """Wait until all clients are connected, or time out. Return how many are not connected."""
         deadline = time.monotonic() + patience_s
         while (out := self.call(LoadGenerator.count_out)) and time.monotonic() < deadline:
             time.sleep(0.1)

@@ -49,7 +49,7 @@ class Mailbox:
                 self._wakers.remove(waker)
 
     def move(self, schedule: Callable[[Callable[[], None]], object]) -> None:
-        """Have another loop take over, because the first one has failed."""
+        """Run the queued and all later calls in another event loop, after the first has crashed."""
         self._schedule = schedule
         schedule(self._run)
 

@@ -82,7 +82,7 @@ class Need(enum.IntEnum):
     NAMES = 3
     """The names of its children, and its Stat."""
     COUNT = 4
-    """The number of all znodes below it: see `census`."""
+    """The number of the znode's descendants: see `census`."""
 
 
 class ZnodeRead(NamedTuple):

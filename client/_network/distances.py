@@ -73,7 +73,8 @@ class Distances:
         """The routes of each server, in the random order that this client has drawn."""
         self._samples: dict[Route, list[float]] = {}
         self.has_raced = False
-        """Whether all servers were dialled to compare them. A near first server postpones that."""
+        """Whether the client has connected to all servers in parallel to compare their round trips.
+        It postpones that while the first server that it tries is near."""
 
     def consider(self, priorities: dict[HostPort, float]) -> None:
         """Set the servers. Known ones keep their order, and new ones follow in the order given."""
@@ -150,7 +151,10 @@ class Distances:
         return bool(served) and _is_ipv6(route) not in served
 
     async def race(self, failed: Collection[Route] = ()) -> dict[Route, trio.abc.Stream]:
-        """Dial the routes that have not failed; return the best with its connection, if any."""
+        """Connect in parallel by all routes that have not failed.
+
+        Return the best route with its connection, if any has answered.
+        """
         await self._resolve_all(NAMES_SECONDS)
         best = min(self._priorities.values(), default=0)
         routes = [each for each in self._drawn() if each.place and self._cost(each)[0] == best]

@@ -359,7 +359,10 @@ class SessionLoop(Sender[SessionConnection]):
             self.post_first(Pending(opcode, request))
 
     def post_first(self, pending: Pending) -> None:
-        """Send a request ahead of those that wait for room, unless the client is away."""
+        """Send a request even beyond the `in_flight` limit; drop it if there is no connection.
+
+        During a switch of servers, the request is kept for the new connection.
+        """
         if connection := self._live:
             connection.post(pending)
         elif self._move is not None:
@@ -618,11 +621,11 @@ class SessionLoop(Sender[SessionConnection]):
         return self.now() < self._moved_at + CATCH_UP_SECONDS
 
     def unless_moved(self, stale_since: float | None) -> float | None:
-        """Return a watch's `stale_since`, or None if it only catches up after a move."""
+        """Return a watch's `stale_since`; None if a recent switch of servers is the only cause."""
         return None if stale_since == self._moved_at and self.has_just_moved else stale_since
 
     def unpause(self, connection: SessionConnection) -> None:
-        """Let requests use a connection again that was paused for a move."""
+        """Resume requests on a connection that was paused for a switch of servers."""
         connection.is_paused = False
         self._wake()
 
@@ -701,7 +704,8 @@ class SessionLoop(Sender[SessionConnection]):
                 elif self.servers.failed(f"connection lost: {connection.lost}"):
                     await self.servers.pause()
             for hold in () if self.session is None else self.session.holds.copy():
-                # The watchdog stops now, and cannot report the loss later.
+                # Report each lock as lost now: the session's watchdog task is about to be
+                # cancelled.
                 hold._lose(f"the client cannot go on: {self._failure}")
             nursery.cancel_scope.cancel()
 

@@ -234,7 +234,8 @@ class Observation(ZnodeWatch[Leader]):
                 if await head_holds(self._calls, self._node, znode.stat):
                     leader = Leader(znode.data, znode.stat.czxid)
                     return leader, leader
-                # If it was deleted, the next contender may be the leader.
+                # The first contender does not hold the lock. Either it is a reservation that still
+                # waits, or it was just deleted and the next contender may be the leader.
                 if await self._calls.exists(self._node):
                     self._awaits_grant = True
                     return None, ()

@@ -94,14 +94,16 @@ class ReservedPlace(Place):
         left_ms = math.ceil(1000 * max(0, self.stays_until - calls.loop.clock()))
         stage = await self.key.change(self.act, left_ms, self.block)
         if self.act == Act.LEAVE and self.key.attempts > 1:
-            return  # a rejected retry is no loss: the first attempt may have let the next block in
+            # Do not report the lock as lost if a retry is rejected. The first attempt may have
+            # succeeded, and another `with` block may be using the reservation by now.
+            return
         if stage == Stage.REFUSED or (stage == Stage.OVER and self.key.attempts == 1):
             raise NoNode(self.path)
 
 
 @record
 class Reserver(Acquirer):
-    """Makes or enters a reservation at one path."""
+    """Acquires a reservation at one lock path, or resumes one from its ticket."""
 
     reservations: Reservations
     parent: str
@@ -173,7 +175,8 @@ class Reserver(Acquirer):
                 " is of another path. To retry a task, call `held.keep()` before its block ends",
             )
         if self.calls.loop.is_ending:
-            # A closing client could not interrupt the body when the lock is lost.
+            # Do not enter the `with` body: a closing client could not interrupt it if the lock is
+            # lost.
             raise self.calls.loop.closed()
         await trio.lowlevel.checkpoint_if_cancelled()
         place.path = got.znode
@@ -254,7 +257,7 @@ class Reservation(RenewedHold):
         self._place.stays_until = self._calls.loop.clock() + seconds
 
     def _pass_on(self) -> None:
-        """Leave the ticket to the next block, instead of releasing it."""
+        """Keep the reservation when this `with` block ends, so that another block can resume it."""
         self._place.act = Act.LEAVE
 
     def _lose(self, reason: str) -> None:

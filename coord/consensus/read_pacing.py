@@ -11,9 +11,11 @@ Safety does not depend on these times.
 from typing import Final
 
 GAP_MS_MIN: Final = 4
-"""Replicas in one site answer sooner than this, so their confirmations do not overlap."""
+"""The shortest interval between two overlapping read confirmations. Replicas in one site answer
+sooner than this, so their confirmations do not overlap."""
 GAPS_PER_WAIT: Final = 16
-"""The gap grows with the oldest read's wait, so that a far or silent peer is asked less often."""
+"""The interval between read confirmations is at least the time between the oldest and the newest
+one in flight, divided by this. A far or silent peer is thus asked less often."""
 
 
 def next_confirmation_ms(oldest_ms: int, newest_ms: int) -> int:

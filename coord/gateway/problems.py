@@ -33,7 +33,7 @@ STATUS_OF: Final = {
     "outcome-unknown": 503,
     "no-room": 507,
 }
-"""A problem's `code` -> its status."""
+"""Maps each error code in a response's body to its HTTP status."""
 _HEADERS_OF: Final = {
     401: {"www-authenticate": 'Basic realm="coord", charset="UTF-8"'},
     429: {"retry-after": "1"},
@@ -95,7 +95,7 @@ class Problem(Exception):  # noqa: N818  (RFC 9457 calls an HTTP error a "proble
 
 
 def code_of(response: Response) -> str:
-    """Return the code of a problem's response; "" for any other response."""
+    """Return the error code in a response's body; "" if the response is not an error."""
     return json.loads(bytes(response.body))["code"] if response.media_type == PROBLEM else ""
 
 

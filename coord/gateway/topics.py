@@ -281,7 +281,7 @@ class Topics:
 
 
 def changed(tag: str, call: Call) -> Problem:
-    """Return the problem for a precondition that has failed."""
+    """Return the HTTP error for a failed If-Match or If-None-Match."""
     unmatched = [] if call.passes_if_match(tag) else call.if_match or []
     if unmatched and tag.startswith("W/"):
         text = "a lock's ETag is always weak, and If-Match accepts no weak ETag: use If-None-Match"
@@ -303,6 +303,6 @@ def changed(tag: str, call: Call) -> Problem:
 
 
 def missing(path: str) -> Problem:
-    """Return the problem for a znode that does not exist."""
+    """Return the 404 error for a znode that does not exist."""
     text = f"{path} does not exist: create it with PUT, or wait for it with this ETag"
     return Problem("not-found", text, {"etag": MISSING})

@@ -53,7 +53,7 @@ class Audience:
         """An ended session that needed several entries has lost its last ephemeral znode."""
 
     def session_attached(self, session_id: int, attachment: int) -> None:
-        """Close a session's older connections, because it was created, resumed or barred."""
+        """Close a session's older connections after it is created, resumed or barred (revoked)."""
 
     def write_applied(
         self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes

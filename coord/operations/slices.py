@@ -89,10 +89,10 @@ def descend(store: Store, top: bytes) -> Generator[tuple[bytes, bytes], None, No
 def tally(
     store: Store, path: bytes, *, for_quota: bool = False
 ) -> Generator[tuple[int, int] | None, None, None]:
-    """Count the znodes and the bytes of data at and below a path, as of the first step.
+    """Count the znodes and the bytes of data in a subtree, as of the first iteration.
 
-    Yields None after each slice, then both numbers. With `for_quota`, it leaves out the znodes
-    that a reader's account pays for.
+    Yields None after each batch of work, then both numbers. With `for_quota`, it leaves out the
+    status reports that have their own limits: see `coord.state.report_accounts`.
     """
     nodes = size = work = 0
     with closing(store.subtree(path)) as records:

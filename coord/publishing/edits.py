@@ -100,7 +100,8 @@ async def require_unchanged(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
 async def commit(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
     """Make all edits or none, in one transaction; raises ChangedMeanwhile and ZooKeeperError.
 
-    It compares the zxids of the znodes that it writes. The caller compares those that it checks.
+    First verify by their zxids that the znodes to be written are unchanged. For edits that only
+    check a version, the caller must verify that itself.
     """
     await require_unchanged(zk, [edit for edit in edits if not edit.only_checks])
     transaction = zk.transaction()

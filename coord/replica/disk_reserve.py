@@ -107,7 +107,7 @@ class Volume:
         self.is_filling = False
         """It has less than twice the reserve, so it is time to make room."""
         self.under_way_bytes_max = RESERVE_BYTES // UNDER_WAY_SHARE
-        """Pending writes may take this much of the reserve."""
+        """The most bytes of pending writes that this volume allows: a fraction of its reserve."""
         self.room_bytes = UNKNOWN
         """How many more bytes of writes this volume can store before it reaches its reserve."""
 
@@ -174,7 +174,8 @@ class DiskReserve:
         """The number of replicas. Each may accept writes for an equal share of the free space."""
         self._quorum_room_bytes = UNKNOWN
         self._counted: deque[tuple[int, int]] = deque(maxlen=COUNTED_MAX)
-        """The index and the size of the newest long entries."""
+        """The log index and size of the latest entries above COUNTED_BYTES. They are subtracted
+        from free space that was measured before them."""
         self._changes: deque[RoomChange] = deque(maxlen=CHANGES_MAX)
 
     def measured(self, space: Space) -> None:
@@ -252,7 +253,7 @@ class DiskReserve:
 
     @property
     def needs_room(self) -> bool:
-        """A disk of this replica is nearly full, or lacks the room for the longest write."""
+        """Whether a local disk is nearly full, or has no space for a write of the maximum size."""
         longest = self._request_bytes_max
         return self.is_short or (longest > MIB and self.room_bytes // self.members < longest)
 

@@ -156,7 +156,7 @@ class Replica:
         self.now_ms = self._reported_ms = 0
         self._ticked_ms = NEVER
         self._calm_due_ms = 0
-        """When the next tick is needed if no client and no peer waits."""
+        """The time of the next tick, unless pending work for a client or peer needs one sooner."""
         self.tick_every_ms: int = max(TICK_MS_MIN, self.settings.node.heartbeat_ms // 4)
         self._election_ms: int = self.settings.node.election_ms
         self.paused_ms = 0

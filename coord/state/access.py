@@ -27,7 +27,7 @@ from coord.state.tree import DataTree
 from coord.wire.numbers import ABILITIES_PATH
 from coord.wire.records import Id
 
-# The rights on a path. Each includes those before it.
+# The levels of access to a path. Each level includes the lower ones.
 NO_RIGHT: Final = 0
 TO_EXIST: Final = 1
 """The right to ask whether a znode exists."""

@@ -38,7 +38,10 @@ _CONTAINER: Final = int(NodeKind.CONTAINER)
 
 
 class Stretch:
-    """A batch of encoded changes, all lasting or all fleeting, with `after` < zxid <= `last`."""
+    """The encoded changes with `after` < zxid <= `last`, for one series of history files.
+
+    A batch has either changes of persistent znodes (lasting) or those of other znodes (fleeting).
+    """
 
     def __init__(self, after: int, last: int, first_ms: int, last_ms: int, changes: bytes) -> None:
         self.after = after

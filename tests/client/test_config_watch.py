@@ -322,7 +322,8 @@ async def test_a_release_is_accepted_once_on_change_has_returned(zk, other):
             assert (await standing(other))[0] == "behind"
             await trio.sleep(60)
             assert (await standing(other))[0] == outcome
-        for rate in (b"0", b"2"):  # invalid, and back to the release that has failed
+        # Publish an invalid value, and then again the value for which `on_change` has raised.
+        for rate in (b"0", b"2"):
             await other.set("/app/rate", rate)
             outcome, report = await standing(other)
             assert config.current.rate == 2

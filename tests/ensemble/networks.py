@@ -371,8 +371,8 @@ def a_slow_transfer_costs_no_link(site):
     before = site.replicas[4].output
     site.start(4)
     wait_for(site.all_serve, "the observer has caught up")
-    # If two replicas dial each other at once, they may drop the new link. A link that is taken for
-    # silent has lasted an election timeout.
+    # No link may have timed out, which takes an election timeout. Ignore younger links: two
+    # replicas that dial each other at once may drop the new link.
     ages_s = ages_of_lost_links(site.replicas[4].output.removeprefix(before))
     assert all(age_s < 0.8 for age_s in ages_s)
 

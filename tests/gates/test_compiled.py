@@ -25,8 +25,8 @@ TESTS_OF_COMPILED = (
     "tests/operations",
     *(f"tests/{at}/test_{name}.py" for at, names in OF_SOME.items() for name in names.split()),
 )
-"""They go into the corners of single modules. That whole ensembles do as their sources do is seen
-from the trace of a seed, in `tests/simulation/test_seeds.py`."""
+"""The unit tests that also run on the compiled modules. For whole ensembles,
+`tests/simulation/test_seeds.py` checks that compiled and interpreted code give the same trace."""
 SOURCES_ONLY = (
     "tests/operations/test_episodes.py",
     "tests/replica/clients/test_back_pressure.py::test_a_turn_that_is_used_up_asks_for_the_next_one",

@@ -42,7 +42,7 @@ backups() {
     started coord-rehearsal
 }
 
-# With `nofail` the boot does not wait for the disk, which appears when `after_reboot` names it.
+# With `nofail` the boot does not wait for the disk, which appears when `after_reboot` labels it.
 move_to_late_disk() {
     unit_has coord NRestarts 0
     systemctl stop coord

@@ -1,4 +1,4 @@
-# Runs the image. buildah only changes the root, so each container gets its network from here.
+# Runs the image. buildah only does a chroot, so this script sets up the network of each container.
 mount -t tmpfs private /run
 ip link add switch up type bridge
 declare -A engines
@@ -33,7 +33,7 @@ stop() {
     wait ${engines[$1]}
 }
 
-# As public compose files have them.
+# Health checks that public Compose files use for ZooKeeper.
 checks=(
     'zkServer.sh status'
     './bin/zkServer.sh status'

@@ -1,4 +1,4 @@
-# Stands before each script. The first command that fails ends the script, and is named.
+# Prepended to each script. If a command fails, the script prints that command and exits.
 set -Eeuo pipefail
 trap 'echo "failed with $?: $BASH_COMMAND" >&2' ERR
 

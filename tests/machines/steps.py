@@ -20,7 +20,7 @@ def run(*words: str | Path, **options) -> None:
 
 
 def run_alone(script: str, work: Path) -> str:
-    """Run a script in new network and pid namespaces. Return the lines that it wrote to `met`."""
+    """Run a script in new network and pid namespaces. Return the lines of its result file `met`."""
     (work / script).write_text(PRELUDE + (HERE / script).read_text())
     run("unshare", "--net", "--pid", "--kill-child", "--mount-proc", "bash", script, cwd=work)
     return ", ".join((work / "met").read_text().splitlines())

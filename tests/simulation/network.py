@@ -74,7 +74,8 @@ class SimulatedNetwork:
         """Those over which something was swallowed: their links break when the cut is mended."""
         self.held_until: dict[tuple[int, int], int] = {}
         self.starved_until: dict[int, int] = {}
-        """Until this time a replica gets all messages but log entries, so it lags with a lease."""
+        """For each replica, the time until which it gets no log entries. It still gets all other
+        messages, so it falls behind but keeps its lease."""
         self.distance_us: dict[tuple[int, int], int] = {}
         """By (sender, receiver): a fixed delay, as between sites."""
         self.slow_us: dict[int, int] = {}

@@ -38,7 +38,8 @@ from tests.simulation.programs import Locking
 
 LOCK = "/lock"
 LATE = SECOND
-"""How late a reservation may expire. Each new leader may add this much: it lacks unlogged time."""
+"""How late a reservation may expire. Each leader change may add this much, because a new leader may
+not know the time that has passed since the last logged clock update."""
 CHECK_INTERVAL = 20 * MS
 
 

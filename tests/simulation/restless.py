@@ -1,4 +1,4 @@
-"""Clients that always prefer another replica, so that a run of a few seconds has many moves."""
+"""Makes clients switch replicas constantly, so that a short simulation covers many switches."""
 
 import random
 from collections import Counter

@@ -227,7 +227,10 @@ class Acquisition:
         return listing
 
     def _read_behind_create(self, place: QueuePlace, *, is_one_of_many: bool) -> Pending:
-        """Return a listing of the queue; for one of many readers, only a read of its Stat."""
+        """Build the read that is pipelined after our create: a listing of the lock's queue.
+
+        If the client has many readers at this lock, read only the parent's Stat, which is cheaper.
+        """
         if is_one_of_many:
             return Pending(OpCode.EXISTS, ExistsRequest(self._parent, watch=False))
         return place.view.question(is_busy=self._queues.busy == self._parent)

@@ -109,7 +109,8 @@ class Acquirer:
         if session.ended is not None:
             raise SessionChanged(session.ended)
         if loop.is_ending:
-            # A closing client could not interrupt the body when the lock is lost.
+            # Do not enter the `with` body: a closing client could not interrupt it if the lock is
+            # lost.
             raise loop.closed()
         await trio.lowlevel.checkpoint_if_cancelled()
 

@@ -78,9 +78,9 @@ class Place:
         self.is_unwanted = False
         """Whether its release has begun. A hold then reports that it has ended."""
         self.is_done = False
-        """Whether the release has ended: the znode is gone, or the janitor has given up."""
+        """Whether the release has ended: the znode is gone, or the client has stopped retrying."""
         self.was_missing = False
-        """Whether the znode was already missing when the janitor tried to delete it."""
+        """Whether the znode was already missing when the release tried to delete it."""
         self._done: trio.Event | None = None
 
     @property
@@ -107,7 +107,7 @@ class Place:
             self._done.set()
 
     async def done(self) -> None:
-        """Wait until the znode is gone, or the janitor has given up."""
+        """Wait until the znode is deleted, or the client has stopped retrying the delete."""
         if self.is_done:
             await trio.lowlevel.checkpoint()
         else:
@@ -119,7 +119,7 @@ class Place:
         return None
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete the znode and its twins; raise NoNode when it is missing."""
+        """Delete the znode and its copies for other libraries; raise NoNode if it is missing."""
         path = self.path or await self.find(calls)
         if not path:
             return

@@ -86,7 +86,7 @@ class QueueKnowledge:
         return czxid == self._czxid and number_of(place.path) == self._next_number
 
     def stay(self, place: Place) -> None:
-        """Count a place as queued: a listing has shown all contenders ahead of it."""
+        """Record our contender as queued, once all contenders ahead of it are known."""
         if place not in self.staying:
             self.staying[place] = None
             self._next_number = number_of(place.path) + 1 + len(place.twins)

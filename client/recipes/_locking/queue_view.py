@@ -174,7 +174,7 @@ class QueuePlace(Place):
         return True
 
     def finish(self) -> None:
-        """End the release, and remove the contender from the view."""
+        """End the release, and stop tracking this contender in the client's state of the queue."""
         Place.finish(self)
         self.view.leave(self)
         self.view.queued.discard(self)
@@ -268,7 +268,10 @@ class QueueView(QueueKnowledge):
         return list(self._decoded().marked(marker))
 
     async def _clean(self, listing: Listing) -> bool:
-        """Remove strays and persistent znodes from a listing; return False if it is outdated."""
+        """Drop persistent znodes and those of failed Go clients from a listing of the queue.
+
+        Return False if the queue must be listed again.
+        """
         listing.leave_out(await persistent_among(self._calls, self.parent, listing, self.session))
         places = [each for each in self.places if isinstance(each, QueuePlace)]
         listed = [each for each in places if each.path and each.is_in(listing)]
@@ -346,7 +349,8 @@ class Queues:
         self.busy: str | None = None
         """The queue in which this client's latest join has found a long wait."""
         self.odd_limits: set[tuple[str, int | None, int]] = set()
-        """The semaphores that the client has warned of: path, passed limit and stored limit."""
+        """The semaphores whose `limit` argument differed from the stored limit, as (path, argument,
+        stored limit). The client warns of each only once."""
 
     def new_place(
         self, session: Session, parent: str, marker: str, kind: Kind, *, sweeps: bool

@@ -120,7 +120,7 @@ class ReservationKey:
         return Granted(self.token, self.paths[0], self.reply.time_ms / 1000, self.sent_at)
 
     async def reserve(self, data: bytes, time_ms: int, wait_ms: int) -> int:
-        """Send a `ReserveRequest`; return the `Stage`."""
+        """Create or renew the reservation, and any missing parents. Return its `Stage`."""
         acl = self.calls.default_acl
         request = ReserveRequest(self.path, data, acl, self._key, time_ms, wait_ms)
         while True:
@@ -307,12 +307,12 @@ class Reservations:
         return key.granted
 
     async def leave(self, path: str, secret: str) -> int:
-        """Leave the queue and return 0; or keep a lock that is granted, and return its token."""
+        """Cancel a waiter and return 0. If it holds the lock, return its fencing token instead."""
         key = await self.key(path, secret)
         return key.token if await key.change(Act.LEAVE) == Stage.HELD else 0
 
     async def release(self, path: str, secret: str, token: int) -> bool:
-        """End a hold; return False if it is known to have ended before."""
+        """Release a reservation; return False if it had certainly ended before this call."""
         key = await self.key(path, secret, token or -1)
         if await key.change(Act.RELEASE) == Stage.REFUSED:
             raise occupied(key)
@@ -376,7 +376,8 @@ class Reservations:
         finally:
             if watch is not None:
                 calls.watches.leave(watch)
-        # Even if a concurrent call got the grant: this call needs a fresh TTL.
+        # Send GRANT even if a concurrent call has already acquired the lock for this reservation,
+        # because this call needs a fresh TTL.
         if key.reply.stage != Stage.OVER:
             await key.change(Act.GRANT, time_ms)
 

@@ -285,9 +285,10 @@ class BackPressure:
         self._answered_bytes += TURN_BYTES // 4  # the estimated cost of the reply's first slice
 
     def _if_modest(self, connection: Connection, frame: bytes, reply: Slices) -> Slices:
-        """Build a reply, but drop it and park its request once it exceeds MODEST_BYTES.
+        """Build a reply, but discard it and requeue its request if it exceeds MODEST_BYTES.
 
-        Only building shows the length: a setWatches takes many slices, and its reply is empty.
+        The size is not known in advance, and much work does not imply a large reply: a setWatches
+        takes many steps, but its reply is empty.
         """
         parts: list[bytes] = []
         try:

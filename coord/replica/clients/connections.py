@@ -197,7 +197,10 @@ class Connection(Outbox):
         return False
 
     def bar(self, fault: str = LOST_WATCH) -> None:
-        """Stop replying and close the connection. `revocation` then blocks the session for good."""
+        """Stop replying and close the connection, because the client has lost a right.
+
+        `revocation` then bars the session: it can neither write nor be resumed.
+        """
         if not self.ending:
             self.is_barred = True
             self.drop_parked()
@@ -471,7 +474,9 @@ class SessionActivity:
     def attach(self, session_id: int, attachment: int) -> None:
         """Note a session's new attachment, and cut its older connection."""
         self.attached.add(session_id)
-        if attachment != BARRED:  # a barred session's last ping must still be reported
+        # If the session's access was revoked, its last ping must still be reported to the leader,
+        # so that it does not expire early.
+        if attachment != BARRED:
             self.heard.discard(session_id)
         connection = self.connections.get(session_id)
         if connection is None:

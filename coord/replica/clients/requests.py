@@ -615,7 +615,7 @@ class Clients:
 
     @property
     def are_waiting(self) -> bool:
-        """Whether a client waits for its session or its turn, or a session waits to be ended."""
+        """Whether work is queued: delayed requests, or sessions to be opened, checked or ended."""
         if self.machine.access.is_used and self.revocation.has_work(self.machine):
             return True
         return bool(self.back_pressure.waiting or self._unadmitted or self._crashed)

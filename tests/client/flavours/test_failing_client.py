@@ -379,7 +379,8 @@ def hosts(server):
 
 @pytest.fixture(scope="module")
 def other_thread():
-    return bridge.TrioThread.begin()  # once, because it never ends, and keeps its descriptors
+    # Start one thread for the whole module: it never exits, and keeps its file descriptors open.
+    return bridge.TrioThread.begin()
 
 
 @pytest.fixture
@@ -395,7 +396,8 @@ def other(hosts, other_thread, monkeypatch):
             yield zk
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")  # of on_lost
+# The expected warning comes from an `on_lost` callback that calls sys.exit() in its thread.
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 @pytest.mark.parametrize(("flavour", "fault"), TABLE)
 def test_a_crashed_client_notifies_every_holder_and_fails_every_waiting_call(
     flavour, fault, hosts, other, caplog

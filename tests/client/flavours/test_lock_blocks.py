@@ -1,4 +1,4 @@
-"""The lock of a thread or an asyncio task: callbacks run the usual one, and a task all others.
+"""Locks for threads and asyncio: callbacks run the common case, and a Trio task all others.
 
 The test itself acts as the calling thread, so the order of events is deterministic.
 """
@@ -26,7 +26,7 @@ zk = conftest.zk  # not the one for threads that other files here have
 
 
 class Caller:
-    """Begins a block as `with` does in another thread, and records the outcomes."""
+    """Simulates another thread that enters a lock's `with` block, and records the outcomes."""
 
     def __init__(self, nursery, method, *, within=(), is_gone=None, **options):
         mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)

@@ -306,7 +306,7 @@ class ClosingServer(MirroredServer):
             super().deliver(event, path, zxid)
 
     def release(self):
-        """Set /r/name to the paths of all closed znodes, after creating some."""
+        """Create some unreadable znodes, then store the paths of all such znodes in /r/name."""
         for folder in self.random.sample(("/r", "/r/a", "/r/b", "/r/c"), 2):
             if self.tree[folder].data:
                 self.tree.put(folder, b"")

@@ -44,7 +44,8 @@ KINDS: dict[str, Take] = {
 
 @pytest.fixture
 async def zk(fake, zk):
-    """A client with znodes to write, an entry to claim, and servers whose clock is right."""
+    """A client whose fake server has two znodes, one queued job, and a clock that follows
+    Trio's."""
     fake.tree.now_ms = lambda: round((trio.current_time() + 3600) * 1000)
     await zk.create("/state")
     await zk.create("/number", b"7")

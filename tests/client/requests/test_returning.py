@@ -24,7 +24,7 @@ MINUTE = 12
 
 
 class Displaced(NearServers):
-    """Connects to FAR, and names NEAR as better."""
+    """A server list that connects to the replica FAR, and then recommends a switch to NEAR."""
 
     def __init__(self, _config, open_stream) -> None:
         async def resolve(*address):
@@ -44,7 +44,7 @@ class Displaced(NearServers):
 
 
 class OneName(NearServers):
-    """Ranks the replicas as real clients do. One name has the addresses of all of them."""
+    """A real server list, for one host name that resolves to the addresses of all replicas."""
 
     def __init__(self, open_stream, round_trips_ms) -> None:
         async def resolve(*_address):

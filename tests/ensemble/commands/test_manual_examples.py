@@ -95,7 +95,8 @@ def typed_beside_dev(script, *options):
     """Return what a page's commands print."""
     if not (shutil.which("curl") and shutil.which("openssl")):
         pytest.skip("curl or openssl is not installed")
-    port, python = dev_port(), shlex.quote(sys.executable)
+    port = dev_port()
+    python = shlex.quote(sys.executable)
     script = script.replace(":4181", f":{port + 2000}")
     script = f'export no_proxy=127.0.0.1; coord() {{ {python} -m coord "$@"; }}\n{script}'
     done = run_coord("dev", "--port", str(port), "--http", *options, "--", "sh", "-ec", script)

@@ -122,7 +122,7 @@ def test_during_an_upgrade_a_new_replica_releases_and_an_old_one_falls_back(rele
         ensemble.upgrade(new)
         with blocking.connect(ensemble.hosts_of([old])) as zk:
             assert passes_soon(zk, ensemble.hosts_of([new]))
-            # This release and later ones support release_on_crash.
+            # Servers support release_on_crash from the release 06a257f5 on.
             if RELEASES.index(release) >= RELEASES.index("06a257f5"):
                 assert passes_soon(zk, ensemble.hosts_of([old]))
                 return

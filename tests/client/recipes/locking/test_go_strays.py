@@ -149,7 +149,7 @@ class GoRace:
 
 
 async def race(seed):
-    """Run 60 races. Count the entries of each kind of client, and overlaps under "second"."""
+    """Race for a lock 60 times. Count acquisitions by kind of client, and overlaps as "second"."""
     got_in = Counter()
     async with (
         testing.ensemble(seed=seed, latency=0.005) as servers,
