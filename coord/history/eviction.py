@@ -18,7 +18,7 @@ DEPTH: Final = 4
 PATH_BYTES_MAX: Final = 512
 STEPS: Final = 256
 COUNTS_MAX: Final = 20_000
-LOSSES_MAX: Final = 256
+EVICTION_RECORDS_MAX: Final = 256
 """Evictions are recorded for at most this many subtrees. Beyond that, records are merged into a
 common ancestor."""
 
@@ -80,10 +80,10 @@ class Eviction:
             for each in _path_and_ancestors(debtor):
                 used[each] -= step
 
-    def evict(self, changes: bytes, time_ms: int, losses: dict[str, tuple[int, int]]) -> bytes:
+    def evict(self, changes: bytes, time_ms: int, evictions: dict[str, tuple[int, int]]) -> bytes:
         """Return the encoded changes without the evicted transactions.
 
-        For each affected subtree, record the newest evicted zxid and `time_ms` in `losses`.
+        For each affected subtree, record the newest evicted zxid and `time_ms` in `evictions`.
         """
         if not self._debts:
             return changes
@@ -108,8 +108,8 @@ class Eviction:
                 kept.append(changes[spans[first][2] : spans[end - 1][3]])
             first = end
         for subtree, zxid in lost.items():
-            _record_loss(losses, subtree.decode(), (zxid, time_ms))
-        _merge_losses(losses)
+            _record_eviction(evictions, subtree.decode(), (zxid, time_ms))
+        _merge_evictions(evictions)
         return b"".join(kept)
 
     def _debtor_of(self, path: bytes) -> bytes:
@@ -152,33 +152,35 @@ def _largest_subtree(used: dict[bytes, int], large: dict[bytes, list[bytes]]) ->
     return path
 
 
-def _record_loss(losses: dict[str, tuple[int, int]], subtree: str, loss: tuple[int, int]) -> None:
-    known = losses.get(subtree)
-    if known is None or known[0] < loss[0]:
-        losses[subtree] = loss
+def _record_eviction(
+    evictions: dict[str, tuple[int, int]], subtree: str, newest: tuple[int, int]
+) -> None:
+    known = evictions.get(subtree)
+    if known is None or known[0] < newest[0]:
+        evictions[subtree] = newest
 
 
-def _merge_losses(losses: dict[str, tuple[int, int]]) -> None:
-    """Merge eviction records into common ancestors until at most `LOSSES_MAX` remain.
+def _merge_evictions(evictions: dict[str, tuple[int, int]]) -> None:
+    """Merge eviction records into common ancestors until at most `EVICTION_RECORDS_MAX` remain.
 
     Deep ancestors with many records are preferred.
     """
-    while len(losses) > LOSSES_MAX:
+    while len(evictions) > EVICTION_RECORDS_MAX:
         by_ancestor: dict[str, list[str]] = {}
-        for path in losses:
+        for path in evictions:
             for ancestor in _path_and_ancestors(path.encode())[1:]:
                 by_ancestor.setdefault(ancestor.decode(), []).append(path)
         # Merge into the root only as a last resort: every query would then report a gap.
         ranked = [
             (
                 top != "/" and len(descendants) > 1,
-                min(len(descendants), LOSSES_MAX // 4),
+                min(len(descendants), EVICTION_RECORDS_MAX // 4),
                 len(top),
                 top,
             )
             for top, descendants in by_ancestor.items()
         ]
         top = max(ranked)[3]
-        oldest = sorted([(losses[path][0], path) for path in by_ancestor[top]])
-        for _zxid, path in oldest[: LOSSES_MAX // 2] if top == "/" else oldest:
-            _record_loss(losses, top, losses.pop(path))
+        oldest = sorted([(evictions[path][0], path) for path in by_ancestor[top]])
+        for _zxid, path in oldest[: EVICTION_RECORDS_MAX // 2] if top == "/" else oldest:
+            _record_eviction(evictions, top, evictions.pop(path))

@@ -13,7 +13,7 @@ from coord.backups.replay import WantedState
 from coord.frozen import frozen
 from coord.history.changes import Gap, ZnodeChange
 from coord.history.reading import FolderReader
-from coord.history.segments import FLEETING, LASTING, Removed, segments_in, stretches_in
+from coord.history.segments import FLEETING, LASTING, Removed, batches_in, segments_in
 from coord.history.stored_changes import StoredChange
 from coord.state.forget_marks import ForgetMark
 from coord.state.paths import child_of
@@ -57,7 +57,7 @@ class OwnReader:
                 pass  # the unreadable 0.4-format history is reported as a gap below
         shares = (self._events_of_share(each, zxid, time_ms) for each in (LASTING, FLEETING))
         yield from merge(*shares, key=lambda each: 0 if isinstance(each, Gap) else each.zxid)
-        for subtree, (lost, lost_ms) in Removed.read(self.folder).losses.items():
+        for subtree, (lost, lost_ms) in Removed.read(self.folder).evictions.items():
             top = subtree.encode()
             if lost > zxid and (self._is_asked(top) or (self.path + b"/").startswith(_below(top))):
                 reason = (
@@ -75,20 +75,20 @@ class OwnReader:
         """Yield the changes and gaps after the zxid `known` from one series of segment files."""
         last = known
         for segment in segments_in(self.folder, share):
-            for _ensemble, stretch in stretches_in(segment):
-                if stretch.last <= last:
+            for _ensemble, batch in batches_in(segment):
+                if batch.last <= last:
                     continue
-                if stretch.after > last:
-                    yield _gap(share, time_ms, stretch.first_ms, stretch.after)
-                if self.path in stretch.changes and stretch.last >= (self.since.zxid or 0):
-                    for zxid, path, start, _end in spans_in(stretch.changes):
+                if batch.after > last:
+                    yield _gap(share, time_ms, batch.first_ms, batch.after)
+                if self.path in batch.changes and batch.last >= (self.since.zxid or 0):
+                    for zxid, path, start, _end in spans_in(batch.changes):
                         if last < zxid <= self.last_zxid and self._is_asked(path):
-                            stored = StoredChange.at(stretch.changes, start)
+                            stored = StoredChange.at(batch.changes, start)
                             yield (
                                 stored.forgetting(self.marks) if self.marks else stored
                             ).to_znode_change()
-                last = stretch.last
-                time_ms = stretch.last_ms
+                last = batch.last
+                time_ms = batch.last_ms
         if share == LASTING and last < self.last_zxid:
             yield attrs.evolve(_gap(share, time_ms, 0, self.last_zxid), until_ms=None)
 

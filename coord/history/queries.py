@@ -30,7 +30,7 @@ from coord.history.older_history import dropped_zxid
 from coord.history.own_reading import OwnReader
 from coord.history.reading import ZnodeHistory, is_within
 from coord.history.tidying import marks_in
-from coord.history.visibility import Live, Visibility, upwards
+from coord.history.visibility import Live, Visibility, path_and_ancestors
 from coord.state.forget_marks import ForgetMark
 from coord.state.genesis import NewerReleaseError
 from coord.state.permissions import SUPER
@@ -77,7 +77,7 @@ class Query:
     record: bytes | None
     """The stored record of the requested znode at `zxid`; empty or None if it does not exist."""
     marks: Sequence[ForgetMark] = ()
-    lack: str = ""
+    why_behind: str = ""
     """Why the newest writes are missing from the history files; "" if the files are up to date."""
 
 
@@ -102,7 +102,9 @@ def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory
         found = ZnodeChange(top, Action.FOUND, latest.mtime_ms, latest.mzxid, None, latest)
         if is_within(found, since, until):
             insort(changes, found, key=lambda each: each.zxid)
-    paths = {top}.union(*(upwards(path, top) for path in {each.path for each in changes}))
+    paths = {top}.union(
+        *(path_and_ancestors(path, top) for path in {each.path for each in changes})
+    )
     live = {} if SUPER in query.who else look_up(sorted(paths))
     visibility = Visibility(query.who, top, live)
     visibility.learn(buffer.gaps)
@@ -119,7 +121,9 @@ def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory
             shown.append(attrs.evolve(each, before=before, after=after))
         if (each.before and not before) or (each.after and not after):
             closed = max(closed, each.zxid)
-    gaps = [each for each in buffer.reported_gaps(query.lack) if _concerns(each, since, until)]
+    gaps = [
+        each for each in buffer.reported_gaps(query.why_behind) if _concerns(each, since, until)
+    ]
     return ZnodeHistory(top, _interleaved(shown, gaps), visibility.shown(top, latest), closed)
 
 
@@ -166,7 +170,7 @@ class _AnswerBuffer:
     def changes(self) -> list[ZnodeChange]:
         return [each for _number, _size, each in merge(*self._kept)]
 
-    def reported_gaps(self, lack: str) -> list[Gap]:
+    def reported_gaps(self, why_behind: str) -> list[Gap]:
         """Return the gaps to report to the user.
 
         If the answer has only persistent znodes, leave out the recorded gaps that affect only
@@ -178,7 +182,7 @@ class _AnswerBuffer:
         return [
             *gaps,
             *self._cuts.values(),
-            *(attrs.evolve(e, reason=lack or e.reason) for e in ends),
+            *(attrs.evolve(e, reason=why_behind or e.reason) for e in ends),
         ]
 
 
@@ -234,7 +238,7 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
         return {"error": f"the history has too many changes: {NARROW}"}
     except (StorageError, NewerReleaseError, ValueError, OSError) as error:
         return {
-            "error": query.lack
+            "error": query.why_behind
             or f"the replica cannot read its history, so check that folder and its disk: {error}"
         }
     # An older client would mistake an erased value for an empty value, and a revert would write
@@ -255,7 +259,7 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
         "latest": latest,
         "closed_zxid": closed,
         "unreadable_zxid": past.closed_zxid,
-        "why_not_forgotten": query.lack if query.marks else "",
+        "why_not_forgotten": query.why_behind if query.marks else "",
         "older_dropped_zxid": dropped_zxid(query.folder),
     }
 

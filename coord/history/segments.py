@@ -8,13 +8,13 @@ persistent znodes. The *fleeting* share has those of all other znodes, such as l
     NUMBER.backup, NUMBER.log        history in the format of coord 0.4
     older-dropped                    the zxid of the `forget` that deleted the 0.4-format history
 
-A segment is a sequence of *stretches*. A stretch is the batch of changes in one range of zxids:
+A segment is a sequence of *batches*. A batch has the changes in one range of zxids:
 
     CRC-32 u32 | ensemble, after, last, first_ms, last_ms, length i64 | changes
 
 Rules
-1. Each stretch begins at the zxid where the previous one ends. Otherwise readers report a gap.
-2. Readers stop at a segment's first damaged stretch, so corruption and torn writes become gaps.
+1. Each batch begins at the zxid where the previous one ends. Otherwise readers report a gap.
+2. Readers stop at a segment's first damaged batch, so corruption and torn writes become gaps.
 3. The replica opens new segments at each start. Only `coord.history.tidying` rewrites segments.
 """
 
@@ -29,7 +29,7 @@ from typing import Final
 import attrs
 
 from coord.state.record import crc32
-from coord.state.unwritten_changes import Stretch, spans_in
+from coord.state.unwritten_changes import ChangeBatch, spans_in
 from coord.storage.flushes import flush_data, flush_file
 from coord.storage.lmdb_environment import sync_folder
 
@@ -61,22 +61,22 @@ def size_of(files: list[Path]) -> int:
     return size
 
 
-def encoded(ensemble: int, stretch: Stretch) -> bytes:
+def encoded(ensemble: int, batch: ChangeBatch) -> bytes:
     """Encode a batch of changes for a segment file: checksum, header and changes."""
     head = _HEAD.pack(
         ensemble,
-        stretch.after,
-        stretch.last,
-        stretch.first_ms,
-        stretch.last_ms,
-        len(stretch.changes),
+        batch.after,
+        batch.last,
+        batch.first_ms,
+        batch.last_ms,
+        len(batch.changes),
     )
     return b"".join(
-        [crc32(stretch.changes, crc32(head)).to_bytes(_CHECKSUM_BYTES), head, stretch.changes]
+        [crc32(batch.changes, crc32(head)).to_bytes(_CHECKSUM_BYTES), head, batch.changes]
     )
 
 
-def stretches_in(segment: Path) -> Iterator[tuple[int, Stretch]]:
+def batches_in(segment: Path) -> Iterator[tuple[int, ChangeBatch]]:
     """Yield (ensemble id, batch of changes) from a segment, up to the first damaged batch."""
     # The segment may have been evicted since it was listed.
     with suppress(FileNotFoundError), segment.open("rb") as file:
@@ -90,7 +90,7 @@ def stretches_in(segment: Path) -> Iterator[tuple[int, Stretch]]:
             changes = file.read(length) if 0 <= length <= size else b""
             if crc32(changes, crc32(head)) != int.from_bytes(checksum):
                 return
-            yield ensemble, Stretch(after, last, first_ms, last_ms, changes)
+            yield ensemble, ChangeBatch(after, last, first_ms, last_ms, changes)
 
 
 def replace(path: Path, content: bytes) -> None:
@@ -114,7 +114,7 @@ class Removed:
 
     forgotten_zxid: int = 0
     """All `forget` requests up to this zxid have been applied to the files."""
-    losses: dict[str, tuple[int, int]] = attrs.field(factory=dict)
+    evictions: dict[str, tuple[int, int]] = attrs.field(factory=dict)
     """Subtree -> zxid and time of the newest evicted change of a persistent znode in it."""
 
     @classmethod
@@ -127,12 +127,12 @@ class Removed:
         checksum, _, body = text.partition(b"\n")
         if checksum != b"%d" % crc32(body):
             raise ValueError(f"{folder / _REMOVED} is damaged: remove the folder {folder}")
-        forgotten_zxid, losses = json.loads(body)
-        return cls(forgotten_zxid, {path: (zxid, ms) for path, (zxid, ms) in losses.items()})
+        forgotten_zxid, evictions = json.loads(body)
+        return cls(forgotten_zxid, {path: (zxid, ms) for path, (zxid, ms) in evictions.items()})
 
     def write(self, folder: Path) -> None:
         """Save the record durably, with a checksum."""
-        body = json.dumps([self.forgotten_zxid, self.losses]).encode()
+        body = json.dumps([self.forgotten_zxid, self.evictions]).encode()
         replace(folder / _REMOVED, b"%d\n%s" % (crc32(body), body))
 
 
@@ -154,7 +154,7 @@ class ShareWriter:
 
     def _end(self) -> tuple[int, int]:
         for segment in reversed(segments_in(self.folder, self._share)):
-            if ends := [(ensemble, each.last) for ensemble, each in stretches_in(segment)]:
+            if ends := [(ensemble, each.last) for ensemble, each in batches_in(segment)]:
                 return ends[-1]
         return 0, 0
 
@@ -163,7 +163,7 @@ class ShareWriter:
         self._filled = 0
         return self._number
 
-    def append(self, ensemble: int, stretches: list[Stretch]) -> None:
+    def append(self, ensemble: int, batches: list[ChangeBatch]) -> None:
         """Append changes durably, skipping the zxids that are already stored.
 
         Such duplicates occur when the replica replays its log after a restart.
@@ -171,19 +171,19 @@ class ShareWriter:
         pieces: list[bytes] = []
         last = self.last
         size = 0
-        for each in stretches:
+        for each in batches:
             if each.last > last and (each.changes or self._share == LASTING):
                 pieces.append(encoded(ensemble, self._part_after(last, each)))
                 last = each.last
                 size = size + len(pieces[-1])
-            if pieces and (self._filled + size > self._segment_bytes or each is stretches[-1]):
+            if pieces and (self._filled + size > self._segment_bytes or each is batches[-1]):
                 self._write(pieces, size)
                 self._ensemble = ensemble
                 self.last = last
                 pieces = []
                 size = 0
 
-    def clashes(self, ensemble: int, after: int) -> bool:
+    def overlaps_other_ensemble(self, ensemble: int, after: int) -> bool:
         """Return whether the files are from another ensemble and overlap the new zxids."""
         return ensemble != self._ensemble and after < self.last
 
@@ -192,15 +192,15 @@ class ShareWriter:
         self.keep(-1)
         self.last = 0
 
-    def _part_after(self, last: int, stretch: Stretch) -> Stretch:
-        changes = stretch.changes
-        if stretch.after < last:
+    def _part_after(self, last: int, batch: ChangeBatch) -> ChangeBatch:
+        changes = batch.changes
+        if batch.after < last:
             starts = (start for zxid, _path, start, _end in spans_in(changes) if zxid > last)
             changes = changes[next(starts, len(changes)) :]
         # Only the files for persistent znodes record a range of missed zxids. Readers apply that
         # gap to the whole history.
-        after = max(last, stretch.after) if self._share == LASTING else last
-        return Stretch(after, stretch.last, stretch.first_ms, stretch.last_ms, changes)
+        after = max(last, batch.after) if self._share == LASTING else last
+        return ChangeBatch(after, batch.last, batch.first_ms, batch.last_ms, changes)
 
     def _write(self, pieces: list[bytes], size: int) -> None:
         # If this write fails, the next write must start a new segment, because readers stop at a
@@ -235,14 +235,17 @@ class ShareWriter:
 
 
 def append(
-    ensemble: int, taken: list[tuple[Stretch, Stretch]], lasting: ShareWriter, fleeting: ShareWriter
+    ensemble: int,
+    taken: list[tuple[ChangeBatch, ChangeBatch]],
+    lasting: ShareWriter,
+    fleeting: ShareWriter,
 ) -> bool:
     """Append the batches from `UnwrittenChanges.take` to the history files.
 
     Return True if the old history was deleted first, because it came from another ensemble with
     overlapping zxids.
     """
-    is_reset = bool(taken) and lasting.clashes(ensemble, taken[0][0].after)
+    is_reset = bool(taken) and lasting.overlaps_other_ensemble(ensemble, taken[0][0].after)
     if is_reset:
         for each in older_files_in(lasting.folder):
             each.unlink()

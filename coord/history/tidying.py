@@ -25,17 +25,17 @@ from coord.history.segments import (
     FLEETING,
     LASTING,
     Removed,
+    batches_in,
     encoded,
     older_files_in,
     replace,
     segments_in,
     size_of,
-    stretches_in,
 )
 from coord.history.stored_changes import after_forgetting
 from coord.host import unix
 from coord.state.forget_marks import ForgetMark
-from coord.state.unwritten_changes import STRETCH_BYTES, Stretch
+from coord.state.unwritten_changes import BATCH_BYTES, ChangeBatch
 from coord.storage.errors import StorageError
 from coord.storage.lmdb_environment import sync_folder
 
@@ -53,7 +53,7 @@ class Bounds:
         self.all = bytes_max
         self.segment = min(sixteenth // 2, SEGMENT_BYTES_MAX)
         self.lasting = 11 * sixteenth
-        self.lasting_tidied = 8 * sixteenth
+        self.lasting_compacted = 8 * sixteenth
         self.lasting_with_older = 14 * sixteenth
         self._sixteenth = sixteenth
 
@@ -66,7 +66,9 @@ class Bounds:
         return max(self._sixteenth, min(4 * self._sixteenth, 15 * self._sixteenth - others))
 
 
-def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[ForgetMark]) -> None:
+def compact(
+    folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[ForgetMark]
+) -> None:
     """Compact the history: evict changes if it is too large, and apply `forget` requests.
 
     `sealed` has the number of the last closed segment of each share. Later segments are left alone,
@@ -84,9 +86,9 @@ def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[F
     _evict_old_backups(folder, bounds.lasting_with_older - size)
     if size > bounds.lasting:
         for segment in lasting:
-            for _ensemble, stretch in stretches_in(segment):
-                eviction.count(stretch.changes)
-        eviction.make_room(eviction.total - bounds.lasting_tidied)
+            for _ensemble, batch in batches_in(segment):
+                eviction.count(batch.changes)
+        eviction.make_room(eviction.total - bounds.lasting_compacted)
     _Rewriter(folder, removed, eviction, marks).rewrite(lasting, bounds.segment)
     if marks:
         _Rewriter(folder, removed, Eviction(), marks).rewrite(fleeting, bounds.segment)
@@ -121,32 +123,32 @@ class _Rewriter:
         self._eviction = eviction
         self._marks = marks
         self._sources: list[Path] = []
-        self._kept: list[tuple[int, Stretch]] = []
+        self._kept: list[tuple[int, ChangeBatch]] = []
         self._last = 0
 
     def rewrite(self, segments: list[Path], segment_bytes: int) -> None:
         for segment in segments:
             self._sources.append(segment)
-            for ensemble, stretch in stretches_in(segment):
-                if stretch.last > self._last:
-                    self._take(ensemble, stretch)
+            for ensemble, batch in batches_in(segment):
+                if batch.last > self._last:
+                    self._take(ensemble, batch)
             size = sum(len(each.changes) for _, each in self._kept)
             if size > segment_bytes // 2 or segment is segments[-1]:
                 self._store()
 
-    def _take(self, ensemble: int, stretch: Stretch) -> None:
-        changes = self._eviction.evict(stretch.changes, stretch.last_ms, self._removed.losses)
-        stretch.changes = after_forgetting(changes, self._marks)
-        self._last = stretch.last
+    def _take(self, ensemble: int, batch: ChangeBatch) -> None:
+        changes = self._eviction.evict(batch.changes, batch.last_ms, self._removed.evictions)
+        batch.changes = after_forgetting(changes, self._marks)
+        self._last = batch.last
         if self._kept:
             previous_ensemble, before = self._kept[-1]
-            is_small = len(before.changes) + len(stretch.changes) < STRETCH_BYTES
-            if (previous_ensemble, before.last) == (ensemble, stretch.after) and is_small:
-                before.last = stretch.last
-                before.last_ms = stretch.last_ms
-                before.changes += stretch.changes
+            is_small = len(before.changes) + len(batch.changes) < BATCH_BYTES
+            if (previous_ensemble, before.last) == (ensemble, batch.after) and is_small:
+                before.last = batch.last
+                before.last_ms = batch.last_ms
+                before.changes += batch.changes
                 return
-        self._kept.append((ensemble, stretch))
+        self._kept.append((ensemble, batch))
 
     def _store(self) -> None:
         first, *others = self._sources
@@ -171,7 +173,9 @@ def main() -> None:
     try:
         # The lock is held until this process exits.
         unix.flock(os.open(job["folder"], os.O_RDONLY), unix.LOCK_EX)
-        tidy(Path(job["folder"]), Bounds(job["bytes_max"]), job["sealed"], marks_in(job["marks"]))
+        compact(
+            Path(job["folder"]), Bounds(job["bytes_max"]), job["sealed"], marks_in(job["marks"])
+        )
     except (OSError, StorageError, ValueError) as error:
         sys.exit(str(error))
 

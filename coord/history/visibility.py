@@ -40,7 +40,7 @@ class _Incarnation:
     is_readable: bool
 
 
-def upwards(path: str, top: str) -> Iterator[str]:
+def path_and_ancestors(path: str, top: str) -> Iterator[str]:
     """Yield a path and its ancestors up to `top`."""
     yield path
     while path not in (top, "/"):
@@ -102,7 +102,9 @@ class Visibility:
             return version
         if not may_read(acl := version.encoded_acl, self._who):
             return None
-        if not all(self._allows(each, version.czxid) for each in upwards(path, self._top)):
+        if not all(
+            self._allows(each, version.czxid) for each in path_and_ancestors(path, self._top)
+        ):
             return None
         is_admin = permits(acl, self._who, int(Permission.ADMIN))
         return version if is_admin else attrs.evolve(version, encoded_acl=masked_acl(acl))

@@ -11,7 +11,7 @@ Rules
 
 1. Changes of ephemeral znodes, TTL nodes and containers without data are *fleeting*. All others are
    *lasting*. Each kind has its own share of the history.
-2. A `Stretch` is a batch of whole transactions.
+2. A `ChangeBatch` contains only whole transactions.
 3. If the disk falls behind, large values are left out first. At twice `BYTES_MAX`, all changes are
    left out until the next `take`: the history then has a gap.
 """
@@ -27,7 +27,7 @@ from coord.state.tree import DataTree
 
 BYTES_MAX: Final = 64 << 20
 LARGE_BYTES: Final = 16 << 10
-STRETCH_BYTES: Final = 32 << 10
+BATCH_BYTES: Final = 32 << 10
 """A batch of changes is closed after the transaction that takes it over this size."""
 HEAD_BYTES: Final = 36
 _BOTH_VALUES: Final = 3
@@ -37,7 +37,7 @@ _PERSISTENT: Final = int(NodeKind.PERSISTENT)
 _CONTAINER: Final = int(NodeKind.CONTAINER)
 
 
-class Stretch:
+class ChangeBatch:
     """The encoded changes with `after` < zxid <= `last`, for one series of history files.
 
     A batch has either changes of persistent znodes (lasting) or those of other znodes (fleeting).
@@ -59,7 +59,7 @@ class UnwrittenChanges:
 
     def __init__(self) -> None:
         self._tree: DataTree | None = None
-        self._ended: list[tuple[Stretch, Stretch]] = []
+        self._ended: list[tuple[ChangeBatch, ChangeBatch]] = []
         self._lasting = BytesWriter()
         self._fleeting = BytesWriter()
         self._after = self._zxid = self._first_ms = 0
@@ -72,7 +72,7 @@ class UnwrittenChanges:
         self._tree = tree
         self._after = tree.zxid
 
-    def take(self) -> list[tuple[Stretch, Stretch]]:
+    def take(self) -> list[tuple[ChangeBatch, ChangeBatch]]:
         """Drain the buffer as pairs of (lasting, fleeting) batches.
 
         Call only between log entries.
@@ -87,8 +87,8 @@ class UnwrittenChanges:
     def _end(self, last: int, time_ms: int) -> None:
         if last > self._after and self._bytes <= 2 * BYTES_MAX:
             first_ms = self._first_ms or time_ms
-            lasting = Stretch(self._after, last, first_ms, time_ms, self._lasting.getvalue())
-            fleeting = Stretch(self._after, last, first_ms, time_ms, self._fleeting.getvalue())
+            lasting = ChangeBatch(self._after, last, first_ms, time_ms, self._lasting.getvalue())
+            fleeting = ChangeBatch(self._after, last, first_ms, time_ms, self._fleeting.getvalue())
             self._ended.append((lasting, fleeting))
         self._lasting = BytesWriter()
         self._fleeting = BytesWriter()
@@ -104,7 +104,7 @@ class UnwrittenChanges:
         if tree is None or self._bytes > 2 * BYTES_MAX:
             return
         zxid = tree.zxid
-        if zxid != self._zxid and self._bytes - self._ended_bytes > STRETCH_BYTES:
+        if zxid != self._zxid and self._bytes - self._ended_bytes > BATCH_BYTES:
             self._end(zxid - 1, tree.time_ms)
         self._zxid = zxid
         if not self._first_ms:

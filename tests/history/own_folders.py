@@ -9,7 +9,7 @@ from coord.backups.replay import WantedState
 from coord.history.changes import Gap, ZnodeChange
 from coord.history.queries import Query, answer, decoded, request_for
 from coord.history.segments import FLEETING, LASTING, Removed, ShareWriter, append
-from coord.history.tidying import Bounds, tidy
+from coord.history.tidying import Bounds, compact
 from coord.operations.context import ReplicaAccess
 from coord.operations.machine import StateMachine
 from coord.operations.slices import BUDGET
@@ -36,7 +36,7 @@ class OwnFolder:
         self.bounds = Bounds(1 << 20)
         self.shell = shell
         self.unwritten = UnwrittenChanges()
-        self.lack = ""
+        self.why_behind = ""
         access = ReplicaAccess(history=self.unwritten)
         self.machine = StateMachine(shell.server.machine.store, budget=budget, access=access)
         self.restart()
@@ -59,7 +59,7 @@ class OwnFolder:
         append(ensemble, taken, self.lasting, self.fleeting)
         self.fleeting.keep(self.bounds.fleeting(0))
         if self.lasting.size > self.bounds.lasting:
-            self.tidy()
+            self.compact()
 
     def forget(self, path, connection=1, *, is_recursive=False):
         request = ForgetRequest(path, is_recursive)
@@ -72,9 +72,9 @@ class OwnFolder:
         applied = Removed.read(self.folder).forgotten_zxid
         return [each for each in self.machine.forget_marks.all if each.zxid > applied]
 
-    def tidy(self):
+    def compact(self):
         sealed = {LASTING: self.lasting.seal(), FLEETING: self.fleeting.seal()}
-        tidy(self.folder, self.bounds, sealed, self.marks)
+        compact(self.folder, self.bounds, sealed, self.marks)
         self.lasting.measure()
         self.fleeting.measure()
 
@@ -88,7 +88,9 @@ class OwnFolder:
     def answer(self, path, who=(SUPER,), since=ANY_TIME, until=ANY_TIME, *, is_recursive=True):
         request = request_for(path, since, until, is_recursive=is_recursive)
         record = self.machine.store.get(path.encode())
-        query = Query(self.folder, request, who, self.machine.zxid, record, self.marks, self.lack)
+        query = Query(
+            self.folder, request, who, self.machine.zxid, record, self.marks, self.why_behind
+        )
         return json.dumps(answer(query, self._live), default=_text).encode()
 
     def history(self, path, *bounds, **options):

@@ -83,7 +83,7 @@ def test_forget_deletes_old_format_history_that_contains_the_path(night):
     own.run("set /app new")
     own.forget("/app")
     assert not own.values("/app")
-    own.tidy()
+    own.compact()
     assert (own.holds(b"secret"), older_files_in(own.folder)) == (False, [])
 
 
@@ -111,7 +111,7 @@ def test_forget_deletes_old_format_history_only_if_it_may_contain_the_path(
     night.run("create:2 /app/queue/item- x; create /refused/write x")
     own = upgraded(night, night.folder)
     own.forget(path, is_recursive=is_recursive)
-    own.tidy()
+    own.compact()
     assert own.holds(b"secret") == ("secret" in own.values("/app")) == (not is_dropped)
     told = json.loads(own.answer(path))["older_dropped_zxid"]
     assert told == (own.machine.zxid if is_dropped else -1)
@@ -124,17 +124,17 @@ def test_forgetting_any_path_deletes_old_format_history_that_is_corrupt(night, k
         file.write_bytes(file.read_bytes().replace(b"app", b"apq"))
     own = upgraded(night, night.folder)
     own.forget("/other")
-    own.tidy()
+    own.compact()
     assert older_files_in(own.folder) == []
 
 
 def test_old_format_history_is_evicted_when_its_space_is_needed(night):
     own = upgraded(night, night.folder)
     own.run("set /app new")
-    own.tidy()
+    own.compact()
     assert "secret" in own.values("/app")
     own.bounds.lasting_with_older = own.lasting.size + 1
-    own.tidy()
+    own.compact()
     assert (older_files_in(own.folder), own.gaps("/app")[0].zxids[0]) == ([], -1)
 
 
@@ -170,7 +170,7 @@ def test_a_corrupt_segment_is_reported_as_a_gap_that_makes_all_earlier_states_un
 def test_history_is_cleared_when_a_new_ensemble_reuses_recorded_zxids(own):
     own.run("create /old; create:1 /e")
     own.forget("/old")
-    own.tidy()
+    own.compact()
     new = OwnFolder(own.folder, MachineShell())
     new.shell.server.machine = new.machine
     new.shell.run("create /new")

@@ -57,7 +57,7 @@ def test_a_full_history_evicts_from_the_largest_subtree_and_spares_the_others(
     own, monkeypatch, noise
 ):
     monkeypatch.setattr(eviction, "COUNTS_MAX", 100)
-    monkeypatch.setattr(eviction, "LOSSES_MAX", 16)
+    monkeypatch.setattr(eviction, "EVICTION_RECORDS_MAX", 16)
     start = own.run("create /noisy; create /teams; create /teams/noisy")
     release(own, "/teams/shop")
     for _ in range(40):
@@ -67,7 +67,7 @@ def test_a_full_history_evicts_from_the_largest_subtree_and_spares_the_others(
     assert all(gap.zxids[1] < start for gap in own.gaps("/teams/shop"))
     assert max(gap.zxids[1] for gap in own.gaps("/")) > start
     assert own.changes("/")[-1].zxid == own.machine.zxid
-    assert len(Removed.read(own.folder).losses) <= 16
+    assert len(Removed.read(own.folder).evictions) <= 16
 
 
 def test_eviction_removes_whole_transactions_oldest_first(own):
@@ -85,7 +85,7 @@ def test_segments_left_by_an_interrupted_compaction_cause_no_duplicate_changes(o
         own.restart()
     before = {each: each.read_bytes() for each in segments_in(own.folder, LASTING)[1:]}
     history = own.history("/")
-    own.tidy()
+    own.compact()
     assert len(segments_in(own.folder, LASTING)) == 1
     for path, content in before.items():
         path.write_bytes(content)
@@ -100,7 +100,7 @@ def test_forget_hides_a_value_from_queries_at_once_and_compaction_erases_it_from
     own.run("set /db new")
     history = own.history("/db")
     assert (own.values("/db"), own.holds(b"secret")) == ({"harmless", "new"}, True)
-    own.tidy()
+    own.compact()
     assert (own.history("/db"), own.holds(b"secret"), own.marks) == (history, False, [])
     assert own.values("/other") == {"kept"}
     facts = [(each.zxid, each.time_ms, each.author) for each in before]
@@ -119,14 +119,14 @@ def test_forget_also_erases_values_in_torn_segments_and_leftover_temporary_files
         (own.folder / name).write_bytes(b"secret")
     own.restart()
     own.forget("/db")
-    own.tidy()
+    own.compact()
     assert not own.holds(b"secret")
 
 
 def test_recursive_forget_skips_znodes_on_which_the_user_lacks_admin_permission(own):
     own.run("create /app open; create /app/ann hers sasl:ann:31; create /apple fruit")
     own.forget("/app", 2, is_recursive=True)
-    own.tidy()
+    own.compact()
     assert own.values("/") == {"hers", "fruit"}
 
 
@@ -146,7 +146,7 @@ def test_a_forgotten_version_appears_unreadable_instead_of_empty_to_older_client
 def test_a_query_reports_why_a_forgotten_value_is_not_yet_erased_from_disk(own):
     own.run("create /db secret")
     own.forget("/db")
-    own.lack = "the disk has failed"
-    assert json.loads(own.answer("/db"))["why_not_forgotten"] == own.lack
-    own.tidy()
+    own.why_behind = "the disk has failed"
+    assert json.loads(own.answer("/db"))["why_not_forgotten"] == own.why_behind
+    own.compact()
     assert not json.loads(own.answer("/db"))["why_not_forgotten"]

@@ -4,7 +4,7 @@ from collections import defaultdict
 
 from coord import jute
 from coord.client.znodes import read_znode
-from coord.history.visibility import upwards
+from coord.history.visibility import path_and_ancestors
 from coord.operations.context import Caller
 from coord.operations.machine import StateMachine
 from coord.state.permissions import SUPER
@@ -54,7 +54,7 @@ def check_changes(world, machine: StateMachine) -> None:
             data = None if each.event == EventType.NODE_DELETED else each.data
             every.append((each.zxid, each.event, path, data))
             acls = [each.acl]
-            for above in upwards(path, "/"):
+            for above in path_and_ancestors(path, "/"):
                 acls.append(model.at(above, model.zxid).acl)
                 acls += [acl for first, last, acl in gone[above] if first <= each.zxid <= last]
             if all(permits(acl, nobody, Permission.READ) for acl in acls):

@@ -47,7 +47,7 @@ from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.forget_marks import ForgetMark
 from coord.state.paths import is_path
-from coord.state.unwritten_changes import Stretch
+from coord.state.unwritten_changes import ChangeBatch
 from coord.wire.errors import BadArguments
 from coord.wire.records import Id
 from coord.wire.requests import HistoryRequest
@@ -95,12 +95,12 @@ class HistoryKeeper:
         self._checkpointer = checkpointer
         self._complain = complain
         self._fault = ""
-        self._taken: list[tuple[Stretch, Stretch]] = []
+        self._taken: list[tuple[ChangeBatch, ChangeBatch]] = []
         """The batches of changes that are being written. They are kept for a retry after an
         error."""
         self._written_index = self._forgotten_zxid = self._older_bytes = 0
         self._wake = trio.Event()
-        self._is_tidying = False
+        self._is_compacting = False
         self._is_stale = False
         """Whether a compaction has rewritten the files since their sizes were measured."""
         checkpointer.history_index = 0
@@ -116,7 +116,7 @@ class HistoryKeeper:
         marks = self.replica.machine.forget_marks.all
         return [each for each in marks if each.zxid > self._forgotten_zxid]
 
-    async def lack(self) -> str:
+    async def wait_until_written(self) -> str:
         """Wait until the history files reflect all entries applied so far.
 
         Return "" on success, or the reason why the files are still behind.
@@ -198,20 +198,23 @@ class HistoryKeeper:
                 self._checkpointer.history_index = self._written_index = index
                 self._fault = ""
             bytes_max = min(bounds.lasting, bounds.lasting_with_older - self._older_bytes)
-            if (marks or lasting.size > bytes_max) and not (self._is_tidying or self._is_stale):
-                self._is_tidying = True
+            if (marks or lasting.size > bytes_max) and not (self._is_compacting or self._is_stale):
+                self._is_compacting = True
                 sealed = {LASTING: lasting.seal(), FLEETING: fleeting.seal()}
-                nursery.start_soon(self._tidy, sealed, marks)
+                nursery.start_soon(self._compact, sealed, marks)
             await self._wake.wait()
 
     async def _write(
-        self, taken: list[tuple[Stretch, Stretch]], lasting: ShareWriter, fleeting: ShareWriter
+        self,
+        taken: list[tuple[ChangeBatch, ChangeBatch]],
+        lasting: ShareWriter,
+        fleeting: ShareWriter,
     ) -> None:
         """Append the changes, and evict old segments of non-persistent znodes if necessary."""
         configuration = self.replica.configuration
         marks = [*self.replica.machine.forget_marks.all]
         ensemble = _ensemble_of(configuration) if configuration else 0
-        may_remove = not self._is_tidying
+        may_remove = not self._is_compacting
         is_stale = self._is_stale
         self._is_stale = False
 
@@ -232,7 +235,7 @@ class HistoryKeeper:
 
         await trio.to_thread.run_sync(write)
 
-    async def _tidy(self, sealed: dict[str, int], marks: list[ForgetMark]) -> None:
+    async def _compact(self, sealed: dict[str, int], marks: list[ForgetMark]) -> None:
         job = {"folder": str(self.folder), "bytes_max": self._bounds.all, "sealed": sealed}
         try:
             async with self._without_queries():
@@ -246,7 +249,7 @@ class HistoryKeeper:
             last_line = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
             raise OSError(last_line or str(error)) from None
         finally:
-            self._is_tidying = False
+            self._is_compacting = False
         self._forgotten_zxid = marks[-1].zxid if marks else self._forgotten_zxid
         self._older_bytes = size_of(older_files_in(self.folder))
         self._is_stale = True
@@ -312,7 +315,7 @@ class HistoryQueries:
         try:
             with query.scope:
                 job = self._job(query)
-                job["lack"] = lack = await self._keeper.lack()
+                job["lack"] = why_behind = await self._keeper.wait_until_written()
                 try:
                     with tempfile.TemporaryFile(dir=self._keeper.folder) as file:
                         await self._run_job(job, file)
@@ -320,7 +323,7 @@ class HistoryQueries:
                         await trio.sleep_forever()
                 except (OSError, CalledProcessError) as error:
                     failure = {
-                        "error": lack
+                        "error": why_behind
                         or (
                             f"the replica cannot read its history: {error}. Try again; if it fails"
                             " again, check the replica's disk and log"

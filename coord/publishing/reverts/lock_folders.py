@@ -22,7 +22,7 @@ from coord.client.recipes._locking.layouts import SEMAPHORES
 from coord.client.znodes import parent_of
 from coord.history.changes import Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import ZnodeHistory
-from coord.history.visibility import upwards
+from coord.history.visibility import path_and_ancestors
 from coord.publishing.edits import PublishError
 from coord.publishing.notes import Note
 from coord.publishing.reverts.releases import changes_of, writes_in
@@ -66,7 +66,7 @@ def left_to_locks(undone: Sequence[ChangedZnode], releases: ZnodeHistory, zxid: 
     files = {path for path in deleted.keys() - needed if not _is_empty(deleted[path])}
     left = set()
     for path in needed:
-        ancestry = set(upwards(path, releases.path))
+        ancestry = set(path_and_ancestors(path, releases.path))
         # If the revert deletes an ancestor that has data, the folders below it must go too.
         if ancestry.isdisjoint(files):
             left |= {path} | (ancestry & deleted.keys())
@@ -89,7 +89,7 @@ def _folders_in(past: ZnodeHistory, live: Mapping[str, Znode]) -> Folders:
     czxids: dict[str, int] = {}
 
     def add_with_ancestors(path: str, sessions: Iterable[int]) -> None:
-        for each in czxids.keys() & upwards(path, past.path):
+        for each in czxids.keys() & path_and_ancestors(path, past.path):
             folders.setdefault((each, czxids[each]), set()).update(sessions)
 
     for change in changes_of(past):

@@ -79,7 +79,7 @@ async def test_an_unexpected_error_pauses_history_recording_and_unblocks_checkpo
     keeper.replica.settings = None
     apply(held, 1)
     async with running(keeper):
-        assert "paused" in await keeper.lack()
+        assert "paused" in await keeper.wait_until_written()
     assert held.history_index == sys.maxsize
 
 
@@ -89,7 +89,7 @@ async def test_a_nearly_full_disk_defers_recording_but_still_erases_forgotten_va
     async with running(keeper):
         own.shell.run("create /db written")
         apply(held, 1)
-        assert not await keeper.lack()
+        assert not await keeper.wait_until_written()
         keeper.replica.disk_reserve.data.is_filling = True
         own.shell.run("set /db waiting; set /db harmless; create /other later")
         forget(own, held, "/db")
@@ -108,9 +108,9 @@ async def test_a_forget_newer_than_the_last_recorded_change_is_applied_again_aft
     async with running(keeper):
         own.shell.run("create /db secret")
         apply(held, 1)
-        await keeper.lack()
+        await keeper.wait_until_written()
         forget(own, held, "/db")
-        await keeper.lack()
+        await keeper.wait_until_written()
         assert not own.holds(b"secret")
 
 
@@ -125,7 +125,7 @@ async def test_history_stops_growing_while_compaction_fails_and_catches_up_after
             for number in range(30):
                 own.shell.run(f"create /a{number} {'x' * 100_000}")
                 apply(held, 1)
-                await keeper.lack()
+                await keeper.wait_until_written()
                 await trio.sleep(own_history.POLL_S)
             assert size_of(segments_in(own.folder, LASTING)) < 2 * own.bounds.all
         await until(keeper, lambda: held.history_index == held.applied_index)
@@ -142,7 +142,7 @@ async def test_compaction_waits_for_the_folder_lock_held_by_an_earlier_compactio
         await until(keeper, lambda: held.history_index)
         unix.flock(earlier := os.open(own.folder, os.O_RDONLY), unix.LOCK_EX)
         forget(own, held, "/db")
-        assert await keeper.lack()
+        assert await keeper.wait_until_written()
         assert own.holds(b"secret")
         os.close(earlier)
         await until(keeper, lambda: not keeper.new_marks())
