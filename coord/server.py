@@ -275,11 +275,11 @@ class Server:
     async def _end_on_signal(self, signals: AsyncIterator[int], listeners: Listeners) -> None:
         self._monitoring.reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
         await lifecycle.prepare_stop(
-            self.replica, listeners.close_client_ports, self._hurry, self.tell, signals
+            self.replica, listeners.close_client_ports, self._flush_and_wake, self.tell, signals
         )
         self.loop.stop()
 
-    def _hurry(self) -> None:
+    def _flush_and_wake(self) -> None:
         """Send queued messages and wake the replica's loop, after another task gave it work."""
         self.send()
         self.loop.hurry()

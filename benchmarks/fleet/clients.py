@@ -24,7 +24,7 @@ SESSION_S = 10
 PING_S = SESSION_S / 3
 SILENCE_S = SESSION_S * 2 / 3
 """The read timeout: a client disconnects if its server sends nothing for this long."""
-CONNECTS_IN_A_PASS = 30
+CONNECTS_PER_ITERATION = 30
 """The most connections opened per iteration of the event loop. With more, this process would delay
 its own pings, and the benchmark would blame the server."""
 CURVE = "prime256v1"
@@ -86,7 +86,7 @@ class ClientLoop:
             due_at, number = heapq.heappop(self.timers)
             if self.clients[number].due_at == due_at:
                 self.clients[number].on_timer(now)
-        for _ in range(min(len(self.connects), CONNECTS_IN_A_PASS)):
+        for _ in range(min(len(self.connects), CONNECTS_PER_ITERATION)):
             self.connects.popleft()()
 
 

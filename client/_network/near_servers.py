@@ -130,7 +130,7 @@ class NearServers(ServerList):
         super().worked()  # moves the front server to the end
 
     @property
-    def is_displaced(self) -> bool:
+    def may_have_better_server(self) -> bool:
         """Whether a better server than the current one is known, or may yet be measured."""
         current = self.current
         return bool(
@@ -139,7 +139,7 @@ class NearServers(ServerList):
 
     async def better(self) -> Route | None:
         """Return a preferred or nearer server that accepts writes now; None if there is none."""
-        if self.is_displaced:
+        if self.may_have_better_server:
             await self._distances.survey(self.current)
         for route in self._distances.better_than(self.current):
             serves = await self._takes_writes(route)

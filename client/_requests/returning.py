@@ -70,7 +70,7 @@ class Returning:
             doublings = min(max(self._failures - 1, 0), DOUBLINGS_MAX)
             await trio.sleep(random.uniform(*WAIT_SECONDS) * 2**doublings)
             connection = self._loop.live
-            if not self._servers.is_displaced:
+            if not self._servers.may_have_better_server:
                 self._failures = 0
             elif connection and self._may_leave(connection) and not earlier_pins & self._pins():
                 await self._attempt(connection)
@@ -78,7 +78,7 @@ class Returning:
     def _pins(self) -> set[object]:
         loop = self._loop
         holds = loop.session.holds if loop.session else ()
-        return {*holds, *loop.leases, *loop.queued, *loop.watches.irreplaceable()}
+        return {*holds, *loop.leases, *loop.queued, *loop.watches.lossy_on_reconnect()}
 
     def _may_leave(self, connection: SessionConnection) -> bool:
         loop = self._loop

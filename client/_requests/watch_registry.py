@@ -92,7 +92,7 @@ class WatchRegistry:
         self.raw: set[tuple[str, WatcherType]] = set()
         """The watches that the program has set on this connection with `add_watch`."""
 
-    def irreplaceable(self) -> list[object]:
+    def lossy_on_reconnect(self) -> list[object]:
         """Return the watches that would lose events during a reconnect."""
         return [*self.raw, *(each for each in self._all_listeners() if each.shows_gaps)]
 

@@ -196,7 +196,7 @@ class Semaphore(Acquirer):
 
     def _warn_if_other(self, stored: int) -> None:
         case = (self.root, self.limit, stored)
-        warned = self.queues.odd_limits
+        warned = self.queues.mismatched_limits
         if self.limit in (None, stored) or case in warned or len(warned) >= WARNINGS_MAX:
             return
         warned.add(case)

@@ -35,7 +35,7 @@ READMIT = ("auto", "manual")
 TLS_PEERS = ("accept", "want", "need")
 REPLICA_ID_MAX = 255
 INT_MAX = (1 << 31) - 1
-BESIDE = "$COORD_CONFIG_DIR/"
+CONFIG_DIR_PREFIX = "$COORD_CONFIG_DIR/"
 """A path with this prefix is relative to the folder that contains the configuration file."""
 _TAKEN = "is also the address of another key in this file; give each key its own port"
 
@@ -450,8 +450,8 @@ def load(path: Path) -> Config:
     except ValueError as error:
         raise ConfigError([str(error)]) from None
     for key, field in attrs.fields_dict(Config).items():
-        if field.type in (Path, Path | None) and str(raw.get(key)).startswith(BESIDE):
-            raw[key] = path.absolute().parent / raw[key].removeprefix(BESIDE)
+        if field.type in (Path, Path | None) and str(raw.get(key)).startswith(CONFIG_DIR_PREFIX):
+            raw[key] = path.absolute().parent / raw[key].removeprefix(CONFIG_DIR_PREFIX)
     return structure(raw)
 
 

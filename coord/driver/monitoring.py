@@ -76,7 +76,7 @@ class Monitoring:
             files_gone=bool(self.open_files.warning),
             followed_until_s=self._backups.followed_until_s,
             rehearsed_s=self._backups.rehearsed_s,
-            open_doors=tuple(self._security_warnings()),
+            security_warnings=tuple(self._security_warnings()),
         )
         return Status(self.replica, facts)
 

@@ -31,9 +31,9 @@ class Limits:
     """The total memory for large bodies that are being received or sent."""
     tree_znodes: int = 10_000
     tree_bytes: int = 8 << 20
-    copies_bytes: int = 256 << 20
+    cache_bytes: int = 256 << 20
     """The total memory for cached subtrees."""
-    copy_s: float = 30.0
+    cache_s: float = 30.0
     """How long a subtree stays cached after its last request. This gives a caller time to apply a
     change before it polls again."""
     idle_s: float = 120.0

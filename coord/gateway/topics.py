@@ -138,7 +138,7 @@ class Topic:
 
     def _begin_lingering(self) -> None:
         if self._source.cache_bytes:
-            self._linger = self._loop.call_later(self._source.limits.copy_s, self._end_lingering)
+            self._linger = self._loop.call_later(self._source.limits.cache_s, self._end_lingering)
         elif self._watch:
             self._linger = self._loop.call_later(LINGER_S, self._end_lingering)
         else:
@@ -253,7 +253,7 @@ class Topics:
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
-        self._cache_quota = FairQuota(limits.copies_bytes, "copies of subtrees")
+        self._cache_quota = FairQuota(limits.cache_bytes, "copies of subtrees")
         self._open: dict[tuple[Login, type[Source], str], Topic] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 

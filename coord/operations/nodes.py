@@ -259,7 +259,7 @@ def delete(context: Context, needs: int, fields: Fields) -> bytes:
         raise NotEmpty
     _remove(context, path, record, (parent_path, parent))
     if record[len(record) - STAT_SIZE + znode.OWNER] == _RESERVED:
-        ReservationTable(tree).break_up(znode.owner_of(record))
+        ReservationTable(tree).end_after_delete(znode.owner_of(record))
     return b""
 
 

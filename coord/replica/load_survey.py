@@ -28,7 +28,7 @@ from coord.state.genesis import LOAD_REPORTS_LEVEL
 from coord.wire.requests import TopReply, TopRequest
 
 SAMPLE_MS: Final = 2000
-PATIENCE_MS: Final = 8000
+TIMEOUT_MS: Final = 8000
 """A survey ends after this long, without the replicas that have not reported."""
 KEPT_MS: Final = 10_000
 CHECK_EVERY_MS: Final = 20
@@ -36,7 +36,7 @@ CHECK_EVERY_MS: Final = 20
 ROWS_MAX: Final = 100
 UNLINKED: Final = "it is down, or the replica that was asked cannot reach it; see `coord status`"
 OLDER: Final = "it runs an older release; upgrade it"
-SILENT: Final = f"it has not reported within {PATIENCE_MS // 1000} s; see `coord status`"
+SILENT: Final = f"it has not reported within {TIMEOUT_MS // 1000} s; see `coord status`"
 
 
 @attrs.define
@@ -109,7 +109,7 @@ class LoadSurveys:
 
     def _begin(self, now_ms: int) -> None:
         self._is_wanted = False
-        self._under_way = survey = Survey(now_ms + PATIENCE_MS)
+        self._under_way = survey = Survey(now_ms + TIMEOUT_MS)
         own_id = self._clients.origin.replica
         for replica in (own_id, *self._node.membership.others):
             link = self._links.ready.get(replica)

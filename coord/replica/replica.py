@@ -155,7 +155,7 @@ class Replica:
         self._note_applied = self._driver.applied  # saves look-ups
         self.now_ms = self._reported_ms = 0
         self._ticked_ms = NEVER
-        self._calm_due_ms = 0
+        self._next_tick_ms = 0
         """The time of the next tick, unless pending work for a client or peer needs one sooner."""
         self.tick_every_ms: int = max(TICK_MS_MIN, self.settings.node.heartbeat_ms // 4)
         self._election_ms: int = self.settings.node.election_ms
@@ -249,7 +249,7 @@ class Replica:
         is_waiting = self.clients.are_waiting or self.writes.awaits_link or self.reload.is_needed
         if is_waiting or not (self.node.is_calm and self.serves):
             return soon_ms
-        return max(soon_ms, min(self.node.deadline_ms, self._calm_due_ms))
+        return max(soon_ms, min(self.node.deadline_ms, self._next_tick_ms))
 
     @property
     def _idle_due_ms(self) -> int:
@@ -306,7 +306,7 @@ class Replica:
         self.sessions.tick(self.machine, now_ms)
         # Wake slightly after the heartbeat is due, so the session report is sent with its reply.
         report_ms = self._reported_ms + self.settings.node.heartbeat_ms + self.tick_every_ms // 2
-        self._calm_due_ms = now_ms if self.sessions.timekeeper.has_backlog else report_ms
+        self._next_tick_ms = now_ms if self.sessions.timekeeper.has_backlog else report_ms
         self.transfers.tick(now_ms, is_filling=self.disk_reserve.is_filling)
         level = self.machine.settings.format_level if self.applied.index else 0
         self.links.tick(now_ms, level)

@@ -151,7 +151,7 @@ class ReservationTable:
         row.pending_ms = 0
         self.add(row, time_ms)
 
-    def break_up(self, owner: int) -> None:
+    def end_after_delete(self, owner: int) -> None:
         """End a reservation after a client deleted one of its znodes.
 
         An ELAPSE deletes the rest.

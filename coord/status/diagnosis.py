@@ -28,7 +28,7 @@ Row = Mapping[str, str]
 """A replica's figures, named without `zk_`; or the `fault` that kept it from answering."""
 CLIENT: Final = "coord_client_"
 """The prefix of the keys under which a replica lists the members' client addresses."""
-DOOR: Final = "coord_door_"
+SECURITY_WARNING: Final = "coord_door_"
 """The key prefix for a replica's security warnings: ways around its access control."""
 ACCESS_MEANS: Final = {
     OPEN: "open (no request needs a grant)",
@@ -218,12 +218,12 @@ def access(rows: Sequence[Row]) -> Iterator[str]:
     if telling := [row for row in founded if "coord_access" in row]:  # older releases omit it
         mode = newest_of(telling)["coord_access"]
         yield f"access: {ACCESS_MEANS.get(mode, mode)}"
-    doors: dict[str, set[int]] = {}
+    warned: dict[str, set[int]] = {}
     for row in told:
-        for key in filter(lambda key: key.startswith(DOOR), row):
-            doors.setdefault(row[key], set()).add(_id(row))
-    for door, replicas in doors.items():
-        yield f"warning for {named(sorted(replicas))}: {door}"
+        for key in filter(lambda key: key.startswith(SECURITY_WARNING), row):
+            warned.setdefault(row[key], set()).add(_id(row))
+    for warning, replicas in warned.items():
+        yield f"warning for {named(sorted(replicas))}: {warning}"
 
 
 def releases(rows: Sequence[Row]) -> str:

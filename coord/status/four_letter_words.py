@@ -371,7 +371,10 @@ def _tell(status: Status) -> str:
         ("coord_without_vote", _spaced(sorted(status.voters.lost))),
         ("coord_foreign", _spaced(sorted(status.replica.links.foreign))),
         *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
-        *((f"coord_door_{place}", door) for place, door in enumerate(status.server.open_doors, 1)),
+        *(
+            (f"coord_door_{place}", warning)
+            for place, warning in enumerate(status.server.security_warnings, 1)
+        ),
         *((f"coord_site_{member}", site) for member, site in status.sites().items()),
         ("coord_leader_sites", ",".join(status.replica.machine.settings.leader_sites)),
     ]

@@ -30,7 +30,7 @@ NEW_SETTINGS = {
 }
 """What the first release does not know is set with the upgrade."""
 PACKAGES = ("coord", "client")
-LINUXS_NAMES = """
+MISSING_LINUX_CONSTANTS = """
 import socket as _socket
 vars(_socket).update(TCP_USER_TIMEOUT=18, TCP_NOTSENT_LOWAT=25)
 """
@@ -52,7 +52,7 @@ def unpack(revision: str, folder: Path) -> Path:
     subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive, check=True)
     if not hasattr(socket, "TCP_USER_TIMEOUT"):
         with (folder / "coord" / "__init__.py").open("a") as file:
-            file.write(LINUXS_NAMES)
+            file.write(MISSING_LINUX_CONSTANTS)
     (folder / "coord" / "commit.txt").write_text(revision)  # as its build does
     return folder
 

@@ -23,7 +23,7 @@ def app(zk):
 
 @pytest.fixture
 def http(start):
-    return start(copy_s=PATIENCE_S)
+    return start(cache_s=PATIENCE_S)
 
 
 @pytest.fixture
@@ -81,7 +81,7 @@ def test_a_cached_subtree_reflects_acl_changes_and_unreadable_znodes_that_fire_n
 
 
 def test_cached_and_uncached_subtree_reads_agree_after_random_changes(http, start, ann):
-    without_copies = start(copies_bytes=0)
+    without_copies = start(cache_bytes=0)
     ann.create("/t", acl=OPEN_ACL)
     ann.create("/private")
     acls = [OPEN_ACL, OPEN_ACL, ann.get_acls("/private")[0]]
@@ -138,7 +138,7 @@ def test_subtrees_are_not_cached_if_the_server_reports_no_permissions_version(
 
 
 def test_a_subtree_too_large_for_the_cache_is_read_in_full_each_time(start, servers):
-    http = start(copies_bytes=10_000)
+    http = start(cache_bytes=10_000)
     follow(http)
     assert reads_to_follow(http, servers) >= ZNODES
 
@@ -151,7 +151,7 @@ def test_the_subtree_cache_is_invalidated_when_too_many_create_events_pile_up(ht
 
 
 def test_an_idle_subtree_cache_frees_its_memory_and_removes_its_watch(start, servers):
-    http = start(copy_s=0.01)
+    http = start(cache_s=0.01)
     follow(http)
     wait_for(lambda: servers.requests[OpCode.REMOVE_WATCHES], "the end of the watch")
     wait_for(lambda: not http.gateway._topics._cache_quota._used, "the return of the memory")

@@ -51,7 +51,7 @@ def test_long_polls_on_the_same_znode_share_one_watch_and_one_read(http, servers
 
 
 def test_long_polls_on_data_children_and_subtree_of_one_path_work_independently(start, servers, zk):
-    http = start(copy_s=0.1)
+    http = start(cache_s=0.1)
     zk.create("/a")
     lines = [f"GET data/a?{form}wait=5m" for form in FORMS]
     value, children, tree = (http.begin(each, if_none_match=http(each).tag) for each in lines)

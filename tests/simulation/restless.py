@@ -13,7 +13,7 @@ from coord.client._requests import returning
 class RestlessServers(NearServers):
     """Always recommends moving to another replica, even one that is down or has no leader."""
 
-    is_displaced = True
+    may_have_better_server = True
 
     def __init__(self, config, open_stream, counts: Counter) -> None:
         async def resolve(host, port):

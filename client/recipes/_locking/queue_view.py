@@ -348,7 +348,7 @@ class Queues:
         self._tidied_at = -math.inf
         self.busy: str | None = None
         """The queue in which this client's latest join has found a long wait."""
-        self.odd_limits: set[tuple[str, int | None, int]] = set()
+        self.mismatched_limits: set[tuple[str, int | None, int]] = set()
         """The semaphores whose `limit` argument differed from the stored limit, as (path, argument,
         stored limit). The client warns of each only once."""
 

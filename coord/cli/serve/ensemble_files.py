@@ -21,7 +21,7 @@ from coord.certificates.names import (
     HTTP_SUBJECT,
     TRUSTED,
 )
-from coord.config.config import BESIDE
+from coord.config.config import CONFIG_DIR_PREFIX
 from coord.state.passwords import digest_id
 from coord.state.sites import Sites, site_name
 from coord.wire.address import Address
@@ -83,9 +83,9 @@ def tls_lines(client: Address) -> list[str]:
     return [
         f'tls_client_address = "{Address(client.host, client.port or CLIENT_PORT)}"'
         "  # equal to `client`, so no port is without TLS",
-        f'tls_certificate = "{BESIDE}{CERTIFICATE}"',
-        f'tls_key = "{BESIDE}{CERTIFICATE}"',
-        f'tls_authority = "{BESIDE}{TRUSTED}"',
+        f'tls_certificate = "{CONFIG_DIR_PREFIX}{CERTIFICATE}"',
+        f'tls_key = "{CONFIG_DIR_PREFIX}{CERTIFICATE}"',
+        f'tls_authority = "{CONFIG_DIR_PREFIX}{TRUSTED}"',
         'tls_client_auth = "none"  # clients log in with passwords',
     ]
 

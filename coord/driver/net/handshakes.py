@@ -47,7 +47,7 @@ sessions then share one log write."""
 TURN_S_MAX: Final = 0.05
 """The most time for handshakes in one round of the loop, which bounds the delay of heartbeats."""
 LONG_WAIT_S: Final = 1.0
-BEGUN_MAX: Final = 1000
+IN_PROGRESS_MAX: Final = 1000
 """The most handshakes in progress, at about 50 KiB each. Further connections wait in a queue."""
 TOO_MANY: Final = (
     "too many TLS handshakes are under way; the other side should try again later. If this lasts,"
@@ -137,15 +137,15 @@ class Handshakes(Handler):
         nursery: trio.Nursery,
         port: TlsPort,
         clock: Callable[[], float] = time.monotonic,
-        begun_max: int = BEGUN_MAX,
+        in_progress_max: int = IN_PROGRESS_MAX,
     ) -> None:
         """`clock` measures the budget. Trio's clock measures how long a caller has waited."""
         self._poller = poller
         self._nursery = nursery
         self._port = port
         self._clock = clock
-        self._free_slots = begun_max
-        self._slots_per_host = max(1, begun_max // 2)
+        self._free_slots = in_progress_max
+        self._slots_per_host = max(1, in_progress_max // 2)
         self._hosts: dict[str, _Host] = {}
         self._callers: OrderedDict[_Caller, None] = OrderedDict()
         self._to_begin: OrderedDict[_Caller, None] = OrderedDict()

@@ -9,7 +9,7 @@ replica's loop, the waiting clients get a *turn*. A *long reply* is built over s
 2. Parked requests are handled in order, one portion for each client in a turn. No client waits for
    more than a few milliseconds of other clients' replies.
 3. When too much is unsent over all clients, the portion becomes small. No client stalls because
-   others do not read, except that a reply of over MODEST_BYTES waits for memory.
+   others do not read, except that a reply of over LARGE_REPLY_BYTES waits for memory.
 4. The replica stops reading from a client whose requests, or unsent events, are over its budget.
    But some clients finish sending a request before they read again, which would deadlock. So,
    memory permitting, the replica reads a little more from a client that reads nothing.
@@ -47,9 +47,9 @@ PARKED_BYTES_MAX: Final = 64 << 20
 UNSENT_BYTES_MAX: Final = 24 << 20
 """Unsent replies of all clients; beyond it, the portion is small (rule 3)."""
 SLICED_BYTES_MAX: Final = 128 << 20
-"""Above this many unsent bytes, replies longer than MODEST_BYTES are postponed. A single long reply
-could add another 50%."""
-MODEST_BYTES: Final = 1 << 20
+"""Above this many unsent bytes, replies longer than LARGE_REPLY_BYTES are postponed. A single
+long reply could add another 50%."""
+LARGE_REPLY_BYTES: Final = 1 << 20
 """The longest reply that ZooKeeper's clients accept by default; one getData can be as long."""
 PORTION_BYTES: Final = 16 << 10
 """The small portion: a hundred small replies, or one large one."""
@@ -112,7 +112,7 @@ class BackPressure:
         self.await_disk: dict[Connection, int] = {}
         """The connections whose next write waits for disk space, with that write's size."""
         self._await_memory: set[Connection] = set()
-        """The connections whose next reply exceeds MODEST_BYTES and waits for free memory."""
+        """The connections whose next reply exceeds LARGE_REPLY_BYTES and waits for free memory."""
         self.portion = OUTBOX_PAUSE_BYTES
         """With more than this unsent, a connection's next requests are parked."""
         self._pending_bytes_max = PENDING_BYTES_MAX
@@ -280,19 +280,19 @@ class BackPressure:
             connection.park_first(frame)
             return
         if self._lacks_memory and connection.park_reads():
-            reply = self._if_modest(connection, frame, reply)
+            reply = self._build_unless_large(connection, frame, reply)
         self.sliced.begin(connection, reply)
         self._answered_bytes += TURN_BYTES // 4  # the estimated cost of the reply's first slice
 
-    def _if_modest(self, connection: Connection, frame: bytes, reply: Slices) -> Slices:
-        """Build a reply, but discard it and requeue its request if it exceeds MODEST_BYTES.
+    def _build_unless_large(self, connection: Connection, frame: bytes, reply: Slices) -> Slices:
+        """Build a reply, but discard it and requeue its request if it exceeds LARGE_REPLY_BYTES.
 
         The size is not known in advance, and much work does not imply a large reply: a setWatches
         takes many steps, but its reply is empty.
         """
         parts: list[bytes] = []
         try:
-            while (size := next(reply) or 0) <= MODEST_BYTES:
+            while (size := next(reply) or 0) <= LARGE_REPLY_BYTES:
                 yield size
             self.park(connection, frame)
             self._await_memory.add(connection)

@@ -134,7 +134,7 @@ class Connection(Outbox):
         """Local: only this replica knows the session. For read-only service see `admission`."""
         self.releases_on_crash = False
         """Whether an orderly close by the client ends the session: see `release_on_crash`."""
-        self.is_barred = False
+        self.is_revoked = False
         """Whether a right that the session needs was revoked. If so, closing the connection bars
         the session: it can then neither write nor be resumed."""
         self.introduction = b""
@@ -193,16 +193,16 @@ class Connection(Outbox):
         access = grant.access
         if access.serves(rights_of(access, self.caller), grant.path, grant.right):
             return True
-        self.bar()
+        self.close_as_revoked()
         return False
 
-    def bar(self, fault: str = LOST_WATCH) -> None:
+    def close_as_revoked(self, fault: str = LOST_WATCH) -> None:
         """Stop replying and close the connection, because the client has lost a right.
 
         `revocation` then bars the session: it can neither write nor be resumed.
         """
         if not self.ending:
-            self.is_barred = True
+            self.is_revoked = True
             self.drop_parked()
             self.finish(fault)
 

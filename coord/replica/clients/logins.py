@@ -36,7 +36,7 @@ from coord.wire.requests import AuthRequest
 
 WAIT_MS_MIN: Final = 125
 WAIT_MS_MAX: Final = 1000
-FORGIVEN_MS: Final = 60_000
+RESET_AFTER_MS: Final = 60_000
 """A host's wrong passwords are forgotten after this long without another."""
 GUESSERS_MAX: Final = 10_000
 """The most (user, host) pairs tracked for failed logins. When the table is full, logins of existing
@@ -93,7 +93,7 @@ class Logins:
         """Return how long to delay a login because of earlier wrong passwords from its host."""
         guessers = self._guessers
         name = proof_of(credential).name
-        while guessers and self._clock() - next(iter(guessers.values()))[1] > FORGIVEN_MS:
+        while guessers and self._clock() - next(iter(guessers.values()))[1] > RESET_AFTER_MS:
             del guessers[next(iter(guessers))]
         if (name, host) in guessers:
             return guessers[name, host][0]

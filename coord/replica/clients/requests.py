@@ -713,7 +713,7 @@ def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
 def _close_without_watches(connection: Connection, error: ZooKeeperError) -> None:
     """Close the connection: clients ignore a setWatches error, and would await events in vain."""
     if isinstance(error, NoAuth):
-        connection.bar()
+        connection.close_as_revoked()
     elif isinstance(error, QuotaExceeded):
         connection.finish(
             "after reconnecting, it restores more watches than one connection may have; it should"

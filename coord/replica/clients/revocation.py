@@ -88,9 +88,9 @@ class RevocationScanner:
 
     def closed(self, connection: Connection) -> None:
         """If a connection was closed for a revoked right, keep its session from being resumed."""
-        if connection.is_barred and connection.is_local:
+        if connection.is_revoked and connection.is_local:
             self._local.end(connection.session_id)
-        elif connection.is_barred and connection.attachment:
+        elif connection.is_revoked and connection.attachment:
             self._origin.submit(Internal.BAR, SessionRequest(connection.session_id))
 
     def tick(self, machine: StateMachine, now_ms: int, *, leads: bool) -> None:
@@ -123,7 +123,7 @@ class RevocationScanner:
             if named and verify_again(access, caller):
                 connection.identify()
             if rights_of(access, caller).is_stale:
-                connection.bar(f"its session is barred, because {STALE}")
+                connection.close_as_revoked(f"its session is barred, because {STALE}")
             else:
                 self._logins.record(connection, machine)
             yield CLIENT_WORK + hashes * HASH_WORK
@@ -136,7 +136,7 @@ class RevocationScanner:
                 if not rights.allow(path, right):
                     machine.refusals.lacks_grant(access, rights, path, right)
                     if access.is_closed:
-                        connection.bar()
+                        connection.close_as_revoked()
                 yield 1
 
     def _scan_sessions(self, machine: StateMachine) -> _Scan:

@@ -27,7 +27,7 @@ BYTES_PER_MS: Final = 256
 FREE_MS: Final = 10 * WRITE_MS
 """Throttling starts when a connection's accumulated penalty reaches this."""
 PAUSE_MS_MAX: Final = 5000
-FORGIVEN_MS: Final = 10_000
+RESET_AFTER_MS: Final = 10_000
 """A connection's penalty is reset after this long without an unauthorized write."""
 SLOWED: Final = (
     "slowing down clients that keep writing without a grant. The lines about missing grants name"
@@ -54,7 +54,7 @@ class UngrantedWrites:
     def must_wait(self, connection: Connection, size: int, version: int, now_ms: int) -> bool:
         """Return True if an unauthorized write must be delayed. Otherwise charge its penalty."""
         pace = self._paces.get(connection)
-        if pace is None or now_ms - pace.next_ms >= FORGIVEN_MS:
+        if pace is None or now_ms - pace.next_ms >= RESET_AFTER_MS:
             pace = self._paces[connection] = _Pace()
         if now_ms < pace.next_ms:
             self.waiting[connection] = version

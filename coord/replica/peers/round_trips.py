@@ -23,7 +23,7 @@ IDLE_PROBE_MS: Final = 5000
 """The probe interval of an idle replica, and also the timeout of a probe."""
 WINDOW_MS: Final = 20_000
 SAMPLES_MIN: Final = 2
-DOUBT_MS: Final = 10
+LOAD_DELAY_MS_MAX: Final = 10
 """While a link's round trip is unknown, a sample is discarded if load may have delayed it by more
 than this and by more than 10%."""
 LOADED_BYTES_PER_MS: Final = 500
@@ -79,7 +79,7 @@ class ProbedLink:
         explained_ms = elapsed_ms if is_loaded else min(elapsed_ms, busy_ms)
         if known_ms is not None:
             self.samples.append((now_ms, min(elapsed_ms, max(known_ms, elapsed_ms - explained_ms))))
-        elif explained_ms <= max(DOUBT_MS, elapsed_ms // 10):
+        elif explained_ms <= max(LOAD_DELAY_MS_MAX, elapsed_ms // 10):
             self.samples.append((now_ms, elapsed_ms))
 
 

@@ -81,7 +81,7 @@ async def test_in_one_site_a_client_opens_only_one_connection(autojump_clock):
     network = Network(a=1, b=2, c=3)
     servers = network.client()
     first = await network.reach(servers)
-    assert not servers.is_displaced
+    assert not servers.may_have_better_server
     assert await move(servers) is None
     assert network.dialed == [first]
 
@@ -110,7 +110,7 @@ async def test_a_client_reconnects_near_and_returns_to_its_first_choice(autojump
         assert {first, await network.reach(servers)} == {"a", "b"}
         assert await move(servers) == first
         await move(servers)
-        assert not servers.is_displaced
+        assert not servers.may_have_better_server
         network.dialed.clear()
         servers.worked()
         assert [await network.reach(servers)] == network.dialed, "it does not race again"
@@ -126,7 +126,7 @@ async def test_a_client_finds_a_near_server_that_was_down(autojump_clock, names,
         assert await move(servers) is None
         network.round_trips_ms["near"] = 1
         assert await move(servers) == "near"
-        assert not servers.is_displaced
+        assert not servers.may_have_better_server
         assert not network.open
 
 
@@ -162,7 +162,7 @@ async def test_an_unserved_ipv6_address_is_not_probed_again_if_ipv4_works(autoju
     network = Network(**{"::1": REFUSING, "127.0.0.1": 1})
     for _ in range(CLIENTS):
         await network.reach(servers := network.client("all"))
-        assert not servers.is_displaced
+        assert not servers.may_have_better_server
 
 
 async def test_cancelling_the_parallel_dial_leaves_no_connection_open(autojump_clock):

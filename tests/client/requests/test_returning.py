@@ -36,7 +36,7 @@ class Displaced(NearServers):
         super().__init__((FAR,), open_stream, Distances(resolve, connect))
 
     @property
-    def is_displaced(self):
+    def may_have_better_server(self):
         return self.reached != NEAR
 
     async def better(self):

@@ -44,7 +44,7 @@ def good(authority):
 class Port:
     """A test harness around `Handshakes`. Each caller's name serves as its address."""
 
-    def __init__(self, good, nursery, sockets, callers_max=100, begun_max=100):
+    def __init__(self, good, nursery, sockets, callers_max=100, in_progress_max=100):
         self.good = good
         self.sockets = sockets
         self.now = 0.0
@@ -54,7 +54,7 @@ class Port:
         self.error = None
         self.poller = Poller()
         port = TlsPort(self.begin, self.admit, self.refuse, callers_max)
-        self.handshakes = Handshakes(self.poller, nursery, port, lambda: self.now, begun_max)
+        self.handshakes = Handshakes(self.poller, nursery, port, lambda: self.now, in_progress_max)
 
     def begin(self):
         self.begun += 1
@@ -167,7 +167,7 @@ async def test_no_handshake_starts_for_a_client_that_has_already_disconnected(
 
 
 async def test_a_connection_that_sends_nothing_uses_no_handshake_slot_and_times_out(good):
-    async with opened(good, begun_max=1) as port:
+    async with opened(good, in_progress_max=1) as port:
         silent = port.connect("silent")
         port.finish(port.call("next"))
         await trio.lowlevel.wait_readable(silent)
@@ -201,7 +201,7 @@ async def test_a_connection_closed_without_sending_a_byte_is_not_reported_as_a_f
 
 @pytest.mark.parametrize("end", ["success", "failure", "timeout"])
 async def test_a_handshake_frees_its_slot_on_success_failure_or_timeout(good, end):
-    async with opened(good, begun_max=1) as port:
+    async with opened(good, in_progress_max=1) as port:
         first = port.call("first")
         await trio.sleep(LONG_WAIT_S / 2)
         second = port.call("second")
@@ -254,7 +254,7 @@ async def test_an_error_in_a_handshake_closes_only_its_connection(good, error, t
         assert port.admitted == ["next"]
 
 
-@pytest.mark.parametrize("limit", ["callers_max", "begun_max"])
+@pytest.mark.parametrize("limit", ["callers_max", "in_progress_max"])
 async def test_stalled_handshakes_from_one_host_do_not_block_other_hosts(good, limit):
     async with opened(good, **{limit: 4}) as port:
         for number in range(1, 9):
@@ -270,7 +270,7 @@ async def test_stalled_handshakes_from_one_host_do_not_block_other_hosts(good, l
 
 
 async def test_handshakes_over_the_per_host_limit_are_queued_and_complete_in_order(good):
-    async with opened(good, begun_max=2) as port:
+    async with opened(good, in_progress_max=2) as port:
         names = [f"proxy:{number}" for number in range(1, 6)]
         callers = [port.call(name) for name in names]
         port.settle()
@@ -281,7 +281,7 @@ async def test_handshakes_over_the_per_host_limit_are_queued_and_complete_in_ord
 
 
 async def test_disconnect_all_closes_connections_at_every_stage_of_the_handshake(good):
-    async with opened(good, begun_max=2) as port:
+    async with opened(good, in_progress_max=2) as port:
         silent = port.connect("silent")
         callers = [port.call(name) for name in ("a:1", "a:2", "a:3", "b:1", "c:1")]
         port.settle()

@@ -16,7 +16,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from coord.config import load
-from coord.config.config import BESIDE
+from coord.config.config import CONFIG_DIR_PREFIX
 from tests.ensemble.upgrade import has, unpack
 from tests.support.commands import coord_here
 from tests.support.processes import PATIENCE_S, ServerProcess, reserve_ports, wait_for
@@ -213,7 +213,7 @@ def test_replicas_reject_the_gateways_certificate_on_incoming_and_outgoing_peer_
     if release and not has(release):
         pytest.skip(f"this clone has no history: {release} is not in it")
     peers = [(each.peer.host, each.peer.port) for each in load(file_of(2)).replicas]
-    text = file_of(2).read_text().replace(BESIDE, f"{HOST.absolute()}/")
+    text = file_of(2).read_text().replace(CONFIG_DIR_PREFIX, f"{HOST.absolute()}/")
     file_of(2).write_text(re.sub(r"(?m)^(access|tls_client_address) .*", "", text))
     with socket.create_server(peers[0]) as lower, socket.create_server(peers[2]) as higher:
         serve(2, **({"PYTHONPATH": str(unpack(release, tmp_path / "old"))} if release else {}))

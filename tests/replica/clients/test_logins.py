@@ -68,7 +68,7 @@ def test_after_a_wrong_password_a_correct_login_and_the_requests_behind_it_are_d
 def test_the_login_delay_applies_per_host_and_expires_after_a_minute(served):
     logging_in(served, b"wrong")
     assert logging_in(served, b"right", "10.0.0.2").replies() == OK
-    served.pass_time(logins.FORGIVEN_MS + 1, is_led=True)
+    served.pass_time(logins.RESET_AFTER_MS + 1, is_led=True)
     assert logging_in(served, b"right").replies() == OK
 
 

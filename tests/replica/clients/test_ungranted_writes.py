@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.replica.clients.ungranted_writes import FORGIVEN_MS
+from coord.replica.clients.ungranted_writes import RESET_AFTER_MS
 from coord.wire import requests as r
 from coord.wire.errors import NoAuth
 from coord.wire.multi import MultiOperation, MultiRequest
@@ -128,7 +128,7 @@ def test_occasional_writes_without_a_grant_are_not_throttled():
         flood(client, FREE)
         flood(client, 100, "/shop")
         assert not client.connection.parked
-        company.run(FORGIVEN_MS + 100, client)
+        company.run(RESET_AFTER_MS + 100, client)
 
 
 def test_ensure_path_and_the_status_reports_of_config_readers_are_not_throttled():
