@@ -273,7 +273,7 @@ def test_threads_get_the_changes_from_coord_and_a_reason_from_zookeeper(request,
 
 
 @pytest.mark.parametrize("missed", [None, "set", "create", "delete", "both", "restore"])
-async def test_a_start_older_than_the_log_is_accepted_only_if_the_subtree_is_unchanged(
+async def test_a_change_stream_starts_at_an_evicted_zxid_only_if_the_subtree_is_unchanged_since(
     servers, zk, missed, monkeypatch
 ):
     await zk.put_many({"/a/b/c": b"", "/a/d": b""})

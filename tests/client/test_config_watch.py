@@ -308,7 +308,7 @@ async def standing(zk):
     return report.standing(await state_of(zk)), report
 
 
-async def test_a_release_is_accepted_once_on_change_has_returned(zk, other):
+async def test_a_reader_reports_a_new_config_as_accepted_only_after_on_change_returns(zk, other):
     async def on_change(limits):
         await trio.sleep(60)
         if limits.rate == 2:

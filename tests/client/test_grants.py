@@ -157,7 +157,9 @@ async def test_a_client_that_require_auth_refuses_is_told_how_to_log_in(servers,
 
 
 @pytest.mark.parametrize("run", [LockReport.show, LockReport.follow])
-async def test_coord_locks_advises_a_path_when_the_root_is_refused(servers, root, run):
+async def test_coord_locks_suggests_naming_a_path_if_the_user_may_not_read_the_root(
+    servers, root, run
+):
     refused = pytest.RaisesExc(NoAuth, match="Name a path .* `coord locks /shop`$")
     async with servers.connect(auth=SHOP) as zk:
         with pytest.RaisesGroup(refused, allow_unwrapped=True):
@@ -195,7 +197,7 @@ async def test_replies_after_a_no_auth_keep_their_order(servers, root):
     assert read.result().stat == written.result()
 
 
-async def test_a_wrong_password_names_its_user(servers, root):
+async def test_the_error_for_a_wrong_password_names_the_user_but_not_the_password(servers, root):
     with pytest.raises(AuthFailed, match="the password of shop is wrong") as told:
         async with servers.connect(auth=["digest:shop:guess"]) as zk:
             await zk.get("/teams/shop")

@@ -189,7 +189,7 @@ def test_reconfig_rejects_invalid_or_misspelled_site_settings(line, reason):
 
 
 @pytest.mark.parametrize("line", ["server.1.site=a", "leader_sites=a", "leader_by_links=false"])
-def test_sites_are_refused_before_level_13(line):
+def test_site_settings_are_rejected_below_format_level_13(line):
     now = Configuration.decode(configuration(attrs.evolve(SETTINGS, format_level=12)))
     with pytest.raises(WrongChangeError, match="Upgrade every replica"):
         changed(line, now=now)

@@ -72,7 +72,9 @@ def test_a_user_change_with_null_path_lists_is_logged_if_it_is_applied(served, c
         ("ttl=true", []),
     ],
 )
-def test_a_setting_is_logged_even_if_its_author_logs_out_and_leaves(served, client, text, said):
+def test_an_access_setting_change_is_logged_even_if_its_author_disconnects_before_the_reply(
+    served, client, text, said
+):
     become_super(client)
     alter(client, text)
     client.connection.caller.identities = ()

@@ -72,7 +72,7 @@ def test_sampling_estimates_alternating_requests_correctly_and_tables_are_bounde
 
 
 @pytest.mark.parametrize("body", [b"", b"\xff" * 20, b"\x7f" * 20, b"\0\0\0\2/\xff\0"])
-def test_malformed_requests_are_counted(body):
+def test_the_load_statistics_include_malformed_requests(body):
     ensemble = ServedEnsemble.led(1)
     client = ensemble.client(1)
     begin(ensemble, client)
@@ -81,7 +81,7 @@ def test_malformed_requests_are_counted(body):
     assert finish(ensemble, client)["users"][0]["reads"] == 1
 
 
-def test_a_delayed_write_is_counted_once():
+def test_the_load_statistics_count_a_throttled_write_only_once():
     company = Company()
     client = company.client()
     begin(company.ensemble, client)

@@ -32,7 +32,9 @@ def teams(settings=SETTINGS):
 
 
 @pytest.mark.parametrize(("level", "answer"), [(12, "-125"), (13, "/a/new")])
-def test_reports_fill_the_owners_quota_only_below_level_13(level, answer):
+def test_readers_status_reports_count_toward_the_owners_quota_only_below_format_level_13(
+    level, answer
+):
     shell = teams(attrs.evolve(SETTINGS, format_level=level))
     assert shell.run(f"create:1 {FOLDER}/r; 2: create /a/new") == answer
 
@@ -84,7 +86,7 @@ WRITES = (
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_the_accounts_are_empty_once_all_reports_are_gone(seed):
+def test_no_per_user_usage_record_remains_after_all_status_reports_are_deleted(seed):
     shell = teams()
     for write in Random(seed).choices(WRITES, k=60):
         assert shell.run(f"{write}; 0: get {STATS}") == OWNERS_USAGE

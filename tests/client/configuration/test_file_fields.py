@@ -200,7 +200,7 @@ def test_a_binary_file_is_passed_unchanged_to_extra_and_secret_bytes_fields():
         read(Keys, {"key": b"k", "motd": b"\x89"})
 
 
-def test_a_model_gets_the_keys_of_yaml_as_they_were_written():
+def test_yaml_dict_keys_are_parsed_by_the_key_type_that_a_pydantic_model_declares():
     class Rates(pydantic.BaseModel):
         countries: dict[str, int] = {}
         days: dict[date, int] = {}

@@ -66,13 +66,13 @@ async def test_a_reader_that_may_not_report_logs_that_once_and_reports_later(fak
             await reported(ann, bool)
 
 
-async def test_a_report_names_its_host_and_process(zk):
+async def test_a_config_readers_status_report_includes_its_host_and_pid(zk):
     async with reporting(zk, "/app", "web"):
         (report,) = await reported(zk, bool)
     assert (report.name, report.host, report.pid) == ("web", socket.gethostname(), os.getpid())
 
 
-async def test_a_report_of_an_older_reader_has_no_process(zk):
+async def test_a_status_report_from_an_older_client_is_read_without_host_and_pid(zk):
     data = b'{"name": "web", "using": null, "refused": null, "problems": []}'
     await zk.put("/app.coord-readers/web@1", data)
     (report,) = await read_reports(zk, "/app")

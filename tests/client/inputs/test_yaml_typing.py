@@ -96,7 +96,7 @@ def test_the_declared_type_decides_how_an_unquoted_value_is_parsed(make, kind, t
 @pytest.mark.parametrize(
     ("kind", "text"), [(time, "24:30"), (time, "0730"), (time, "22.30"), (str, "null")]
 )
-def test_a_refusal_names_the_line_and_advises_quotes(make, kind, text):
+def test_the_error_for_an_ambiguous_yaml_value_names_the_line_and_suggests_quotes(make, kind, text):
     with pytest.raises(client.BadData, match=r"line 2 .* quotes"):
         client.YAML.decode(f"\nvalue: {text}".encode(), make("value", kind))
 
@@ -161,6 +161,6 @@ def test_a_custom_hook_gets_the_original_text_only_if_it_treats_values_as_string
     assert folder["a"][0].value == wanted
 
 
-def test_a_timestamp_that_a_model_takes_as_a_text_is_not_rewritten():
+def test_a_yaml_timestamp_keeps_its_spelling_in_a_pydantic_field_of_str_or_datetime():
     cls = MAKERS["pydantic"]("at", str | datetime)
     assert client.YAML.decode(b"at: 2026-01-02T03:04:05Z", cls).at == "2026-01-02T03:04:05Z"

@@ -148,7 +148,9 @@ async def test_a_near_server_is_chosen_despite_one_slow_measurement(autojump_clo
         assert (await move(servers) or first) == "near"
 
 
-async def test_srv_priorities_go_before_distance(autojump_clock):
+async def test_dns_srv_priority_takes_precedence_over_latency_when_choosing_a_server(
+    autojump_clock,
+):
     network = Network(spare=1, far=80, nearer=40)
     distances = Distances(network.resolve, network.connect)
     distances.consider({("spare", 1): 20, ("far", 1): 10, ("nearer", 1): 10})
@@ -184,7 +186,7 @@ async def test_a_timeout_during_dns_lookup_names_the_servers(autojump_clock):
     assert servers.why == "a:1: no answer yet"
 
 
-async def test_a_setting_or_a_custom_open_stream_restores_the_random_choice():
+async def test_prefer_near_false_or_a_custom_open_stream_disables_choosing_servers_by_latency():
     assert isinstance(servers_for(ClientConfig("a,b"), open_any), NearServers)
     for hosts, open_stream in ("a,b?prefer_near=false", open_any), ("a,b", trio.open_tcp_stream):
         assert not isinstance(servers_for(ClientConfig.of(hosts), open_stream), NearServers)

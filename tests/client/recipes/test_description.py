@@ -24,7 +24,9 @@ async def test_a_description_has_a_holder_that_its_server_has_yet_to_apply(fake,
 
 
 @pytest.mark.parametrize(("most", "waiting"), [(None, [b"2", b"3"]), (1, [b"2"]), (0, [])])
-async def test_the_next_holds_if_the_holder_leaves_while_it_is_read(fake, zk, most, waiting):
+async def test_describe_lock_shows_the_next_waiter_as_holder_after_a_concurrent_release(
+    fake, zk, most, waiting
+):
     await zk.create("/x")
     for number in range(4):
         fake.tree.put(f"/x/a__lock__{number:010}", b"%d" % number, STRANGER)
@@ -112,7 +114,9 @@ async def test_locks_of_other_layouts_can_be_seen(zk, layout):
 
 @at_real_servers
 @layouts
-async def test_a_semaphore_has_a_holder_for_each_permit(fake, zk, other, nursery, layout):
+async def test_describe_lock_lists_one_holder_for_each_taken_permit_of_a_semaphore(
+    fake, zk, other, nursery, layout
+):
     async with (
         zk.semaphore("/x", 2, b"a", layout=layout) as first,
         zk.semaphore("/x", 2, b"b", layout=layout) as second,
@@ -131,7 +135,9 @@ async def test_a_semaphore_has_a_holder_for_each_permit(fake, zk, other, nursery
     assert (await zk.describe_lock("/x")).holders == ()
 
 
-async def test_a_lease_has_a_holder_until_its_term_is_over_by_the_servers_clock(autojump_clock):
+async def test_describe_lock_shows_a_leases_holder_until_it_expires_by_the_servers_clock(
+    autojump_clock,
+):
     async with testing.ensemble(1) as servers, servers.connect() as zk:
         async with zk.lease("/x", 60, b"me") as lease:
             [holder] = (await zk.describe_lock("/x")).holders
@@ -144,7 +150,7 @@ async def test_a_lease_has_a_holder_until_its_term_is_over_by_the_servers_clock(
 
 
 @pytest.mark.parametrize(("year", "holders"), [(2001, []), (9001, [b"kazoo"])])
-async def test_kazoos_lease_has_a_holder_until_its_end(zk, year, holders):
+async def test_describe_lock_shows_the_holder_of_a_kazoo_lease_until_it_expires(zk, year, holders):
     record = f'{{"version": 1, "holder": "kazoo", "end": "{year}-01-01T00:00:00"}}'
     await zk.put("/x/lease_holder", record.encode())
     assert [each.data for each in (await zk.describe_lock("/x")).holders] == holders

@@ -141,7 +141,7 @@ async def test_a_partitioned_waiter_blocks_the_queue_only_for_a_few_seconds(
     assert (await zk.describe_lock("/x")).holders[0].seconds_left > 86000
 
 
-async def test_a_lost_reply_makes_no_second_reservation_and_no_false_loss(servers, zk):
+async def test_a_lost_reply_neither_duplicates_a_reservation_nor_raises_lock_lost(servers, zk):
     dropped = servers.drop_next_reply(zk, OpCode.RESERVE)
     ticket = await zk.reserve("/x", 600, timeout=0)
     assert dropped.is_set()
@@ -241,7 +241,7 @@ async def fail_and_retry(zk):
             pytest.fail("entered")
 
 
-async def test_an_exception_releases_unless_the_block_keeps_the_reservation(zk):
+async def test_an_exception_in_the_with_block_releases_a_reservation_unless_keep_was_called(zk):
     await fail_and_retry(zk)
 
 
@@ -263,7 +263,9 @@ async def test_a_kept_reservation_expires_and_its_old_block_cannot_write(zk):
     assert 50 <= await seconds_until_free(zk) < 60 + LATE
 
 
-async def test_keeping_reports_no_loss_if_the_retry_enters_after_a_lost_reply(servers, zk, other):
+async def test_keep_raises_no_lock_lost_if_another_client_resumes_the_ticket_after_a_lost_reply(
+    servers, zk, other
+):
     async def retry(dropped):
         await dropped.wait()
         servers.partition(zk)
@@ -325,7 +327,7 @@ async def test_reserve_rejects_a_path_in_use_as_a_semaphore_or_lease(zk, other, 
         assert await other.get_children("/x") == before
 
 
-async def test_a_semaphore_and_a_lease_stay_out_of_a_reserved_path(zk):
+async def test_a_semaphore_or_lease_cannot_be_acquired_at_a_path_that_a_reservation_holds(zk):
     await zk.reserve("/x", 60)
     async with AsyncExitStack() as stack:
         with pytest.raises(ValueError, match="in use as"):
@@ -346,7 +348,9 @@ async def test_a_semaphore_and_a_lease_stay_out_of_a_reserved_path(zk):
         (("/", 5), "root"),
     ],
 )
-async def test_arguments_beyond_a_limit_are_refused(zk, arguments, message):
+async def test_reserve_raises_value_error_for_arguments_outside_their_limits(
+    zk, arguments, message
+):
     with pytest.raises(ValueError, match=message):
         await zk.reserve(*arguments)
 

@@ -318,7 +318,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
-async def test_a_move_that_fails_at_the_last_moment_only_delays_calls(kit, fault):
+async def test_a_server_switch_that_fails_while_requests_are_paused_only_delays_them(kit, fault):
     states = States()
     async with displaced(kit, instruments=[states], release_on_crash=True) as zk:
         await zk.create("/me", ephemeral=True)
@@ -332,7 +332,7 @@ async def test_a_move_that_fails_at_the_last_moment_only_delays_calls(kit, fault
         assert states.names == ["CONNECTED"]
 
 
-async def test_a_client_that_loses_all_servers_during_a_move_reports_away(kit):
+async def test_a_client_that_loses_all_servers_during_a_server_switch_reports_a_disconnect(kit):
     async with displaced(kit) as zk, zk.cache("/") as cache:
         await until_moving(zk)
         kit.partition(zk)

@@ -135,7 +135,9 @@ def test_a_single_server_takes_over_the_data_and_leaves_its_files(source, writte
 
 
 @pytest.mark.zookeeper
-def test_data_in_another_folder_is_refused_with_advice_that_works(written, tmp_path):
+def test_the_container_refuses_to_start_until_its_variables_point_to_the_existing_data(
+    written, tmp_path
+):
     old = Container(tmp_path / "old", written).variables
     theirs = {"ZOOKEEPER_DATA_DIR": "ZOO_DATA_DIR", "ZOOKEEPER_DATA_LOG_DIR": "ZOO_DATA_LOG_DIR"}
     container = Container(tmp_path / "new")
@@ -270,7 +272,7 @@ def test_the_image_is_built_with_the_history_that_names_its_commit():
     assert ".git" not in (DEPLOYMENT.parents[1] / ".dockerignore").read_text().split()
 
 
-def test_the_manifests_gateway_starts_and_passes_its_probes(tmp_path):
+def test_the_http_gateway_of_the_kubernetes_manifest_starts_and_passes_its_probes(tmp_path):
     *_, deployment = yaml.safe_load_all((DEPLOYMENT / "kubernetes.yaml").read_text())
     (pod,) = deployment["spec"]["template"]["spec"]["containers"]
     container = Container(tmp_path)

@@ -219,7 +219,7 @@ def test_anonymous_auth_is_rejected_after_a_login_or_a_watch(served):
         assert (shed(client), client.is_cut) == (REFUSED, True)
 
 
-def test_a_guesser_behind_a_gateway_is_slowed_and_locks_no_other_caller_out(served):
+def test_password_guessing_through_a_gateway_is_throttled_without_locking_out_other_callers(served):
     def caller(login):
         client = gateway(served)
         client.send(OpCode.AUTH, r.AuthRequest(0, "digest", login), xid=-4)

@@ -68,7 +68,9 @@ def test_an_access_change_does_not_disturb_sessions_that_keep_their_rights():
 
 @pytest.mark.parametrize("mode", ["closed", "warn"])
 @pytest.mark.parametrize("has", ["znode", "watch"])
-def test_a_watch_or_ephemeral_without_a_grant_is_blocked_if_closed_and_counted_if_warn(mode, has):
+def test_an_unauthorized_watch_or_ephemeral_blocks_its_session_in_closed_but_not_warn_mode(
+    mode, has
+):
     company = Company("open")
     stranger = company.client(None, holds="/shop/lock" if has == "znode" else None)
     if has == "watch":

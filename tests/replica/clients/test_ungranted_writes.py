@@ -87,7 +87,7 @@ def test_all_connections_writing_without_a_grant_share_one_rate_limit():
     assert len(clients) <= company.machine.zxid - before <= 2 * 50 + len(clients)
 
 
-def test_long_writes_wait_longer_but_at_most_a_quarter_of_the_session_timeout():
+def test_a_large_unauthorized_write_is_delayed_by_at_most_a_quarter_of_the_session_timeout():
     company = Company()
     client = company.client()
     flood(client, 4, data=bytes(900_000))

@@ -160,13 +160,13 @@ def test_a_voter_that_reaches_only_the_leader_is_not_chosen_as_successor():
     assert ensemble.moves == 1
 
 
-def test_a_stopping_replica_is_no_successor():
+def test_leadership_is_not_transferred_to_a_replica_that_is_shutting_down():
     ensemble = Sites(preferred="A")
     ensemble[1].replica.announce_stop()
     assert ensemble.stays()
 
 
-def test_a_replica_whose_disk_hangs_is_no_successor():
+def test_leadership_is_not_transferred_to_a_replica_whose_disk_hangs():
     ensemble = Sites(preferred="A")
     with ensemble.stuck_disk(1):
         ensemble.commit()

@@ -100,7 +100,7 @@ def test_an_idle_pair_probes_every_five_seconds():
     assert pair.probes == 3 + 20
 
 
-def test_an_older_release_gets_no_probe():
+def test_a_peer_that_runs_an_older_version_is_sent_no_round_trip_probe():
     pair = Pair()
     pair.ends[0].link.level = SITES_LEVEL - 1
     assert pair.run(10, 40) == {None}

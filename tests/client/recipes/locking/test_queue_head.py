@@ -61,7 +61,7 @@ async def test_an_election_observer_reports_a_reservation_as_leader_only_once_gr
         assert (await anext(leaders)).data == b"elected"
 
 
-async def test_a_waiter_that_leaves_after_its_znode_was_read_is_no_holder(zk):
+async def test_a_waiter_cancelled_after_its_znode_was_read_is_not_reported_as_the_holder(zk):
     key = await first_and_waiting(zk, "/x", "a")
     path = key.paths[0]
     stat = await zk.exists(path)
