@@ -1,4 +1,4 @@
-"""Clients that always prefer another replica, so that a run of a few seconds has many moves."""
+"""Makes clients switch replicas constantly, so that a short simulation covers many switches."""
 
 import random
 from collections import Counter
@@ -13,7 +13,7 @@ from coord.client._requests import returning
 class RestlessServers(NearServers):
     """Always recommends moving to another replica, even one that is down or has no leader."""
 
-    is_displaced = True
+    may_have_better_server = True
 
     def __init__(self, config, open_stream, counts: Counter) -> None:
         async def resolve(host, port):

@@ -134,7 +134,7 @@ class Connection(Outbox):
         """Local: only this replica knows the session. For read-only service see `admission`."""
         self.releases_on_crash = False
         """Whether an orderly close by the client ends the session: see `release_on_crash`."""
-        self.is_barred = False
+        self.is_revoked = False
         """Whether a right that the session needs was revoked. If so, closing the connection bars
         the session: it can then neither write nor be resumed."""
         self.introduction = b""
@@ -193,13 +193,16 @@ class Connection(Outbox):
         access = grant.access
         if access.serves(rights_of(access, self.caller), grant.path, grant.right):
             return True
-        self.bar()
+        self.close_as_revoked()
         return False
 
-    def bar(self, fault: str = LOST_WATCH) -> None:
-        """Stop replying and close the connection. `revocation` then blocks the session for good."""
+    def close_as_revoked(self, fault: str = LOST_WATCH) -> None:
+        """Stop replying and close the connection, because the client has lost a right.
+
+        `revocation` then bars the session: it can neither write nor be resumed.
+        """
         if not self.ending:
-            self.is_barred = True
+            self.is_revoked = True
             self.drop_parked()
             self.finish(fault)
 
@@ -471,7 +474,9 @@ class SessionActivity:
     def attach(self, session_id: int, attachment: int) -> None:
         """Note a session's new attachment, and cut its older connection."""
         self.attached.add(session_id)
-        if attachment != BARRED:  # a barred session's last ping must still be reported
+        # If the session's access was revoked, its last ping must still be reported to the leader,
+        # so that it does not expire early.
+        if attachment != BARRED:
             self.heard.discard(session_id)
         connection = self.connections.get(session_id)
         if connection is None:

@@ -615,7 +615,7 @@ class Clients:
 
     @property
     def are_waiting(self) -> bool:
-        """Whether a client waits for its session or its turn, or a session waits to be ended."""
+        """Whether work is queued: delayed requests, or sessions to be opened, checked or ended."""
         if self.machine.access.is_used and self.revocation.has_work(self.machine):
             return True
         return bool(self.back_pressure.waiting or self._unadmitted or self._crashed)
@@ -713,7 +713,7 @@ def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
 def _close_without_watches(connection: Connection, error: ZooKeeperError) -> None:
     """Close the connection: clients ignore a setWatches error, and would await events in vain."""
     if isinstance(error, NoAuth):
-        connection.bar()
+        connection.close_as_revoked()
     elif isinstance(error, QuotaExceeded):
         connection.finish(
             "after reconnecting, it restores more watches than one connection may have; it should"

@@ -81,7 +81,7 @@ async def test_in_one_site_a_client_opens_only_one_connection(autojump_clock):
     network = Network(a=1, b=2, c=3)
     servers = network.client()
     first = await network.reach(servers)
-    assert not servers.is_displaced
+    assert not servers.may_have_better_server
     assert await move(servers) is None
     assert network.dialed == [first]
 
@@ -110,7 +110,7 @@ async def test_a_client_reconnects_near_and_returns_to_its_first_choice(autojump
         assert {first, await network.reach(servers)} == {"a", "b"}
         assert await move(servers) == first
         await move(servers)
-        assert not servers.is_displaced
+        assert not servers.may_have_better_server
         network.dialed.clear()
         servers.worked()
         assert [await network.reach(servers)] == network.dialed, "it does not race again"
@@ -126,7 +126,7 @@ async def test_a_client_finds_a_near_server_that_was_down(autojump_clock, names,
         assert await move(servers) is None
         network.round_trips_ms["near"] = 1
         assert await move(servers) == "near"
-        assert not servers.is_displaced
+        assert not servers.may_have_better_server
         assert not network.open
 
 
@@ -148,7 +148,9 @@ async def test_a_near_server_is_chosen_despite_one_slow_measurement(autojump_clo
         assert (await move(servers) or first) == "near"
 
 
-async def test_srv_priorities_go_before_distance(autojump_clock):
+async def test_dns_srv_priority_takes_precedence_over_latency_when_choosing_a_server(
+    autojump_clock,
+):
     network = Network(spare=1, far=80, nearer=40)
     distances = Distances(network.resolve, network.connect)
     distances.consider({("spare", 1): 20, ("far", 1): 10, ("nearer", 1): 10})
@@ -162,7 +164,7 @@ async def test_an_unserved_ipv6_address_is_not_probed_again_if_ipv4_works(autoju
     network = Network(**{"::1": REFUSING, "127.0.0.1": 1})
     for _ in range(CLIENTS):
         await network.reach(servers := network.client("all"))
-        assert not servers.is_displaced
+        assert not servers.may_have_better_server
 
 
 async def test_cancelling_the_parallel_dial_leaves_no_connection_open(autojump_clock):
@@ -184,7 +186,7 @@ async def test_a_timeout_during_dns_lookup_names_the_servers(autojump_clock):
     assert servers.why == "a:1: no answer yet"
 
 
-async def test_a_setting_or_a_custom_open_stream_restores_the_random_choice():
+async def test_prefer_near_false_or_a_custom_open_stream_disables_choosing_servers_by_latency():
     assert isinstance(servers_for(ClientConfig("a,b"), open_any), NearServers)
     for hosts, open_stream in ("a,b?prefer_near=false", open_any), ("a,b", trio.open_tcp_stream):
         assert not isinstance(servers_for(ClientConfig.of(hosts), open_stream), NearServers)

@@ -24,7 +24,7 @@ MINUTE = 12
 
 
 class Displaced(NearServers):
-    """Connects to FAR, and names NEAR as better."""
+    """A server list that connects to the replica FAR, and then recommends a switch to NEAR."""
 
     def __init__(self, _config, open_stream) -> None:
         async def resolve(*address):
@@ -36,7 +36,7 @@ class Displaced(NearServers):
         super().__init__((FAR,), open_stream, Distances(resolve, connect))
 
     @property
-    def is_displaced(self):
+    def may_have_better_server(self):
         return self.reached != NEAR
 
     async def better(self):
@@ -44,7 +44,7 @@ class Displaced(NearServers):
 
 
 class OneName(NearServers):
-    """Ranks the replicas as real clients do. One name has the addresses of all of them."""
+    """A real server list, for one host name that resolves to the addresses of all replicas."""
 
     def __init__(self, open_stream, round_trips_ms) -> None:
         async def resolve(*_address):
@@ -318,7 +318,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
-async def test_a_move_that_fails_at_the_last_moment_only_delays_calls(kit, fault):
+async def test_a_server_switch_that_fails_while_requests_are_paused_only_delays_them(kit, fault):
     states = States()
     async with displaced(kit, instruments=[states], release_on_crash=True) as zk:
         await zk.create("/me", ephemeral=True)
@@ -332,7 +332,7 @@ async def test_a_move_that_fails_at_the_last_moment_only_delays_calls(kit, fault
         assert states.names == ["CONNECTED"]
 
 
-async def test_a_client_that_loses_all_servers_during_a_move_reports_away(kit):
+async def test_a_client_that_loses_all_servers_during_a_server_switch_reports_a_disconnect(kit):
     async with displaced(kit) as zk, zk.cache("/") as cache:
         await until_moving(zk)
         kit.partition(zk)

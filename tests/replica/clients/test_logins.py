@@ -68,7 +68,7 @@ def test_after_a_wrong_password_a_correct_login_and_the_requests_behind_it_are_d
 def test_the_login_delay_applies_per_host_and_expires_after_a_minute(served):
     logging_in(served, b"wrong")
     assert logging_in(served, b"right", "10.0.0.2").replies() == OK
-    served.pass_time(logins.FORGIVEN_MS + 1, is_led=True)
+    served.pass_time(logins.RESET_AFTER_MS + 1, is_led=True)
     assert logging_in(served, b"right").replies() == OK
 
 
@@ -219,7 +219,7 @@ def test_anonymous_auth_is_rejected_after_a_login_or_a_watch(served):
         assert (shed(client), client.is_cut) == (REFUSED, True)
 
 
-def test_a_guesser_behind_a_gateway_is_slowed_and_locks_no_other_caller_out(served):
+def test_password_guessing_through_a_gateway_is_throttled_without_locking_out_other_callers(served):
     def caller(login):
         client = gateway(served)
         client.send(OpCode.AUTH, r.AuthRequest(0, "digest", login), xid=-4)

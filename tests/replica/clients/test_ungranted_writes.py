@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.replica.clients.ungranted_writes import FORGIVEN_MS
+from coord.replica.clients.ungranted_writes import RESET_AFTER_MS
 from coord.wire import requests as r
 from coord.wire.errors import NoAuth
 from coord.wire.multi import MultiOperation, MultiRequest
@@ -87,7 +87,7 @@ def test_all_connections_writing_without_a_grant_share_one_rate_limit():
     assert len(clients) <= company.machine.zxid - before <= 2 * 50 + len(clients)
 
 
-def test_long_writes_wait_longer_but_at_most_a_quarter_of_the_session_timeout():
+def test_a_large_unauthorized_write_is_delayed_by_at_most_a_quarter_of_the_session_timeout():
     company = Company()
     client = company.client()
     flood(client, 4, data=bytes(900_000))
@@ -128,7 +128,7 @@ def test_occasional_writes_without_a_grant_are_not_throttled():
         flood(client, FREE)
         flood(client, 100, "/shop")
         assert not client.connection.parked
-        company.run(FORGIVEN_MS + 100, client)
+        company.run(RESET_AFTER_MS + 100, client)
 
 
 def test_ensure_path_and_the_status_reports_of_config_readers_are_not_throttled():
