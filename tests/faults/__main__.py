@@ -15,7 +15,7 @@ storage, sessions, access and locks:
 writes the id of the first test that fails into the list.
 
 A fault is found if the test fails or hangs with it, and passes without it. An error at import or
-collection does not count. The exit status is 0 if all faults are found.
+collection does not count, nor does a NameError. The exit status is 0 if all faults are found.
 """
 
 import argparse

@@ -34,6 +34,8 @@ OPTIONS = ["-x", "-n0", "--assert=plain", "--tb=short", "-p", "no:cacheprovider"
 MEMORY_BYTES = 3 << 30
 """The memory limit of a test run, because faulty code may allocate in an endless loop."""
 STARTUP_S = 120.0
+UNDEFINED_NAME = re.compile(r"NameError: name '\w+' is not defined")
+"""A fault whose `new` text uses a name that the module no longer has would fail any test."""
 
 
 class TrialReporter:
@@ -70,7 +72,9 @@ class TrialReporter:
         self._parent.send(("started", nodeid))
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if report.failed or (report.passed and report.when == "call"):
+        if report.failed and (undefined := UNDEFINED_NAME.search(report.longreprtext)):
+            self._parent.send(("error", undefined[0]))
+        elif report.failed or (report.passed and report.when == "call"):
             self._parent.send((report.outcome, report.nodeid))
 
 

@@ -24,6 +24,7 @@ FAULTS = [
     ("UNUSED = 1", "UNUSED = 2", "tests/test_limits.py::test_child", "SURVIVED"),
     ("UNUSED = 1", "1 / 0", "tests/test_limits.py::test_small", "ERROR"),
     ("LIMIT", "MOST", "tests/test_limits.py::test_small", "ERROR"),
+    ("<= LIMIT", "<= RENAMED", "tests/test_limits.py::test_small", "ERROR"),
     ("= 3", "= 4", "tests/test_limits.py::test_broken", "ERROR"),
 ]
 HANG = ("return size", "while size: size", "tests/test_limits.py::test_small", "found")
