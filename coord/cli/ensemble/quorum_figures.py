@@ -72,6 +72,8 @@ def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assump
         f"slack: {analysis.slack} (this many disks may lose their data, and the quorums still"
         " overlap)"
     )
+    if system.replicates_fast is not None:
+        console.print("the slack does not cover writes that a fast quorum has committed")
     for line in _without_leader(system, analysis):
         console.print(line)
     failover = (

@@ -78,11 +78,13 @@ class Analysis:
     downtime_min: float
     """Minutes a year without service, if replicas fail independently and no site is lost."""
     sites: tuple[SiteFigures, ...] = ()
+    fast_copies: int | None = None
+    """The size of the system's smallest fast quorum; None without the fast path."""
 
     @property
     def copies(self) -> int:
         """The least number of replicas that hold an entry when it is committed."""
-        return self.replication.smallest
+        return min(self.replication.smallest, self.fast_copies or self.voters)
 
 
 def analyse(system: QuorumSystem, assumptions: Assumptions) -> Analysis:
@@ -129,7 +131,15 @@ def analyse(system: QuorumSystem, assumptions: Assumptions) -> Analysis:
         failover_wait=failover_wait,
         downtime_min=down * MINUTES_A_YEAR,
         sites=site_figures(system, assumptions.site_of, delays),
+        fast_copies=_smallest_fast_quorum(system),
     )
+
+
+def _smallest_fast_quorum(system: QuorumSystem) -> int | None:
+    fast = system.replicates_fast
+    if fast is None:
+        return None
+    return min(map(sum, Classes(system, (fast,)).sufficient(fast)))
 
 
 def _side(classes: Classes, expression: Expression, p: float) -> Side:

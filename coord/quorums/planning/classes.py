@@ -26,8 +26,9 @@ class TooLargeError(Exception):
 class Classes:
     """The voters of a system in classes."""
 
-    def __init__(self, system: QuorumSystem) -> None:
-        sides = (system.elects, system.replicates)
+    def __init__(self, system: QuorumSystem, sides: tuple[Expression, ...] = ()) -> None:
+        """Group voters that are interchangeable in `sides`; by default election and replication."""
+        sides = sides or (system.elects, system.replicates)
         canonical = [_canonical(side, {}) for side in sides]
         classes: list[list[int]] = []
         for voter in system.members:

@@ -51,6 +51,13 @@ def test_a_legal_system_is_accepted_with_its_figures():
     assert found["replication"]["quorums"] == 120
 
 
+@pytest.mark.parametrize(("text", "copies"), [("simple L=5 R=4 F=3", 3), ("simple L=4 R=2 F=4", 2)])
+def test_copies_at_commit_is_the_smaller_of_the_replication_and_the_fast_quorum(text, copies):
+    printed = run("check", text, "--replicas", "5")
+    assert f"copies at commit: {copies}" in printed
+    assert "the slack does not cover writes that a fast quorum has committed" in printed
+
+
 @pytest.mark.parametrize(
     ("text", "count"),
     [
