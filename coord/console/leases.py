@@ -16,9 +16,10 @@ from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.permissions import SUPER
 from coord.state.store import Store
+from coord.wire.locks.names import KAZOO_LEASE
 from coord.wire.locks.stored_names import is_term
 
-KAZOOS: Final = b"lease_holder"
+KAZOOS: Final = KAZOO_LEASE.encode()
 """The child in which kazoo's NonBlockingLease keeps its term."""
 LEASES_MAX: Final = 50_000
 PATH_BYTES_MAX: Final = 4096

@@ -19,9 +19,10 @@ import json
 from coord.client._requests.calls import Calls
 from coord.client.recipes._writes import multi
 from coord.client.znodes import Znode
+from coord.wire.locks.names import KAZOO_LEASE
 from coord.wire.multi import MultiOperation
 
-NAME = "lease_holder"
+NAME = KAZOO_LEASE
 
 SKEW_SECONDS = 1.0
 """How far the servers' clocks may differ. Contenders wait this much longer."""

@@ -28,10 +28,10 @@ from coord.publishing.notes import Note
 from coord.publishing.reverts.releases import changes_of, writes_in
 from coord.publishing.reverts.subtree_revert import ChangedZnode
 from coord.state.record import NodeKind
+from coord.wire.locks.names import KAZOO_LEASE, TERM
 
-_TERM: Final = "term-[0-9a-f]{32}"
-_is_term: Final = re.compile(f".*/{_TERM}").fullmatch
-_lease_part: Final = re.compile(f"(.*)/(?:{_TERM}|clock|lease_holder)").fullmatch
+_is_term: Final = re.compile(f".*/{TERM.pattern}").fullmatch
+_lease_part: Final = re.compile(f"(.*)/(?:{TERM.pattern}|clock|{KAZOO_LEASE})").fullmatch
 
 Folders = dict[tuple[str, int], set[int]]
 """Maps the path and czxid of a lock's folder to the sessions that are known to have used it."""
@@ -137,7 +137,7 @@ def _shows_lease(change: ZnodeChange) -> bool:
 
 def _names_holder(path: str, version: ZnodeVersion | None) -> bool:
     """Return whether a znode records a lease's holder. kazoo's lease writes no other znode."""
-    if version is None or not path.endswith("/lease_holder"):
+    if version is None or not path.endswith(f"/{KAZOO_LEASE}"):
         return False
     return version.is_forgotten or b'"holder"' in version.data
 

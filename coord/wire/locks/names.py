@@ -58,6 +58,8 @@ _UUID4 = re.compile("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
 
 TERM = re.compile("term-[0-9a-f]{32}")
 """The name of the znode that stands for the current holder of a lease."""
+KAZOO_LEASE = "lease_holder"
+"""The name of the znode in which kazoo's NonBlockingLease records its holder."""
 
 _OF_A_HOLD = re.compile(
     f"/{OURS}(-|__)"  # contenders and permits
