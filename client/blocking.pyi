@@ -865,6 +865,9 @@ class Client(Operations):
         unless `seconds` is above 0 or while a semaphore is held at this path, and RuntimeError for
         a task that would wait for its own lease.
 
+        A lease can get a second holder if the servers' time of day jumps ahead. `reserve` does not
+        depend on the time of day.
+
         path: the lease's own znode; other data in it are replaced.
         data: what others see of the holder."""
 

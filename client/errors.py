@@ -240,9 +240,9 @@ class LockLost(PicklableError):
         except LockLost as lost:
             print(lost.path, lost.token, lost.reason)
 
-    The body was cancelled. Its last writes may have overlapped with the next holder's: `held.token`
-    and `held.guard()` protect against that. A task that uses a hold after its block has ended gets
-    this error too.
+    An async body was cancelled; a thread's body may have run on after the loss. Its last writes may
+    have overlapped with the next holder's: `held.token` and `held.guard()` protect against that. A
+    task that uses a hold after its block has ended gets this error too.
     """
 
     def __init__(self, path: str, token: int, reason: str) -> None:

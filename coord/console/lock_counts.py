@@ -1,7 +1,7 @@
 """Counts the holders and waiters of all locks, elections, semaphores and leases, in short steps.
 
-Most queues have one holder, so the number of their contenders says it all, and a scan of the
-ephemeral znodes gives that number. Only shared locks, semaphores, leases and the locks for which a
+Most queues have one holder, so the number of contenders also gives the number of waiters. A scan of
+the ephemeral znodes counts them. Only shared locks, semaphores, leases and the locks for which a
 reservation waits are read from the tree.
 """
 

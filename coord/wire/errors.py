@@ -100,7 +100,7 @@ class NoNode(ZooKeeperError):
 
 
 class NoAuth(ZooKeeperError):
-    """The znode's ACL does not allow this client the operation."""
+    """The znode's ACL does not allow this client the operation, or its user lacks a grant."""
 
     code = -102
     lacks_login = False

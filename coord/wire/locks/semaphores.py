@@ -62,7 +62,8 @@ def guesses(parent: str) -> Iterator[SemaphorePlace]:
 def is_permit_pending(permit: tuple[int, int], first_waiter: tuple[int, int]) -> bool:
     """Whether the newest permit of a Curator semaphore belongs to a client that is still waiting.
 
-    Curator takes the door lock, creates its permit, and releases the door only once there is room.
+    Curator takes the semaphore's internal lock (the *door*), and creates its permit znode. It
+    releases that lock only once the permits are within the limit.
     Each argument is the ephemeral owner and the czxid of a znode.
     """
     permit_session, permit_czxid = permit
