@@ -31,7 +31,7 @@ def one_replica_skips_the_check_of_reads(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_watch_outlives_its_grant(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Connection, "bar", lambda *_args: None)
+    patch.setattr(Connection, "close_as_revoked", lambda *_args: None)
     patch.setattr(Connection, "keeps_right", lambda *_args: True)
 
 
