@@ -60,7 +60,7 @@ class Host:
                 self.world.trace(found, self.id, self.disk.last_index)
             if self.disk.hidden and self.world.voters == 1:
                 raise DamagedEntry(self.disk.last_index + 1)
-            self.life = Life(self)
+            self.life = self.world.life_class(self)
         except (Crash, StorageError) as error:
             self.disk.crash(self.world.random)
             if isinstance(error, StorageError):

@@ -22,6 +22,7 @@ from tests.simulation.device import Devices
 from tests.simulation.history import ObservedHistory
 from tests.simulation.host import Host
 from tests.simulation.invariants import Invariants
+from tests.simulation.life import Life
 from tests.simulation.network import SimulatedNetwork
 from tests.simulation.plan import Faults, Plan
 from tests.simulation.warden import TEAMS, Warden
@@ -40,6 +41,8 @@ class World:
     settings = Settings(FORMAT_LEVEL, bytes(32), bytes(16), digest_id(CREDENTIAL), False)
     """What the ensemble is founded with."""
     devices: Devices
+    life_class = Life
+    network_class = SimulatedNetwork
 
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
         self.plan = plan
@@ -61,7 +64,7 @@ class World:
         # With access control, put the lock in a subtree for which teams get grants.
         lock = f"/b{LOCK}" if plan.faults.access else LOCK
         self.workload = Workload(self.random, syncs=1 if plan.is_fast else 6, lock=lock)
-        self.network = SimulatedNetwork(self)
+        self.network = self.network_class(self)
         self.answered = 0
         self.pipes_made = 0
         self.hosts = {number: Host(self, number) for number in plan.replicas}
