@@ -1,8 +1,9 @@
-"""What the kernel knows of a TCP connection: its ends, its round trip, and how it has ended."""
+"""What the kernel knows of a TCP connection: its ends, round trip and losses, and its state."""
 
 import ipaddress
 import os
 import socket
+import struct
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,6 +15,8 @@ CLOSE_WAIT: Final = b"\x08"
 """The other side has closed in order (FIN), and no reset has followed. Linux's numbers."""
 _ROUND_TRIP: Final = slice(68, 72)
 """Where Linux's `tcp_info` has `tcpi_rtt`, in microseconds."""
+_PACKETS: Final = struct.Struct("=100xI52xI56xI")
+"""`tcpi_total_retrans`, `tcpi_data_segs_out` and `tcpi_dsack_dups`; the last since Linux 4.19."""
 
 
 def state_of(sock: socket.socket) -> bytes:
@@ -24,6 +27,18 @@ def state_of(sock: socket.socket) -> bytes:
 def round_trip_of(sock: "trio.socket.SocketType") -> float:
     """Return the round trip in seconds; 0 if the system does not tell."""
     return int.from_bytes(_info_of(sock, _ROUND_TRIP.stop)[_ROUND_TRIP], sys.byteorder) / 1e6
+
+
+def packets_of(sock: socket.socket) -> tuple[int, int] | None:
+    """Return how many packets with data were sent, and how many lost; None if that is unknown.
+
+    A packet counts as lost if it was retransmitted, unless the receiver has reported a duplicate.
+    """
+    info = _info_of(sock, _PACKETS.size)
+    if len(info) < _PACKETS.size:
+        return None
+    retransmitted, sent, duplicates = _PACKETS.unpack(info)
+    return (sent, retransmitted - duplicates) if sent else None  # some sandboxes report only zeros
 
 
 def _info_of(sock: "socket.socket | trio.socket.SocketType", size: int) -> bytes:

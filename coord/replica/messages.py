@@ -295,6 +295,11 @@ class Probe:
     TAG = 147
     sent_ms: jute.Long
     measured: jute.Items[RoundTrip]
+    pause_ms: jute.AddedLong = 0
+    """For how long from now the receiver holds back its writes (`quiet_probes`); 0: no change."""
+    links: jute.Rest = b""
+    """Two bytes for each peer that the sender hears: its id, and the link's `Loss`. Older releases
+    send none."""
 
 
 @record
@@ -308,6 +313,8 @@ class ProbeReply:
     is_loaded: jute.Bool
     """Whether the probe or this reply may have been queued behind other traffic on the link."""
     measured: jute.Items[RoundTrip]
+    links: jute.Rest = b""
+    """As in a Probe."""
 
 
 @record

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from coord.driver.net.sockets import NOT_SENT_BYTES, limit_silence, limit_unsent
-from coord.host.tcp import ends_of
+from coord.host.tcp import ends_of, packets_of
 from tests.support.systems.stubs import LIKE
 
 CLIENT = ("10.0.0.1", 40000)
@@ -61,3 +61,20 @@ def test_tcp_user_timeout_is_set_even_if_python_lacks_its_constant(monkeypatch):
     with socket.socket() as sock:
         limit_silence(sock, 10_000)
         assert sock.getsockopt(socket.IPPROTO_TCP, number) == 10_000
+
+
+@pytest.mark.skipif(sys.platform != "linux" or LIKE in os.environ, reason="only Linux counts them")
+def test_the_packets_of_a_connection_are_counted_until_it_is_closed():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as client,
+        listener.accept()[0] as server,
+    ):
+        for _ in range(7):
+            client.send(b"?")
+            server.send(server.recv(1))
+            client.recv(1)
+        sent, lost = packets_of(client)
+        assert sent - lost >= 7
+        assert 0 <= lost < 7
+    assert packets_of(client) is None

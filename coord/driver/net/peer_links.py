@@ -1,6 +1,7 @@
 """Sends and receives frames between replicas. A frame is a 4-byte length and a message."""
 
 from collections.abc import Callable
+from functools import partial
 from struct import Struct
 from typing import Final
 
@@ -10,7 +11,8 @@ from librt.strings import BytesWriter, write_i32_be
 from coord.driver.net.buffers import SEND_BYTES, receive, send_buffer_of
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import BROKEN, READ, WRITE
-from coord.driver.net.tls import Stream
+from coord.driver.net.tls import Stream, TlsSocket
+from coord.host.tcp import packets_of
 from coord.replica.messages import PeerMessageError
 from coord.replica.peers.links import Link
 from coord.wire.frames import FrameBuffer, FrameError
@@ -60,6 +62,9 @@ class PeerSocket(Handler):
     def start(self, link: Link) -> None:
         """Begin to receive for this link."""
         self.link = link
+        stream = self._socket
+        plain = stream.socket if isinstance(stream, TlsSocket) else stream
+        link.count_packets = partial(packets_of, plain)
         self._poller.add(self._socket.fileno(), self, READ)
 
     @property

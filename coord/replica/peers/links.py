@@ -95,12 +95,19 @@ def _keep(_link: "Link") -> None:
     """Ignore a silent link: the default, for a driver without sockets."""
 
 
+def _uncounted() -> tuple[int, int] | None:
+    """Count no packets: the default, for a driver without sockets."""
+    return None
+
+
 class Link:
     """One connection between two replicas."""
 
     def __init__(self, transport: LinkTransport, peer: int, on_silence: OnSilence = _keep) -> None:
         self.transport = transport
         self.on_silence = on_silence
+        self.count_packets: Callable[[], tuple[int, int] | None] = _uncounted
+        """Returns how many packets this end has sent, and how many of them were lost."""
         self.peer = peer
         """The peer's replica id; 0 until its Hello."""
         self.dialed = peer != 0
