@@ -187,7 +187,7 @@ class Server:
             self.warn(line)
         disk_space = resources.DiskSpace(self._storage, self.replica.disk_reserve)
         disk_space.measure()
-        nursery.start_soon(self._end_on_signal, signals, listeners)
+        nursery.start_soon(self._end_on_signal, signals)
         for task in (lifecycle.warm_up, self._create_write_ahead_file, reporter.watch_certificates):
             nursery.start_soon(task)
         chores = Chores(
@@ -272,11 +272,9 @@ class Server:
                     await trio.to_thread.run_sync(self._storage.write_ahead)
                     return
 
-    async def _end_on_signal(self, signals: AsyncIterator[int], listeners: Listeners) -> None:
+    async def _end_on_signal(self, signals: AsyncIterator[int]) -> None:
         self._monitoring.reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
-        await lifecycle.prepare_stop(
-            self.replica, listeners.close_client_ports, self._flush_and_wake, self.tell, signals
-        )
+        await lifecycle.prepare_stop(self.replica, self._flush_and_wake, self.tell, signals)
         self.loop.stop()
 
     def _flush_and_wake(self) -> None:

@@ -5,14 +5,19 @@ Rules:
 1. A replica drains only if it has at least CLIENTS_MIN connections, and only while the other
    replicas can serve without it. Replicas that are stopping too do not count, so an ensemble that
    is stopped as a whole does not wait.
-2. Owners of ephemeral znodes move first: they may hold locks, and the other replicas are not yet
-   busy. Local sessions move last, because they cannot be resumed elsewhere.
+2. Owners of ephemeral znodes move last. They may hold locks, and one that can reach no other
+   replica should lose its connection only once. Local sessions move just before them, because they
+   cannot be resumed elsewhere.
 3. A client is served as usual until its turn. Then the replica stops reading from it, answers the
    requests that it has already read, and closes the connection. It waits REPLIES_MS at most.
 4. Clients move only while another replica leads, because resuming a session is a write. If this
    replica wins an election that began before the signal, it resigns.
 5. A drain ends no session. The replica closes the whole socket, so it never sees the client's own
    close, which `release_on_crash` would take for a crash.
+6. The client ports stay open, because a client may be unable to reach another replica. A client
+   that asks to resume its session is turned away once, so that it tries the others. If it comes
+   again, it is served until the process ends. A client that returns over RETURN_MS after its turn
+   is served at once: it has tried the others, or it pauses too long to be turned away.
 """
 
 from collections import deque
@@ -32,6 +37,8 @@ process."""
 REPLIES_MS: Final = 400
 GAP_MS_MAX: Final = 5
 """The longest pause between closing two connections, so that few clients drain quickly."""
+RETURN_MS: Final = 500
+"""Java's client pauses for 1 to 2 s before it dials the same server again."""
 
 
 def should_drain(replica: Replica) -> bool:
@@ -57,6 +64,7 @@ class Drain:
     """The connections that a stopping replica has yet to close. The caller passes the time."""
 
     def __init__(self, replica: Replica, now_ms: int) -> None:
+        """Begin the drain. From now on it also decides who may resume a session here."""
         self._replica = replica
         store = replica.machine.store
         self._waiting = deque(
@@ -66,6 +74,18 @@ class Drain:
         """The connections that only await their last replies, each with the time to abort it."""
         self._turn_ms = float(now_ms)
         self._deadline_ms = now_ms + DRAIN_MS
+        self._now_ms = now_ms
+        self._admitted_from_ms: dict[int, int] = {}
+        """By session: from when its client may resume it here (rule 6)."""
+        replica.clients.admission.turns_away = self.turns_away
+
+    def turns_away(self, session_id: int) -> bool:
+        """Whether a client that asks for this session must try other replicas first (rule 6)."""
+        admitted_from_ms = self._admitted_from_ms.get(session_id)
+        if not session_id or (admitted_from_ms is not None and self._now_ms >= admitted_from_ms):
+            return False
+        self._admitted_from_ms[session_id] = self._now_ms
+        return True
 
     def is_over(self, now_ms: int) -> bool:
         """Whether all connections are closed, or waiting longer would not help their clients."""
@@ -74,6 +94,7 @@ class Drain:
 
     def step(self, now_ms: int) -> None:
         """Close the connections that are due. The caller then flushes the sockets."""
+        self._now_ms = now_ms
         node = self._replica.node
         if node.established and node.leader != self._replica.id:
             self._take_turns(now_ms)
@@ -100,11 +121,12 @@ class Drain:
                 self._replica.clients.back_pressure.check(connection)
                 connection.wake()
                 self._closing[connection] = now_ms + REPLIES_MS
+                self._admitted_from_ms[connection.session_id] = now_ms + RETURN_MS
                 self._turn_ms += gap_ms
 
 
 def _drain_order(connection: Connection, store: Store) -> tuple[bool, bool, int]:
-    """Return the key for the drain order: owners of ephemeral znodes first, local sessions last."""
+    """Return the key for the drain order (rule 2)."""
     session_id = connection.session_id
-    owns_nothing = next(store.rows(Table.EPHEMERALS, number_key(session_id), b""), None) is None
-    return owns_nothing, connection.is_local, session_id
+    is_owner = next(store.rows(Table.EPHEMERALS, number_key(session_id), b""), None) is not None
+    return is_owner, connection.is_local, session_id

@@ -118,7 +118,6 @@ async def before_a_signal(
 
 async def prepare_stop(
     replica: Replica,
-    close_client_ports: Callable[[], None],
     hurry: Callable[[], None],
     tell: Callable[[Line], None],
     signals: AsyncIterator[int],
@@ -127,8 +126,6 @@ async def prepare_stop(
     replica.announce_stop()
     hurry()
     drains = should_drain(replica)
-    if drains:
-        close_client_ports()
     if await hand_over(replica, hurry, tell, signals) and drains:
         await _drain(replica, hurry, tell, signals)
 

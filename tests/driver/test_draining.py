@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 import trio
 
-from coord.driver.draining import CLIENTS_MIN, REPLIES_MS, Drain
+from coord.driver.draining import CLIENTS_MIN, REPLIES_MS, RETURN_MS, Drain
 from coord.driver.lifecycle import prepare_stop
 from coord.state.genesis import STOPPING_LEVEL
 from coord.status.admin_pages import page
@@ -36,7 +36,6 @@ class Stop:
         for client in self.clients:
             client.welcome()
         self.signal, self._signals = trio.open_memory_channel(1)
-        self.accepts = True
         self.closed_ms = {}
         self.replies = {}
         self.lines = []
@@ -44,14 +43,9 @@ class Stop:
 
     async def run(self):
         self._begun_ms = self.ensemble.now_ms
-        await prepare_stop(
-            self.replica, self._close_ports, self._flush, self.lines.append, self._signals
-        )
+        await prepare_stop(self.replica, self._flush, self.lines.append, self._signals)
         self.took_ms = self.ensemble.now_ms - self._begun_ms
         self.ensemble.stop(self.number)
-
-    def _close_ports(self):
-        self.accepts = False
 
     def _flush(self):
         for client in self.clients:
@@ -83,7 +77,6 @@ async def test_a_drain_closes_client_connections_evenly_within_five_seconds(clie
     ensemble = led()
     stop = Stop(ensemble, ensemble.followers[0], clients)
     await terminate(stop)
-    assert not stop.accepts
     assert len(stop.closed_ms) == clients
     assert stop.took_ms == pytest.approx(spread_ms, abs=50)
     fifths = Counter(5 * at_ms // spread_ms for at_ms in stop.closed_ms.values())
@@ -92,7 +85,7 @@ async def test_a_drain_closes_client_connections_evenly_within_five_seconds(clie
 
 
 @pytest.mark.parametrize("has_local_sessions", [False, True])
-async def test_a_drain_disconnects_owners_of_ephemeral_znodes_first(has_local_sessions):
+async def test_a_drain_disconnects_owners_of_ephemeral_znodes_last(has_local_sessions):
     ensemble = led(has_local_sessions=has_local_sessions)
     stop = Stop(ensemble, ensemble.followers[0])
     owners = stop.clients[9::10]
@@ -100,8 +93,41 @@ async def test_a_drain_disconnects_owners_of_ephemeral_znodes_first(has_local_se
         owner.create(f"/lock{number}", flags=CreateFlag.EPHEMERAL)
     ensemble.run(200)
     await terminate(stop)
-    last_owner_ms = max(stop.closed_ms.pop(owner) for owner in owners)
-    assert last_owner_ms <= min(stop.closed_ms.values())
+    first_owner_ms = min(stop.closed_ms.pop(owner) for owner in owners)
+    assert first_owner_ms >= max(stop.closed_ms.values())
+
+
+@pytest.mark.parametrize(("away_ms", "refusals"), [(0, 1), (RETURN_MS, 0)])
+def test_a_client_that_comes_back_during_the_drain_is_turned_away_once_at_most(away_ms, refusals):
+    ensemble = led()
+    stop = Stop(ensemble, ensemble.followers[0])
+    first = stop.clients[0]
+    drain = Drain(stop.replica, 0)
+    drain.step(0)
+    assert first.is_cut
+    stop.replica.clients.closed(first.connection)
+    drain.step(away_ms)
+    attempts = [WakingClient(ensemble[stop.number]) for _ in range(refusals + 1)]
+    for attempt in attempts:
+        attempt.connect(first.session.session_id, first.session.password)
+    ensemble.run(100)
+    drain.step(4000)
+    assert [attempt.is_cut for attempt in attempts] == [True] * refusals + [False]
+    assert attempts[-1].welcome().session_id == first.session.session_id
+
+
+def test_a_draining_replica_serves_new_clients_but_turns_those_of_other_replicas_away():
+    ensemble = led()
+    own, other = ensemble.followers
+    settled = WakingClient(ensemble[other])
+    settled.connect()
+    ensemble.run(100)
+    session = settled.welcome()
+    Drain(ensemble[own].replica, 0)
+    mover = WakingClient(ensemble[own])
+    mover.connect(session.session_id, session.password)
+    assert not ensemble.client(own).is_cut
+    assert (mover.is_cut, settled.is_cut) == (True, False)
 
 
 async def test_a_leader_hands_over_and_keeps_voting_while_it_drains():

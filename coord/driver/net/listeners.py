@@ -134,26 +134,17 @@ class Listeners:
         self._nursery = nursery
         self._mesh = Mesh(config, poller, replica, warn, nursery, self._contexts)
         self._hears_peers = False
-        self._client_listeners: list[Listener] = []
-        self._client_handshakes = Handshakes(poller, nursery, self._client_port())
         self._peer_handshakes = Handshakes(poller, nursery, self._peer_port())
-        with_tls = self._client_handshakes.accept
+        with_tls = Handshakes(poller, nursery, self._client_port()).accept
         for key, place in config.places.items():
             if key in ("client", "client_address", "tls_client_address"):
                 admit = with_tls if key.startswith("tls") else self._admit_client
                 for sock in listen(key, place):
-                    listener = Listener(poller, sock, admit, self._complain, client_descriptors())
-                    self._client_listeners.append(listener)
+                    Listener(poller, sock, admit, self._complain, client_descriptors())
         if not config.is_alone:
             self._listen_to_peers()
         self.follow_members()
         nursery.start_soon(self._check_own_name, warn)
-
-    def close_client_ports(self) -> None:
-        """Accept no more clients. Existing connections and the peer port stay open."""
-        while self._client_listeners:
-            self._client_listeners.pop().close()
-        self._client_handshakes.disconnect_all()
 
     def _listen_to_peers(self) -> None:
         admit = self._accept_peer if self._config.has_tls_peers else self._mesh.admit

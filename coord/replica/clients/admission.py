@@ -33,7 +33,7 @@ quorum/ReadOnlyZooKeeperServer.java.
 """
 
 import hmac
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from coord import jute
@@ -130,6 +130,8 @@ class Admission:
         self._lost_ms = -1
         """When a tick first found the lease lost; -1: the lease holds."""
         self._reader_count = 0
+        self.turns_away: Callable[[int], bool] | None = None
+        """While the replica drains: tells by its session whether a client must try others first."""
 
     def opened(self, connection: Connection) -> None:
         """Cut off a new connection if its host has too many."""
@@ -152,6 +154,9 @@ class Admission:
         self, connection: Connection, request: ConnectRequest, state: StateMachine, now_ms: int
     ) -> bool:
         """Handle a client's request for a new or an existing session."""
+        if self.turns_away is not None and self.turns_away(request.session_id):
+            connection.abort()
+            return False
         if not (request.session_id or self.abandoned.admits(host_of(connection.address))):
             self._refusals.cut_off(connection, LEFT_MANY)
             return False

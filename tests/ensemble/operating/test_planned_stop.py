@@ -3,11 +3,9 @@
 import signal
 from contextlib import ExitStack
 
-import pytest
-
 from coord import client
 from coord.driver.draining import CLIENTS_MIN
-from tests.support.probe import FrameConnection, Probe
+from tests.support.probe import Probe
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 
@@ -31,9 +29,6 @@ def test_a_leader_drains_its_clients_and_they_keep_their_sessions_and_locks(tmp_
         probes = [stack.enter_context(Probe(ensemble.address(leader))) for _ in range(CLIENTS_MIN)]
 
         process.signal(signal.SIGTERM)
-        assert probes[0].is_closed_by_server()
-        with pytest.raises(ConnectionRefusedError):
-            FrameConnection(ensemble.address(leader))
         for probe in probes:
             assert probe.is_closed_by_server()
             stack.enter_context(Probe(ensemble.address(other), session=probe.session))
