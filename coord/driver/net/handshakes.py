@@ -14,6 +14,9 @@ Rules
 6. One host gets at most half of each limit, so its stalled handshakes cannot block other hosts.
 7. A connection that never sends a byte is not logged. Clients open such connections to measure the
    round-trip time.
+8. When all places of a limit are taken, a new caller replaces the one that has waited longest for
+   its client, if that is over STALLED_S. Time in a queue does not count, and a caller whose next
+   step is this replica's is never evicted.
 """
 
 import os
@@ -47,6 +50,8 @@ sessions then share one log write."""
 TURN_S_MAX: Final = 0.05
 """The most time for handshakes in one round of the loop, which bounds the delay of heartbeats."""
 LONG_WAIT_S: Final = 1.0
+STALLED_S: Final = 2.0
+EVICT_EVERY_S: Final = 0.1
 IN_PROGRESS_MAX: Final = 1000
 """The most handshakes in progress, at about 50 KiB each. Further connections wait in a queue."""
 TOO_MANY: Final = (
@@ -60,6 +65,10 @@ LEFT: Final = (
 OVERLOADED: Final = (
     "it has waited too long for its TLS handshake, because many others connect at once. If this"
     " lasts, add replicas or observers"
+)
+EVICTED: Final = (
+    f"the other side has left its TLS handshake waiting for over {STALLED_S:.0f} s, and another"
+    " connection needs its place; check that neither it nor the network hangs"
 )
 
 
@@ -97,9 +106,33 @@ class _Caller(Handler):
         self.tls: TlsSocket | None = None
         self.accepted_at = trio.current_time()
         self._enqueue = enqueue
+        self._awaited_since: float | None = self.accepted_at
+        """Since when the next step is the remote side's; None while the caller is in a queue."""
+        self._awaited_s = 0.0
+        """The sum of the earlier waits, so that a trickle of bytes does not restart the count."""
 
     def ready(self, _events: int) -> None:
+        self._awaited_s = self.stalled_s
+        self._awaited_since = None
         self._enqueue(self)
+
+    def await_client(self, poller: Poller, events: int) -> None:
+        self._awaited_since = trio.current_time()
+        poller.add(self.socket.fileno(), self, events)
+
+    @property
+    def stalled_s(self) -> float:
+        """How long the handshake has waited for the remote side; 0 while it is in a queue."""
+        if self._awaited_since is None:
+            return 0.0
+        return self._awaited_s + trio.current_time() - self._awaited_since
+
+    def may_be_evicted(self) -> bool:
+        """Whether the remote side has stalled, and no input of it waits for the loop."""
+        try:
+            return self.stalled_s > STALLED_S and not self.socket.recv(1, socket.MSG_PEEK)
+        except OSError:  # nothing has arrived, or only a reset
+            return True
 
     @property
     def has_waited_long(self) -> bool:
@@ -162,19 +195,25 @@ class Handshakes(Handler):
     def accept(self, sock: socket.socket, address: str) -> None:
         """Take a new connection. Raises OSError if the poller cannot watch it."""
         caller = _Caller(sock, address, self._enqueue)
-        host = self._hosts.get(caller.host) or _Host()
-        # A host may use at most half of the capacity that other hosts leave free.
-        if host.callers >= self._port.callers_max - len(self._callers):
-            sock.close()
-            self._port.refused(address, TOO_MANY)
-            return
+        while not self._has_place_for(caller):
+            # Look only at the oldest caller: a search for each new one would slow down a storm.
+            oldest = next(iter(self._callers))
+            if not oldest.may_be_evicted():
+                sock.close()
+                self._port.refused(address, TOO_MANY)
+                return
+            self._give_up_on(oldest, EVICTED)
         self._poller.add(sock.fileno(), caller)
         self._callers[caller] = None
-        self._hosts[caller.host] = host
-        host.callers += 1
+        self._hosts.setdefault(caller.host, _Host()).callers += 1
         if not self._has_timer:
             self._has_timer = True
             self._nursery.start_soon(self._close_late_callers)
+
+    def _has_place_for(self, caller: _Caller) -> bool:
+        """A host may use at most half of the capacity that other hosts leave free."""
+        used = self._hosts[caller.host].callers if caller.host in self._hosts else 0
+        return used < self._port.callers_max - len(self._callers)
 
     def _enqueue(self, caller: _Caller) -> None:
         self._poller.remove(caller.socket.fileno())
@@ -244,9 +283,9 @@ class Handshakes(Handler):
         tls = caller.tls
         is_done = tls.shake_hands()
         if not tls.push():
-            self._poller.add(tls.fileno(), caller, WRITE)
+            caller.await_client(self._poller, WRITE)
         elif not is_done:
-            self._poller.add(tls.fileno(), caller, READ)
+            caller.await_client(self._poller, READ)
         else:
             self._port.admit(tls, caller.address)
             self._forget(caller)
@@ -256,14 +295,30 @@ class Handshakes(Handler):
             oldest = next(iter(self._callers))
             deadline = oldest.accepted_at + HANDSHAKE_S
             if trio.current_time() < deadline:
-                await trio.sleep_until(deadline)
-            elif oldest.is_silent():  # a connection that never sent a byte is not logged
-                self._disconnect(oldest)
+                self._evict_stalled()
+                await trio.sleep_until(min(deadline, trio.current_time() + EVICT_EVERY_S))
             else:
                 is_queued = oldest in self._to_begin or oldest in self._hosts[oldest.host].held_back
-                self._refuse(oldest, OVERLOADED if is_queued else timeout_text(HANDSHAKE_S))
-                self._ask_for_turn()
+                self._give_up_on(oldest, OVERLOADED if is_queued else timeout_text(HANDSHAKE_S))
         self._has_timer = False
+
+    def _evict_stalled(self) -> None:
+        """Free a slot for each caller that waits for one, as far as rule 8 allows."""
+        is_full = not self._free_slots
+        if not is_full and not any(host.held_back for host in self._hosts.values()):
+            return
+        begun = [caller for caller in self._callers if caller.tls is not None]
+        for caller in sorted(begun, key=lambda each: -each.stalled_s):
+            lacks_slots = is_full and len(self._to_begin) > self._free_slots
+            if (lacks_slots or self._hosts[caller.host].held_back) and caller.may_be_evicted():
+                self._give_up_on(caller, EVICTED)
+
+    def _give_up_on(self, caller: _Caller, reason: str) -> None:
+        if caller.is_silent():  # rule 7
+            self._disconnect(caller)
+        else:
+            self._refuse(caller, reason)
+        self._ask_for_turn()
 
     def _refuse(self, caller: _Caller, reason: str) -> None:
         self._disconnect(caller)
@@ -289,14 +344,10 @@ class Handshakes(Handler):
         elif host.held_back and host.begun < self._slots_per_host:
             self._to_begin[_pop_next(host.held_back)] = None
 
-    def disconnect_all(self) -> None:
-        """Close the connections whose handshakes are not done."""
-        for caller in list(self._callers):
-            self._disconnect(caller)
-
     def close(self) -> None:
         """Close all connections with unfinished handshakes, and unregister from the poller."""
-        self.disconnect_all()
+        for caller in list(self._callers):
+            self._disconnect(caller)
         self._poller.remove(self._bell)
         for descriptor in {self._bell, self._button}:
             os.close(descriptor)

@@ -11,9 +11,12 @@ import trio
 from coord.config.credentials import contexts
 from coord.driver.net.buffers import receive, send_buffer_of
 from coord.driver.net.handshakes import (
+    EVICT_EVERY_S,
+    EVICTED,
     LEFT,
     LONG_WAIT_S,
     OVERLOADED,
+    STALLED_S,
     TOO_MANY,
     TURN_S_MAX,
     TURN_S_MIN,
@@ -269,6 +272,73 @@ async def test_stalled_handshakes_from_one_host_do_not_block_other_hosts(good, l
         assert port.admitted == ["other", "stuck:9"]
 
 
+@pytest.mark.parametrize(
+    ("stalled", "healthy"),
+    [(["a:1", "b:1", "c:1", "d:1"], "e:1"), (["nat:1", "nat:2"], "nat:3")],
+    ids=["all slots", "the slots of one host"],
+)
+async def test_a_new_client_takes_the_slot_of_the_one_that_has_stalled_longest(
+    good, stalled, healthy
+):
+    async with opened(good, in_progress_max=4) as port:
+        for name in stalled:
+            port.call(name)
+            port.settle()
+            await trio.sleep(0.001)
+        caller = port.call(healthy)
+        port.settle()
+        await trio.sleep_until(STALLED_S - 0.01)
+        assert not port.refused
+        await trio.sleep(2 * EVICT_EVERY_S)
+        port.finish(caller)
+        await trio.sleep(STALLED_S)  # nobody else needs a slot, so the others stay
+        assert (port.admitted, port.refused) == ([healthy], {stalled[0]: EVICTED})
+
+
+async def test_a_trickle_of_bytes_does_not_keep_a_slot(good):
+    async with opened(good, in_progress_max=1) as port:
+        trickling = port.connect("trickling")
+        for byte in b"\x16\x03\x01":
+            trickling.send(bytes([byte]))
+            port.settle()
+            await trio.sleep(STALLED_S / 2)
+        caller = port.call("healthy")
+        port.settle()
+        await trio.sleep(2 * EVICT_EVERY_S)
+        port.finish(caller)
+        assert port.refused == {"trickling": EVICTED}
+
+
+@pytest.mark.parametrize("is_queued", [False, True])
+async def test_a_handshake_that_waits_for_the_replica_is_never_evicted(good, is_queued):
+    async with opened(good, in_progress_max=1) as port:
+        first = port.call("first")
+        port.settle()
+        second = port.call("second")
+        port.settle()
+        assert first.shake_hands()
+        if is_queued:
+            port.round()
+        await trio.sleep(2 * STALLED_S)
+        port.settle()
+        third = port.call("third")
+        port.settle()
+        await trio.sleep(STALLED_S / 2)  # the second has waited long, but mostly for its slot
+        port.finish(second)
+        port.finish(third)
+        assert (port.admitted, port.refused) == (["first", "second", "third"], {})
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+async def test_a_new_connection_replaces_a_stalled_one_at_the_limit_of_connections(good, is_silent):
+    async with opened(good, callers_max=1) as port:
+        (port.connect if is_silent else port.call)("stalled")
+        port.settle()
+        await trio.sleep(STALLED_S + 0.01)
+        port.finish(port.call("healthy"))
+        assert port.refused == ({} if is_silent else {"stalled": EVICTED})
+
+
 async def test_handshakes_over_the_per_host_limit_are_queued_and_complete_in_order(good):
     async with opened(good, in_progress_max=2) as port:
         names = [f"proxy:{number}" for number in range(1, 6)]
@@ -280,13 +350,12 @@ async def test_handshakes_over_the_per_host_limit_are_queued_and_complete_in_ord
         assert port.admitted == names
 
 
-async def test_disconnect_all_closes_connections_at_every_stage_of_the_handshake(good):
+async def test_closing_ends_connections_at_every_stage_of_the_handshake(good):
     async with opened(good, in_progress_max=2) as port:
         silent = port.connect("silent")
         callers = [port.call(name) for name in ("a:1", "a:2", "a:3", "b:1", "c:1")]
         port.settle()
-        port.handshakes.disconnect_all()
-        port.settle()
+        port.handshakes.close()
         for sock in (silent, *(caller.socket for caller in callers)):
             with pytest.raises(ConnectionError):
                 sock.send(b"more")
