@@ -1,0 +1,123 @@
+"""The real client library on simulated TCP, with its default settings."""
+
+import logging
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+import pytest
+import trio
+
+from coord import client
+from coord.client._network import near_servers
+from coord.client._network.distances import Distances
+from coord.client.testing.connections import ClientStream
+from tests.simulation.flavours import SECOND
+from tests.simulation.liveness.server import CLIENT_PORT, ip_of, replica_at
+from tests.simulation.tcp import Machine, Socket, TcpNetwork
+
+PROGRAM: ContextVar[str] = ContextVar("program", default="a program")
+"""The name of the program that a task belongs to."""
+
+
+class TcpStream(ClientStream):
+    """The client's end of a connection."""
+
+    def __init__(self, network: TcpNetwork, sock: Socket) -> None:
+        super().__init__()
+        self.up = self
+        self._network = network
+        self._socket = sock
+        sock.on_ready = self._read
+
+    def send(self, data: bytes | None) -> None:
+        if data is None:
+            self._socket.close()
+        else:
+            self._socket.send_all(data)
+
+    def _read(self) -> None:
+        if self._socket.received:
+            self.arrived(self._socket.take())
+        if self._socket.has_ended:
+            self.arrived(None)
+        self._network.clock.wake()
+
+    async def shake_hands(self) -> None:
+        await self._network.shake_hands(self._socket)
+        self._socket.on_ready = self._read
+        self._read()
+
+
+class ClientMachine:
+    """The machine of one program, which knows the addresses of some replicas."""
+
+    def __init__(self, world, name: str, site: str, servers: Iterable[int]) -> None:
+        self.machine = Machine(name, site)
+        self.servers = tuple(servers)
+        self._world = world
+
+    def connect(self):
+        hosts = ",".join(f"{ip_of(number)}:{CLIENT_PORT}" for number in self.servers)
+        clock = self._world.clock.current_time
+        return client.connect(hosts, open_stream=self.open_stream, clock=clock)
+
+    async def open_stream(self, host: str, port: int) -> trio.abc.Stream:
+        stream, _round_trip = await self._timed_connect(host, port)
+        return stream
+
+    async def _timed_connect(self, host: str, port: int) -> tuple[trio.abc.Stream, float]:
+        tcp = self._world.tcp
+        server = self._world.machines[replica_at(host)]
+        self._world.trace(self.machine.name, "dials", server.name)
+        sock = await tcp.connect(self.machine, server, port)
+        return TcpStream(tcp, sock), tcp.round_trip_us(self.machine, server) / SECOND
+
+    def server_list(self, config: client.ClientConfig) -> near_servers.NearServers:
+        async def resolve(host: str, port: int) -> list[tuple[str, int]]:
+            return [(host, port)]
+
+        tls = client.Tls() if self._world.plan.has_tls else None
+        distances = Distances(resolve, self._timed_connect)
+        return near_servers.NearServers(config.hosts.addresses, self.open_stream, distances, tls)
+
+
+def put_clients_on_tcp(patch: pytest.MonkeyPatch) -> None:
+    """Let clients prefer near servers, as they do on real sockets, and simulate their TLS."""
+
+    async def open_encrypted(open_stream, host: str, port: int) -> trio.abc.Stream:
+        stream = await open_stream(host, port)
+        await stream.shake_hands()
+        return stream
+
+    patch.setattr(near_servers, "encryption", lambda _tls: open_encrypted)
+    patch.setattr(
+        "coord.client.client.servers_for",
+        lambda config, open_stream: open_stream.__self__.server_list(config),
+    )
+
+
+class _ClientLog(logging.Handler):
+    def __init__(self, world) -> None:
+        super().__init__()
+        self._world = world
+
+    def emit(self, record: logging.LogRecord) -> None:
+        line = record.getMessage()
+        self._world.trace(PROGRAM.get(), line)
+        if line.startswith("the session has moved to"):
+            self._world.counts["client moved"] += 1
+
+
+@contextmanager
+def client_log_in(world, patch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Write the clients' log into the world's trace."""
+    logger = logging.getLogger("coord.client")
+    level = logger.level
+    patch.setattr(logger, "handlers", [_ClientLog(world)])
+    patch.setattr(logger, "propagate", False)
+    logger.setLevel(logging.DEBUG if world.is_traced else logging.INFO)
+    try:
+        yield
+    finally:
+        logger.setLevel(level)

@@ -1,0 +1,69 @@
+"""Watches for an election without need (invariant 93)."""
+
+from functools import partial
+
+from coord.consensus.epochs import owner_of
+from tests.simulation.clock import MS
+from tests.simulation.invariants import require
+from tests.simulation.tcp import Machine
+
+STEADY_US = 3000 * MS
+"""An election may follow a silence by this much: the timeout, its random part, and the pre-vote."""
+
+
+class Elections:
+    """Knows where the leader's data arrive, and who begins a new epoch."""
+
+    def __init__(self, world) -> None:
+        self._world = world
+        self._silence_us = world.plan.election_ms * MS * 9 // 10
+        self._arrivals: dict[tuple[Machine, int], tuple[int, int]] = {}
+        """By sender and receiver: the last arrival, and the first after the last silence."""
+        self._epoch = 0
+        self._leader = None
+        """The life that leads the newest epoch; None while that has no established leader."""
+        self._resigned_at = -STEADY_US
+        for number, machine in world.machines.items():
+            machine.on_arrival = partial(self._arrived, number)
+
+    def _arrived(self, receiver: int, sender: Machine) -> None:
+        now = self._world.timeline.now
+        last, since = self._arrivals.get((sender, receiver), (now, now))
+        self._arrivals[sender, receiver] = now, since if now - last < self._silence_us else now
+
+    def observe(self, life) -> None:
+        """Look at a replica after its round."""
+        node = life.node
+        promised = node._journal.promised
+        if promised > self._epoch and owner_of(promised) == life.id:
+            self._begins(life.id)
+            self._epoch = promised
+            self._leader = None
+        if node.leader == life.id and node.epoch == self._epoch and node.established:
+            if self._leader is None:
+                self._world.trace("leader", life.id)
+            self._leader = life
+            if node.is_resigning:
+                self._resigned_at = self._world.timeline.now
+
+    def _begins(self, candidate: int) -> None:
+        world = self._world
+        world.trace("candidate", candidate)
+        leader = self._leader
+        if leader is None or leader.host.life is not leader:
+            return
+        if world.timeline.now - self._resigned_at < STEADY_US:
+            world.counts["hand-over"] += 1
+            return
+        hearing = {number for number in world.living if self._hears(number, leader.machine)}
+        require(
+            not world.system.is_replication_quorum({leader.id, *hearing}),
+            f"93: replica {candidate} begins an election, while the data of leader {leader.id} keep"
+            f" arriving at {sorted(hearing)}",
+        )
+        world.counts["premise 93"] += 1
+
+    def _hears(self, receiver: int, sender: Machine) -> bool:
+        now = self._world.timeline.now
+        last, since = self._arrivals.get((sender, receiver), (0, now))
+        return now - last < self._silence_us and now - since >= STEADY_US

@@ -1,0 +1,105 @@
+"""Draws the ensemble and the faults of a liveness run. All timeouts are coord's defaults.
+
+The class of faults, which `docs/design/contributing.md` also states:
+
+- The sites are zones, regions or continents (`DELAYS_MS`). The lines between them carry 50 to 1,000
+  Mbit/s, and lose up to 1% of their packets.
+- One `Fault` begins at a random time, and never ends.
+- Before or after it, one replica is stopped as planned and started again, if the others can serve
+  every program meanwhile.
+"""
+
+import random
+from enum import Enum
+
+import attrs
+
+from coord.config import Config
+from coord.consensus.settings import Limits
+from tests.simulation.plan import Faults, Plan
+
+DELAYS_MS = {
+    "zones": {"AB": 1, "AC": 1, "BC": 1},
+    "regions": {"AB": 20, "AC": 40, "BC": 50},
+    "continents": {"AB": 40, "AC": 110, "BC": 85},
+}
+"""One way, between the sites. Programs run in A and B."""
+LOSS_MAX = 0.01
+LARGE_BYTES = 900_000
+LARGE_EVERY_S = 10
+SLOW_LINKS_MS = 100
+"""The further delay of every packet to or from a machine whose links are slow."""
+ANY_TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
+_DEFAULTS = attrs.fields(Config)
+
+
+class Fault(Enum):
+    LARGE_WRITES = "large writes on lossy lines"
+    """A program writes LARGE_BYTES every LARGE_EVERY_S, while the lines lose LOSS_MAX."""
+    SITES_CUT = "cut between sites"
+    """Sites A and B lose their line, in one direction or both. Both still reach C."""
+    PAIR_CUT = "cut between two replicas"
+    """The leader and one follower lose their link, in one direction or both."""
+    DEATH = "death"
+    """A replica's process is killed or hangs, or its machine falls silent."""
+    SLOW_LINKS = "slow links"
+    """The leader's machine gets SLOW_LINKS_MS."""
+    ONE_SERVER = "programs with one server"
+    """Some programs know only the replica that is stopped."""
+
+
+FAULTS = (*Fault, Fault.LARGE_WRITES, Fault.SITES_CUT)
+"""The seeds take turns."""
+
+
+@attrs.frozen(kw_only=True)
+class LivenessPlan(Plan):
+    fault: Fault
+    distance: str
+    """A key of `DELAYS_MS`."""
+    mbit: int
+    loss: float
+    has_tls: bool
+    crowd: int
+    """The further connections of a replica that is stopped: they decide how long it drains."""
+
+    @property
+    def bound_s(self) -> float:
+        """The longest that a small write may take."""
+        if self.fault is Fault.LARGE_WRITES:
+            return 15
+        return 7 if self.distance == "continents" else 5
+
+
+def draw_liveness_plan(seed: int) -> LivenessPlan:
+    rng = random.Random(f"liveness {seed}")
+    fault = FAULTS[seed % len(FAULTS)]
+    sites = rng.choice(("AABBC", "AABBC", "ABC"))
+    is_large = fault is Fault.LARGE_WRITES
+    return LivenessPlan(
+        seed=seed,
+        voters=len(sites),
+        observers=0,
+        quorums=rng.choice(("majority", ANY_TWO_SITES)) if len(sites) == 5 else "majority",
+        heartbeat_ms=_DEFAULTS.heartbeat_ms.default,
+        election_ms=_DEFAULTS.election_ms.default,
+        tick_ms=_DEFAULTS.tick_ms.default,
+        limits=Limits(),
+        clients=0,
+        burst=0,
+        think_us=0,
+        operations=0,
+        faulty_ms=40_000 if fault is Fault.SLOW_LINKS else 22_000 if is_large else 14_000,
+        flush_every=100,
+        log_kept=1000,
+        faults=Faults(disk_us=rng.choice((500, 2000))),
+        sleeps=True,
+        sites=sites,
+        leader_sites=rng.choice(("", "AB", "BA")),
+        fault=fault,
+        distance="regions" if is_large else rng.choice(("zones", *2 * ("regions", "continents"))),
+        mbit=rng.choice((50, 200, 1000)),
+        loss=LOSS_MAX if is_large else rng.choice((0.0, LOSS_MAX / 10, LOSS_MAX)),
+        has_tls=rng.random() < 0.75,
+        crowd=rng.choice((0, 150, 900, 900)),
+    )

@@ -1,0 +1,86 @@
+"""The world of a liveness run: sites, the lines between them, and the machines in them."""
+
+import random
+
+from coord.consensus.log import EntryKind, LogEntry
+from tests.simulation.clock import MS
+from tests.simulation.flavours import TimelineClock
+from tests.simulation.invariants import require
+from tests.simulation.liveness.clients import ClientMachine
+from tests.simulation.liveness.elections import Elections
+from tests.simulation.liveness.plan import DELAYS_MS, LivenessPlan
+from tests.simulation.liveness.server import ServerLife
+from tests.simulation.tcp import Line, Machine, TcpNetwork
+from tests.simulation.world import World
+
+LOCAL_US = 150
+LOCAL_MBIT = 10_000
+
+
+class Kernels:
+    """Takes the place of `SimulatedNetwork`, with little to do: these replicas dial."""
+
+    def __init__(self, world: "LivenessWorld") -> None:
+        self._world = world
+        self.sent: dict[str, int] = {}
+
+    def keep_dialing(self, high: int, low: int) -> None:
+        pass
+
+    def process_ended(self, life: ServerLife, *, is_silent: bool) -> None:
+        """Close the ports and the sockets of a process."""
+        world = self._world
+        if is_silent:
+            world.tcp.cut([life.machine], world.all_machines)
+            world.tcp.cut(world.all_machines, [life.machine])
+        life.tasks.cancel()
+        life.machine.ports.clear()
+        for sock in list(world.tcp.sockets.values()):
+            if sock.machine is life.machine:
+                sock.close()
+
+
+class LivenessWorld(World):
+    life_class = ServerLife
+    network_class = Kernels
+    plan: LivenessPlan
+
+    def __init__(self, plan: LivenessPlan, *, is_traced: bool = False) -> None:
+        super().__init__(plan, is_traced=is_traced)
+        self.clock = TimelineClock(self.timeline)
+        rng = random.Random(f"packets {plan.seed}")
+        self.tcp = TcpNetwork(self.clock, _lines_of(plan), rng, self.counts)
+        self.machines = {n: Machine(f"replica {n}", site) for n, site in enumerate(plan.sites, 1)}
+        self.programs: list[ClientMachine] = []
+        self.sessions: dict[int, str] = {}
+        """The program of each session."""
+        self.elections = Elections(self)
+
+    def start_all(self) -> bool:
+        """Start nothing: these replicas have tasks, so the run starts them within Trio."""
+        return len(self.living) == len(self.hosts)
+
+    @property
+    def all_machines(self) -> list[Machine]:
+        return [*self.machines.values(), *(each.machine for each in self.programs)]
+
+    def machines_in(self, site: str) -> list[Machine]:
+        return [each for each in self.all_machines if each.site == site]
+
+    def applied_first(self, entry: LogEntry) -> None:
+        """The history knows only the writes of simulated clients."""
+        if entry.kind == EntryKind.CONFIGURATION:
+            super().applied_first(entry)
+
+    def expiring(self, leader: int, session: int) -> None:
+        """A session may expire if it is nobody's, as when the reply that began it was lost."""
+        name = self.sessions.get(session)
+        require(name is None, f"91: leader {leader} expires the session of {name}")
+
+
+def _lines_of(plan: LivenessPlan) -> dict[tuple[str, str], Line]:
+    lines = {(site, site): Line(LOCAL_US, LOCAL_MBIT) for site in "ABC"}
+    for (one, other), delay_ms in DELAYS_MS[plan.distance].items():
+        for way in (one, other), (other, one):
+            lines[way] = Line(delay_ms * MS, plan.mbit, plan.loss)
+    return lines
