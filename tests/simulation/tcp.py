@@ -37,11 +37,13 @@ RETRANSMIT_US = 200 * MS
 QUEUE_US = 50 * MS
 """A line's queue holds what the line sends in this time."""
 SEND_BUFFER_BYTES = 4 << 20
+PORTION_BYTES = 64 << 10
+"""While its send buffer is not full, Linux takes another portion of up to this size."""
 CLIENT_HELLO_BYTES = 500
 SERVER_HELLO_BYTES = 2500
 TCP_USER_TIMEOUT = 18
 TCP_NOTSENT_LOWAT = 25
-_TCP_INFO = struct.Struct("=68xI8xI16xI32xI4xII4xI40xQQ")
+_TCP_INFO = struct.Struct("=16xI4xI40xI8xI16xI32xI4xII4xI40xQQ8x")
 """The fields of Linux's `tcp_info` that `Sender.info` fills."""
 
 
@@ -295,7 +297,10 @@ class Sender:
         round_trip_us = self._network.round_trip_us(*self._way)
         segments = self._segments + self._lost
         again_bytes = self._lost * self._bytes // max(1, self._segments)
+        self._take_acks(round_trip_us)
         return _TCP_INFO.pack(
+            SEGMENT_BYTES,  # snd_mss
+            self._flying,  # unacked
             round_trip_us + max(0, self._line.free_at - self._timeline.now),  # rtt
             int(self._cubic.window),  # snd_cwnd
             self._lost,  # total_retrans
@@ -340,11 +345,13 @@ class Socket:
     def send(self, data: bytes | memoryview) -> int:
         if self.has_ended:
             raise BrokenPipeError
-        size = min(len(data), self._unsent_max - len(self._sender.unsent))
-        if size <= 0:
+        taken = 0
+        while taken < len(data) and len(self._sender.unsent) < self._unsent_max:
+            self.send_all(data[taken : taken + PORTION_BYTES])
+            taken += PORTION_BYTES
+        if not taken:
             raise BlockingIOError
-        self.send_all(data[:size])
-        return size
+        return min(taken, len(data))
 
     def recv_into(self, buffer: bytearray) -> int:
         if not self.is_readable:

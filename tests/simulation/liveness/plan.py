@@ -27,6 +27,8 @@ DELAYS_MS = {
 LOSS_MAX = 0.01
 LARGE_BYTES = 900_000
 LARGE_EVERY_S = 10
+STALL_S = 7
+STALL_EVERY_S = 20
 SLOW_LINKS_MS = 100
 """The further delay of every packet to or from a machine whose links are slow."""
 ANY_TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
@@ -42,14 +44,18 @@ class Fault(Enum):
     """The leader and one follower lose their link, in one direction or both."""
     DEATH = "death"
     """A replica's process is killed or hangs, or its machine falls silent."""
+    STALLS = "stalls"
+    """A replica hangs for STALL_S in every STALL_EVERY_S."""
     SLOW_LINKS = "slow links"
     """The leader's machine gets SLOW_LINKS_MS."""
     ONE_SERVER = "programs with one server"
     """Some programs know only the replica that is stopped."""
 
 
-FAULTS = (*Fault, Fault.LARGE_WRITES, Fault.SITES_CUT)
-"""The seeds take turns."""
+FAULTS = (*Fault, Fault.LARGE_WRITES, Fault.SITES_CUT, Fault.SITES_CUT)
+"""The last digit of a seed picks one."""
+DURATIONS_MS = {Fault.LARGE_WRITES: 22_000, Fault.STALLS: 50_000, Fault.SLOW_LINKS: 45_000}
+"""How long a run goes on after these faults have begun; after the others, 14 s."""
 
 
 @attrs.frozen(kw_only=True)
@@ -68,6 +74,8 @@ class LivenessPlan(Plan):
         """The longest that a small write may take."""
         if self.fault is Fault.LARGE_WRITES:
             return 15
+        if self.fault in (Fault.DEATH, Fault.STALLS):
+            return 9  # a client gives a silent server two thirds of the session timeout
         return 7 if self.distance == "continents" else 5
 
 
@@ -89,7 +97,7 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         burst=0,
         think_us=0,
         operations=0,
-        faulty_ms=40_000 if fault is Fault.SLOW_LINKS else 22_000 if is_large else 14_000,
+        faulty_ms=DURATIONS_MS.get(fault, 14_000),
         flush_every=100,
         log_kept=1000,
         faults=Faults(disk_us=rng.choice((500, 2000))),

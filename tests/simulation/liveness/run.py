@@ -24,6 +24,7 @@ from coord.client._requests import introduction
 from coord.client.testing.chance import decided_by
 from coord.wire.requests import IntroduceRequest
 from tests.simulation.clock import MS
+from tests.simulation.flavours import SECOND
 from tests.simulation.invariants import Violation, require
 from tests.simulation.library import _first_in
 from tests.simulation.liveness.clients import (
@@ -36,6 +37,8 @@ from tests.simulation.liveness.plan import (
     LARGE_BYTES,
     LARGE_EVERY_S,
     SLOW_LINKS_MS,
+    STALL_EVERY_S,
+    STALL_S,
     Fault,
     draw_liveness_plan,
 )
@@ -152,13 +155,14 @@ class LivenessRun(Run):
 
     async def _hold(self, program: ClientMachine, zk: client.Client, task_status) -> None:
         name = program.machine.name
-        try:
-            async with zk.lead(f"/leaders/{name}", b""):
-                task_status.started()
+        async with zk.lead(f"/leaders/{name}", b"") as term:
+            task_status.started()
+            try:
                 await self._is_over.wait()
                 await self._put(program, zk)
-        except client.LockLost as error:
-            raise Violation(f"90: {name} has lost its leadership: {error}") from None
+            finally:  # LockLost comes only after the release, which needs a server
+                if term.lost:
+                    self.world.clock.fail(Violation(f"90: {name} has lost its leadership"))
         self.world.counts["premise 90"] += 1
 
     async def _write(self, program: ClientMachine, zk: client.Client, task_status) -> None:
@@ -203,7 +207,7 @@ class LivenessRun(Run):
         if stops_first:
             await self._restart_one(nursery)
             await trio.sleep(APART_S + rng.uniform(0, 4))
-        self._begin_fault()
+        self._begin_fault(nursery)
         with trio.move_on_after(self.plan.faulty_ms / 1000) as fault:
             await trio.sleep(APART_S + rng.uniform(0, 4))
             if not stops_first:
@@ -212,7 +216,7 @@ class LivenessRun(Run):
                 fault.deadline = max(fault.deadline, trio.current_time() + APART_S)
             await trio.sleep_forever()
 
-    def _begin_fault(self) -> None:
+    def _begin_fault(self, nursery: trio.Nursery) -> None:
         world = self.world
         rng = self._random
         fault = self.plan.fault
@@ -228,6 +232,8 @@ class LivenessRun(Run):
                 self._cut([world.machines[leader]], [world.machines[follower]])
             case Fault.DEATH:
                 self._kill(rng.choice((leader, follower)))
+            case Fault.STALLS:
+                nursery.start_soon(self._keep_stalling, rng.choice((leader, follower)))
             case Fault.SLOW_LINKS:
                 world.machines[leader].extra_us = SLOW_LINKS_MS * MS
 
@@ -247,6 +253,13 @@ class LivenessRun(Run):
             host.pause(1 << 50)
         else:
             host.stop(is_silent=how == "falls silent")
+
+    async def _keep_stalling(self, number: int) -> None:
+        self._hanging.add(number)
+        while True:
+            self.world.trace("replica", number, "stalls")
+            self.world.hosts[number].pause(STALL_S * SECOND)
+            await trio.sleep(STALL_EVERY_S)
 
     async def _restart_one(self, nursery: trio.Nursery) -> None:
         """Stop a replica as an operator does, if one can be spared, and start it again."""

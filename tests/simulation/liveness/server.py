@@ -62,10 +62,6 @@ class SimulatedEpoll:
                 ready.append((descriptor, events))
         return ready
 
-    @property
-    def has_unread_bytes(self) -> bool:
-        return any(sock.received or sock.has_ended for sock, _ in self._watched.values())
-
 
 class SimulatedMesh(Mesh):
     """The server's `Mesh`, which dials simulated machines."""
@@ -144,7 +140,7 @@ class ServerLife(Life):
         self.machine = host.world.machines[host.id]
         self.poller = Poller()
         self.poller.close()  # the kernel's epoll
-        self.poller._readiness = self._epoll = SimulatedEpoll(host.world.tcp, self._poll_soon)
+        self.poller._readiness = SimulatedEpoll(host.world.tcp, self._poll_soon)
         self._is_poll_due = False
         self.tasks = trio.CancelScope()
         super().__init__(host)
@@ -163,7 +159,6 @@ class ServerLife(Life):
         _second_signal, signals = trio.open_memory_channel(0)
         await lifecycle.prepare_stop(
             self.replica,
-            lambda: self.machine.ports.pop(CLIENT_PORT),
             lambda: self.input(lambda: None),
             self._tell,
             signals,
@@ -184,7 +179,7 @@ class ServerLife(Life):
                 self.input(admit, sock)
 
         def shake_hands(sock: Socket) -> None:
-            if sock.has_ended or port not in self.machine.ports:
+            if sock.has_ended:
                 sock.close()
             elif sock.take(CLIENT_HELLO_BYTES):
                 sock.send(bytes(SERVER_HELLO_BYTES))
@@ -204,8 +199,6 @@ class ServerLife(Life):
     def _poll(self) -> None:
         self._is_poll_due = False
         self.poller.serve(self.poller.wait(0))
-        if self._epoll.has_unread_bytes:
-            self._poll_soon()
 
     def flush(self) -> None:
         self.poller.flush_all()
@@ -213,6 +206,8 @@ class ServerLife(Life):
 
     def round(self, inbox) -> None:
         super().round(inbox)
+        if self.poller.wait(0):  # epoll reports a socket for as long as it is ready
+            self._poll_soon()
         self.host.world.elections.observe(self)
 
     def answer_command(self, word: str) -> bytes:
