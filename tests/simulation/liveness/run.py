@@ -283,9 +283,12 @@ class LivenessRun(Run):
         self._start(number, nursery)
 
     def _can_spare(self, number: int) -> bool:
-        """Whether the leader, or else every successor, keeps both quorums and serves everybody."""
+        """Whether the leader, or else every successor, keeps both quorums and serves everybody.
+
+        A replica that has the fault is never stopped: that would do the ensemble's work for it.
+        """
         world = self.world
-        if number in self._hanging or world.leader is None:
+        if number in self._hanging or world.machines[number].extra_us or world.leader is None:
             return False
         rest = set(world.living) - self._hanging - {number}
 
