@@ -6,7 +6,8 @@
 
 All clients of a process run in one background thread. A thread's body cannot be cancelled. When its
 lock is lost, its current and later calls of this library raise LockLost, and
-`held.on_lost(function)` calls the function at once in another thread.
+`held.on_lost(function)` calls the function at once in another thread. After `term.resign()` the
+same happens with Ended.
 """
 
 from contextlib import AbstractAsyncContextManager

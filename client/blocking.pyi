@@ -7,7 +7,8 @@
 
 All clients of a process run in one background thread. A thread's body cannot be cancelled. When its
 lock is lost, its current and later calls of this library raise LockLost, and
-`held.on_lost(function)` calls the function at once in another thread."""
+`held.on_lost(function)` calls the function at once in another thread. After `term.resign()` the
+same happens with Ended."""
 
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Literal, Protocol, TypeVar, overload
@@ -267,7 +268,7 @@ class BaseHold:
 
         It sends no request: it compares the clock with the hold's deadline. The process can be
         suspended right afterwards; only a token or a guard protects against that. After the block
-        it always raises."""
+        it always raises. After `term.resign()` it also ends a thread's work: see there."""
 
     def seconds_left(self) -> float:
         """Return how long the hold lasts if no server answers any more; 0 once lost or ended."""
@@ -741,7 +742,9 @@ class Client(Operations):
 
             zk.run_leader("/svc", serve, b"host:80", restart=Backoff(longest=60))
 
-        work: is cancelled when the leadership is lost, or when it has called `term.resign()`.
+        work: is cancelled after a loss or `term.resign()`, and runs again in the next term. Only
+            work that itself resigns and then returns ends this call. With threads, stop the work
+            by `term.check()` or from `term.on_lost`.
         restart: the pauses between an error of `work` and the next candidacy. With None, or when
             the pauses are used up, the error is raised.
         timeout: limits each wait to win the election, as for `lock`. TimedOut is raised even with
@@ -1750,7 +1753,9 @@ class Term(Held):
                 drain_requested.wait()
                 term.resign()
 
-        The next contender leads once all tasks of the body have ended."""
+        The next contender leads once all tasks of the body have ended. Until then the term is held,
+        and `lost` is None. A thread cannot be cancelled: with `client.blocking`, `check()` and the
+        body's requests raise Ended, and the `on_lost` functions run. Let Ended leave the block."""
 
     def resign_to(self, data: bytes) -> None:
         """Resign, and let the first contender with these data lead next.

@@ -556,7 +556,9 @@ class Client(Operations):
 
             await zk.run_leader("/svc", serve, b"host:80", restart=Backoff(longest=60))
 
-        work: is cancelled when the leadership is lost, or when it has called `term.resign()`.
+        work: is cancelled after a loss or `term.resign()`, and runs again in the next term. Only
+            work that itself resigns and then returns ends this call. With threads, stop the work
+            by `term.check()` or from `term.on_lost`.
         restart: the pauses between an error of `work` and the next candidacy. With None, or when
             the pauses are used up, the error is raised.
         timeout: limits each wait to win the election, as for `lock`. TimedOut is raised even with

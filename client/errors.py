@@ -425,5 +425,5 @@ class Ended(Exception):
 
     with zk.lead("/service") as term:
         term.resign()
-        zk.sync()  # raises it, and the block ends without an error
+        term.check()  # raises it, as requests do, and the block ends without an error
     """

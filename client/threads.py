@@ -10,11 +10,13 @@ from typing import Any, ClassVar
 from weakref import ref
 
 from coord.client._diagnosis.scopes import Enterable, opener_of
+from coord.client._flavours import thread_calls
 from coord.client._flavours.bridge import Abandoned, Errand, TrioThread
 from coord.client._flavours.lock_blocks import Enter
-from coord.client._flavours.proxies import Flavour, Remote, Work
+from coord.client._flavours.proxies import Flavour, Make, Remote, Work
 from coord.client._flavours.thread_calls import DEADLINES, ThreadBlock, ThreadBody, call
 from coord.client.errors import Ended as Ended
+from coord.client.recipes._locking.holding import BaseHold
 from coord.host.clock import monotonic
 
 
@@ -108,6 +110,14 @@ class Threads(Flavour):
             return self.wrap(call(thread, function, make), thread)
         except StopAsyncIteration:
             raise StopIteration from None
+
+    def check_resigned(self, hold: BaseHold) -> None:
+        """Raise Ended if the leader of this hold, or of a block around the caller, has resigned."""
+        thread_calls.check_resigned(hold)
+
+    def resign(self, carry: Callable[..., Any], remote: Remote, function: Make) -> None:
+        """Resign, and record whether the thread of the term's body has done so."""
+        thread_calls.resign(remote._target, partial(carry, remote, function))  # noqa: SLF001
 
 
 THREADS: Threads = Threads(ThreadScope, lambda thread: ThreadBody(thread, THREADS))

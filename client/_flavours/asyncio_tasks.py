@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary, ref
 import trio
 from outcome import Error, Outcome, Value, acapture
 
+from coord.client import Term
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import Enterable, opener_of
@@ -408,6 +409,18 @@ class Asyncio(Flavour):
         errand.start()
         refuse = partial(bridge.take_back, thread, function)
         return self.wrap(await _wait(answers, errand.cancel, answers, refuse), thread)
+
+    def resign(self, carry: Callable[..., Any], remote: Remote, function: "partial[Any]") -> Any:
+        """Resign from the calling task, whose `resign_to` the cancellation might else overtake."""
+        if function.func is Term.resign:
+            return carry(remote, function)
+
+        async def resign_to() -> None:
+            await carry(remote, partial(Term._make_way_for, *function.args, **function.keywords))  # noqa: SLF001
+            remote.resign()
+
+        resign_to.__qualname__ = Term.resign_to.__qualname__  # for "never awaited" warnings
+        return resign_to()
 
     def running_loop(self) -> Any:
         """Return the event loop that runs in the calling thread, or None."""

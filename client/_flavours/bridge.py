@@ -283,6 +283,11 @@ class Body:
         """Whether the body has reported its outcome."""
         return self._end is not None
 
+    @property
+    def has_resigned(self) -> bool:
+        """Whether the body has to end because its leader has resigned."""
+        return any(each._has_resigned for each in self.holds)  # noqa: SLF001
+
     def begin(self, value: Any) -> None:
         """Record that the body begins in the calling thread with this value."""
         holds = holds_in(value)  # first, so that Ctrl-C cannot separate the next two lines
@@ -338,8 +343,11 @@ class Body:
                     error,
                 )
 
-    async def run(self) -> Any:
-        """Wait for the body to end; return its result or raise its error."""
+    async def run(self, value: Any) -> Any:
+        """Wait for the end of the body that gets `value`; return its result or raise its error."""
+        holds = holds_in(value)
+        for each in holds:  # this task wakes too late for the call that follows `term.resign()`
+            each._on_cancel = self.must_end  # noqa: SLF001
         ended = trio.Event()
         self.then = ended.set
         with suppress(trio.Cancelled):  # the hold is lost or the block cancelled
@@ -351,12 +359,10 @@ class Body:
                     await self._until(ended)
                 goes_on = not self._is_heard and PROCESS.ended_by is None
                 if goes_on and (line := standstill.line_of(self.runs_in) or self._line()):
-                    _log.warning(
-                        "a lock or another hold is lost, but the code in its block goes on, at"
-                        " %s: call held.check() before each side effect there",
-                        line,
-                    )
+                    self._warn_of(line)
                 await self._until(ended)
+        for each in holds:
+            each._on_cancel = None  # noqa: SLF001
         assert self._end is not None
         self.let_go()
         if is_abandoned(self._end) and self.is_over:
@@ -367,6 +373,21 @@ class Body:
             wrapped.__cause__ = error  # mypyc ignores `raise … from`
             raise wrapped
         return self._end.unwrap()
+
+    def _warn_of(self, line: str) -> None:
+        if self.has_resigned and self.holds[0].lost is None:
+            _log.warning(
+                "the leader of %s has resigned, but the code in its block goes on, at %s: no other"
+                " contender can lead until that code ends",
+                self.holds[0].path,
+                line,
+            )
+        else:
+            _log.warning(
+                "a lock or another hold is lost, but the code in its block goes on, at"
+                " %s: call held.check() before each side effect there",
+                line,
+            )
 
     async def _until(self, ended: trio.Event) -> None:
         if self._is_gone is None:
@@ -583,7 +604,7 @@ class Block:
     async def _run_body(self, value: object) -> None:
         self._begin_body(value)
         try:
-            await self._body.run()
+            await self._body.run(value)
         finally:
             if isinstance(value, Reservation) and not self._body.runs_in:
                 value._pass_on()  # noqa: SLF001

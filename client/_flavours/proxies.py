@@ -23,12 +23,13 @@ from weakref import ref
 
 import trio
 
-from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held
+from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held, Term
 from coord.client._diagnosis.completion import Curated, Former, unlisted
 from coord.client._diagnosis.usage_errors import Guess, is_refusal, made_directly
 from coord.client._flavours.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
 from coord.client._flavours.cache_view import VIEWED, WAITS, CacheView
 from coord.client._process.worker_threads import run_blocking
+from coord.client.recipes._locking.holding import BaseHold
 from coord.client.transactions import Collector
 from coord.client.watches import Iteration
 
@@ -47,6 +48,8 @@ IN_PLACE = frozenset({vars(ConfigWatch)["current"].fget})
 
 OF_DEADLINE = frozenset({Held.check, Held.seconds_left})
 """What a body asks before each side effect. See `TrioThread.ask_hold`."""
+
+RESIGNING = frozenset({Term.resign, Term.resign_to})
 
 FOR_TRIO = ("scope",)
 """Members that only a Trio program can use."""
@@ -100,10 +103,6 @@ class Remote(Curated):
 
 def _in_thread(value: Any) -> Any:
     return value._target if isinstance(value, Remote) else value
-
-
-def _ask_hold(remote: Remote, function: Make) -> Any:
-    return remote._thread.ask_hold(remote._target, function)
 
 
 def _stop(remote: Remote) -> None:
@@ -179,7 +178,8 @@ class Flavour(ABC):
         bases = tuple(filter(None, map(self.remote_class, cls.__bases__)))
         return type(cls.__name__, bases or (Remote,), members)
 
-    def _method(self, cls: type, function: Callable[..., Any]) -> Callable[..., Any]:
+    def _carrier(self, cls: type, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Return what carries the calls of a method from its proxy to its object."""
         kind = inspect.unwrap(function)
         if inspect.iscoroutinefunction(kind):
             carry = self._dial if function.__name__ == "open_stream" else self._call
@@ -190,13 +190,17 @@ class Flavour(ABC):
         elif cls is Cache and function.__name__ in VIEWED:
             carry = self._view
         elif function in OF_DEADLINE:
-            carry = _ask_hold
+            carry = self._ask_hold
         elif function is Client.config:
             carry = self._configure
         elif issubclass(cls, Collector) or function in IN_PLACE:
             carry = self._do
         else:
             carry = self._ask
+        return partial(self.resign, carry) if function in RESIGNING else carry
+
+    def _method(self, cls: type, function: Callable[..., Any]) -> Callable[..., Any]:
+        carry = self._carrier(cls, function)
 
         @wraps(function)
         def method(remote: Remote, *args: Any, **options: Any) -> Any:
@@ -236,7 +240,7 @@ class Flavour(ABC):
         async def visit(*arguments: Any) -> Any:
             inside = self._inside(thread)
             HOME.get()(Visit(partial(inside.run, given, arguments), inside.body))
-            return await inside.body.run()
+            return await inside.body.run(arguments)
 
         return visit
 
@@ -267,6 +271,19 @@ class Flavour(ABC):
         if "_view" not in remote.__dict__:
             remote.__dict__.setdefault("_view", CacheView(remote._target, remote._thread.ask))
         return remote._view.read(self.running_loop(), function)
+
+    def _ask_hold(self, remote: Remote, function: "partial[Any]") -> Any:
+        answer = remote._thread.ask_hold(remote._target, function)
+        if function.func is Held.check:
+            self.check_resigned(remote._target)
+        return answer
+
+    def check_resigned(self, hold: BaseHold) -> None:  # noqa: B027  (a task is cancelled instead)
+        """Raise an error if a resignation must end the caller, who has checked a valid hold."""
+
+    def resign(self, carry: Callable[..., Any], remote: Remote, function: "partial[Any]") -> Any:
+        """Have `carry` make a call by which a leader resigns."""
+        return carry(remote, function)
 
     def _do(self, remote: Remote, function: Make) -> Any:
         return self.wrap(function(), remote._thread)

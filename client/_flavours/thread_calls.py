@@ -3,7 +3,7 @@
 A thread sends each call to the Trio thread and waits for the outcome. A *body* is the program's
 code inside a `with` block, or a callback. It has to end when its hold (a lock, lease or leadership)
 is lost. A thread cannot be cancelled, so the body's current and later calls of this library raise
-an error instead, usually LockLost.
+an error instead: LockLost after a loss, and Ended after `term.resign()`.
 
 A signal handler, such as that of Ctrl-C or of Celery's time limits, may raise anywhere in the main
 thread. So once a call has gone to the Trio thread, every exception here must cancel that call.
@@ -29,10 +29,15 @@ from coord.client._flavours.proxies import Flavour, Remote, Work
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client._requests.calls import Calls
 from coord.client.errors import ClientClosed, Ended
+from coord.client.recipes._locking.holding import BaseHold
 from coord.host.clock import monotonic
 
 LOOK_SECONDS = 1.0
 """How often a waiting thread wakes to check for an interrupt."""
+
+_ENDING: Final = (
+    "the block around this call is ending, as after term.resign(): let this error leave the block"
+)
 
 Answers = SimpleQueue[Outcome[Any] | Visit]
 
@@ -72,6 +77,8 @@ class ThreadBody:
         self.thread = thread
         self._flavour = flavour
         self.loss: Exception | None = None
+        self.has_resigned_itself = False
+        """Whether the body's own thread was the first to resign its term."""
         self._value: Any = None
         self._told: list[Callable[[], object]] = []
         self.body = Body(thread, partial(_start_each, self._told))
@@ -93,9 +100,15 @@ class ThreadBody:
         """Report the body's outcome to the Trio thread."""
         around = _inside.get()
         _inside.set(tuple([each for each in around if each is not self]))
-        if type(outcome) is Error and any(outcome.error is each.loss for each in around):
+        if type(outcome) is Error and any(
+            each.is_ended_by(outcome.error) for each in (self, *around)
+        ):
             outcome = Error(Abandoned())
         self.body.end(outcome)
+
+    def is_ended_by(self, error: BaseException) -> bool:
+        """Whether this library has raised the error to end the body, maybe in a worker thread."""
+        return error is self.loss or (isinstance(error, Ended) and self.body.has_resigned)
 
     def run(self, function: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
         """Run a function as the body."""
@@ -103,7 +116,10 @@ class ThreadBody:
             if (lost := bridge.loss_in(arguments, self.thread)) is not None:
                 self.body.end(Error(lost))
             else:
-                self.end(capture(function, *self.begin(arguments)))
+                outcome = capture(function, *self.begin(arguments))
+                is_stopped = self.body.has_resigned and not self.has_resigned_itself
+                # A thread that `on_lost` has stopped returns, where a task would be cancelled.
+                self.end(Error(Abandoned()) if is_stopped and type(outcome) is Value else outcome)
         except BaseException:
             self.body.end(Error(Abandoned()))
             raise
@@ -111,10 +127,7 @@ class ThreadBody:
     def demand(self) -> None:
         """Raise the error that ends the body, if it has to end."""
         if self.body.is_over:
-            over = _abort_of(self._value) or Ended(
-                "the block around this call is ending, as after term.resign(): let this error"
-                " leave the block"
-            )
+            over = _abort_of(self._value) or Ended(_ENDING)
             self.loss = self.loss or bridge.loss_in(self._value, self.thread) or over
             raise self.loss.with_traceback(None)  # else the traceback grows with each raise
 
@@ -158,6 +171,21 @@ def _demand_bodies() -> None:
 def _bodies() -> list[Body]:
     inside = _inside.get()
     return [each.body for each in inside if not (each.body.has_ended or each.thread.is_foreign)]
+
+
+def check_resigned(hold: BaseHold) -> None:
+    """Raise Ended if the leader of this hold, or of a block around the caller, has resigned."""
+    if hold._has_resigned or any(each.is_over and each.has_resigned for each in _bodies()):  # noqa: SLF001
+        raise Ended(_ENDING)
+
+
+def resign(term: BaseHold, ask: Callable[[], object]) -> None:
+    """Resign by calling `ask`, and record whether the thread of the term's body has done so."""
+    is_first = not term._has_resigned  # noqa: SLF001
+    ask()
+    for each in _around():
+        if is_first and term in each.body.holds and each.body.runs_in == threading.get_ident():
+            each.has_resigned_itself = True
 
 
 class ThreadBlock(ThreadBody):

@@ -137,8 +137,11 @@ class Term(Held):
                 await drain_requested.wait()
                 term.resign()
 
-        The next contender leads once all tasks of the body have ended.
+        The next contender leads once all tasks of the body have ended. Until then the term is held,
+        and `lost` is None. A thread cannot be cancelled: with `client.blocking`, `check()` and the
+        body's requests raise Ended, and the `on_lost` functions run. Let Ended leave the block.
         """
+        self._has_resigned = True
         self._cancel_body()
 
     async def resign_to(self, data: bytes) -> None:
@@ -153,6 +156,11 @@ class Term(Held):
         data. Raises LockLost when the term has ended. Raises ValueError in the layout of another
         library, whose clients would not rejoin the queue.
         """
+        await self._make_way_for(data)
+        self.resign()
+
+    async def _make_way_for(self, data: bytes) -> None:
+        """Make the first contender with these data the next in the queue."""
         self._demand_block()
         if self._source.layout is not ELECTIONS["coord"]:
             raise ValueError(
@@ -172,7 +180,6 @@ class Term(Held):
                 if failed.place == 0:
                     raise self._error(DELETED) from None
                 failed.raise_unless(NoNode)  # a contender has left meanwhile
-        self.resign()
 
     async def _deletes_before(self, data: bytes) -> list[MultiOperation]:
         """Return deletes for the contenders between us and the first one with these data."""

@@ -17,7 +17,7 @@ go through `held.client` or `held.transaction()`, which add a *guard*: a check o
 """
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from types import TracebackType
 from typing import Generic, Self, TypeVar
@@ -133,6 +133,8 @@ class BaseHold(Curated):
     _on_cancel: Callable[[], object] | None = attrs.field(default=None, init=False, repr=False)
     """Called when the body has to end: it is in no scope if it runs in another thread."""
     _reason: str | None = attrs.field(default=None, init=False)
+    _has_resigned: bool = attrs.field(default=False, init=False, repr=False)
+    """Whether the body has to end although the hold is valid. Any thread may read this."""
 
     def guard(self) -> Guard:
         """Return a guard: it makes a transaction fail with NoNode unless this is still held.
@@ -155,10 +157,14 @@ class BaseHold(Curated):
 
         It sends no request: it compares the clock with the hold's deadline. The process can be
         suspended right afterwards; only a token or a guard protects against that. After the block
-        it always raises.
+        it always raises. After `term.resign()` it also ends a thread's work: see there.
         """
         if self.seconds_left() <= 0:
             raise self._error(self.lost or self._overdue())
+        if self._has_resigned:
+            # The body may wait for a worker thread of Trio, which no cancellation interrupts.
+            with suppress(RuntimeError):  # the caller is no such thread
+                trio.from_thread.check_cancelled()
 
     def seconds_left(self) -> float:
         """Return how long the hold lasts if no server answers any more; 0 once lost or ended."""

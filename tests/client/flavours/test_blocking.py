@@ -169,6 +169,26 @@ def test_resigning_ends_the_body_without_an_error(zk):
         pytest.fail("the body went on")
 
 
+def test_a_resignation_stops_the_worker_for_which_the_body_waits(zk):
+    with zk.lead("/service") as term, ThreadPoolExecutor() as threads:
+        term.resign()
+        threads.submit(term.check).result()
+        pytest.fail("the worker's check passed")
+
+
+def test_work_that_another_thread_has_stopped_is_run_again_even_if_it_resigns_too(zk):
+    results = iter(["first", "second"])
+
+    def work(term):
+        if (result := next(results)) == "first":
+            with ThreadPoolExecutor() as threads:
+                threads.submit(term.resign).result()
+        term.resign()
+        return result
+
+    assert zk.run_leader("/service", work) == "second"
+
+
 def test_a_leader_works_in_the_thread_that_asked_for_it(servers, zk):
     terms = []
 

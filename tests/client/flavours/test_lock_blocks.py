@@ -211,6 +211,16 @@ async def test_a_term_that_resigns_passes_on_after_its_body_and_without_an_error
     assert ephemerals(fake) == []
 
 
+async def test_the_log_does_not_call_a_resigned_term_lost(zk, call, caplog):
+    caller = call(zk.lead)
+    caller.body.begin(term := await caller.held())
+    term.resign()
+    await trio.sleep(3)
+    assert await caller.leave(Abandoned()) is None
+    assert "the leader of /x has resigned, but the code in its block goes on" in caplog.text
+    assert "lost" not in caplog.text
+
+
 async def test_the_error_of_a_body_is_that_of_its_block(fake, zk, call):
     caller = call(zk.lock)
     error = ZeroDivisionError()
