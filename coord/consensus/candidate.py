@@ -18,6 +18,9 @@ C5. To found an ensemble, all voters must promise and all their logs must be emp
     has an ensemble's data.
 C6. Fast path only: voters may have committed entries without a leader. Their promises report their
     votes, and the candidate appends every entry that may be committed (W6 in `fast_path`).
+C7. A slow link must not hold up the election. If the best history is slow to arrive and the other
+    promises suffice, the candidate goes on as if that voter's promise had been lost. If they do not
+    suffice, it asks that voter to stand once the election timeout has passed.
 """
 
 from typing import ClassVar, Final
@@ -101,6 +104,9 @@ class CandidateRole(Role):
         """The replica with the best history so far."""
         self._history: PartialHistory | None = None
         self._is_fetching = False
+        self._slow_ms = 0
+        """When the present fetch counts as slow (C7)."""
+        self._too_slow: set[int] = set()
         self._voters = node.membership.other_voters
         self._schedule()
         self._prepare = Prepare(
@@ -137,8 +143,10 @@ class CandidateRole(Role):
         if self._node.now_ms < self.deadline_ms:
             return None
         if self._node.now_ms >= self._give_up_ms:
-            return self._give_up()
+            return self._make_way() if self._is_fetching else self._give_up()
         self._schedule()
+        if self._is_fetching and self._node.now_ms >= self._slow_ms and self._can_spare_source():
+            return self._spare_source()
         if self._is_fetching:
             self._fetch()
         elif self._has_own_promise:
@@ -175,7 +183,22 @@ class CandidateRole(Role):
         heartbeat_ms = self._node.settings.heartbeat_ms
         return Follow(wait_ms=self._node.draw(heartbeat_ms // 2, 2 * heartbeat_ms))
 
+    def _can_spare_source(self) -> bool:
+        others = {peer: each for peer, each in self._promises.items() if peer != self._source}
+        return self._is_elected(self._node.membership, others)
+
+    def _spare_source(self) -> Change | None:
+        """Forget the promise of the voter whose history is slow to arrive (C7)."""
+        del self._promises[self._source]
+        self._too_slow.add(self._source)
+        self._source = self._node.settings.id
+        self._history = None
+        self._is_fetching = False
+        return self._evaluate()
+
     def _take_promise(self, sender: int, promise: Promise) -> Change | None:
+        if sender in self._too_slow:
+            return None
         known = self._promises.get(sender)
         if known is None or not known.is_whole:
             self._promises[sender] = promise
@@ -188,7 +211,7 @@ class CandidateRole(Role):
         node, promises = self._node, dict(sorted(self._promises.items()))
         if node.membership.is_founding and any(not m.is_empty for m in promises.values()):
             return self._give_up()
-        if not self._is_elected(node.membership):
+        if not self._is_elected(node.membership, promises):
             return None
         ranks = {p: m.rank for p, m in promises.items() if m.is_whole}
         own = node.journal.rank
@@ -197,6 +220,7 @@ class CandidateRole(Role):
             self._source = max(ranks, key=lambda peer: ranks[peer])
             self._history = None
             self._is_fetching = True
+            self._slow_ms = node.now_ms + node.settings.election_ms // 2
             self._fetch()
             return None
         committed = self._known_as_committed()
@@ -204,7 +228,7 @@ class CandidateRole(Role):
         known = node.journal.configurations
         in_force = known.in_force_after(best.start.index, best.entries, committed)
         membership = Membership(in_force, node.settings)
-        if not self._is_elected(membership):
+        if not self._is_elected(membership, promises):
             self._ask_also(membership)
             return None
         return self._lead(membership, best, highest[0], promises, committed)
@@ -226,12 +250,12 @@ class CandidateRole(Role):
             return None
         return Lead(best.entries + forced, best.tip.index + len(forced), promises, committed)
 
-    def _is_elected(self, membership: Membership) -> bool:
-        """Tell whether the promises would suffice under this membership (C2, C4)."""
+    def _is_elected(self, membership: Membership, promises: dict[int, Promise]) -> bool:
+        """Tell whether these promises would suffice under this membership (C2, C4)."""
         promisers = {self._node.disk}
         witnesses = {self._node.disk}
         lost, highest = (0, 0), self._node.journal.rank
-        for peer, promise in self._promises.items():
+        for peer, promise in promises.items():
             promisers.add((peer, promise.disk_id))
             if promise.is_whole:
                 witnesses.add((peer, promise.disk_id))
@@ -287,7 +311,7 @@ class CandidateRole(Role):
         return None
 
     def _make_way(self) -> Follow:
-        """Ask the best voter to stand instead: its history is too long to fetch, or was trimmed.
+        """Ask the best voter to stand instead: its history takes too long to fetch, or was trimmed.
 
         A voter that was asked in vain is skipped. The next best may be able to fetch that history.
         """

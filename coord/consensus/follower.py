@@ -20,6 +20,10 @@ F7. The leader announces how much of the log its own disk has stored (`Ack`). If
 F8. Fast path only: when two writes have collided, the leader's entries replace the votes. A
     follower acknowledges these entries to all voters, and counts the others' acknowledgements. So
     it commits one message earlier.
+F9. On a slow link, heartbeats can be late behind the leader's data. A follower hears its leader
+    while those data arrive, unless the leader has said that it cannot commit. Meanwhile the
+    follower repeats its last answer to a heartbeat. That keeps the leader in office (L9), and
+    confirms nothing: the answer names the old heartbeat.
 """
 
 from typing import ClassVar, Final
@@ -67,6 +71,9 @@ class FollowerRole(Role):
         self.leader = None
         self._heard_ms = node.now_ms - node.settings.election_ms
         self._election_ms = node.settings.election_ms
+        self._last_heartbeat: Heartbeat | None = None
+        """The last heartbeat, as long as its sender is taken to lead with a quorum (F9)."""
+        self._answered_ms = 0
         self._unstored_bytes_max: int = 2 * node.settings.limits.in_flight
         self._patience_ms = node.draw_patience_ms()
         self._pre_vote: PreVotePoll | None = None
@@ -91,7 +98,7 @@ class FollowerRole(Role):
 
     @property
     def hears_leader(self) -> bool:
-        """Whether the leader has said within the election timeout that it can commit."""
+        """Whether a leader that can commit was heard within the election timeout."""
         silence_ms = self._node.now_ms - self._heard_ms
         return self.leader is not None and silence_ms < self._election_ms
 
@@ -197,12 +204,23 @@ class FollowerRole(Role):
     def _answer_heartbeat(self, sender: int, message: Heartbeat) -> None:
         self.leader = sender
         self._initial = message.initial
+        self._last_heartbeat = message if message.is_quorate else None
         if message.is_quorate:
-            self._heard_ms = self._node.now_ms
-            self.deadline_ms = self._heard_ms + self._patience_ms
-            if self._node.now_ms - self._asked_ms > self._node.settings.election_ms:
-                self._pre_vote = None
+            self._hear_leader()
         self._learn_commit(message.commit_index)
+        self._reply_to(sender, message)
+        if not self._is_adopted and self._history is None:
+            promise = self._promise(answered_beat=message.beat)
+            self._node.send_when_durable(sender, promise)
+
+    def _hear_leader(self) -> None:
+        self._heard_ms = self._node.now_ms
+        self.deadline_ms = self._heard_ms + self._patience_ms
+        if self._heard_ms - self._asked_ms > self._election_ms:
+            self._pre_vote = None
+
+    def _reply_to(self, sender: int, message: Heartbeat) -> None:
+        self._answered_ms = self._node.now_ms
         is_stored = self._journal.durable.current_epoch == self.epoch
         reply = HeartbeatReply(
             epoch=self.epoch,
@@ -213,9 +231,6 @@ class FollowerRole(Role):
             gathered=self._gathered_index,
         )
         self._node.send(sender, reply)
-        if not self._is_adopted and self._history is None:
-            promise = self._promise(answered_beat=message.beat)
-            self._node.send_when_durable(sender, promise)
 
     def _answer_fetch(self, sender: int, message: Fetch) -> None:
         """Send a candidate the next piece of this log, which does not change meanwhile (F4)."""
@@ -263,9 +278,21 @@ class FollowerRole(Role):
         self.deadline_ms = max(self.deadline_ms, self._node.now_ms + grace_ms)
 
     def await_message(self, sender: int) -> None:
-        """Hold no pre-vote while a long message of the leader arrives: heartbeats are behind it."""
-        if sender == self.leader:
-            self.deadline_ms = max(self.deadline_ms, self._node.now_ms + self._patience_ms)
+        """Hear the leader in its data, and tell it so (F9)."""
+        if self._last_heartbeat is None or sender != owner_of(self.epoch):
+            return
+        self.leader = sender
+        self._hear_leader()
+        if self._node.now_ms - self._answered_ms >= self._election_ms // 4:
+            self._reply_to(sender, self._last_heartbeat)
+
+    def note_pre_vote(self, sender: int) -> None:
+        """Note that a replica seeks a new leader. If it was the leader, its data no longer count.
+
+        A former leader may go on sending a snapshot for minutes (F9).
+        """
+        if sender == owner_of(self.epoch):
+            self._last_heartbeat = None
 
     def connected(self, peer: int, disk_id: int) -> None:  # noqa: ARG002
         """Repeat the pre-vote to a voter that was out of reach."""
@@ -275,7 +302,7 @@ class FollowerRole(Role):
     def disconnected(self, peer: int) -> Change | None:
         """Hold a pre-vote soon if the connection to the leader is gone."""
         if peer == owner_of(self.epoch):
-            self.leader = None
+            self.leader = self._last_heartbeat = None
             stagger_ms = min(STAGGER_MS_MAX, self._node.settings.heartbeat_ms)
             soon_ms = self._node.now_ms + self._node.draw(0, stagger_ms)
             self.deadline_ms = min(self.deadline_ms, soon_ms)

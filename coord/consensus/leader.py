@@ -15,13 +15,17 @@ L5. A member that has promised a later epoch can never follow this one. The lead
 L6. A read is confirmed when a set that meets every election quorum has answered a heartbeat sent
     after the read. The leader also announces how much its own disk has stored, and a follower may
     commit that much before the leader does (F7 in `follower`). So the read waits for those entries
-    too.
+    too. The leader announces nothing while many bytes are uncommitted: on a slow link, reads would
+    wait seconds for them.
 L7. Only an established leader proposes a configuration, and only when the previous change is over.
     A change of voters begins with a *joint* configuration, which needs the old and the new quorums.
     When that is committed, the leader appends a final entry that repeats it. The removed members
     get that entry too. A removed leader hands over once the entry is committed.
 L8. A leader also hands over when its disk hangs and the unstored entries have filled its memory,
     which stops all writes. It does so only if the voters with working disks can elect a leader.
+L9. For L4, a late answer counts too if data on the member's link explain the delay: the next leader
+    would have to send the same data. Reads and leases get no such excuse: they go by the time at
+    which the answered heartbeat was sent.
 
 Progress is counted by *disk*, a replica's id with its disk id: an emptied replica counts anew.
 """
@@ -58,6 +62,8 @@ ENSEMBLE_MAX: Final = (1 << 62) - 1
 """If the settings name no ensemble number, the founder draws one up to this."""
 BEHIND_MAX: Final = 1000
 """A member counts as caught up if it lacks at most this many entries."""
+ANNOUNCED_BYTES_MAX: Final = 64 << 10
+"""With more bytes uncommitted, the leader does not announce its flushes (L6)."""
 
 
 class ChangeRefusedError(Exception):
@@ -323,6 +329,8 @@ class LeaderRole(Role):
     def _take_answer(self, progress: Progress, message: HeartbeatReply) -> None:
         if not self._accept_disk(progress, message.disk_id):
             return
+        if progress.is_receiving_bulk:
+            progress.excused_ms = self._node.now_ms
         progress.answer(message)
         base = self._log.base.index
         may_begin = progress.flow is Flow.UNKNOWN or message.gathered >= base
@@ -379,6 +387,8 @@ class LeaderRole(Role):
         """Announce this disk's flush to the followers that commit by themselves (F7, F8)."""
         index = self._log.durable_index
         if not self._is_established or index <= self._journal.commit_index:
+            return
+        if self._uncommitted_bytes > ANNOUNCED_BYTES_MAX:
             return
         message = Ack(self.epoch, self._node.disk[1], stored=index, gathered=index)
         is_awaited = self._announced_until > self._journal.commit_index
@@ -438,6 +448,16 @@ class LeaderRole(Role):
         if self._is_quorate:
             self._grace_ms = self._node.now_ms
 
+    def await_message(self, sender: int) -> None:
+        """Excuse a member whose answers wait behind its own long message (L9)."""
+        if sender in self.progress:
+            self.progress[sender].excused_ms = self._node.now_ms
+
+    def note_overtaking(self, peer: int) -> None:
+        """Note that the newest heartbeat to a peer leaves before entries that were sent earlier."""
+        if peer in self.progress:
+            self.progress[peer].note_overtaking(self._last_beat)
+
     def connected(self, peer: int, disk_id: int) -> None:
         """Send a heartbeat, whose answer tells where the member's log ends."""
         if peer in self.progress and self._accept_disk(self.progress[peer], disk_id):
@@ -475,9 +495,13 @@ class LeaderRole(Role):
             self._fail_barriers()
 
     def _in_contact(self) -> set[Disk]:
-        """Return the other disks that have answered within the election timeout."""
+        """Return the other disks that have answered within the election timeout (L4, L9)."""
         since_ms = self._node.now_ms - self._node.settings.election_ms
-        return {disk for disk, at_ms in self._contact_ms.items() if at_ms > since_ms}
+        return {
+            disk
+            for disk, at_ms in self._contact_ms.items()
+            if max(at_ms, self.progress[disk[0]].excused_ms) > since_ms
+        }
 
     def _disk_hangs(self) -> bool:
         """Tell whether this disk blocks writes, and the others can elect a leader (L8).
@@ -540,7 +564,7 @@ class LeaderRole(Role):
         """Ask the most caught-up voter to stand: once it has the whole log, or after a timeout."""
         now_ms = self._node.now_ms
         settings = self._node.settings
-        since_ms = now_ms - settings.election_ms
+        in_contact = self._in_contact()
         heirs = [
             disk
             for disk in self._stored
@@ -548,7 +572,7 @@ class LeaderRole(Role):
             and self._heir in (0, disk[0])
             and disk[0] not in self._node.stopping
             and self._node.membership.counts(*disk)
-            and self._contact_ms.get(disk, -1) > since_ms
+            and disk in in_contact
         ]
         if self._asked_in_vain.issuperset(heirs):
             self._asked_in_vain.clear()

@@ -350,9 +350,13 @@ class Node:
             self._role.pace(interval_ms)
 
     def await_message(self, sender: int) -> None:
-        """Note that more of a message has arrived that is too long for the election timeout."""
-        if isinstance(self._role, FollowerRole):
-            self._role.await_message(sender)
+        """Note that more of a long message has arrived. The sender's next ones wait behind it."""
+        self._role.await_message(sender)
+
+    def note_overtaking(self, peer: int) -> None:
+        """Note that the newest heartbeat to a peer leaves before entries that were sent earlier."""
+        if isinstance(self._role, LeaderRole):
+            self._role.note_overtaking(peer)
 
     def receive(self, sender: int, message: Message) -> None:
         """Handle a message from a peer."""
@@ -543,6 +547,8 @@ class Node:
         is_called = message.succeeds == self._role.epoch > 0
         if is_called:
             self._state.handed_over = message.succeeds
+        elif isinstance(self._role, FollowerRole):
+            self._role.note_pre_vote(sender)
         has_more = message.empty and (self._log.last.index > 0 or self.owes)
         reply = PreVoteReply(
             nonce=message.nonce,

@@ -6,12 +6,16 @@ member that needs trimmed entries gets a snapshot.
 """
 
 from collections import deque
+from typing import Final
 
 from coord.consensus.effects import SendSnapshot
 from coord.consensus.entry_log import ENTRY_OVERHEAD
 from coord.consensus.membership import Membership
 from coord.consensus.messages import Commit, HeartbeatReply, LogPrefix, Promise, Propose
 from coord.consensus.role import Flow, NodeState
+
+BULK_BYTES: Final = 16 << 10
+"""With more in flight to a member, heartbeats may be late on a slow link."""
 
 _Batch = tuple[Propose, int, int]
 """A Propose, its last index, and its size for `Limits.in_flight`."""
@@ -24,7 +28,8 @@ class Progress:
     when it reports, the leader sends more, from the disk if necessary.
 
     Heartbeats detect loss. The answer to a heartbeat says how far the member's log is, and should
-    cover every entry that was sent before that heartbeat.
+    cover every entry that was sent before that heartbeat. A heartbeat that has overtaken entries on
+    the link detects nothing.
     """
 
     def __init__(self, peer: int, in_flight_max: int) -> None:
@@ -34,6 +39,8 @@ class Progress:
         self.next = 0
         self.stored = self.voted = -1
         self.contact_ms = -1
+        self.excused_ms = -1
+        """When the member was last heard behind data (L9 in `leader`)."""
         self.answered_beat = 0
         self.told_commit = 0
         self.told_stored = 0
@@ -54,6 +61,11 @@ class Progress:
     def has_room(self) -> bool:
         """Whether more entries may be in flight."""
         return self.in_flight_bytes < self._in_flight_max
+
+    @property
+    def is_receiving_bulk(self) -> bool:
+        """Whether so much is on its way to the member that heartbeats may be late behind it."""
+        return self.in_flight_bytes > BULK_BYTES or self.flow is Flow.SNAPSHOT
 
     def forget(self) -> None:
         """Forget all reports, because the member has a new disk."""
@@ -102,6 +114,12 @@ class Progress:
         if self.flow is Flow.ENTRIES and not self._noted_beat:
             self._noted_beat = heartbeat
             self._noted_index = self.next - 1
+
+    def note_overtaking(self, heartbeat: int) -> None:
+        """Note that the answers up to this heartbeat may lack entries that are still on the way."""
+        self._noted_beat = 0
+        if self.flow is Flow.ENTRIES:
+            self._started_beat = heartbeat
 
     def report(self, stored: int, gathered: int) -> None:
         """Note how far the member's log is."""

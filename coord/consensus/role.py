@@ -206,6 +206,9 @@ class Role:
     def forgive_pause(self) -> None:
         """Note that this process was stalled, so the peers' silence until now means nothing."""
 
+    def await_message(self, sender: int) -> None:
+        """Note that more of a long message has arrived. The sender's next ones wait behind it."""
+
     @abstractmethod
     def stored(self) -> Change | None:
         """Handle a write that has become durable."""

@@ -17,6 +17,8 @@ _ROUND_TRIP: Final = slice(68, 72)
 """Where Linux's `tcp_info` has `tcpi_rtt`, in microseconds."""
 _PACKETS: Final = struct.Struct("=100xI52xI56xI")
 """`tcpi_total_retrans`, `tcpi_data_segs_out` and `tcpi_dsack_dups`; the last since Linux 4.19."""
+_SENDING: Final = struct.Struct("=16xI60xI60xI")
+"""`tcpi_snd_mss`, `tcpi_snd_cwnd` and `tcpi_notsent_bytes`; the last since Linux 4.6."""
 
 
 def state_of(sock: socket.socket) -> bytes:
@@ -39,6 +41,15 @@ def packets_of(sock: socket.socket) -> tuple[int, int] | None:
         return None
     retransmitted, sent, duplicates = _PACKETS.unpack(info)
     return (sent, retransmitted - duplicates) if sent else None  # some sandboxes report only zeros
+
+
+def sending_of(sock: socket.socket) -> tuple[int, int] | None:
+    """Return the congestion window and what the kernel has not sent, in bytes; None if unknown."""
+    info = _info_of(sock, _SENDING.size)
+    if len(info) < _SENDING.size:
+        return None
+    packet_bytes, window, unsent_bytes = _SENDING.unpack(info)
+    return (window * packet_bytes, unsent_bytes) if window and packet_bytes else None
 
 
 def _info_of(sock: "socket.socket | trio.socket.SocketType", size: int) -> bytes:

@@ -37,6 +37,8 @@ class Hello:
     release."""
     serves: jute.Bool = False
     """Whether the sender's ensemble serves."""
+    takes_pieces: jute.Bool = False
+    """Whether the sender knows Piece and the messages of a trial."""
 
 
 class RefusalGround(IntEnum):
@@ -354,6 +356,52 @@ class LoadReport:
     subtrees: jute.Items[LoadRow]
     sessions: jute.Items[LoadRow]
     """The busiest sessions. The name of each row is a session id in decimal."""
+
+
+@record
+class Piece:
+    """A part of a long encoded message: see `pieces`."""
+
+    TAG = 160
+    is_first: jute.Bool
+    is_last: jute.Bool
+    content: jute.Rest
+
+
+@record
+class TrialRequest:
+    """Leader to voter: asks whether its links carry `size` bytes in `limit_ms`. See `trickle`."""
+
+    TAG = 161
+    sent_ms: jute.Long
+    """By the leader's clock. The other messages of this trial repeat it."""
+    size: jute.Long
+    limit_ms: jute.Long
+
+
+@record
+class Padding:
+    """Voter to voter: the bytes of a trial."""
+
+    TAG = 162
+    sent_ms: jute.Long
+    content: jute.Rest
+
+
+@record
+class PaddingReply:
+    """Says that all of a Padding has arrived."""
+
+    TAG = 163
+    sent_ms: jute.Long
+
+
+@record
+class TrialReply:
+    """Voter to leader: the sender has passed the trial. A voter that fails says nothing."""
+
+    TAG = 164
+    sent_ms: jute.Long
 
 
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)

@@ -52,21 +52,25 @@ from coord.replica.messages import (
     LoadRequest,
     MemberAddresses,
     PeerMessageError,
+    Piece,
     Ping,
     Probe,
     ProbeReply,
     Report,
     Stopping,
+    TrialReply,
     decode,
     encode,
 )
 from coord.replica.peers.divergence import Reload
 from coord.replica.peers.leader_placement import LeaderPlacement
 from coord.replica.peers.links import Link, Links, RemovedError
+from coord.replica.peers.pieces import OF_ONE_EPOCH
 from coord.replica.peers.reconfiguration import Changes
 from coord.replica.peers.round_trips import RoundTrips
 from coord.replica.peers.silent_links import SilenceWatch
 from coord.replica.peers.snapshot_transfers import SnapshotStore, Transfers
+from coord.replica.peers.trickle import Trial, TrickleWatch
 from coord.replica.session_reports import SessionTracker
 from coord.replica.writes.forwarding import decode_forward
 from coord.replica.writes.long_steps import LongSteps
@@ -142,6 +146,9 @@ class Replica:
     def _init_leadership(self) -> None:
         warn = self._driver.warn
         self.placement = LeaderPlacement(self, self.round_trips.between, warn)
+        self._trickle = TrickleWatch(self, self.placement.memory, warn)
+        self._trial = Trial(self)
+        self._promised_epoch = self.node.epoch
         note_move = self.placement.note_manual_move
         self.changes = Changes(self.node, self.links, self.settings, warn, note_move)
 
@@ -184,6 +191,9 @@ class Replica:
             Probe: lambda peer, probe: self.round_trips.probed(peer, probe, self.now_ms),
             ProbeReply: lambda peer, reply: self.round_trips.answered(peer, reply, self.now_ms),
             Ping: self._silence.pinged,
+            Piece: self._piece_arrived,
+            TrialReply: self._trickle.passed,
+            **self._trial.receivers,
             **self.placement.receivers,
             Stopping: lambda peer, _stopping: self.node.note_stopping(peer),
             **self.transfers.receivers,
@@ -311,6 +321,7 @@ class Replica:
         level = self.machine.settings.format_level if self.applied.index else 0
         self.links.tick(now_ms, level)
         self._silence.tick(now_ms)
+        self._trial.tick(now_ms)
         self.round_trips.tick(now_ms, is_idle=self.idleness.is_idle)
         if self._leader == self.id:
             self._tick_as_leader(now_ms, level)
@@ -328,6 +339,7 @@ class Replica:
         self._long_steps.count(self.machine)
         self.changes.tick(now_ms, level)
         self._answer_asked()
+        self._trickle.tick(now_ms, has_lease=self.serves)
         if now_ms >= self.placement.due_ms:
             self.placement.evaluate(now_ms)
 
@@ -336,9 +348,7 @@ class Replica:
         node = self.node
         changes = self.clients.pending_changes
         while True:
-            leader, epoch = (node.leader or 0, node.epoch) if node.established else (0, 0)
-            if leader != self._leader or epoch != self._leader_epoch:
-                self._led_by(leader, epoch)
+            leader = self._follow_leader()
             if not self._unapplied:
                 if leader == self.id and self.machine.ending:
                     self._long_steps.sweep(self.machine, self.now_ms)
@@ -355,6 +365,18 @@ class Replica:
             self._answer_changes()
         if self.clients.back_pressure.are_due:
             self.clients.go_on()
+
+    def _follow_leader(self) -> int:
+        """React to a new epoch or leader; return the established leader, or 0."""
+        node = self.node
+        promised = node.epoch
+        if promised != self._promised_epoch:
+            self._promised_epoch = promised
+            self.links.discard(OF_ONE_EPOCH)
+        leader, epoch = (node.leader or 0, promised) if node.established else (0, 0)
+        if leader != self._leader or epoch != self._leader_epoch:
+            self._led_by(leader, epoch)
+        return leader
 
     def linked(self, link: Link) -> None:
         """Use a link whose handshake is complete, in place of an older link to the same peer."""
@@ -424,6 +446,13 @@ class Replica:
                 f"a peer sent a {type(message).__name__} message, which is not allowed after the"
                 " greeting; check that it runs a compatible release"
             )
+
+    def _piece_arrived(self, peer: int, piece: Piece) -> None:
+        link = self.links.ready[peer]
+        link.arriving_bytes = len(piece.content)
+        if (frame := link.reassembly.add(piece)) is not None:
+            link.received_bytes -= len(frame)  # its pieces are counted
+            self.received(link, frame)
 
     def stored(self, number: int) -> None:
         """Note that the persists up to this number are durable."""
@@ -536,6 +565,8 @@ class Replica:
         self._long_steps.stop()
         self.changes.forget()
         self.placement.led_by(leader)
+        self._trickle.led_by()
+        self._trial.end()
         self.clients.revocation.leader_changed()
         self.clients.lose_changes()
         self.sessions.led_by(leader, self.machine, self.now_ms)

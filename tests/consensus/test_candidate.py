@@ -265,3 +265,35 @@ def test_an_empty_peer_does_not_make_a_single_voter_forget_the_ensemble_that_it_
     for now_ms in range(0, 5000, 100):
         node.tick(now_ms)
     assert node.role is RoleName.FOLLOWER
+
+
+def tick_until_change(candidate, core):
+    while (change := candidate.tick()) is None:
+        core.now_ms = candidate.deadline_ms
+    return change
+
+
+@pytest.mark.rule("C7")
+def test_a_candidate_does_without_a_history_that_is_slow_if_the_other_promises_suffice():
+    candidate, core = fetching(11)
+    candidate.receive(4, promise(4, HELD, 10))
+    lead = tick_until_change(candidate, core)
+    assert (lead.end, set(lead.promises), core.now_ms) == (10, {3, 4}, 500)
+
+
+@pytest.mark.rule("C7")
+def test_a_candidate_that_spares_one_voter_still_fetches_what_the_others_have():
+    candidate, core = fetching(12)
+    candidate.receive(4, promise(4, HELD, 11))
+    core.now_ms = 500
+    assert candidate.tick() is None
+    assert candidate.receive(2, promise(2, HELD, 12)) is None
+    entry = make_entry(core.journal.log.last, HELD, EntryKind.OPERATIONS, b"committed")
+    assert candidate.receive(4, History(OWN, core.journal.log.end, 11, (entry,))).entries == [entry]
+
+
+@pytest.mark.rule("C7")
+def test_a_candidate_that_needs_a_slow_history_asks_its_owner_to_stand():
+    candidate, core = fetching(11)
+    assert isinstance(tick_until_change(candidate, core), Follow)
+    assert core.effects.send[-1] == (2, TimeoutNow(OWN))

@@ -40,6 +40,7 @@ def test_after_its_own_pause_a_follower_gives_the_leader_two_heartbeats():
     assert one.take(m.PreVote)
 
 
+@pytest.mark.rule("F9")
 @pytest.mark.parametrize("is_leaders", [True, False])
 def test_a_follower_holds_no_pre_vote_while_a_long_message_of_its_leader_arrives(is_leaders):
     one = ScriptedNode()
@@ -50,6 +51,49 @@ def test_a_follower_holds_no_pre_vote_while_a_long_message_of_its_leader_arrives
         one.node.await_message(sender)
     assert bool(one.take(m.PreVote)) != is_leaders
     one.wait(2000)
+    assert one.take(m.PreVote)
+
+
+def receive_slowly(one, duration_ms=3000):
+    for _ in range(duration_ms // 100):
+        one.wait(100)
+        one.node.await_message(2)
+        one.run()
+
+
+def grants_pre_vote(one):
+    one.hear(3, m.PreVote(ENSEMBLE, 3, nonce=5, empty=False, succeeds=0))
+    return one.take(m.PreVoteReply)[-1][1].granted
+
+
+@pytest.mark.rule("F9")
+def test_a_follower_keeps_its_leader_while_data_arrive_and_answers_only_the_old_heartbeat():
+    one = ScriptedNode()
+    one.heartbeat()
+    one.sent.clear()
+    receive_slowly(one)
+    assert one.node.established
+    assert not grants_pre_vote(one)
+    replies = [(reply.beat, reply.sent_ms) for _, reply in one.take(m.HeartbeatReply)]
+    assert replies == 10 * [(1, 0)]
+
+
+@pytest.mark.rule("F9")
+@pytest.mark.parametrize(
+    "end_of_office",
+    [
+        lambda one: one.heartbeat(is_quorate=False),
+        lambda one: one.hear(2, m.PreVote(ENSEMBLE, 2, nonce=4, empty=False, succeeds=0)),
+        lambda one: one.node.disconnected(2),
+    ],
+    ids=["it has no quorum", "it seeks a leader", "it may have restarted"],
+)
+def test_the_data_of_a_former_leader_prevent_no_election(end_of_office):
+    one = ScriptedNode()
+    one.heartbeat()
+    end_of_office(one)
+    receive_slowly(one)
+    assert grants_pre_vote(one)
     assert one.take(m.PreVote)
 
 

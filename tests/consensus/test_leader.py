@@ -47,6 +47,43 @@ def test_a_read_waits_for_entries_that_a_follower_may_have_committed_by_itself()
     assert one.confirmed == [(1, index)]
 
 
+@pytest.mark.rule("L6")
+def test_a_read_does_not_wait_for_a_large_entry_that_is_still_on_its_way():
+    one = ScriptedNode().lead()
+    one.node.connected(2, 2, counts=True)
+    one.wait(200, one.peers)
+    index = propose(one, 900_000)
+    assert not one.take(m.Ack), "the follower must not commit before the leader"
+    one.node.barrier(1)
+    one.run()
+    one.answer([3], stored=index - 1)
+    assert one.confirmed == [(1, index - 1)]
+    one.acknowledge(2, index)
+    assert (2, m.Commit(one.node.epoch, index)) in one.sent
+
+
+@pytest.mark.rule("L9")
+@pytest.mark.parametrize(
+    ("size", "member_sends", "stays"), [(900_000, False, True), (9, True, True), (9, False, False)]
+)
+def test_late_answers_keep_a_leader_only_behind_data_and_confirm_nothing(size, member_sends, stays):
+    one = ScriptedNode().lead()
+    one.beat()
+    (_, beat), *_ = one.take(m.Heartbeat)
+    index = propose(one, size)
+    one.node.barrier(1)
+    for _ in range(10):
+        one.wait(300)
+        one.hear(2, m.HeartbeatReply(beat.epoch, beat.beat, beat.sent_ms, 2, index - 1, index - 1))
+        if member_sends:
+            one.node.await_message(2)
+    assert one.node.established == stays
+    assert one.node.contact_ms <= beat.sent_ms, "leases go by this time"
+    assert one.confirmed == []
+    one.wait(1200)
+    assert not one.node.established
+
+
 def test_a_follower_counts_commits_only_if_its_newest_connection_says_so():
     one = ScriptedNode().lead()
     one.node.connected(2, 2, counts=True)

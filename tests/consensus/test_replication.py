@@ -72,3 +72,24 @@ def test_a_member_that_has_lost_the_history_that_it_gathered_gets_none_until_it_
     progress.note_heartbeat(2)
     progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, -1, -1))
     assert progress.flow is Flow.UNKNOWN
+
+
+def test_a_heartbeat_that_overtakes_entries_does_not_make_the_leader_send_them_again():
+    one = ScriptedNode().lead()
+    index = propose(one)
+    one.sent.clear()
+    one.beat()
+    one.node.note_overtaking(2)
+    one.answer([2], stored=index - 1)
+    assert not one.take(m.Propose)
+    one.beat()
+    one.answer([2], stored=index - 1)
+    assert [peer for peer, _ in one.take(m.Propose)] == [2], "a heartbeat in order finds a loss"
+
+
+def test_a_promise_that_answers_an_overtaking_heartbeat_does_not_begin_the_flow_anew():
+    progress = Progress(2, in_flight_max=100)
+    progress.begin(after=5, heartbeat=1)
+    progress.note_overtaking(7)
+    promises = [m.Promise(FIRST, beat, 2, FIRST, 5, (), 0) for beat in (7, 8)]
+    assert [progress.has_begun_since(each) for each in promises] == [True, False]

@@ -12,14 +12,19 @@ from coord.driver.net.buffers import SEND_BYTES, receive, send_buffer_of
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import BROKEN, READ, WRITE
 from coord.driver.net.tls import Stream, TlsSocket
-from coord.host.tcp import packets_of
+from coord.host.tcp import packets_of, sending_of
 from coord.replica.messages import PeerMessageError
 from coord.replica.peers.links import Link
+from coord.replica.peers.pieces import FRAME_BYTES_MAX
 from coord.wire.frames import FrameBuffer, FrameError
 
 LENGTH: Final = Struct(">I")
-FRAME_BYTES_MAX: Final = 64 << 20
-"""Several times the largest batch or snapshot chunk."""
+KERNEL_UNSENT_BYTES: Final = 8 << 10
+"""The kernel gets the next piece of a long message when it has less than this left to send."""
+PIECE_BYTES_MIN: Final = 4 << 10
+PIECE_BYTES_MAX: Final = 256 << 10
+BLIND_PIECE_BYTES: Final = 16 << 10
+"""The size of a piece on a system that does not tell what a link carries."""
 HELLO_BYTES_MAX: Final = 64 << 10
 """The limit on a frame until the peer has sent its Hello: the first message, and far shorter."""
 NO_FRAME: Final = LENGTH.pack(0x7FFFFFFF)
@@ -48,12 +53,14 @@ class PeerSocket(Handler):
         """Whether the link's certificate, if one is required, fits a replica id."""
         self._poller = poller
         self._socket = sock
+        self._plain = sock.socket if isinstance(sock, TlsSocket) else sock
         self._received = received
         self._refused = refused
         self._lost = lost
         self._frames = FrameBuffer(FRAME_BYTES_MAX)
         self._send_buffer = send_buffer_of(sock)
         self._is_flush_due = False
+        self._has_backlog = False
         self._closing = False
         self._is_closed = False
         """Mirrors `closed`, which is slower to read."""
@@ -62,9 +69,8 @@ class PeerSocket(Handler):
     def start(self, link: Link) -> None:
         """Begin to receive for this link."""
         self.link = link
-        stream = self._socket
-        plain = stream.socket if isinstance(stream, TlsSocket) else stream
-        link.count_packets = partial(packets_of, plain)
+        link.count_packets = partial(packets_of, self._plain)
+        link.on_backlog = self._note_backlog
         self._poller.add(self._socket.fileno(), self, READ)
 
     @property
@@ -74,8 +80,11 @@ class PeerSocket(Handler):
 
     def send(self, frame: bytes) -> None:
         """Queue one frame."""
-        if self._closing or self._is_closed:
-            return
+        if not (self._closing or self._is_closed):
+            self._put(frame)
+            self._flush_soon()
+
+    def _put(self, frame: bytes) -> None:
         head = BytesWriter()
         write_i32_be(head, len(frame))
         if len(frame) < SEND_BYTES:
@@ -83,7 +92,6 @@ class PeerSocket(Handler):
         self._send_buffer.put(head.getvalue())
         if len(frame) >= SEND_BYTES:  # not copied: the links of all members share it
             self._send_buffer.put(frame)
-        self._flush_soon()
 
     def close(self) -> None:
         """Close at the next flush, after sending as much as the socket takes at once."""
@@ -129,6 +137,8 @@ class PeerSocket(Handler):
             return
         try:
             empty = self._send_buffer.send()
+            if empty and self._has_backlog:
+                empty = self._send_pieces()
         except OSError:
             self._shut()
             return
@@ -139,6 +149,33 @@ class PeerSocket(Handler):
         if wanted != self._events:
             self._events = wanted
             self._poller.change(self._socket.fileno(), wanted)
+
+    def _note_backlog(self) -> None:
+        self._has_backlog = True
+        self._flush_soon()
+
+    def _send_pieces(self) -> bool:
+        """Send from the backlog while the kernel has room; return whether nothing is left."""
+        backlog = self.link.backlog
+        while backlog.size:
+            size = self._piece_bytes()
+            if not size:
+                return False
+            self._put(backlog.take(size))
+            if not self._send_buffer.send():
+                return False
+        self._has_backlog = False
+        return True
+
+    def _piece_bytes(self) -> int:
+        """Return the size of the next piece; 0 if it must wait (rule 2 in `pieces`)."""
+        sending = sending_of(self._plain)
+        if sending is None:
+            return BLIND_PIECE_BYTES
+        window_bytes, unsent_bytes = sending
+        if unsent_bytes >= KERNEL_UNSENT_BYTES:
+            return 0
+        return max(PIECE_BYTES_MIN, min(window_bytes // 2, PIECE_BYTES_MAX))
 
     def _flush_soon(self) -> None:
         if not self._is_flush_due:

@@ -37,8 +37,10 @@ from coord.consensus.messages import (
     Ack,
     Commit,
     DiskProgress,
+    FoundEntries,
     Heartbeat,
     HeartbeatReply,
+    History,
     Offer,
     Prepare,
     Promise,
@@ -46,6 +48,7 @@ from coord.consensus.messages import (
 )
 from coord.consensus.propose_and_ack import encode_steady
 from coord.replica.messages import VERSION, Hello, LinkRefusal, RefusalGround, encode
+from coord.replica.peers.pieces import BULK, DIRECT_BYTES, Backlog, Reassembly
 from coord.state.genesis import FORMAT_LEVEL
 
 REASON_MAX: Final = 500
@@ -54,8 +57,8 @@ OUTBOX_BYTES_MAX: Final = 128 << 20
 """A link with more unsent is cut, and its peer later catches up from the log. Consensus bounds what
 it has in flight, so only a dead link gets here."""
 BUSY_BYTES: Final = 256 << 10
-"""With more unsent, clients' writes wait. Heartbeat replies and reports would be late behind them,
-and a follower that is not heard loses its clients' sessions."""
+"""With more unsent, clients' writes wait at their origin, where they slow their clients down. On
+the link to an older release, heartbeat replies and reports would also be late behind them."""
 RIVAL_MS: Final = 2000
 """After this long a silence, the leader lets another process with the same id replace a peer: the
 first process may hang for good."""
@@ -67,6 +70,10 @@ ONE_ID: Final = "two processes run with the same id. Stop the wrong one, or corr
 OFFERED_BYTES_MAX: Final = 2 * VOTES_BYTES_MAX
 """With more unsent, a peer gets no fast-path Offer. That is more than is ever undecided, so the
 other voters are deciding without the peer; it gets the entries from the leader."""
+_HEARTBEAT: Final[int] = Heartbeat.TAG
+_ASKED_FOR_AGAIN: Final[frozenset[int]] = frozenset({History.TAG, FoundEntries.TAG})
+"""A peer repeats its request for these until the answer is there. They do not queue up behind a
+backlog, which may be the answer to the last request."""
 
 
 class LinkTransport(Protocol):
@@ -108,6 +115,12 @@ class Link:
         self.on_silence = on_silence
         self.count_packets: Callable[[], tuple[int, int] | None] = _uncounted
         """Returns how many packets this end has sent, and how many of them were lost."""
+        self.on_backlog: Callable[[], None] | None = None
+        """Asks the driver to take from `backlog` as the link has room; None: it always has."""
+        self.backlog = Backlog()
+        self.reassembly = Reassembly()
+        self.takes_pieces = False
+        self.sent_bytes = 0
         self.peer = peer
         """The peer's replica id; 0 until its Hello."""
         self.dialed = peer != 0
@@ -123,12 +136,24 @@ class Link:
         """Sent since the last message arrived."""
         self.arriving_bytes = 0
         """The length of the frame of which the driver has received a part since the last tick."""
+        self.arriving_ms = 0
+        """The last tick at which a long message was arriving."""
         self.ponged_ms = 0
         self.quiet_since_ms = 0
         """Since when a message is expected; after a ping, since the ping."""
         self.is_asked = False
         self.is_silent = False
         """The peer has not answered a ping in time."""
+
+    @property
+    def unsent_bytes(self) -> int:
+        """The bytes that the socket has not taken yet."""
+        return self.backlog.size + self.transport.unsent_bytes
+
+    @property
+    def carried_bytes(self) -> int:
+        """About the bytes that the socket has taken so far."""
+        return self.sent_bytes - self.unsent_bytes
 
     def hear(self, now_ms: int) -> None:
         """Note that a message has arrived."""
@@ -183,7 +208,10 @@ class LinkedNode(Protocol):
         """Whether a replica with this disk votes."""
 
     def await_message(self, sender: int) -> None:
-        """Note that more of a very long message has arrived."""
+        """Note that more of a long message has arrived."""
+
+    def note_overtaking(self, peer: int) -> None:
+        """Note that the newest heartbeat to a peer leaves before entries that were sent earlier."""
 
     @property
     def has_stable_members(self) -> bool:
@@ -236,6 +264,8 @@ class Links:
         self.ready: dict[int, Link] = {}
         self.level = 0
         """The format level in force; 0: not known yet."""
+        self.paused_until_ms = 0
+        """No writes are sent before this time, so that the links drain (`quiet_probes`)."""
         self.mute: set[int] = set()
         """Replicas whose address accepts connections, but does not answer."""
         self._held: deque[tuple[int, int, bytes]] = deque()
@@ -284,6 +314,7 @@ class Links:
         link.disk_id = message.disk_id
         link.belongs = message.ensemble != 0
         link.level = max(1, message.level)
+        link.takes_pieces = message.takes_pieces
         link.ready = True
         if link.belongs and self._node.is_untried and not self._node.ensemble:
             self._warn(
@@ -385,7 +416,8 @@ class Links:
         link = self.ready.get(peer)
         if link is None:
             return
-        if link.transport.unsent_bytes > OUTBOX_BYTES_MAX:
+        unsent_bytes = link.unsent_bytes
+        if unsent_bytes > OUTBOX_BYTES_MAX:
             self._warn(
                 f"replica {peer} does not read what it is sent; its link is closed, and is opened"
                 " again by itself. If this recurs, check that replica and the network"
@@ -393,7 +425,32 @@ class Links:
             link.transport.close()
             return
         link.unanswered_bytes += len(frame)
-        link.transport.send(frame)
+        link.sent_bytes += len(frame)
+        if link.backlog.size or unsent_bytes + len(frame) > DIRECT_BYTES:
+            self._send_by_kind(link, frame)
+        else:
+            link.transport.send(frame)
+
+    def _send_by_kind(self, link: Link, frame: bytes) -> None:
+        """Put a bulk message into the backlog, and let any other overtake it (`pieces`)."""
+        tag = frame[0]
+        backlog = link.backlog
+        if tag not in BULK or not link.takes_pieces or link.on_backlog is None:
+            if tag == _HEARTBEAT and backlog.size:
+                self._node.note_overtaking(link.peer)
+            link.transport.send(frame)
+        elif backlog.size and tag in _ASKED_FOR_AGAIN:
+            link.sent_bytes -= len(frame)
+        else:
+            backlog.add(frame)
+            link.on_backlog()
+
+    def discard(self, tags: frozenset[int]) -> None:
+        """Drop the messages of some types from all backlogs."""
+        for link in self.ready.values():
+            size = link.backlog.size
+            link.backlog.discard(tags)
+            link.sent_bytes -= size - link.backlog.size
 
     def send_all(self, effects: Effects) -> None:
         """Send the node's messages: at once, or when the disk write that they need is flushed."""
@@ -424,9 +481,9 @@ class Links:
             self.send(peer, frame)
 
     def is_busy(self, peer: int, unsent_bytes: int = BUSY_BYTES) -> bool:
-        """Whether the link to a peer has a backlog of more than `unsent_bytes`."""
+        """Whether more than `unsent_bytes` wait for the link to a peer."""
         link = self.ready.get(peer)
-        return link is not None and link.transport.unsent_bytes > unsent_bytes
+        return link is not None and link.unsent_bytes > unsent_bytes
 
     def _greet(self, link: Link) -> None:
         hello = Hello(
@@ -438,6 +495,7 @@ class Links:
             progress=self._node.progress(),
             level=FORMAT_LEVEL,
             serves=self._node.serves,
+            takes_pieces=True,
         )
         link.transport.send(encode(hello))
 

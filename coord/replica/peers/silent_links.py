@@ -13,20 +13,19 @@ and only silence shows that. The driver replaces a silent link if the peer is ru
 4. A replica that was paused restarts its timers.
 5. A replica of an older release knows neither message. It is sent a PreVote instead, which it
    answers and which changes nothing. It sends no Pongs, so it gets more time.
-6. Heartbeats wait behind a frame, too. A follower begins no election while a write of over 4 MiB
-   keeps arriving from its leader: the next leader would have to send the same write.
+6. On a very slow link, heartbeats are late even between the pieces of a message (`pieces`). So
+   consensus is told while a long message keeps arriving (F9 and L9 there).
 """
 
 from typing import Final
 
 from coord.consensus.messages import PreVote
-from coord.operations.machine import LONG_WRITE_BYTES
 from coord.replica.messages import Ping, Pong, encode
 from coord.replica.peers.links import Link, LinkedNode, Links
 from coord.state.genesis import PINGS_LEVEL
 
 SLOWEST_BYTES_PER_MS: Final = 16
-"""The slowest network allowed for in rule 5: on a slower one, a snapshot may look like silence."""
+"""The slowest network allowed for. On a slower one, a snapshot may look like silence (rule 5)."""
 
 
 class SilenceWatch:
@@ -57,9 +56,9 @@ class SilenceWatch:
 
     def _acknowledge(self, link: Link) -> None:
         """Note that part of a frame has arrived (rules 3 and 6)."""
-        if link.arriving_bytes > LONG_WRITE_BYTES:
-            self._node.await_message(link.peer)
+        self._node.await_message(link.peer)
         link.arriving_bytes = 0
+        link.arriving_ms = self._now_ms
         link.excuse(self._now_ms)
         is_due = self._now_ms - link.ponged_ms >= self._election_ms // 3
         if is_due and link.level >= PINGS_LEVEL:

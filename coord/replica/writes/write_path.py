@@ -28,6 +28,7 @@ from coord.consensus.node import Node
 from coord.replica.clients.origin import Origin
 from coord.replica.driver_interface import Driver
 from coord.replica.peers.links import Links
+from coord.replica.peers.silent_links import SLOWEST_BYTES_PER_MS
 from coord.replica.session_reports import SessionTracker
 from coord.replica.writes.forwarding import encode_forward
 from coord.replica.writes.proposals import ProposalQueue
@@ -81,6 +82,8 @@ class WritePath:
         """How many forwarded writes waited here at the last flush."""
         self._oldest_pending = self._resent_ms = 0
         """The number of the oldest pending write, and when it was first seen or last sent again."""
+        self._excused_ms = 0
+        """Until when entries on their way explain that the oldest write is pending."""
 
     def led_by(self, leader: int) -> None:
         """Take a new leader, or 0. The origins of the writes that wait here send them again."""
@@ -91,7 +94,7 @@ class WritePath:
         """Send on the waiting writes if they are enough."""
         self.awaits_more = self.awaits_link = False
         leader, node, origin = self._leader, self._node, self._origin
-        if not leader:
+        if not leader or now_ms < self._links.paused_until_ms:
             return
         if node.window or self._window:
             self._offer(leader, now_ms, applied_index)
@@ -159,13 +162,26 @@ class WritePath:
         self.group_commit.answered(count, waiting, now_ms, count - own, forwards=forwards)
 
     def are_lost(self, now_ms: int, after_ms: int) -> bool:
-        """Whether the oldest write has been pending for `after_ms`, though the link is not busy."""
+        """Whether the oldest write has been pending for `after_ms`, though the link is not busy.
+
+        A large write takes seconds on a slow link, and a second copy would double that. So the time
+        does not count while entries are on their way, for as long as the pending writes may need.
+        """
         origin = self._origin
         is_known = bool(origin.pending) and origin.first_pending == self._oldest_pending
         if not is_known or self._links.is_busy(self._leader):
             self._oldest_pending = origin.first_pending
             self._resent_ms = now_ms
-        return now_ms - self._resent_ms > after_ms
+        elif self._are_entries_under_way(now_ms, after_ms // 2):
+            travel_ms = origin.pending_bytes // SLOWEST_BYTES_PER_MS
+            self._excused_ms = min(now_ms, self._resent_ms + travel_ms)
+        return now_ms - max(self._resent_ms, self._excused_ms) > after_ms
+
+    def _are_entries_under_way(self, now_ms: int, lately_ms: int) -> bool:
+        link = self._links.ready.get(self._leader)
+        if link is not None and (link.unsent_bytes or now_ms - link.arriving_ms < lately_ms):
+            return True
+        return self._node.last_index > self._node.commit_index
 
     def send_again(self, now_ms: int) -> None:
         """Send all pending writes to the present leader."""

@@ -117,7 +117,7 @@ def test_a_member_that_dials_is_greeted_and_ready(here, there):
     transport = FakeTransport()
     link = met.accept(hello(2, 1, there), transport)
     assert (link.peer, link.disk_id, link.ready) == (2, 1002, True)
-    assert transport.sent == [hello(1, 2, here)]
+    assert transport.sent == [attrs.evolve(hello(1, 2, here), takes_pieces=True)]
     assert met.lines == []
 
 

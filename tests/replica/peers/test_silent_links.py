@@ -72,11 +72,10 @@ def test_a_long_frame_keeps_the_link_alive_at_both_ends():
     assert (watched.sent, watched.silent_at) == (25 * [Pong()], [])
 
 
-def test_only_a_long_write_that_keeps_arriving_delays_an_election():
+def test_consensus_is_told_of_a_message_only_while_it_keeps_arriving():
     watched = Watched()
-    for size in (2 << 20, 10 << 20):
-        watched.link.arriving_bytes = size
-        watched.wait(5 * TICK_MS)
+    watched.link.arriving_bytes = 4000
+    watched.wait(5 * TICK_MS)
     assert watched.awaited == [2]
 
 

@@ -18,12 +18,18 @@ class WritingFollower:
         self.node = SimpleNamespace(window=window, can_offer=False, commit_index=0, last_index=1)
         self.origin, self.forwards = Origin(2, 1), []
         links = SimpleNamespace(
-            is_busy=lambda _: False, send=lambda to, _: self.forwards.append(to)
+            is_busy=lambda _: False,
+            send=lambda to, _: self.forwards.append(to),
+            ready={},
+            paused_until_ms=0,
         )
         sessions = SimpleNamespace(has_lease=lambda _now_ms: True)
         driver = SimpleNamespace(now_ms=lambda: 0)
         self.path = WritePath(self.node, self.origin, links, sessions, driver)
         self.path.led_by(1)
+
+    def write_large(self):
+        self.origin.add(bytes(900_000), None)
 
     def write(self):
         self.origin.submit(Internal.EXPIRE, ExpireRequest(7, 1))
@@ -71,12 +77,27 @@ def test_a_replica_without_a_leader_waits_neither_for_more_writes_nor_for_a_link
 
 def test_writes_count_as_lost_only_while_the_same_one_is_the_oldest():
     follower = WritingFollower()
+    follower.node.commit_index = follower.node.last_index
     for _ in range(2):
         follower.write()
     assert [follower.path.are_lost(now_ms, 100) for now_ms in (0, 100)] == [False, False]
     follower.origin.resolve(1, 1)
     lost = [follower.path.are_lost(now_ms, 100) for now_ms in (150, 250, 251)]
     assert lost == [False, False, True]
+
+
+def test_a_large_write_is_not_sent_again_while_entries_are_on_their_way():
+    follower = WritingFollower()
+    follower.write_large()
+    assert not any(follower.path.are_lost(now_ms, 2000) for now_ms in range(0, 10_001, 100))
+    follower.node.commit_index = follower.node.last_index
+    assert [follower.path.are_lost(now_ms, 2000) for now_ms in (12_000, 12_001)] == [False, True]
+
+
+def test_a_lost_large_write_is_sent_again_even_if_other_entries_never_stop():
+    follower = WritingFollower()
+    follower.write_large()
+    assert any(follower.path.are_lost(now_ms, 2000) for now_ms in range(0, 60_000, 100))
 
 
 def test_a_write_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemble):

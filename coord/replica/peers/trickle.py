@@ -1,0 +1,197 @@
+"""Replaces a leader whose links alone *trickle*: they are too narrow for the writes.
+
+A leader stays in office while its data keep arriving (F9 and L9 in `consensus`). That is right if
+all links are slow, because the next leader would be no faster. Round trips do not show how much an
+idle link can carry, so another voter must try it.
+
+1. Writes are *held up* while the voters whose links have no backlog are no replication quorum, or
+   while heartbeats are answered later than the election timeout.
+2. When that has lasted WAIT_TIMEOUTS election timeouts, the leader asks one voter for a *trial*,
+   unless its links have carried so much that the load explains the backlog.
+3. That voter sends as many bytes as the leader has sent in that time to each voter but the leader.
+   It passes if those that have them in a quarter of the time form both quorums with it. So the
+   election needs nothing from the leader's links (C7 in `consensus.candidate`).
+4. The leader hands over to a voter that has passed, if writes are still held up. No setting and no
+   back-off prevents that, just as none keeps a leader that has failed.
+5. Each trial doubles the time before the next, which goes to the next voter.
+"""
+
+from collections.abc import Callable
+from hashlib import shake_128
+from typing import Any, Final
+
+from coord.consensus import checks
+from coord.replica.messages import Padding, PaddingReply, TrialReply, TrialRequest, encode
+from coord.replica.peers.leader_choice import site_rank
+from coord.replica.peers.leader_placement import PlacedReplica
+from coord.replica.peers.links import Link
+from coord.replica.peers.placement_memory import PlacementMemory
+
+WAIT_TIMEOUTS: Final = 5
+"""Longer than the largest ordinary write takes between regions at 1 % packet loss."""
+WAIT_TIMEOUTS_MAX: Final = 40
+TRICKLE_BYTES_PER_MS: Final = 500
+"""A link that carries 4 Mbit/s or more is busy, not narrow (rule 2)."""
+FASTER: Final = 4
+"""A successor's links must be this many times faster. Equal links that lose packets differ by
+less."""
+TRIAL_BYTES_MIN: Final = 64 << 10
+TRIAL_BYTES_MAX: Final = 2 << 20
+_PADDING: Final = frozenset({Padding.TAG})
+
+
+class TrickleWatch:
+    """The leader's side: notices that its links hold up the writes, and asks for trials."""
+
+    def __init__(
+        self, replica: PlacedReplica, memory: PlacementMemory, tell: Callable[[str], None]
+    ) -> None:
+        self._replica = replica
+        self._node = replica.node
+        self._links = replica.links
+        self._memory = memory
+        self._tell = tell
+        self._election_ms = replica.settings.node.election_ms
+        self._held_ms = 0
+        """When writes were last held up."""
+        self._since_ms = 0
+        self._carried: dict[Link, int] = {}
+        """What each link had carried at `_since_ms`, when the present measurement began."""
+        self._trials = 0
+        self._asked: tuple[int, int] | None = None
+        """The receiver and the send time of the last TrialRequest."""
+        self._bytes_per_ms = 0
+
+    def led_by(self) -> None:
+        """Forget the last leadership."""
+        self._carried = {}
+        self._asked = None
+        self._trials = 0
+
+    def tick(self, now_ms: int, *, has_lease: bool) -> None:
+        """Measure while writes are held up, and ask for a trial when it is due. Only as leader."""
+        is_late = not has_lease and now_ms - self._node.contact_ms > self._election_ms
+        if not (is_late or self._has_backlog_for_quorum()):
+            if self._carried and now_ms - self._held_ms > self._election_ms:
+                self._carried = {}
+            return
+        if now_ms - self._held_ms > WAIT_TIMEOUTS_MAX * self._election_ms:
+            self._trials = 0
+        self._held_ms = now_ms
+        timeouts = min(WAIT_TIMEOUTS << min(self._trials, 8), WAIT_TIMEOUTS_MAX)
+        if self._carried and now_ms - self._since_ms >= timeouts * self._election_ms:
+            self._ask(now_ms)
+            self._carried = {}
+        if not self._carried:
+            self._since_ms = now_ms
+            self._carried = {link: link.carried_bytes for link in self._voters()}
+
+    def _voters(self) -> list[Link]:
+        """Return the links of the other voters, except silent ones."""
+        return [
+            link
+            for link in self._links.ready.values()
+            if not link.is_silent and self._node.counts(link.peer, link.disk_id)
+        ]
+
+    def _has_backlog_for_quorum(self) -> bool:
+        if not any(link.backlog.size for link in self._links.ready.values()):
+            return False
+        free = {(link.peer, link.disk_id) for link in self._voters() if not link.backlog.size}
+        return not checks.keeps_leading(self._node.membership, {self._node.disk, *free})
+
+    def _ask(self, now_ms: int) -> None:
+        """Ask the next voter for a trial, if the links trickle (rules 2 and 5)."""
+        measured = [link for link in self._carried if link.backlog.size] or list(self._carried)
+        carried = max(link.carried_bytes - self._carried[link] for link in measured)
+        passed_ms = now_ms - self._since_ms
+        settings = self._replica.machine.settings
+        voters = sorted(
+            (site_rank(settings, link.peer), link.peer)
+            for link in self._voters()
+            if link.takes_pieces and link.peer not in self._node.stopping
+        )
+        if carried >= TRICKLE_BYTES_PER_MS * passed_ms or not voters:
+            return
+        carried = max(carried, TRIAL_BYTES_MIN)
+        size = min(carried, TRIAL_BYTES_MAX)
+        voter = voters[self._trials % len(voters)][1]
+        self._trials += 1
+        self._asked = voter, now_ms
+        self._bytes_per_ms = carried // passed_ms + 1
+        limit_ms = passed_ms * size // carried // FASTER
+        self._links.send(voter, encode(TrialRequest(now_ms, size, limit_ms)))
+
+    def passed(self, peer: int, reply: TrialReply) -> None:
+        """Hand over to a voter that has passed its trial (rule 4)."""
+        node, now_ms = self._node, self._replica.now_ms
+        if self._asked != (peer, reply.sent_ms) or not self._carried or node.is_resigning:
+            return
+        self._asked = None
+        self._memory.begin_term(now_ms)
+        self._memory.change(now_ms, successor=peer, is_manual=False)
+        self._tell(
+            f"replica {peer} will take over as leader: writes wait for this leader's links, which"
+            f" carry less than {self._bytes_per_ms} kB/s, and those of replica {peer} are at least"
+            f" {FASTER} times as fast. Check the network of this host"
+        )
+        node.resign(peer)
+
+
+class Trial:
+    """The other voters' side: one sends padding, and the rest confirm it (rule 3)."""
+
+    def __init__(self, replica: PlacedReplica) -> None:
+        self._replica = replica
+        self._node = replica.node
+        self._links = replica.links
+        self._request: TrialRequest | None = None
+        self._ends_ms = 0
+        self._reached: set[tuple[int, int]] = set()
+        self.receivers: dict[type, Callable[[int, Any], None]] = {
+            TrialRequest: self._requested,
+            Padding: self._padding_arrived,
+            PaddingReply: self._confirmed,
+        }
+
+    def tick(self, now_ms: int) -> None:
+        """End a trial whose time is over."""
+        if self._request is not None and now_ms > self._ends_ms:
+            self.end()
+
+    def end(self) -> None:
+        """Stop sending padding."""
+        if self._request is not None:
+            self._request = None
+            self._reached.clear()
+            self._links.discard(_PADDING)
+
+    def _requested(self, peer: int, request: TrialRequest) -> None:
+        node = self._node
+        if peer != node.leader or not node.may_stand:
+            return
+        self.end()
+        self._request = request
+        self._ends_ms = self._replica.now_ms + request.limit_ms
+        self._reached.add(node.disk)
+        # A tunnel that compresses would pass zeros too fast.
+        content = shake_128().digest(max(0, min(request.size, TRIAL_BYTES_MAX)))
+        frame = encode(Padding(request.sent_ms, content))
+        for link in list(self._links.ready.values()):
+            if link.peer != peer and link.takes_pieces and node.counts(link.peer, link.disk_id):
+                self._links.send(link.peer, frame)
+
+    def _padding_arrived(self, peer: int, padding: Padding) -> None:
+        self._links.send(peer, encode(PaddingReply(padding.sent_ms)))
+
+    def _confirmed(self, peer: int, reply: PaddingReply) -> None:
+        self.tick(self._replica.now_ms)
+        request, leader = self._request, self._node.leader
+        if request is None or reply.sent_ms != request.sent_ms or leader is None:
+            return
+        self._reached.add((peer, self._links.ready[peer].disk_id))
+        membership = self._node.membership
+        can_elect = checks.promise_suffices(membership, self._reached)
+        if can_elect and checks.keeps_leading(membership, self._reached):
+            self.end()
+            self._links.send(leader, encode(TrialReply(request.sent_ms)))
