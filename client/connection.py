@@ -118,6 +118,8 @@ class SessionConnection(Pipeline):
         """Set before the handshake if the connection offers `release_on_crash`."""
         self.needs_task = False
         """Whether replies and events must be handled in a task, as instruments may expect."""
+        self.was_silent = False
+        """Whether the client has dropped the connection because the server did not answer."""
         self._early: list[Any] = []
         self._scope = trio.CancelScope()
 
@@ -130,10 +132,7 @@ class SessionConnection(Pipeline):
         request = ConnectRequest(0, self.zxid, timeout_ms, session_id, password, read_only)
         ended = "the server closed the connection during the handshake"
         if self.zxid:  # a server refuses a client that is ahead of it
-            ended += (
-                ": its data may be older than what this client has seen. If the ensemble was"
-                " replaced or restored, restart this program"
-            )
+            ended += ": it has no quorum, is too busy, or has older data than this client has seen"
         else:
             ended += ": check that it has a quorum, and whether it needs TLS"
         offer = b"" if self.lifeline is None else OFFER + self.lifeline.ends
@@ -207,6 +206,8 @@ class SessionConnection(Pipeline):
         try:
             await work()
         except (ConnectionBroken, *FAILURES) as error:
+            if self.lost is None:
+                self.was_silent = work not in (self._read, self._write)
             self.drop(str(error) or type(error).__name__)
 
     async def _write(self) -> None:
@@ -337,8 +338,9 @@ class SessionConnection(Pipeline):
 async def attach(
     connection: SessionConnection, session: Session | None, config: ClientConfig, clock: Clock
 ) -> Session | None:
-    """Resume a live session or open a new one, and return it; None if the old one has expired.
+    """Resume a live session or open a new one, and return it.
 
+    Return None if the server says that the session has expired; the caller decides whether it has.
     Raises ConnectionBroken if the server gives no session.
     """
     if session is not None and session.ended is not None:
@@ -358,7 +360,6 @@ async def attach(
         session.password = response.password or b""
     elif not gives or response.session_id != session.id:
         # A server may silently give a new session. The client must not take it for the old one.
-        session.end("the server has expired the session")
         return None
     session.proofs.timeout = response.timeout_ms / 1000
     session.proofs.add(sent_at, ordered=True)

@@ -4,17 +4,20 @@ Distance only decides which server is tried first. A server that grants no sessi
 of the list, so a client still reaches far replicas if the near ones have no leader.
 """
 
-from contextlib import suppress
 from functools import partial
 
 import trio
 
+from coord.client._network.dials import Dials
 from coord.client._network.distances import Distances, HostPort, Route
-from coord.client._network.server_choice import ATTEMPT_SECONDS, ServerList, open_any, places_of
+from coord.client._network.server_choice import (
+    STAGGER_SECONDS,
+    ServerList,
+    open_any,
+    places_of,
+    takes_writes,
+)
 from coord.client.config import ClientConfig, OpenStream, Tls, encrypted, encryption
-
-_TAKES_WRITES = b"rw"
-"""A writable server's answer to the four-letter word `isro`, which cannot be disabled."""
 
 
 def servers_for(config: ClientConfig, open_stream: OpenStream) -> ServerList:
@@ -50,6 +53,7 @@ class NearServers(ServerList):
         """The route of the latest connection to each server."""
         self._failed_routes: list[Route] = []
         """The routes that have failed since the last stable connection, oldest failure first."""
+        self._avoided_until: dict[Route, float] = {}
         self._update_distances()
 
     def follow(self, members: list[HostPort]) -> None:
@@ -62,19 +66,38 @@ class NearServers(ServerList):
         self._distances.consider({each: service.priority(each) if service else 0 for each in self})
 
     def _sort(self) -> None:
-        self._order = list(dict.fromkeys(each.address for each in self._distances.ranked()))
+        self._order = list(dict.fromkeys(each.address for each in self._ranked()))
+
+    def _ranked(self) -> list[Route]:
+        return sorted(self._distances.ranked(), key=self._is_avoided)
+
+    def avoid(self, route: Route, seconds: float) -> None:
+        """For so long, do not return to a server, and try it late after a lost connection."""
+        self._avoided_until[route] = trio.current_time() + seconds
+
+    def _is_avoided(self, route: Route) -> bool:
+        return route in self._avoided_until and trio.current_time() < self._avoided_until[route]
 
     @property
     def current(self) -> Route:
         """The route of the session's latest connection."""
         return self._used.get(self.reached, Route(self.reached))
 
-    async def reach(self) -> trio.abc.Stream:
+    @property
+    def has_several(self) -> bool:
+        """Whether the client knows several IP addresses."""
+        return len(self._distances.ranked()) > 1
+
+    async def routes_of(self, address: HostPort) -> list[Route]:
+        """Return a route for each IP address of a server's name."""
+        return await self._distances.resolve(address)
+
+    async def reach(self, dials: Dials | None = None) -> trio.abc.Stream:
         """Connect to any server. Until the distances are known, find a near one first."""
         if self._order and not self._distances.has_raced:
             await self._race()
         try:
-            return await super().reach()
+            return await super().reach(dials)
         finally:
             if self._from_race:
                 await trio.aclose_forcefully(self._from_race.popitem()[1])
@@ -101,7 +124,7 @@ class NearServers(ServerList):
             if route.address == address:
                 self._used[address] = route
                 return self._from_race.pop(route)
-        ranked = await self._distances.resolve(address)
+        ranked = sorted(await self._distances.resolve(address), key=self._is_avoided)
         if len(ranked) == 1:
             self._used[address] = ranked[0]
             return await self._distances.connect(ranked[0])
@@ -111,6 +134,8 @@ class NearServers(ServerList):
             tuple(each.place for each in routes if each.place),
             lambda ip, port: self._distances.connect(Route(address, (ip, port))),
             shuffles=False,
+            # Once near addresses have refused the client, a far one needs a longer head start.
+            stagger=STAGGER_SECONDS * (2 if len(self._failed_routes) > 1 else 1),
         )
         stream = await places.reach()
         self._used[address] = Route(address, places.reached)
@@ -142,30 +167,28 @@ class NearServers(ServerList):
         if self.may_have_better_server:
             await self._distances.survey(self.current)
         for route in self._distances.better_than(self.current):
-            serves = await self._takes_writes(route)
+            serves = not self._is_avoided(route) and await self._takes_writes(route)
             # The `isro` probe has measured the round trip again, so check that it is still better.
             if serves and route in self._distances.better_than(self.current):
                 return route
         return None
 
     async def _takes_writes(self, route: Route) -> bool:
-        answer = b""
-        with trio.move_on_after(ATTEMPT_SECONDS), suppress(OSError, trio.BrokenResourceError):
-            stream = await self.open_at(route)
-            try:
-                await stream.send_all(b"isro")
-                while len(answer) < len(_TAKES_WRITES) and (part := await stream.receive_some()):
-                    answer += part
-            finally:
-                await trio.aclose_forcefully(stream)
-        return answer == _TAKES_WRITES
+        return await takes_writes(self, route)
 
     async def open_at(self, route: Route) -> trio.abc.Stream:
         """Connect by this route and no other; raises as `open_stream` does."""
         return await self._open_with(lambda *_: self._distances.connect(route), *route.address)
 
+    def try_first(self, route: Route) -> None:
+        """Make a server the first that `reach` dials, and try its name's other addresses later."""
+        super().try_first(route)
+        others = [each for each in self._ranked() if each.address == route.address]
+        failed = dict.fromkeys([*self._failed_routes, *others])
+        self._failed_routes = [each for each in failed if each != route]
+
     def moved_to(self, route: Route) -> None:
         """Note that the session now uses a connection from `open_at`."""
         self.reached = route.address
         self._used[route.address] = route
-        self._order.sort(key=lambda each: each != route.address)
+        super().try_first(route)

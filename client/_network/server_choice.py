@@ -2,7 +2,8 @@
 
 `coord.host.dns` resolves names at each attempt. SRV records are looked up at the start, and again
 after a failed *pass*, in which every server was tried once. If a server does not answer within 0.25
-s, the next one is tried in parallel, and the first connection wins.
+s, the next one is tried in parallel, and the first connection wins. The other dials go on until a
+server has given a session: see `dials`.
 """
 
 import contextlib
@@ -17,6 +18,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._network.dials import Dials
+from coord.client._network.distances import Route
 from coord.client._runtime.spawning import spawn
 from coord.client.config import ClientConfigError, OpenStream, is_service
 from coord.host import dns
@@ -41,6 +44,11 @@ dead server. It doubles each time all servers fail, to allow for a busy one."""
 
 ATTEMPT_SECONDS_MIN = 0.5
 """The shortest time limit of an attempt: a server may have to ask its leader."""
+
+_TAKES_WRITES = b"rw"
+"""A writable server's answer to the four-letter word `isro`, which cannot be disabled."""
+
+_DIAL_FAILURES = (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 WINSOCK = 10_000
 """Error numbers from this one on are Winsock's, which `os.strerror` does not know."""
@@ -117,6 +125,20 @@ def _has_own_resolver() -> bool:
     return resolver is not None
 
 
+async def takes_writes(servers: "ServerList", route: Route) -> bool:
+    """Ask a server whether it has a leader, on a connection without a session."""
+    answer = b""
+    with trio.move_on_after(ATTEMPT_SECONDS), contextlib.suppress(*_DIAL_FAILURES):
+        stream = await servers.open_at(route)
+        try:
+            await stream.send_all(b"isro")
+            while len(answer) < len(_TAKES_WRITES) and (part := await stream.receive_some()):
+                answer += part
+        finally:
+            await trio.aclose_forcefully(stream)
+    return answer == _TAKES_WRITES
+
+
 class ServerList:
     """The addresses of the servers, in the order in which they are tried."""
 
@@ -127,11 +149,13 @@ class ServerList:
         *,
         uses_dns: bool = False,
         shuffles: bool = True,
+        stagger: float = STAGGER_SECONDS,
     ) -> None:
         self.uses_dns = uses_dns
         """Whether `open_stream` is the library's own, which looks hosts up."""
         self._caches_names = uses_dns and not _has_own_resolver()
         self.open_stream = open_stream
+        self._stagger = stagger
         self._service = service_of(addresses[0][0])
         self._given = list(addresses) if self._service is None else []
         self._order = self._given.copy()
@@ -143,6 +167,8 @@ class ServerList:
         self._reasons: dict[tuple[str, int], str] = {}
         self.reached = addresses[0]
         """The last server that accepted a connection."""
+        self.dial_seconds = 0.0
+        """How long that connection took to open."""
         self._logged: set[str] = set()
         self._members: list[tuple[str, int]] = []
 
@@ -186,34 +212,63 @@ class ServerList:
         elif self._failed_attempts == 0:
             self._learn_names()
 
-    async def reach(self) -> trio.abc.Stream:
-        """Connect to any server, and move it to the front; raise Unreachable if all fail."""
-        won: list[trio.abc.Stream] = []
+    async def reach(self, dials: Dials | None = None) -> trio.abc.Stream:
+        """Connect to any server, and move it to the front; raise Unreachable if all fail.
 
-        async def attempt(address: tuple[str, int], failed: trio.Event) -> None:
-            if (stream := await self._try(address)) is None:
-                failed.set()
-            elif won:  # another attempt has just won
-                await trio.aclose_forcefully(stream)
-            else:
-                won.append(stream)
-                self.reached = address
-                self._order = [address, *(each for each in self._order if each != address)]
-                nursery.cancel_scope.cancel()
+        dials: keeps the dials that do not win, for the next call. Without it they are cancelled.
+        """
+        stream = await (self._dial_once() if dials is None else self._dial_in_turn(dials))
+        if stream is None:
+            raise Unreachable(self.why)
+        return stream
 
+    async def _dial_once(self) -> trio.abc.Stream | None:
+        stream = None
         try:
             async with trio.open_nursery() as nursery:
-                for address in self:
-                    spawn(nursery, attempt, address, failed := trio.Event())
-                    with trio.move_on_after(STAGGER_SECONDS):
-                        await failed.wait()
+                stream = await self._dial_in_turn(Dials(nursery))
+                nursery.cancel_scope.cancel()
         except BaseException:
-            if won:
-                await trio.aclose_forcefully(won[0])
+            if stream is not None:
+                await trio.aclose_forcefully(stream)
             raise
-        if not won:
-            raise Unreachable(self.why)
-        return won[0]
+        return stream
+
+    async def _dial_in_turn(self, dials: Dials) -> trio.abc.Stream | None:
+        for address in self:
+            if dials.has_connection:
+                break
+            dials.start(address, self._try)
+            with trio.move_on_after(self._stagger):
+                await dials.wait(address)
+        await dials.wait()
+        if (taken := dials.take()) is None:
+            return None
+        self.reached, stream, self.dial_seconds = taken
+        self._order = [self.reached, *(each for each in self._order if each != self.reached)]
+        return stream
+
+    @property
+    def current(self) -> Route:
+        """The route of the latest connection that `reach` has returned."""
+        return Route(self.reached)
+
+    @property
+    def has_several(self) -> bool:
+        """Whether the client can tell several servers apart, and choose among them."""
+        return len(self) > 1
+
+    async def routes_of(self, address: tuple[str, int]) -> list[Route]:
+        """Return the routes that `open_at` can choose among for a server; may raise OSError."""
+        return [Route(address)]
+
+    async def open_at(self, route: Route) -> trio.abc.Stream:
+        """Connect by this route and no other; raises as `open_stream` does."""
+        return await self.open_stream(*route.address)
+
+    def try_first(self, route: Route) -> None:
+        """Make a server the first that `reach` dials."""
+        self._order.sort(key=lambda each: each != route.address)
 
     def _note_no_answer(self, address: tuple[str, int]) -> None:
         is_unknown = self._caches_names and not dns.is_known(address[0])
@@ -224,7 +279,7 @@ class ServerList:
         self._note_no_answer(address)
         try:
             return await self._open(address)
-        except (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+        except _DIAL_FAILURES as error:
             self._reasons[address] = self._reason(*address, error)
             return None
 
@@ -249,6 +304,12 @@ class ServerList:
                 TOLD_SECONDS,
                 self.why,
             )
+
+    def warn_once(self, message: str) -> None:
+        """Log a fault of a server that retries will not cure, unless it has been logged."""
+        if message not in self._logged:
+            self._logged.add(message)
+            _log.warning("%s", message)
 
     def serves(self) -> None:
         """Forget why servers have failed, because one has accepted the session."""
@@ -303,8 +364,6 @@ class ServerList:
             text = "Connection refused"
         elif isinstance(cause, OSError) and cause.errno:  # below 0: a resolver's error
             text = os.strerror(cause.errno) if 0 < cause.errno < WINSOCK else cause.strerror or text
-        told = f"{Address(host, port)}: {text}"
-        if isinstance(cause, ssl.SSLError) and told not in self._logged:
-            self._logged.add(told)
-            _log.warning("%s", told)
+        if isinstance(cause, ssl.SSLError):
+            self.warn_once(f"{Address(host, port)}: {text}")
         return text

@@ -37,12 +37,19 @@ def abilities_in(reply: Reply) -> frozenset[str]:
     return frozenset((jute.decode(GetDataReply, reply.body)[0].data or b"").decode().split())
 
 
+def _zxid_in(reply: Reply) -> int:
+    if reply.error:
+        raise error_for(reply.error)
+    return reply.zxid
+
+
 @frozen
 class ServerVisit:
     """A short session at one chosen server. Its requests go one at a time, and set no watch."""
 
     _loop: SessionLoop
     _connection: SessionConnection
+    session_id: int
 
     async def ask(self, opcode: OpCode, request: object) -> Any:
         """Return the reply's record. Raises its error, or one of VISIT_FAILURES."""
@@ -55,6 +62,16 @@ class ServerVisit:
     async def can(self, ability: str) -> bool:
         """Return whether the server has an ability."""
         return ability in abilities_in(await self._reply(OpCode.GET_DATA, ASK_ABILITIES))
+
+    async def zxid(self) -> int:
+        """Return the server's last zxid. Raises NoNode at ZooKeeper, or one of VISIT_FAILURES."""
+        return _zxid_in(await self._reply(OpCode.GET_DATA, ASK_ABILITIES))
+
+    async def close(self) -> int:
+        """End the session before the block does; return the zxid of that write."""
+        reply = await self._reply(OpCode.CLOSE_SESSION, CloseSessionRequest())
+        await self._connection.aclose()
+        return _zxid_in(reply)
 
     async def _reply(self, opcode: OpCode, request: object) -> Reply:
         with trio.fail_after(self._loop.config.session_timeout):
@@ -81,11 +98,12 @@ async def visit_by(
     is_attached = False
     try:
         with trio.fail_after(seconds / 2):
-            await attach(connection, None, loop.config, loop.clock)
+            session = await attach(connection, None, loop.config, loop.clock)
+            assert session is not None
             for each in loop.identities:
                 await log_in(connection, each.scheme, each.credential)
         is_attached = True
-        yield ServerVisit(loop, connection)
+        yield ServerVisit(loop, connection, session.id)
     finally:
         if is_attached:
             with trio.move_on_after(GOODBYE_SECONDS), suppress(*VISIT_FAILURES):  # else it expires

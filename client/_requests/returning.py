@@ -1,18 +1,21 @@
 """Moves a client back to a better server after a failover, without disturbing the program.
 
 `NearServers` names the server, and `SessionLoop.move` reconnects. A move is as safe as any other
-reconnect. These rules only keep it from disturbing the program:
+reconnect. These rules keep it from disturbing the program:
 
 1. The client stays while it is *pinned*: it holds or waits for a lock, or has a watch that would
    lose events in a reconnect. It also stays on ZooKeeper, with a local session (only its replica
    knows it), and with an exported session (another process may be resuming it).
 2. The client first opens a short trial session at the new server. That shows that the server has a
-   leader and accepts the client's logins. A rejected login would end the client.
+   leader and accepts the client's logins. A rejected login would end the client. The trial also
+   shows that both servers are of one running ensemble: see `Returning._try_out`.
 3. The client waits until nothing pins it. A loop over a lock is unpinned only just before it asks
    for the lock again, so `SessionLoop.attached` reports that moment. If the locks of several tasks
    always overlap, new acquisitions wait briefly for the others' release.
 4. The client pauses new requests, and waits for the replies in flight. It closes the old connection
    only when the new one is open. If anything fails before that, it stays at the old server.
+5. The new server gets little more time than its trial has taken, because requests wait meanwhile.
+6. The client avoids a server that has failed it soon after a move: see `setbacks`.
 """
 
 import random
@@ -23,9 +26,10 @@ import trio
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.distances import Route
 from coord.client._network.near_servers import NearServers
-from coord.client._network.pipeline import Pending
+from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._requests.abilities import ASK_ABILITIES, VISIT_FAILURES, visit_by
-from coord.client._requests.session_loop import SessionLoop
+from coord.client._requests.session_loop import SessionLoop, new_sync
+from coord.client._requests.setbacks import Setbacks
 from coord.client.connection import SessionConnection
 from coord.client.instruments import State
 from coord.wire.address import Address
@@ -41,7 +45,10 @@ GAP_SECONDS = 5.0
 HOLD_BACK_SECONDS = 1.0
 """How long a move may delay new lock acquisitions, so that the held locks are released first."""
 PAUSE_SECONDS = 2.0
-"""How long requests may be paused while replies in flight arrive and the new connection opens."""
+"""How long requests may be paused while the replies in flight arrive."""
+SWITCH_SECONDS = (0.6, 2.0)
+"""The least and the most time for opening the new connection and resuming the session on it. The
+client adds twice what the trial session took to open."""
 PAUSES_MAX = 3
 """How often one move may pause requests. It starts over if a reply in flight grants a lock."""
 POLL_SECONDS = 0.005
@@ -62,6 +69,7 @@ class Returning:
         self._resumed = loop.session
         """The exported session that this client has resumed, if any. Such a session never moves."""
         self._failures = 0
+        self._setbacks = Setbacks(servers)
 
     async def run(self) -> None:
         """Look for a better server from time to time, until cancelled."""
@@ -69,6 +77,7 @@ class Returning:
             earlier_pins = self._pins()
             doublings = min(max(self._failures - 1, 0), DOUBLINGS_MAX)
             await trio.sleep(random.uniform(*WAIT_SECONDS) * 2**doublings)
+            self._setbacks.review()
             connection = self._loop.live
             if not self._servers.may_have_better_server:
                 self._failures = 0
@@ -93,11 +102,8 @@ class Returning:
             return
         server = Address(*route.address)
         try:
-            async with visit_by(self._loop, partial(self._servers.open_at, route)) as trial:
-                await trial.ask(OpCode.GET_DATA, ASK_ABILITIES)  # ZooKeeper answers NoNode
-            if (stream := await self._prepare(connection, route)) is not None:
-                go_back = partial(self._servers.open_at, self._servers.current)
-                await self._loop.move(stream, partial(self._servers.moved_to, route), go_back)
+            seconds = await self._try_out(connection, route)
+            if seconds is not None and await self._move(connection, route, seconds):
                 self._failures = 0
                 _log.info("the session has moved to %s, which this client prefers", server)
         except (ZooKeeperError, *VISIT_FAILURES) as error:
@@ -106,8 +112,34 @@ class Returning:
         finally:
             self._loop.unpause(connection)
 
-    async def _prepare(self, connection: SessionConnection, route: Route) -> trio.abc.Stream | None:
-        """Pause and drain the connection; return a stream to the new server, or None to stay."""
+    async def _try_out(self, connection: SessionConnection, route: Route) -> float | None:
+        """Open and close a trial session; return the time limit for the switch, or None to stay.
+
+        A copy of an ensemble may have the same logins, certificates, session ids and passwords. But
+        it does not share the log from now on. Opening and closing a session are writes, so in one
+        ensemble each gets a zxid between those of a sync before it and a sync after it.
+        """
+        before = await _synced_zxid(connection)
+        began = trio.current_time()
+        async with visit_by(self._loop, partial(self._servers.open_at, route)) as trial:
+            opened = await trial.zxid()
+            seconds = trio.current_time() - began
+            between = await _synced_zxid(connection)
+            closed = await trial.close()
+        if trial.session_id in LOCAL_IDS:  # it took no write, so it shows nothing
+            return None
+        if not before < opened <= between < closed <= await _synced_zxid(connection):
+            self._servers.warn_once(
+                f"{Address(*route.address)} belongs to another ensemble than this client's session,"
+                " so the client does not move there: remove it from the connection string"
+            )
+            self._setbacks.found_foreign(route)
+            return None
+        least, most = SWITCH_SECONDS
+        return min(least + 2 * seconds, most)
+
+    async def _move(self, connection: SessionConnection, route: Route, seconds: float) -> bool:
+        """Pause and drain the connection, and switch within `seconds`; return False to stay."""
         for _ in range(PAUSES_MAX):
             await self._pause_when_unpinned(connection)
             if not (connection.is_paused and self._may_leave(connection)):
@@ -115,13 +147,26 @@ class Returning:
             with trio.fail_after(PAUSE_SECONDS):
                 # Renew the session, so that the move has a full session timeout.
                 await connection.post_ping().settled()
-                if await self._drained(connection):
-                    stream = await self._servers.open_at(route)
-                    if self._is_free(connection) and not any(connection.unanswered()):
-                        return stream
-                    await trio.aclose_forcefully(stream)
+                is_drained = await self._drained(connection)
+            if is_drained and await self._switch(connection, route, trio.current_time() + seconds):
+                return True
             self._loop.unpause(connection)
-        return None
+        return False
+
+    async def _switch(self, connection: SessionConnection, route: Route, deadline: float) -> bool:
+        try:
+            with trio.fail_at(deadline):
+                stream = await self._servers.open_at(route)
+            if not self._is_free(connection) or any(connection.unanswered()):
+                await trio.aclose_forcefully(stream)
+                return False
+            await self._loop.move(stream, partial(self._servers.moved_to, route), deadline)
+        except VISIT_FAILURES:
+            self._setbacks.move_failed(route)
+            raise
+        if (arrived := self._loop.live) is not None:
+            self._setbacks.moved(route, arrived)
+        return True
 
     async def _pause_when_unpinned(self, connection: SessionConnection) -> None:
         """Pause requests as soon as no lock or watch pins the client, or give up after a limit."""
@@ -162,6 +207,16 @@ class Returning:
 
     def _is_free(self, connection: SessionConnection) -> bool:
         return self._may_leave(connection) and not self._pins()
+
+
+async def _synced_zxid(connection: SessionConnection) -> int:
+    """Return a zxid that is at least that of each write that the ensemble has done so far."""
+    if connection.lost is None:
+        connection.post(sync := new_sync())
+        await sync.settled()
+        if sync.error == 0:
+            return sync.reply.zxid
+    raise ConnectionBroken("the client's own server did not answer a sync")
 
 
 async def _is_coord(connection: SessionConnection) -> bool:

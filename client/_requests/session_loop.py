@@ -10,12 +10,13 @@ temporary session, which can hold no lock. The client keeps trying the other ser
 requests to the first one that gives a real session.
 
 A *move* is a reconnect that the client chooses (see `returning`), and does not report. If the new
-server fails, the client tries its old one. Only if that fails too does it report a lost connection.
+server fails or refuses, the client tries its old one. Only if that fails too does it report a lost
+connection.
 """
 
 import math
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from copy import copy
 from functools import partial
 from itertools import chain, count
@@ -26,9 +27,12 @@ import trio
 
 from coord.client._diagnosis.error_context import ErrorContext
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._network.dials import DIAL_SECONDS, Dials
+from coord.client._network.distances import Route
 from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
+from coord.client._requests.handshakes import EXPIRED, Handshakes, allowance
 from coord.client._requests.sender import TOGETHER_MAX, Sender, Waiting
 from coord.client._runtime.spawning import spawn
 from coord.client.config import Auth, ClientConfig
@@ -40,7 +44,6 @@ from coord.client.connection import (
     THROTTLED_SECONDS,
     PendingRequest,
     SessionConnection,
-    attach,
     attach_read_only,
     log_in,
     seen,
@@ -97,7 +100,8 @@ class _Move:
 
     stream: trio.abc.Stream
     on_arrival: Callable[[], None]
-    go_back: Callable[[], Awaitable[trio.abc.Stream]]
+    deadline: float
+    """When the client gives the new server up, by Trio's clock."""
     deferred: list[Pending] = attrs.field(factory=list)
     """Requests that `post_first` got during the move. They are sent first on the new connection."""
     failure: str = ""
@@ -125,6 +129,9 @@ class SessionLoop(Sender[SessionConnection]):
         self.config = config
         self.servers = servers
         self.lifelines = Lifelines(self.session, is_wanted=config.release_on_crash)
+        self._handshakes = Handshakes(
+            config, servers, clock, self.lifelines, self._new_connection, self._log_in
+        )
         self._identities = list(config.auth)
         """Sent on every connection; `add_auth` appends to it."""
         shows = config.tls is not None and config.tls.certificate is not None
@@ -630,19 +637,16 @@ class SessionLoop(Sender[SessionConnection]):
         self._wake()
 
     async def move(
-        self,
-        stream: trio.abc.Stream,
-        on_arrival: Callable[[], None],
-        go_back: Callable[[], Awaitable[trio.abc.Stream]],
+        self, stream: trio.abc.Stream, on_arrival: Callable[[], None], deadline: float
     ) -> None:
         """Give up the idle connection, and resume the session over `stream`.
 
-        Raises ConnectionBroken if the new server does not resume the session. The client then
-        reconnects to the old server with `go_back`, because the server list might keep choosing the
-        failed server until the session expires.
+        Raises ConnectionBroken if the new server has not resumed the session by `deadline`. The
+        client then reconnects to the old server itself, because the server list might keep choosing
+        the failed server until the session expires.
         """
         assert self._live is not None
-        move = self._move = _Move(stream, on_arrival, go_back)
+        move = self._move = _Move(stream, on_arrival, deadline)
         self._moved_at = self.now()
         self._live.drop("the client moves to another server")
         try:
@@ -658,23 +662,11 @@ class SessionLoop(Sender[SessionConnection]):
         """Resume the session at the new server, or else at the old one; None if both fail."""
         session = self.session
         assert session is not None
-        connection = None
-        try:
-            connection = await self._handshake(move.stream)
-            move.on_arrival()
-        except (ConnectionBroken, *FAILURES) as error:
-            move.failure = str(error) or "the server did not answer in time"
-            with suppress(ConnectionBroken, *FAILURES):
-                with self._attempt():
-                    stream = await move.go_back()
-                connection = await self._handshake(stream)
-        if connection is not None and connection.session is not None:
-            self._replace(connection, connection.session)
+        connection = await self._arrive(move, session) or await self._go_back(session)
+        if connection is not None:
+            self._replace(connection, session)
             for pending in move.deferred:
                 connection.post(pending)
-        else:
-            connection = None
-            move.failure = move.failure or "the session has expired"
         self._move = None
         move.ended.set()
         if connection is None:
@@ -682,17 +674,43 @@ class SessionLoop(Sender[SessionConnection]):
             self._report_away()
         return connection
 
+    async def _arrive(self, move: _Move, session: Session) -> SessionConnection | None:
+        try:
+            with trio.fail_at(move.deadline):
+                connection = await self._handshakes.shake(move.stream, session)
+        except (ConnectionBroken, *FAILURES) as error:
+            move.failure = str(error) or "the server did not answer in time"
+            return None
+        if connection is None:  # only the old server can tell whether it has expired
+            move.failure = "the server does not know the session"
+        else:
+            move.on_arrival()
+        return connection
+
+    async def _go_back(self, session: Session) -> SessionConnection | None:
+        with suppress(ConnectionBroken, *FAILURES):
+            began = trio.current_time()
+            with trio.fail_after(max(self._handshakes.patience, DIAL_SECONDS)):
+                stream = await self.servers.open_at(self.servers.current)
+            seconds = trio.current_time() - began
+            if connection := await self._handshakes.shake_in_time(stream, session, seconds):
+                return connection
+            session.end(EXPIRED)
+        return None
+
     # Connections.
 
     async def run(self) -> None:
         """Keep a session until cancelled."""
         async with trio.open_nursery() as nursery:
             spawn(nursery, self.watchdog.run)
+            last_server = None
             while self._failure is None:
                 search = trio.CancelScope()
                 spawn(nursery, self.servers.complain, search)
                 moved = None if self._move is None else await self._finish_move(self._move)
-                connection = moved or await self._attach(nursery)
+                connection = moved or await self._attach(nursery, last_server)
+                last_server = self.servers.current
                 search.cancel()
                 began = trio.current_time()
                 await self._serve(connection)
@@ -719,27 +737,38 @@ class SessionLoop(Sender[SessionConnection]):
         finally:
             self._detach(connection)
 
-    async def _attach(self, nursery: trio.Nursery) -> SessionConnection:
+    async def _attach(self, nursery: trio.Nursery, last_server: Route | None) -> SessionConnection:
+        dials = Dials(nursery)
         while True:
             await self.servers.look_up(nursery)
-            connection = await self._try_next_server(nursery)
+            connection = await self._try_next_server(nursery, dials, last_server)
             if connection is not None and connection.session is not None:
+                dials.cancel()
                 self._replace(connection, connection.session)
                 return connection
             if self.session is not None and self.session.ended is not None:
                 self._tell_state()
                 self._wake()  # pinned requests fail now
 
-    async def _try_next_server(self, nursery: trio.Nursery) -> SessionConnection | None:
+    async def _try_next_server(
+        self, nursery: trio.Nursery, dials: Dials, last_server: Route | None
+    ) -> SessionConnection | None:
         """Ask a server for the session. Return None if it gives none.
 
         After all servers have failed, try read-only service if that is allowed, and back off.
         """
+        handshakes, session = self._handshakes, self.session
         stream = None
         try:
-            with self._attempt():
-                stream = await self.servers.reach()
-            return await self._handshake(stream)
+            with trio.fail_after(handshakes.patience):
+                stream = await self.servers.reach(dials)
+            seconds = self.servers.dial_seconds
+            if connection := await handshakes.shake_in_time(stream, session, seconds):
+                return connection
+            assert session is not None
+            await handshakes.check_expiry(session, last_server)
+            dials.cancel()  # none of them may overtake the server that is now first
+            session.end(EXPIRED)
         except (ConnectionBroken, *FAILURES) as error:
             if stream is not None:
                 self.servers.refuses(error)
@@ -749,31 +778,15 @@ class SessionLoop(Sender[SessionConnection]):
                 await self.servers.pause()
         return None
 
-    async def _handshake(self, stream: trio.abc.Stream) -> SessionConnection | None:
-        """Ask a server for the session, and log in. Return None if the session has expired."""
-        connection = self._new_connection(stream)
-        try:
-            connection.lifeline = self.lifelines.of(stream, self.session)
-            with self._attempt():
-                session = await attach(connection, self.session, self.config, self.clock)
-                if session is not None:
-                    await self._log_in(connection)
-                connection.session = session
-        finally:
-            if connection.session is None:
-                await connection.aclose()
-        return None if connection.session is None else connection
-
-    def _attempt(self) -> AbstractContextManager[object]:
-        return trio.fail_after(self.servers.patience(self.config.session_timeout))
-
     async def _read_only(self, nursery: trio.Nursery) -> None:
         """Find a read-only server, and send requests there until another gives a session."""
         for address in self.servers:
             connection = None
             try:
-                with self._attempt():
+                began = trio.current_time()
+                with trio.fail_after(self._handshakes.patience) as limit:
                     connection = self._new_connection(await self.servers.open_stream(*address))
+                    limit.deadline += allowance(trio.current_time() - began)
                     session = await attach_read_only(connection, self.config, self.clock)
                     await self._log_in(connection)
                     connection.session = session

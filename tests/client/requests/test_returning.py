@@ -10,7 +10,7 @@ from coord import client
 from coord.client import State, testing
 from coord.client._network.distances import Distances, Route
 from coord.client._network.near_servers import NearServers
-from coord.client._requests import returning
+from coord.client._requests import returning, setbacks
 from coord.gateway.client_internals import events_with_gaps
 from coord.state.sessions import LOCAL_IDS
 from coord.wire.numbers import OpCode
@@ -360,6 +360,141 @@ async def test_a_failed_move_returns_to_the_previous_ip_address_of_the_same_host
         assert await zk.exists("/me")
         assert replica_of(zk) == far
         assert states.names == ["CONNECTED"]
+
+
+# Another ensemble.
+
+
+async def keep_writing(zk, seconds):
+    while True:
+        await zk.create("/order", sequence=True)
+        await trio.sleep(seconds)
+
+
+@pytest.mark.parametrize("seed", [0, 1], ids=["a copy with the same passwords", "a restore"])
+@pytest.mark.parametrize("lead", [0, 3, 40], ids="{} writes ahead".format)
+@pytest.mark.parametrize("pause", [0.1, 1000], ids=["busy", "idle"])
+async def test_a_client_never_moves_to_another_ensemble(kit, caplog, seed, lead, pause):
+    async def open_stream(host, port):
+        return await (drill if (host, port) == NEAR else kit).open_stream(host, port)
+
+    states = States()
+    async with (
+        testing.ensemble(1 + NEAR[1], seed=seed) as drill,
+        drill.connect() as stranger,
+        displaced(kit, open_stream=open_stream, instruments=[states]) as zk,
+    ):
+        assert zk.session.id == stranger.session.id
+        assert (zk.session.password == stranger.session.password) == (seed == 0)
+        for _ in range(lead):
+            await stranger.create("/drill", sequence=True)
+        session, connection = zk.session, zk._calls.loop.live
+        async with waiting(keep_writing, zk, pause):
+            await trio.sleep(MINUTE)
+        assert (zk.session, zk._calls.loop.live) == (session, connection)
+        assert states.names == ["CONNECTED"]
+        assert not [each for each in await stranger.get_children("/") if "order" in each]
+    assert caplog.text.count("replica:2 belongs to another ensemble") == 1
+
+
+async def test_a_client_goes_back_if_the_new_server_does_not_know_its_session(kit):
+    async def open_stream(host, port):
+        is_drill = (host, port) == NEAR and has_changed
+        return await (drill if is_drill else kit).open_stream(host, port)
+
+    has_changed = False
+    states = States()
+    async with (
+        testing.ensemble(seed=1) as drill,
+        displaced(kit, open_stream=open_stream, instruments=[states]) as zk,
+    ):
+        await zk.create("/me", ephemeral=True)
+        session = zk.session
+        await until_paused(zk)
+        has_changed = True  # after the trial
+        await zk.set("/me", b"still here")
+        assert drill.requests[OpCode.CREATE_SESSION] == 1
+        assert (zk.session, session.ended) == (session, None)
+        assert not has_moved(zk)
+        assert states.names == ["CONNECTED"]
+
+
+async def test_a_session_that_expires_during_a_move_ends(kit):
+    async with displaced(kit) as zk:
+        session = zk.session
+        await until_paused(zk)
+        kit.ignore_next_request(zk, OpCode.CREATE_SESSION)
+        await until_moving(zk)
+        await kit.expire(zk)
+        await until(lambda: session.ended and zk.state is State.CONNECTED)
+
+
+# A sick server.
+
+
+@pytest.mark.parametrize("stalls", [until_paused, until_moving])
+async def test_a_stalled_target_delays_calls_by_about_a_second(kit, stalls):
+    async with displaced(kit, session_timeout=30) as zk:
+        await stalls(zk)
+        kit.cut(zk, 2)
+        with trio.fail_after(1.3):
+            await zk.exists("/")
+
+
+@asynccontextmanager
+async def at_a_follower(monkeypatch):
+    """Yield an ensemble, a client that keeps reading, and the follower that it prefers."""
+
+    async def keep_reading():
+        while True:
+            await zk.exists("/")
+            await trio.sleep(1)
+
+    async with testing.ensemble() as kit:
+        near, far = sorted(set(kit.replicas) - {await kit.elected()})
+        use_one_name(monkeypatch, {near: 1, far: 80})
+        async with kit.connect() as zk, waiting(keep_reading):
+            yield kit, zk, near
+
+
+async def test_a_client_stops_returning_to_a_replica_that_keeps_hanging(
+    autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(setbacks, "AVOID_SECONDS", (200, 200))
+    async with at_a_follower(monkeypatch) as (kit, zk, near):
+        caught = 0
+        for _ in range(7):
+            caught += replica_of(zk) == near
+            kit.pause(near)
+            await trio.sleep(7)
+            kit.resume(near)
+            await trio.sleep(28)
+        assert caught == 2, "at its start, and after one return"
+        await trio.sleep(200)
+        assert replica_of(zk) == near
+
+
+@pytest.mark.parametrize("restarts", [3, 4])
+async def test_a_client_returns_to_a_restarted_replica_unless_it_keeps_crashing(
+    autojump_clock, monkeypatch, restarts
+):
+    async with at_a_follower(monkeypatch) as (kit, zk, near):
+        for _ in range(restarts):
+            assert replica_of(zk) == near
+            await kit.restart(near)
+            await trio.sleep(45)
+        assert (replica_of(zk) == near) == (restarts == 3)
+
+
+async def test_a_replica_that_has_worked_for_long_is_forgiven(autojump_clock, monkeypatch):
+    monkeypatch.setattr(setbacks, "PROBATION_SECONDS", 2)
+    async with at_a_follower(monkeypatch) as (kit, zk, near):
+        for _ in range(2):
+            kit.pause(near)
+            await trio.sleep(7)
+            kit.resume(near)
+            await trio.sleep(60)
+            assert replica_of(zk) == near
 
 
 @pytest.mark.costly

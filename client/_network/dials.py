@@ -1,0 +1,96 @@
+"""The connections that a client is opening while it looks for a server.
+
+A far server needs several long round trips for TCP and TLS, while a near one without a leader
+accepts and refuses a client within milliseconds. So a *dial* goes on when another one wins, and its
+connection is there for the next attempt.
+"""
+
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from coord.client._network.distances import HostPort
+from coord.client._runtime.spawning import spawn
+from coord.frozen import define
+
+DIAL_SECONDS = 2.0
+"""The least time for TCP's and TLS's handshakes: enough for another continent and a lost packet.
+An open connection waits as long to be taken."""
+
+Connect = Callable[[HostPort], Awaitable[trio.abc.Stream | None]]
+"""Opens a connection to a server; returns None if that fails."""
+
+
+@define(eq=False)
+class _Dial:
+    address: HostPort
+    limit: trio.CancelScope
+    stream: trio.abc.Stream | None = None
+    """The connection, from when it is open until it is taken."""
+    seconds: float = 0.0
+    """How long the connection took to open."""
+
+
+class Dials:
+    """At most one dial to each server. Its task closes a connection that nobody takes."""
+
+    def __init__(self, nursery: trio.Nursery) -> None:
+        self._nursery = nursery
+        self._dials: list[_Dial] = []
+        self._changed = trio.Event()
+
+    def start(self, address: HostPort, connect: Connect) -> None:
+        """Dial a server, unless an earlier dial to it goes on.
+
+        The dial has the caller's time limit, but at least DIAL_SECONDS.
+        """
+        now = trio.current_time()
+        if not any(each.address == address and each.limit.deadline > now for each in self._dials):
+            deadline = max(now + DIAL_SECONDS, trio.current_effective_deadline())
+            self._dials.append(dial := _Dial(address, trio.CancelScope(deadline=deadline)))
+            spawn(self._nursery, self._run, dial, connect)
+
+    async def _run(self, dial: _Dial, connect: Connect) -> None:
+        began = trio.current_time()
+        try:
+            with dial.limit:
+                dial.stream = await connect(dial.address)
+                if dial.stream is not None:
+                    dial.seconds = trio.current_time() - began
+                    dial.limit.deadline = trio.current_time() + DIAL_SECONDS
+                    self._changed.set()
+                    await trio.sleep_forever()
+        finally:
+            self._end(dial)
+            if dial.stream is not None:
+                await trio.aclose_forcefully(dial.stream)
+
+    def _end(self, dial: _Dial) -> None:
+        dial.limit.cancel()
+        self._dials = [each for each in self._dials if each is not dial]
+        self._changed.set()
+
+    @property
+    def has_connection(self) -> bool:
+        """Whether a connection is open, and waits to be taken."""
+        return any(each.stream is not None for each in self._dials)
+
+    async def wait(self, address: HostPort | None = None) -> None:
+        """Wait until any connection is open, or the dial to `address` has failed; None: all."""
+        while not self.has_connection and any(address in (None, e.address) for e in self._dials):
+            self._changed = trio.Event()
+            await self._changed.wait()
+
+    def take(self) -> tuple[HostPort, trio.abc.Stream, float] | None:
+        """Return the server, stream and duration of the oldest dial that has succeeded, if any."""
+        for dial in self._dials:
+            if (stream := dial.stream) is not None:
+                dial.stream = None
+                self._end(dial)
+                return dial.address, stream, dial.seconds
+        return None
+
+    def cancel(self) -> None:
+        """End all dials."""
+        for dial in self._dials:
+            self._end(dial)

@@ -1,0 +1,290 @@
+"""How long a client waits for its session, and whom it believes that the session has expired."""
+
+import itertools
+import math
+import random
+from contextlib import asynccontextmanager, suppress
+
+import attrs
+import pytest
+import trio
+import trio.testing
+
+from coord import client
+from coord.client._network.distances import Distances
+from coord.client._network.near_servers import NearServers
+from coord.wire.numbers import OpCode
+from tests.client.fake import Fake, fake_ensemble
+
+PATIENCE = 1.0
+"""The time limit of an attempt, with five servers and the default session timeout."""
+
+
+@attrs.define
+class Server:
+    """A server as its clients see it. Without an ensemble, it refuses every session."""
+
+    ensemble: Fake | None
+    trip: float = 0.002
+    """The round trip. TCP and TLS take two."""
+    commit: float = 0.0
+    """How long a handshake takes in the server."""
+    isro: bytes | None = b"rw"
+    """None: no answer."""
+    handshakes: int = 0
+
+
+def cut_off():
+    return Server(None, trip=math.inf)
+
+
+def hung(ensemble):
+    return Server(ensemble, commit=math.inf, isro=None)
+
+
+class World(dict):
+    """Servers by their ports."""
+
+    def __init__(self, nursery, production, drill):
+        self._nursery = nursery
+        self.production = production
+        self.drill = drill
+
+    def place(self, *servers):
+        self.update(enumerate(servers, 1))
+
+    def connect(self, **options):
+        hosts = ",".join(f"server:{port}" for port in self)
+        return client.connect(hosts, open_stream=self.open, clock=trio.current_time, **options)
+
+    async def open(self, _host, port):
+        server = self[port]
+        await trio.sleep(2 * server.trip)
+        ours, theirs = trio.testing.memory_stream_pair()
+        self._nursery.start_soon(self._serve, server, port, theirs)
+        return ours
+
+    async def _serve(self, server, port, stream):
+        async with stream:
+            with suppress(trio.BrokenResourceError):
+                first = await stream.receive_some()
+                server.handshakes += first not in (b"", b"isro")
+                await trio.sleep(server.trip)
+                if first == b"isro":
+                    await trio.sleep(0 if server.isro else math.inf)
+                    await stream.send_all(server.isro)
+                elif first and server.ensemble is not None:
+                    await trio.sleep(server.commit)
+                    async with await server.ensemble.open_stream("server", port) as inner:
+                        await inner.send_all(first)
+                        await join(stream, inner)
+
+
+async def join(one, other):
+    async def carry(source, target):
+        with suppress(trio.BrokenResourceError):
+            async for data in source:
+                await target.send_all(data)
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(carry, one, other)
+        nursery.start_soon(carry, other, one)
+
+
+@pytest.fixture
+async def world(autojump_clock, nursery):
+    async with fake_ensemble() as production, fake_ensemble() as drill:
+        yield World(nursery, production, drill)
+
+
+@pytest.fixture(params=["a plain list", "near servers", "one name"])
+def any_list(request, monkeypatch, world):
+    async def resolve(host, port):
+        return [(host, each) for each in world if port in (each, 0)]
+
+    async def connect(host, port):
+        return await world.open(host, port), world[port].trip
+
+    def servers_for(config, open_stream):
+        addresses = (("all", 0),) if request.param == "one name" else config.hosts.addresses
+        return NearServers(addresses, open_stream, Distances(resolve, connect))
+
+    if request.param != "a plain list":
+        monkeypatch.setattr("coord.client.client.servers_for", servers_for)
+
+
+@asynccontextmanager
+async def connected_to_first(world, count=5, **options):
+    """Yield a client whose session's last server has the port 1."""
+    world.place(Server(world.production), *(Server(None) for _ in range(count - 1)))
+    async with world.connect(**options) as zk:
+        await zk.create("/me", ephemeral=True, sequence=True)
+        await trio.sleep(2)
+        yield zk
+
+
+async def seconds_to_reconnect(world, zk, *servers):
+    world.place(*servers)
+    began = trio.current_time()
+    world.production.cut()
+    with trio.fail_after(30):
+        await zk.sync()
+    return trio.current_time() - began
+
+
+# Far servers.
+
+
+@pytest.mark.usefixtures("any_list")
+@pytest.mark.parametrize("trip", [0.08, 0.17, 0.24])
+async def test_a_client_reaches_a_far_server_while_near_ones_refuse_it(world, trip):
+    """The far server is as far from its leader, and the leader's site is cut off."""
+    for seed in range(12):
+        random.seed(seed)
+        async with connected_to_first(world) as zk:
+            session = zk.session
+            far = Server(world.production, trip, commit=3 * trip)
+            others = (Server(None), Server(None), cut_off(), cut_off())
+            assert await seconds_to_reconnect(world, zk, *others, far) < 1.1 + 6 * trip
+            assert zk.session is session
+
+
+async def test_a_dead_host_does_not_delay_the_return_to_a_server_that_has_refused(world):
+    world.place(late := Server(None), cut_off())
+    async with trio.open_nursery() as nursery:
+
+        async def elect():
+            await trio.sleep(0.4)
+            late.ensemble = world.production
+
+        nursery.start_soon(elect)
+        async with world.connect():
+            assert trio.current_time() < 0.8
+
+
+async def test_a_refusal_does_not_advise_a_restart(world, caplog):
+    async with connected_to_first(world) as zk:
+        world.place(Server(None))
+        world.production.cut()
+        await trio.sleep(6)
+        assert "it has no quorum" in zk.standing.reason
+        assert "it has no quorum" in caplog.text
+        assert "restart" not in caplog.text
+
+
+# Slow handshakes.
+
+
+@pytest.mark.usefixtures("any_list")
+@pytest.mark.parametrize("seconds", [1.2, 2.5, 4.5])
+async def test_a_client_waits_for_a_handshake_at_a_server_that_takes_writes(world, seconds):
+    async with connected_to_first(world) as zk:
+        slow = [Server(world.production, commit=seconds) for _ in range(5)]
+        assert await seconds_to_reconnect(world, zk, *slow) < seconds + 0.1
+        assert world.production.requests[OpCode.CREATE_SESSION] == 2
+
+
+@pytest.mark.parametrize(
+    ("isro", "seconds"), [(None, PATIENCE), (b"null", PATIENCE), (b"ro", PATIENCE), (b"rw", 5)]
+)
+async def test_a_client_leaves_a_server_that_does_not_finish_the_handshake(world, isro, seconds):
+    async with connected_to_first(world) as zk:
+        stuck = Server(world.production, commit=math.inf, isro=isro)
+        working = Server(world.production, trip=0.1)  # loses the race if it is dialled second
+        servers = zk._calls.loop.servers
+        servers._order.sort()
+        took = await seconds_to_reconnect(world, zk, Server(None), stuck, *[working] * 3)
+        assert took == pytest.approx(seconds + 0.3, abs=0.05)
+
+
+async def test_a_single_address_may_be_a_proxy_and_gets_no_more_time(world):
+    world.place(proxy := Server(world.production, commit=math.inf))
+    with pytest.raises(client.Away):
+        await world.connect(connect_timeout=3.2).__aenter__()
+    assert proxy.handshakes == 2
+
+
+# Expiry.
+
+
+@pytest.mark.usefixtures("any_list")
+@pytest.mark.parametrize("trip", [0.01, 0.2])
+async def test_a_granted_resume_overrules_another_ensembles_expired(world, caplog, trip):
+    async with connected_to_first(world) as zk, zk.lock("/lock") as held:
+        session = zk.session
+        drill, working = Server(world.drill, trip=0.001), Server(world.production, trip, 2 * trip)
+        zk._calls.loop.servers._order.sort()
+        await seconds_to_reconnect(world, zk, cut_off(), drill, cut_off(), working, working)
+        assert world.drill.requests[OpCode.CREATE_SESSION] > 0
+        assert (zk.session, session.ended, held.lost) == (session, None, None)
+        assert not world.drill.sessions
+    assert caplog.text.count("belongs to another ensemble") == 1
+
+
+async def test_a_hung_server_does_not_keep_the_client_from_asking_the_others(world):
+    kinds = [hung(world.production), Server(world.production), Server(None)]
+    for others in itertools.permutations(kinds):
+        async with connected_to_first(world) as zk:
+            session = zk.session
+            zk._calls.loop.servers._order.sort()
+            await seconds_to_reconnect(world, zk, cut_off(), Server(world.drill), *others)
+            assert zk.session is session
+
+
+async def test_an_exported_session_is_not_given_up_at_the_first_expired(world):
+    async with connected_to_first(world, 2) as zk:
+        exported = zk.export_session()
+    world.place(Server(world.production, trip=0.2), Server(world.drill))
+    async with world.connect(session=exported) as zk:
+        assert world.drill.requests[OpCode.CREATE_SESSION] > 0
+        assert zk.session.id in world.production.sessions
+        assert not world.drill.sessions
+
+
+@pytest.mark.usefixtures("any_list")
+@pytest.mark.parametrize("old", ["cut off", "refusing", "restored too"])
+async def test_a_client_follows_a_restore_or_a_rescue_within_one_attempt(world, old):
+    """Both found a new ensemble on one host, which knows no session."""
+    async with connected_to_first(world) as zk:
+        session = zk.session
+        other = {"cut off": cut_off(), "refusing": Server(None)}.get(old, Server(world.drill))
+        zk._calls.loop.servers._order.sort()
+        took = await seconds_to_reconnect(world, zk, other, Server(world.drill), *[other] * 3)
+        patience = zk._calls.loop.servers.patience(10)
+        assert took < (patience + 1.1 if old == "cut off" else 0.1)
+        assert session.ended == "the server has expired the session"
+        assert zk.session.id in world.drill.sessions
+
+
+async def test_the_last_server_is_believed_at_once(world):
+    async with connected_to_first(world) as zk:
+        world.place(Server(world.production), *(Server(None) for _ in range(4)))
+        world.production.expire(zk.session.id)
+        await zk.sync()
+        assert [each.handshakes for each in world.values()] == [2, 1, 1, 1, 1]
+
+
+async def test_after_a_real_expiry_the_new_session_is_opened_at_the_last_server(world):
+    async with connected_to_first(world, 2) as zk:
+        world[2] = Server(world.drill)
+        world.production.expire(zk.session.id)
+        await zk.sync()
+        assert world.drill.requests[OpCode.CREATE_SESSION] == 1
+        assert not world.drill.sessions
+
+
+async def test_a_hold_ends_at_its_deadline_while_the_client_asks_the_others(world):
+    async with connected_to_first(world, 2) as zk:
+        with pytest.raises(client.LockLost, match="no server confirmed in time"):
+            async with zk.lock("/lock") as held:
+                deadline = trio.current_time() + held.seconds_left()
+                world.place(cut_off(), late := Server(None))
+                world.production.cut()
+                await trio.sleep_until(deadline - 1.5)
+                late.ensemble = world.drill
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    assert trio.current_time() == pytest.approx(deadline, abs=0.01)
+        assert world.drill.requests[OpCode.CREATE_SESSION] == 1
