@@ -1,25 +1,22 @@
 """The event loop of one replica. One Trio task runs it, and all that it calls is synchronous.
 
-Each round waits for input, handles all ready sockets, lets the replica act, sends its output, and
-writes the log. The replica requests log writes as numbered `Persist` records. `disk_waits` decides
-whether a write runs here or in a thread.
+Each round waits for input and handles all ready sockets. `Rounds` then lets the replica act, sends
+its output, and writes the log.
 """
 
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
 import trio
 
-from coord.consensus.effects import Persist
 from coord.driver.chores import Chores
 from coord.driver.disk.checkpointer import Checkpointer
-from coord.driver.disk.disk_waits import DiskWaits
 from coord.driver.disk.writer import Writer
 from coord.driver.net.poller import Poller
 from coord.host.clock import BOOT
 from coord.replica.replica import Replica
+from coord.replica.rounds import Rounds
 from coord.storage.log import DurableLog
 
 BUSY_MS: Final = 10
@@ -38,11 +35,10 @@ CLOCK: Final[int] = BOOT
 """A clock that runs on while the machine sleeps. Otherwise a replica would wake up trusting a lease
 that has expired."""
 _read_clock: Final[Callable[[int], int]] = time.clock_gettime_ns  # type: ignore[attr-defined,unused-ignore]
-_monotonic: Final[Callable[[], float]] = time.monotonic
 
 
 class ReplicaLoop:
-    """Drives a `Replica`: feeds it the sockets, writes its log, and checkpoints its tree."""
+    """Waits for a replica's sockets and deadlines, and runs its `Rounds`."""
 
     def __init__(
         self,
@@ -55,26 +51,15 @@ class ReplicaLoop:
         self._replica = replica
         self._poller = poller
         self._log = log
-        self._writers = writers
-        self._checkpointer = checkpointer
+        self._rounds = Rounds(
+            replica, poller, log, checkpointer, writers=writers, clock=time.monotonic
+        )
         self._is_stopping = False
 
         self._last_round_ms = 0
         self._was_ready = False
         self._shared_until_ms = 0
         self._alarm = trio.CancelScope()
-        self._unwritten: list[Persist] = []
-        self._handed_out = 0
-        self._under_way: deque[tuple[int, float]] = deque()
-        """The log writes in flight: the number of the last Persist in each, and its start time."""
-        self._is_held = False
-        """Whether the next write must wait for those in flight."""
-
-        self._disk_waits = DiskWaits()
-        self._waited_until = 0.0
-        """When the last write in the loop ended."""
-        self._wanted_since = 0.0
-        """Since when the loop has had other work during a thread's write; 0: it has had none."""
 
     async def run(self, started: Callable[[], None], chores: Chores) -> None:
         """Run until `stop`. Calls `started` after the first round."""
@@ -135,100 +120,25 @@ class ReplicaLoop:
 
         The next start then shows read-only clients that state, even if it finds no leader.
         """
-        self._log.write_last(self._unwritten, self._replica.applied)
+        self._log.write_last(self._rounds.unwritten, self._replica.applied)
 
     def round(self, linger_s: float) -> bool:
         """Run one round, waiting up to `linger_s` for input. Return whether more work is ready."""
         ready = self._poller.wait(linger_s)
         self._last_round_ms = now_ms = clock_ms()
         self._was_ready = bool(ready)
-        if ready and self._under_way and not self._wanted_since:
-            self._wanted_since = _monotonic()
-        replica = self._replica
-        replica.take_time(now_ms)
+        self._rounds.begin(now_ms, has_input=self._was_ready)
         self._poller.serve(ready)
-        self._take(replica.round())
-        if self._may_write:
-            self._write()
-            if not self._under_way:  # the write ran in the loop, so its acks can go out now
-                self._take(replica.round())
-        self._log.note()
-        filling = self._checkpointer.keep(
-            now_ms, self._handed_out, replica.applied, replica.configuration
-        )
-        if filling and self._checkpointer.overloaded:
-            replica.node.note_disk_progress()  # the log waits for a checkpoint, not a hung disk
-        replica.measurements.last_round_ms = round_ms = clock_ms() - now_ms
-        replica.measurements.rounds.add(round_ms)
-        return filling or self._may_write or replica.can_go_on
-
-    def _take(self, persists: tuple[Persist, ...]) -> None:
-        if persists:
-            self._unwritten += persists
-            self._handed_out = persists[-1].number
-        self._poller.flush_all()
-
-    @property
-    def _may_write(self) -> bool:
-        if not self._unwritten or self._is_held or self._checkpointer.overloaded:
-            return False
-        if self._replica.is_behind:
-            return False
-        # A writer stays busy until the loop has taken its result, even if its write is flushed.
-        return not all(writer.busy for writer in self._writers)
+        has_more = self._rounds.finish()
+        measurements = self._replica.measurements
+        measurements.last_round_ms = round_ms = clock_ms() - now_ms
+        measurements.rounds.add(round_ms)
+        return has_more
 
     @property
     def is_writing(self) -> bool:
         """Whether a log write is in flight."""
-        return bool(self._under_way)
-
-    def _write(self) -> None:
-        """Write all waiting Persists in one log write, in the loop or in a thread."""
-        log = self._log
-        persists = self._unwritten
-        trim_to = self._checkpointer.trim_to(self._replica.transfers.lowest_index)
-        if not log.stage(persists, trim_to, self._checkpointer.configuration):
-            self._is_held = True
-            return
-        self._unwritten = []
-        begun = _monotonic()
-        is_alone = not self._under_way
-        group_commit = self._replica.writes.group_commit
-        self._under_way.append((persists[-1].number, begun))
-        size = 0
-        for persist in persists:
-            for entry in persist.entries:
-                size += len(entry.payload)
-        if is_alone and self._disk_waits.is_for_loop(size):
-            group_commit.writes_at_once = 1
-            log.commit()
-            now = _monotonic()
-            free_ms = (begun - self._waited_until) * 1000
-            self._disk_waits.written_in_loop((now - begun) * 1000, free_ms)
-            self._waited_until = now
-            self._report_durable()
-            return
-        group_commit.writes_at_once = len(self._writers) if log.writes_ahead else 1
-        # Tell `DiskWaits` that this write would have waited for those in flight, without threads.
-        self._wanted_since = 0.0 if is_alone else self._under_way[0][1]
-        writer = next(writer for writer in self._writers if not writer.busy)
-        writer.submit(log.commit, lambda _none: self._written_in_thread(begun))
-
-    def _written_in_thread(self, begun: float) -> None:
-        now = _monotonic()
-        awaited_since = max(begun, self._wanted_since or now)
-        self._disk_waits.written_in_thread((now - begun) * 1000, (now - awaited_since) * 1000)
-        self._report_durable()
-
-    def _report_durable(self) -> None:
-        """Report a flushed write as durable once all writes before it are flushed too."""
-        self._log.finish()
-        while len(self._under_way) > self._log.under_way:
-            number, begun = self._under_way.popleft()
-            self._is_held = False
-            self._replica.measurements.log_syncs.add((_monotonic() - begun) * 1000)
-            self._replica.stored(number)
-            self._checkpointer.log_is_durable(number)
+        return self._rounds.is_writing
 
 
 def clock_ms() -> int:

@@ -40,6 +40,7 @@ import lmdb
 
 from coord.consensus.effects import InstalledSnapshot, Persist
 from coord.consensus.log import HardState, LogEntry, LogPosition, follows, position_after
+from coord.replica.rounds_interface import WritableLog
 from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageError, StorageFailed
@@ -90,7 +91,7 @@ def _append(transaction: Transaction, database: Database, entries: Sequence[LogE
         )
 
 
-class DurableLog:
+class DurableLog(WritableLog):
     """The log of one replica; implements `LogReader`.
 
     `commit` may run in any thread, and for frames in several at once. All other methods belong to

@@ -5,7 +5,7 @@ connection between two replicas. Only the log is stored, and it is never trimmed
 replica applies its log from the beginning, and no replica ever needs a snapshot.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 import attrs
@@ -15,6 +15,8 @@ from coord.consensus.log import ORIGIN
 from coord.consensus.settings import NodeSettings
 from coord.replica.driver_interface import RecoveredState, ReplicaSettings
 from coord.replica.peers.snapshot_transfers import SnapshotSink
+from coord.replica.rounds import Rounds
+from coord.replica.rounds_interface import Checkpoints, WritableLog
 from coord.state.dict_store import DictStore
 from coord.virtual.disk import MemoryDisk
 from coord.virtual.network import Pipe, VirtualNetwork
@@ -45,19 +47,51 @@ class NoSnapshots:
         """Do nothing."""
 
 
+class MemoryLog(WritableLog):
+    """Writes to a `MemoryDisk`, one write at a time."""
+
+    def __init__(self, disk: MemoryDisk) -> None:
+        self.writes_ahead = False
+        self._disk = disk
+        self._staged: Sequence[Persist] = ()
+
+    @property
+    def under_way(self) -> int:
+        """1 from `stage` until `commit`; else 0."""
+        return 1 if self._staged else 0
+
+    def stage(
+        self,
+        persists: Sequence[Persist],
+        trim_to: int | None = None,  # noqa: ARG002 - this log is never trimmed
+        configuration: bytes = b"",  # noqa: ARG002
+    ) -> bool:
+        """Prepare the next write, unless one is in flight."""
+        if self._staged:
+            return False
+        self._staged = persists
+        return True
+
+    def commit(self) -> None:
+        """Store the staged write."""
+        for persist in self._staged:
+            self._disk.store(persist)
+        self._staged = ()
+
+    def finish(self) -> None:
+        """Do nothing: the disk shows a write as soon as it is stored."""
+
+
 class MemoryProcess(VirtualProcess):
-    """A replica of a `MemoryEnsemble`."""
+    """A replica of a `MemoryEnsemble`, and its own `LogWriter`."""
 
     def __init__(self, ensemble: "MemoryEnsemble", number: int) -> None:
         self.is_up = True
-        self.is_paused = self.is_due = self._is_writing = False
-        self.flushes = 0
-        """How often its disk was flushed; counted only if flushes take time."""
+        self.is_paused = self.is_due = False
         self.disk = disk = ensemble.disks[number]
         self._ensemble = ensemble
         self._timeline = ensemble.network.timeline
         self._inbox: Inbox = []
-        self._unwritten: list[Persist] = []
         disk.start += 1
         node = attrs.evolve(ensemble.settings, id=number, disk_id=disk.disk_id)
         recovered = RecoveredState(
@@ -70,12 +104,26 @@ class MemoryProcess(VirtualProcess):
         )
         settings = ReplicaSettings(node=node, tick_ms=TICK_MS)
         super().__init__(settings, recovered, NoSnapshots(), ensemble.draw)
+        self.rounds = Rounds(
+            self.replica,
+            self,
+            MemoryLog(disk),
+            Checkpoints(),
+            writers=[self],
+            clock=lambda: self.now_ms() / 1000,
+            flushes_inline=ensemble.flushes_inline,
+        )
         self._keep_ticking()
 
     @property
     def serves(self) -> bool:
         """Whether this replica takes clients now."""
         return not self.is_paused and self.clients.lease.holds(self.now_ms())
+
+    @property
+    def flushes(self) -> int:
+        """How often its log was flushed."""
+        return self.replica.measurements.log_syncs.count
 
     def now_ms(self) -> int:
         """Read the timeline."""
@@ -106,12 +154,10 @@ class MemoryProcess(VirtualProcess):
         if not self.is_up or self.is_paused:
             return
         inbox, self._inbox = self._inbox, []
-        self._unwritten += self.run_round(self.now_ms(), inbox)
-        self._write()
-        self.flush_connections()
+        has_more = self.run_round(inbox)
         if self.replica.awaits_more_writes:
             self._timeline.after_ms(GATHER_MS, self._wake)
-        if self.replica.can_go_on:
+        if has_more:
             self._wake()
 
     def _keep_ticking(self) -> None:
@@ -124,28 +170,13 @@ class MemoryProcess(VirtualProcess):
             self.is_due = True
             self._timeline.schedule_round(self.id, self.round)
 
-    def _write(self) -> None:
-        """Flush the waiting writes together, unless a flush is under way."""
-        while self._unwritten and not self._is_writing:
-            persists, self._unwritten = self._unwritten, []
-            duration = self._ensemble.flush_duration()
-            if duration is None:
-                stored = self.replica.stored, (self._store(persists),)
-                self._unwritten += self.run_round(self.now_ms(), [stored])
-            else:
-                self._is_writing = True
-                self._timeline.after(duration, self._flushed, persists)
+    def submit(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        """Flush the log after the time that the disk takes."""
+        self._timeline.after(self._ensemble.flush_duration(), self._flush, job, done)
 
-    def _flushed(self, persists: list[Persist]) -> None:
-        self._is_writing = False
-        self.flushes += 1
+    def _flush(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
         if self.is_up:
-            self.input(self.replica.stored, self._store(persists))
-
-    def _store(self, persists: list[Persist]) -> int:
-        for persist in persists:
-            self.disk.store(persist)
-        return persists[-1].number
+            self.input(done, job())
 
 
 class PipedLinkEnd(LinkEnd):
@@ -182,6 +213,9 @@ class PipedLinkEnd(LinkEnd):
 class MemoryEnsemble:
     """The disks of all replicas, the processes that run, and the links between them."""
 
+    flushes_inline = True
+    """A flush within a round takes no time. A subclass whose flushes take time sets False."""
+
     def __init__(
         self, network: VirtualNetwork, settings: NodeSettings, disk_ids: Iterable[int], draw: Draw
     ) -> None:
@@ -194,9 +228,9 @@ class MemoryEnsemble:
         self._ends: dict[tuple[int, int], PipedLinkEnd] = {}
         """By the ids of the replica that owns the end, and of its peer."""
 
-    def flush_duration(self) -> float | None:
-        """Return how long the next flush takes; None: it is over within the round."""
-        return None
+    def flush_duration(self) -> float:
+        """Return how long the next flush takes, unless it runs within a round."""
+        return 0
 
     def warn(self, number: int, line: str) -> None:
         """Take a replica's warning."""

@@ -9,12 +9,13 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from coord.consensus.effects import Persist
 from coord.replica.clients.connections import Connection
 from coord.replica.driver_interface import RecoveredState, ReplicaSettings
 from coord.replica.peers.links import Link
 from coord.replica.peers.snapshot_transfers import SnapshotStore
 from coord.replica.replica import Replica
+from coord.replica.rounds import Rounds
+from coord.replica.rounds_interface import Output
 from coord.state.store import Store
 
 Draw = Callable[[int, int], int]
@@ -23,10 +24,12 @@ Inbox = list[tuple[Callable[..., None], tuple[Any, ...]]]
 """The input since the last round: functions and their arguments."""
 
 
-class VirtualProcess(ABC):
+class VirtualProcess(Output, ABC):
     """A replica from one start to its stop; its `Driver`. A subclass adds scheduling and a disk."""
 
     backups = None
+    rounds: Rounds
+    """The subclass makes it, with its disk."""
 
     def __init__(
         self,
@@ -62,10 +65,10 @@ class VirtualProcess(ABC):
         """Log a warning, also when it repeats."""
         self.warn(line)
 
-    def send(self) -> None:  # noqa: B027 - most worlds send at once
+    def send(self) -> None:
         """Send all output now."""
 
-    def applied(self, index: int, size: int, tree_bytes: int) -> None:  # noqa: B027 - optional
+    def applied(self, index: int, size: int, tree_bytes: int) -> None:
         """Note that an entry was applied."""
 
     def install(self) -> Store:
@@ -80,14 +83,14 @@ class VirtualProcess(ABC):
         """Answer a four-letter word with nothing."""
         return b""
 
-    def run_round(self, now_ms: int, inbox: Inbox) -> tuple[Persist, ...]:
-        """Make the queued calls and run a round of the replica; return its writes to the log."""
-        self.replica.take_time(now_ms)
+    def run_round(self, inbox: Inbox) -> bool:
+        """Run a round with the queued calls as input; return whether the next one is due."""
+        self.rounds.begin(self.now_ms(), has_input=bool(inbox))
         for handler, arguments in inbox:
             handler(*arguments)
-        return self.replica.round()
+        return self.rounds.finish()
 
-    def flush_connections(self) -> None:
+    def flush_all(self) -> None:
         """Flush the woken connections, sorted by key so that every run has the same order."""
         while self.woken:
             keys = sorted({end.key for end in self.woken})

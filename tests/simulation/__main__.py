@@ -40,6 +40,7 @@ OTHERS = (
     "removed, and ended", "removed while it was away", "Hello overtaken",
     "windows: by_votes", "windows: collisions", "windows: settled",
     "hand-over for a site", "hand-over for links", "hand-over in vain",
+    "inline flush", "log waits for a checkpoint",
 )  # fmt: skip
 CHANGES = (
     "one joins", "one leaves", "learner to voter", "observer to voter", "voter to observer",
@@ -63,6 +64,7 @@ LIBRARY_OTHERS = (
     "flavour trio", "flavour asyncio", "raised LockLost", "snapshot installed", "found DamagedLog",
     "log shown up to damage", "log writes ahead", "tree distrusted",
     "access: a holder is changed",
+    "inline flush", "log waits for a checkpoint", "checkpoint goes on in the next round",
 )  # fmt: skip
 PARTS = {"protocol": Run, "library": LibraryRun, "reservations": ReservingRun}
 EXPECTED = {

@@ -6,6 +6,7 @@ keeps the first few, all, or none.
 
 import random
 from collections import deque
+from collections.abc import Sequence
 
 from coord.consensus.effects import InstalledSnapshot, Persist
 from coord.consensus.log import LogEntry, LogPosition, follows, position_after
@@ -118,7 +119,11 @@ class HostDisk(SimulatedDisk):
         self._durable: set[int] = set()
         """Those of them that are durable."""
 
-    def begin(self, persists: list[Persist]) -> int:
+    @property
+    def writes_under_way(self) -> int:
+        return len(self._writes)
+
+    def begin(self, persists: Sequence[Persist]) -> int:
         """Begin to write; return the number of the write."""
         self.under_way.extend(persists)
         self._writes.append(persists[-1].number)

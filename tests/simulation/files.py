@@ -12,19 +12,22 @@ import errno
 import os
 import random
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any
 
 from coord.consensus.effects import Persist
 from coord.consensus.log import LogPosition, position_after
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.replica.driver_interface import RecoveredState
+from coord.replica.rounds_interface import Checkpoints
 from coord.state.store import Store
 from coord.storage.checkpoint import CHECKPOINT_LIMITS, CheckpointLimits
 from coord.storage.storage import Storage
 from tests.simulation.device import Device
 from tests.simulation.disk import HostDisk
 from tests.simulation.invariants import require
+from tests.simulation.logs import SimulatedLog
 
 JOURNALED = CheckpointLimits(pages=2, records=4, piece_bytes=300, turn=2)
 """So small that a flush of the tree writes a journal, and takes several transactions."""
@@ -161,8 +164,33 @@ class SimulatedWriter:
         job()
 
 
-class FileStock:
-    """The log and the trees of one life, as the server's loop drives them."""
+class FileLog(SimulatedLog):
+    """The real log decides, and the disk model records what it does."""
+
+    def __init__(self, life) -> None:
+        super().__init__(life)
+        self.writes_ahead = False
+        self._log = self._disk.storage.log
+
+    @property
+    def under_way(self) -> int:
+        return self._log.under_way
+
+    def stage(
+        self, persists: Sequence[Persist], trim_to: int | None = None, configuration: bytes = b""
+    ) -> bool:
+        self._life.boundary()
+        is_staged = self._log.stage(persists, trim_to, configuration)
+        if is_staged:
+            self.newest = self._disk.begin(persists)
+        return is_staged
+
+    def note(self) -> None:
+        self._log.note()
+
+
+class FileStock(Checkpoints):
+    """The real log and `Checkpointer` of one life, with limits that a short run reaches."""
 
     def __init__(self, life) -> None:
         self._life = life
@@ -172,12 +200,18 @@ class FileStock:
         self._limits = self._world.random.choice((CHECKPOINT_LIMITS, JOURNALED))
         self._storage.tree._limits = self._limits
         self._unflushed = 0
-        self.snapshots = Checkpointer(self._storage, SimulatedWriter(life.host))
+        self.log = FileLog(life)
+        plan = self._world.plan
+        slice_s = 0.0 if plan.checkpoints_in_slices else inf
+        self.snapshots = Checkpointer(self._storage, SimulatedWriter(life.host), slice_s=slice_s)
+        if plan.memtable_bytes_max:  # as on a tiny volume
+            self.snapshots.disk_reserve.data.under_way_bytes_max = plan.memtable_bytes_max // 2
         if self._world.chance(0.6):
             self._world.timeline.after(self._world.draw(0, 200_000), life.input, self._write_ahead)
 
     def _write_ahead(self) -> None:
         self._storage.write_ahead()
+        self.log.writes_ahead = True
         self._world.counts["log writes ahead"] += 1
 
     def recovered(self) -> RecoveredState:
@@ -192,16 +226,20 @@ class FileStock:
             lacks_state=storage.lacks_tree,
         )
 
-    def begin(self, persists: list[Persist]) -> int:
-        """Stage a write and return its number; 0 if it has to wait for those under way."""
-        checkpointer = self.snapshots
-        replica = self._life.replica
-        checkpointer._retention.given_up = replica.applied.index - self._world.plan.log_kept
-        trim_to = checkpointer.trim_to(replica.transfers.lowest_index)
-        is_staged = self._storage.log.stage(persists, trim_to, checkpointer.configuration)
-        return self._disk.begin(persists) if is_staged else 0
+    @property
+    def overloaded(self) -> bool:
+        return self.snapshots.overloaded
 
-    def stored(self, number: int) -> None:
+    @property
+    def configuration(self) -> bytes:
+        return self.snapshots.configuration
+
+    def trim_to(self, lowest_transfer: int | None = None) -> int:
+        given_up = self._life.replica.applied.index - self._world.plan.log_kept
+        self.snapshots._retention.given_up = given_up
+        return self.snapshots.trim_to(lowest_transfer)
+
+    def log_is_durable(self, number: int) -> None:
         self.snapshots.log_is_durable(number)
 
     def applied(self, index: int, size: int) -> None:
@@ -211,12 +249,12 @@ class FileStock:
             self._unflushed = 0
             self.snapshots._checkpoint_soon()
 
-    def keep(self, handed_out: int) -> None:
-        replica = self._life.replica
-        self._storage.log.note()
-        # Slices of a flush are measured by a real clock. A run must not depend on where they end.
-        while self.snapshots.keep(0, handed_out, replica.applied, replica.configuration):
-            pass
+    def keep(
+        self, now_ms: int, handed_out: int, applied: LogPosition, configuration: bytes
+    ) -> bool:
+        has_more = self.snapshots.keep(now_ms, handed_out, applied, configuration)
+        self._world.counts["checkpoint goes on in the next round"] += has_more
+        return has_more
 
     def install(self) -> tuple[LogPosition, Store]:
         self.snapshots.install()

@@ -195,29 +195,30 @@ class Host:
 
     # -------------------------------------------------------------------------------- disk
 
-    def _disk_us(self) -> int:
+    def disk_us(self) -> int:
+        """Draw the duration of a flush."""
         mean_us = self.world.faults.disk_us
         if self.world.timeline.now < self.slow_until:
             mean_us *= 40
         return 20 + int(self.world.random.expovariate(1 / mean_us))
 
-    def commit_later(self, number: int) -> None:
+    def commit_later(self, commit: Callable[[], None], done: Callable[[None], None]) -> None:
         """The disk begins with what was staged."""
-        self.world.timeline.after(self._disk_us(), self._commit, self.life, number)
+        self.world.timeline.after(self.disk_us(), self._commit, self.life, commit, done)
 
-    def _commit(self, life: Life, number: int) -> None:
+    def _commit(self, life: Life, commit: Callable[[], None], done: Callable[[None], None]) -> None:
         if self.life is not life:
             return
         try:
-            self.disk.commit(number)
+            commit()
         except Crash:
             self.stop()
         except StorageError as error:
             self.stop()
             self._note_failure(error)
         else:
-            life.input(life.stored, number)
+            life.input(done, None)
 
     def disk_job(self, done: Callable[..., None], *arguments: Any) -> None:
         """Something else is done on the disk, beside the log; then the loop is told."""
-        self.world.timeline.after(self._disk_us(), self.input, self.life, done, arguments)
+        self.world.timeline.after(self.disk_us(), self.input, self.life, done, arguments)

@@ -50,6 +50,7 @@ from tests.simulation.plan import (
     Plan,
     draw_quorums,
     sometimes,
+    with_disk_waits,
     with_fast,
     with_placement,
 )
@@ -119,7 +120,7 @@ def draw_library_plan(seed: int) -> Plan:
         sleeps=True,
         has_files=True,
     )
-    return with_placement(plan)
+    return with_placement(with_disk_waits(plan))
 
 
 class StreamPipe(ClientPipe):

@@ -1,4 +1,4 @@
-"""One life of a replica: the real one, put together as the server does it, and its loop."""
+"""One life of a replica: the real one and its real `Rounds`, put together as the server does it."""
 
 from coord import jute
 from coord.consensus.effects import Persist
@@ -9,10 +9,12 @@ from coord.operations.machine import StateMachine
 from coord.operations.sessions import ExpireRequest, Internal
 from coord.replica.driver_interface import ClientLimits, ReplicaSettings
 from coord.replica.messages import MemberAddresses
+from coord.replica.rounds import Rounds
 from coord.state.store import Store
 from coord.virtual.process import VirtualProcess
 from tests.simulation.disk import Crash
 from tests.simulation.files import FileStock
+from tests.simulation.logs import SimulatedLogWriter
 from tests.simulation.network import QueuedEnd
 from tests.simulation.stock import Stock
 
@@ -37,12 +39,8 @@ class Life(VirtualProcess):
         plan = world.plan
         self.dirty: list[QueuedEnd] = []
         """Ends of links with something to send or to close, in that order."""
-        self._unwritten: list[Persist] = []
-        self._under_way = 0
-        """Writes of the log."""
-        self._is_held = False
-        """Nothing is written beside the one that is under way."""
-        self._handed_out = 0
+        self._checked_persist = self._checked_operation = 0
+        """The number of the last Persist, and of the next operation, at the last output."""
         self._last_round_ms = self._back_ms = clock.now_ms()
         self._away_ms = 0
         self._crash_share = world.faults.crash_in_effects
@@ -66,6 +64,15 @@ class Life(VirtualProcess):
             recovered,
             self.stock.snapshots,
             world.draw,
+        )
+        self.rounds = Rounds(
+            self.replica,
+            self,
+            self.stock.log,
+            self.stock,
+            writers=[SimulatedLogWriter(self) for _ in range(plan.writes_at_once)],
+            clock=self.stock.log.clock,
+            flushes_inline=plan.flushes_inline,
         )
         self.replica.writes.group_commit.writes_at_once = plan.writes_at_once
         # This run is too short for real latency probes, so use the simulated round-trip times.
@@ -143,18 +150,6 @@ class Life(VirtualProcess):
     def input(self, handler, *arguments) -> None:  # type: ignore[no-untyped-def]
         self.host.input(self, handler, arguments)
 
-    def stored(self, number: int) -> None:
-        world = self.host.world
-        disk = self.host.disk
-        self._under_way -= 1
-        number = disk.finish()
-        if not number:
-            return  # one before it is not durable yet
-        self.stock.stored(number)
-        world.counts["premise 13"] += 1
-        self.host.report_durable()
-        self.replica.stored(number)
-
     # --------------------------------------------------------------------------- the loop
 
     def boundary(self) -> None:
@@ -170,19 +165,25 @@ class Life(VirtualProcess):
             self._back_ms = now_ms
             self._away_ms = now_ms - self._last_round_ms
         self._last_round_ms = now_ms
-        number = self.clients.origin.next_number
-        self.persist(self.run_round(now_ms, inbox))
-        self._check_expiries(self.clients.origin.next_number - number)
-        self.flush()
-        self._write()
-        self.stock.keep(self._handed_out)
+        self._checked_operation = self.clients.origin.next_number
+        has_more = self.run_round(inbox)
         host.world.invariants.observe(self, host.world.timeline.now)
         if replica.is_behind:
             host.world.counts["entries left for the next round"] += 1
-        if replica.awaits_more_writes or replica.can_go_on:
+        elif self.rounds.unwritten and self.stock.overloaded:
+            host.world.counts["log waits for a checkpoint"] += 1
+        if has_more or replica.awaits_more_writes:
             host.wake_after(GATHER_US)
 
-    def persist(self, persists: tuple[Persist, ...]) -> None:
+    def flush_all(self) -> None:
+        """Check what the replica has asked for since its last output, then send."""
+        unwritten = self.rounds.unwritten
+        self._check_persists([each for each in unwritten if each.number > self._checked_persist])
+        self._check_expiries(self.clients.origin.next_number - self._checked_operation)
+        self.flush()
+        self._checked_operation = self.clients.origin.next_number
+
+    def _check_persists(self, persists: list[Persist]) -> None:
         self.boundary()
         world = self.host.world
         for persist in persists:
@@ -190,9 +191,7 @@ class Life(VirtualProcess):
             is_change = any(entry.kind == EntryKind.CONFIGURATION for entry in persist.entries)
             if is_change and self.node.established and self.node.leader == self.id:
                 world.changing(self.id)
-        if persists:
-            self._unwritten.extend(persists)
-            self._handed_out = persists[-1].number
+            self._checked_persist = persist.number
         self.boundary()
 
     def _check_expiries(self, count: int) -> None:
@@ -225,20 +224,4 @@ class Life(VirtualProcess):
                     network.carry(end)
                 if end.is_closing:
                     network.hang_up(end)
-        self.flush_connections()
-
-    def _write(self) -> None:
-        is_busy = self._under_way >= self.host.world.plan.writes_at_once or self.replica.is_behind
-        if not self._unwritten or is_busy:
-            return
-        holds = any(p.snapshot or p.truncate_after is not None for p in self._unwritten)
-        if self._under_way and (holds or self._is_held):
-            return
-        self.boundary()
-        number = self.stock.begin(self._unwritten)
-        self._is_held = holds or not number
-        if number:
-            self._unwritten = []
-            self._under_way += 1
-            self.host.commit_later(number)
-            self.boundary()
+        super().flush_all()

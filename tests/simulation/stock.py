@@ -4,25 +4,29 @@ from collections.abc import Callable
 
 import attrs
 
-from coord.consensus.effects import Persist
 from coord.consensus.log import HardState, LogPosition
 from coord.replica.driver_interface import RecoveredState
 from coord.replica.peers.snapshot_transfers import TransferBrokenError
+from coord.replica.rounds_interface import Checkpoints
 from coord.state.store import Store
+from tests.simulation.logs import SimulatedLog
 from tests.simulation.tree import Image
 
 CHUNK_RECORDS = 8
 
 
-class Stock:
+class Stock(Checkpoints):
     """The driver's half of storage and of transfers. `FileStock` does the same with real files."""
 
     def __init__(self, life) -> None:
         self._life = life
+        self.log = SimulatedLog(life)
         self.snapshots = self
         self.applied_bytes = 0
         self._stored = 0
         self._unflushed = 0
+        self._unflushed_bytes = self._frozen_bytes = 0
+        """The entries that stand for the memtable, and the part that the present flush covers."""
         self._is_flushing = False
         self._waiting: tuple[int, Image] | None = None
         """A frozen tree, and the log write that must be durable before it is flushed."""
@@ -49,10 +53,7 @@ class Stock:
         hard = self._life.host.disk.hard
         return attrs.evolve(hard, commit_index=max(hard.commit_index, applied_index))
 
-    def begin(self, persists: list[Persist]) -> int:
-        return self._life.host.disk.begin(persists)
-
-    def stored(self, number: int) -> None:
+    def log_is_durable(self, number: int) -> None:
         self._stored = number
         self._life.host.disk.trim(self.trim_to(self._life.replica.transfers.lowest_index))
 
@@ -61,28 +62,40 @@ class Stock:
     def applied(self, index: int, size: int) -> None:
         self.applied_bytes += size
         self._unflushed += 1
+        self._unflushed_bytes += size
 
-    def keep(self, handed_out: int) -> None:
+    @property
+    def overloaded(self) -> bool:
+        bytes_max = self._life.host.world.plan.memtable_bytes_max
+        return self._is_flushing and 0 < bytes_max < self._unflushed_bytes
+
+    def keep(
+        self, now_ms: int, handed_out: int, applied: LogPosition, configuration: bytes
+    ) -> bool:
         """Begin a flush when one is due; `handed_out` is the newest log write, which covers it."""
         life = self._life
         if life.host.disk.distrust:
-            return
+            return False
         if self._waiting is None and not self._is_flushing and self._is_due():
             self._unflushed = 0
-            replica = life.replica
-            image = Image.of(replica.machine.store, replica.applied, replica.configuration)
+            self._frozen_bytes = self._unflushed_bytes
+            image = Image.of(life.replica.machine.store, applied, configuration)
             self._waiting = (handed_out, image)
         if self._waiting is not None and self._waiting[0] <= self._stored:
             image = self._waiting[1]
             self._waiting = None
             self._is_flushing = True
             life.host.disk_job(self._flushed, life.host.disk.tree, image)
+        return False
 
     def _is_due(self) -> bool:
-        return self._unflushed >= self._life.host.world.plan.flush_every
+        plan = self._life.host.world.plan
+        is_half_full = 0 < plan.memtable_bytes_max < 2 * self._unflushed_bytes
+        return is_half_full or self._unflushed >= plan.flush_every
 
     def _flushed(self, name: str, image: Image) -> None:
         self._is_flushing = False
+        self._unflushed_bytes -= self._frozen_bytes
         self._life.host.disk.flush(name, image)
         self._life.host.world.counts["premise 11"] += 1
 
@@ -99,7 +112,7 @@ class Stock:
     def name_tree(self, name: str) -> None:
         self._life.host.disk.name_tree(name)
 
-    def trim_to(self, lowest_transfer: int | None) -> int:
+    def trim_to(self, lowest_transfer: int | None = None) -> int:
         """The log is not needed up to this entry."""
         disk = self._life.host.disk
         plan = self._life.host.world.plan

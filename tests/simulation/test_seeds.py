@@ -19,6 +19,23 @@ def test_a_simulated_run_keeps_all_invariants_and_recovers_after_its_faults():
     assert run.world.answered >= 200
 
 
+def test_an_ordinary_seed_flushes_inline_and_in_threads_and_overloads_the_checkpointer():
+    run = Run.of(9)
+    run.to_the_end()
+    counts = run.world.counts
+    assert 0 < counts["inline flush"] < counts["premise 13"]
+    assert counts["log waits for a checkpoint"] > 0
+
+
+@needs_device
+def test_an_ordinary_seed_overloads_the_real_checkpointer_which_works_in_slices():
+    run = LibraryRun.of(5)
+    run.to_the_end()
+    counts = run.world.counts
+    assert counts["log waits for a checkpoint"] > 0 < counts["checkpoint goes on in the next round"]
+    assert counts["inline flush"] > 0
+
+
 def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
     run = Run(access_only_plan(0))
     run.to_the_end()

@@ -15,6 +15,7 @@ from coord.consensus.log import LogEntry, LogPosition
 from coord.driver.disk.log_retention import SEGMENT_BYTES, SEGMENT_ENTRIES, LogRetention
 from coord.driver.disk.tree_transfers import JobRunner, TreeExport, TreeImport
 from coord.replica.disk_reserve import DiskReserve
+from coord.replica.rounds_interface import Checkpoints
 from coord.storage.checkpoint import CheckpointWriter
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.storage import Storage
@@ -35,7 +36,7 @@ because it also delays backups and snapshots."""
 SLICE_S: Final = 0.001
 
 
-class Checkpointer:
+class Checkpointer(Checkpoints):
     """Checkpoints one replica's tree, and opens it for snapshots and backups."""
 
     def __init__(
@@ -43,8 +44,11 @@ class Checkpointer:
         storage: Storage,
         writer: JobRunner,
         tell: Callable[[str], None] = lambda _sentence: None,
+        slice_s: float = SLICE_S,
     ) -> None:
+        """A simulation sets `slice_s` to 0 or infinity, so that no real clock ends a slice."""
         self.tell = tell
+        self._slice_s = slice_s
         self._storage = storage
         self._writer = writer
         self._checkpoint: CheckpointWriter | None = storage.tree.unfinished()
@@ -135,7 +139,7 @@ class Checkpointer:
         if self._storage.lacks_tree:
             return False
         tree = self._storage.tree
-        self.is_scrubbing = tree.scrub(SLICE_S)
+        self.is_scrubbing = tree.scrub(self._slice_s)
         if self.is_scrubbing:
             return True
         checkpoint = self._checkpoint
@@ -151,7 +155,7 @@ class Checkpointer:
             if self._durable_number >= self._awaited_number and not self._awaits_history(now_ms):
                 self._is_started = True
                 self._commit(checkpoint)
-        elif self._is_filling and checkpoint.fill(SLICE_S):
+        elif self._is_filling and checkpoint.fill(self._slice_s):
             self._is_filling = False
             self._commit(checkpoint)
         return self._is_filling

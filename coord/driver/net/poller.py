@@ -12,6 +12,7 @@ from mypy_extensions import mypyc_attr
 
 from coord.driver.net.buffers import RECEIVE_BYTES
 from coord.driver.net.readiness import READ, open_readiness, until_ready
+from coord.replica.rounds_interface import Output
 
 EVENTS_MAX: Final = 512
 """Events handled in one poll. The next poll reports the rest."""
@@ -33,7 +34,7 @@ class Handler:
         """Release the descriptor, at the next flush at the latest."""
 
 
-class Poller:
+class Poller(Output):
     """One epoll, and the handler of each of its descriptors."""
 
     def __init__(self) -> None:

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.storage.samples import persist
 from tests.support.timed_ensemble import Conditions, VirtualClient, VirtualEnsemble, overwrite
 
 MESSAGE_MS = 10.0
@@ -26,12 +25,3 @@ def test_a_write_waits_for_the_expected_number_of_message_delays(
         client = VirtualClient(ensemble, place)
         client.run(overwrite, 1)  # it may be put together with what others have just begun
         assert client.run(overwrite, 2) == [messages * MESSAGE_MS] * 2
-
-
-def test_writes_that_arrive_during_a_flush_wait_for_its_end() -> None:
-    slow_disk = Conditions(travel_ms=lambda _from, _to: 0.0, flush_ms=lambda: MESSAGE_MS)
-    process = VirtualEnsemble(1, "majority", slow_disk).running[1]
-    for _ in range(2):
-        process._unwritten.append(persist())
-        process._write()
-    assert process._unwritten

@@ -12,16 +12,18 @@ from coord.consensus.journal import Journal
 from coord.consensus.log import HardState
 from coord.consensus.messages import Ack
 from coord.consensus.node import Node
+from coord.replica.rounds import Rounds
 from tests.simulation.disk import ReplicaDisk
 from tests.simulation.life import Life
+from tests.simulation.logs import SimulatedLog
 from tests.simulation.stock import Stock
 
 
 def _forget_promises(patch: pytest.MonkeyPatch, is_forgotten: Callable[[Life, int], bool]) -> None:
-    kept = Life.persist
+    kept = SimulatedLog.stage
 
-    def persist(life: Life, persists: tuple[Persist, ...]) -> None:
-        kept(life, tuple(_forgetful(life, each) for each in persists))
+    def stage(log: SimulatedLog, persists: list[Persist], *trimming: object) -> bool:
+        return kept(log, [_forgetful(log._life, each) for each in persists], *trimming)
 
     def _forgetful(life: Life, each: Persist) -> Persist:
         hard = each.hard
@@ -30,7 +32,7 @@ def _forget_promises(patch: pytest.MonkeyPatch, is_forgotten: Callable[[Life, in
         promised = max(hard.current_epoch, life.host.disk.hard.promised)
         return attrs.evolve(each, hard=attrs.evolve(hard, promised=promised))
 
-    patch.setattr(Life, "persist", persist)
+    patch.setattr(SimulatedLog, "stage", stage)
 
 
 def promise_not_persisted(patch: pytest.MonkeyPatch) -> None:
@@ -54,6 +56,17 @@ def ack_before_the_sync(patch: pytest.MonkeyPatch) -> None:
         return effects
 
     patch.setattr(Node, "take_effects", take_effects)
+
+
+def writes_are_reported_durable_while_in_flight(patch: pytest.MonkeyPatch) -> None:
+    """The end of one flush counts for all writes."""
+
+    def report_durable(rounds: Rounds) -> None:
+        rounds._log.finish()
+        while rounds.is_writing:
+            rounds._report_oldest()
+
+    patch.setattr(Rounds, "_report_durable", report_durable)
 
 
 def current_epoch_before_the_history(patch: pytest.MonkeyPatch) -> None:

@@ -162,6 +162,19 @@ def _run_of(bug: Bug) -> type[Run]:
 def _plan_of(seed: int, bug: Bug) -> Plan:
     """Return the simulation plan with which to search for a bug.
 
+    A bug of `Rounds` meets the seed's ordinary plan. The others need no waits for the disk.
+    """
+    if bug is disks.writes_are_reported_durable_while_in_flight:
+        return draw_plan(seed)
+    plan = _focused_plan(seed, bug)
+    return attrs.evolve(
+        plan, flushes_inline=False, memtable_bytes_max=0, checkpoints_in_slices=False
+    )
+
+
+def _focused_plan(seed: int, bug: Bug) -> Plan:
+    """Return a plan without most features that a bug does not need.
+
     Most bugs in access control or reservations use the seed's own plan. Other bugs run without
     users and sites, and hosts wake on every tick. Only bugs in the deletion of a session's
     ephemeral znodes get a tiny work budget, which spreads that deletion over several rounds.

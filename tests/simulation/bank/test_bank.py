@@ -22,6 +22,7 @@ FIRST_SEED = {
     changes.a_new_disk_counts_as_the_old_one: 30,
     changes.changes_that_overlap: 67,
     changes.who_joins_takes_itself_for_removed: 443,
+    disks.writes_are_reported_durable_while_in_flight: 1,
     disks.current_epoch_before_the_history: 8,
     disks.uncommitted_tail_applied_at_restart: 9,
     disks.damaged_entries_taken_for_missing: 217,

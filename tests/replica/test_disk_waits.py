@@ -4,7 +4,7 @@ from itertools import permutations
 
 import pytest
 
-from coord.driver.disk.disk_waits import (
+from coord.replica.disk_waits import (
     LARGE_WRITE_BYTES,
     LOOK_WRITES,
     WRITES_AFTER_LARGE,
