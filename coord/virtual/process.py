@@ -91,6 +91,10 @@ class VirtualProcess(Output, ABC):
         return self.rounds.finish()
 
     def flush_all(self) -> None:
+        """Send the output. A subclass whose links queue their frames sends those too."""
+        self.flush_connections()
+
+    def flush_connections(self) -> None:
         """Flush the woken connections, sorted by key so that every run has the same order."""
         while self.woken:
             keys = sorted({end.key for end in self.woken})
@@ -224,6 +228,10 @@ class ConnectionEnd(ABC):
     def unread_bytes(self) -> int:
         """Return how many bytes wait for the replica to resume reading."""
         return sum(map(len, self._held))
+
+    def traffic(self) -> tuple[int, int]:
+        """Return no counts: there is no TCP here."""
+        return 0, 0
 
     def flush(self) -> None:
         """Send the output, close if the replica asked for that, and resume reading."""

@@ -224,4 +224,4 @@ class Life(VirtualProcess):
                     network.carry(end)
                 if end.is_closing:
                     network.hang_up(end)
-        super().flush_all()
+        self.flush_connections()
