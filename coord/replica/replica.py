@@ -31,6 +31,7 @@ from coord.consensus.propose_and_ack import decode_steady
 from coord.consensus.settings import NodeSettings, Recovered
 from coord.operations.context import ReplicaAccess
 from coord.operations.machine import StateMachine
+from coord.replica.clients.leaderless import Leaderless
 from coord.replica.clients.leases import NEVER, ReadBarriers, ReplicaLease
 from coord.replica.clients.origin import Origin
 from coord.replica.clients.replies import Replies
@@ -170,6 +171,7 @@ class Replica:
         """The sum of this process's pauses that were as long as an election timeout."""
         self._leader = self._leader_epoch = 0
         """The established leader and its epoch; 0: there is none."""
+        self._leaderless: Leaderless | None = None
         self._persists: tuple[Persist, ...] = ()
         self._unapplied: deque[LogEntry] = deque()
         """Committed entries that wait for the next round (rule 5)."""
@@ -311,6 +313,8 @@ class Replica:
             raise RemovedError(self.id)
         self.origin.compare(*self.machine.origin(self.id))
         self.clients.tick()
+        if not self._leader:
+            self._tick_without_leader(now_ms)
         if self.machine.access.is_used:
             self.clients.revocation.tick(self.machine, now_ms, leads=self._leader == self.id)
         self.sessions.tick(self.machine, now_ms)
@@ -330,6 +334,13 @@ class Replica:
             self._send_writes_again()
         if self._barriers.is_lost(now_ms, lost_ms):
             self._barriers.ask_again()
+
+    def _tick_without_leader(self, now_ms: int) -> None:
+        if self._leaderless is None:
+            self._leaderless = Leaderless(
+                self.settings, self.node, self.clients, self._tell_peers, now_ms
+            )
+        self._leaderless.tick(now_ms)
 
     def _tick_as_leader(self, now_ms: int, level: int) -> None:
         if level < FORMAT_LEVEL:
@@ -437,6 +448,8 @@ class Replica:
         elif frame[0] < 128:
             self.links.rollback_detector.hear(link.peer, message)
             self.node.receive(link.peer, message)
+            if self._leaderless is not None:
+                self._leaderless.hear(message, self.now_ms)
         elif (receiver := self._receivers.get(type(message))) is not None:
             receiver(link.peer, message)
         elif isinstance(message, LinkRefusal):
@@ -466,6 +479,10 @@ class Replica:
             self._receivers[type(message)](replica, message)
         else:
             self.links.send(replica, encode(message))
+
+    def _tell_peers(self, message: Any) -> None:
+        for peer in list(self.links.ready):
+            self._tell(peer, message)
 
     def _carry_out(self, effects: Effects) -> None:
         """Do what the node asks for, in the order that `consensus.effects` fixes."""
@@ -571,6 +588,7 @@ class Replica:
         self.clients.lose_changes()
         self.sessions.led_by(leader, self.machine, self.now_ms)
         if leader:
+            self._leaderless = None
             self._send_writes_again()
             self._barriers.ask_again()
             self._report()

@@ -164,6 +164,10 @@ class BackPressure:
         size = self.await_disk.get(connection, 0)
         return size > 0 and self._disk_reserve.must_wait(size, self._origin.pending_bytes)
 
+    def keeps(self, connection: Connection) -> bool:
+        """Whether a connection's next request waits for commits: of a sweep, or of other writes."""
+        return connection in self.await_sweep or connection in self.await_disk
+
     def unpark(self, connection: Connection) -> bytes:
         """Dequeue a connection's first parked request, and clear its waits for disk and memory."""
         self.await_disk.pop(connection, None)
