@@ -19,6 +19,8 @@ _PACKETS: Final = struct.Struct("=100xI52xI56xI")
 """`tcpi_total_retrans`, `tcpi_data_segs_out` and `tcpi_dsack_dups`; the last since Linux 4.19."""
 _SENDING: Final = struct.Struct("=16xI60xI60xI")
 """`tcpi_snd_mss`, `tcpi_snd_cwnd` and `tcpi_notsent_bytes`; the last since Linux 4.6."""
+_TRAFFIC: Final = struct.Struct("=120xQQ4xI")
+"""`tcpi_bytes_acked`, `tcpi_bytes_received` and `tcpi_segs_in`, since Linux 4.2."""
 
 
 def state_of(sock: socket.socket) -> bytes:
@@ -50,6 +52,15 @@ def sending_of(sock: socket.socket) -> tuple[int, int] | None:
         return None
     packet_bytes, window, unsent_bytes = _SENDING.unpack(info)
     return (window * packet_bytes, unsent_bytes) if window and packet_bytes else None
+
+
+def traffic_of(sock: socket.socket) -> tuple[int, int]:
+    """Count the bytes that the other side has sent or acknowledged, and its packets; 0: unknown."""
+    info = _info_of(sock, _TRAFFIC.size)
+    if len(info) < _TRAFFIC.size:
+        return 0, 0
+    acknowledged, received, packets = _TRAFFIC.unpack(info)
+    return acknowledged + received, packets
 
 
 def _info_of(sock: "socket.socket | trio.socket.SocketType", size: int) -> bytes:

@@ -41,6 +41,8 @@ NOT_SENT_BYTES: Final = 128 << 10
 behind them until its client gives up."""
 KEEP_ALIVE_S: Final = 1
 """The idle time before a keep-alive probe, and between probes."""
+PROBES_MAX: Final = 127
+"""Linux's limit. The session timeout ends a dead client's connection, not the probes."""
 _UNNAMED: Final = (
     {"TCP_USER_TIMEOUT": 18, "TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
 )
@@ -248,9 +250,9 @@ def _reason(error: OSError | UnicodeError) -> str:
     return f"{words} ({HINTS[error.errno]})" if error.errno in HINTS else words
 
 
-def limit_unsent(stream: Stream) -> None:
-    """Limit the bytes that wait in the kernel to NOT_SENT_BYTES."""
-    _set_option(stream, "TCP_NOTSENT_LOWAT", NOT_SENT_BYTES)
+def limit_unsent(stream: Stream, size: int = NOT_SENT_BYTES) -> None:
+    """Limit the bytes that wait in the kernel."""
+    _set_option(stream, "TCP_NOTSENT_LOWAT", size)
 
 
 def limit_silence(stream: Stream, limit_ms: int) -> None:
@@ -267,6 +269,22 @@ def limit_silence(stream: Stream, limit_ms: int) -> None:
     _set_option(stream, "TCP_KEEPALIVE", KEEP_ALIVE_S)  # its name on macOS
     _set_option(stream, "TCP_KEEPINTVL", KEEP_ALIVE_S)
     _set_option(stream, "SO_KEEPALIVE", 1, socket.SOL_SOCKET)
+
+
+def probe_host(stream: Stream, *, is_wanted: bool) -> None:
+    """Begin or end the keep-alive probes whose answers `traffic_of` counts; only on Linux."""
+    if sys.platform != "linux":
+        return
+    if is_wanted:
+        _set_option(stream, "TCP_KEEPCNT", PROBES_MAX)
+        _set_option(stream, "TCP_KEEPIDLE", KEEP_ALIVE_S)
+        _set_option(stream, "TCP_KEEPINTVL", KEEP_ALIVE_S)
+    _set_option(stream, "SO_KEEPALIVE", int(is_wanted), socket.SOL_SOCKET)
+
+
+def traffic_of(stream: Stream) -> tuple[int, int]:
+    """Count the bytes that the other side has sent or acknowledged, and its packets; 0: unknown."""
+    return tcp.traffic_of(_socket_of(stream))
 
 
 def ends_at_server(stream: Stream) -> bytes:
