@@ -66,10 +66,10 @@ def is_zoo_cfg(text: str) -> bool:
     return bool(_ZK_KEY.search(text)) and not _COORD_KEY.search(text)
 
 
-def java_flags(folder: Path) -> str:
+def java_flags(folder: Path, environment: Mapping[str, str] = os.environ) -> str:
     """Return the environment and scripts that hold Java's flags. The scripts are not run."""
-    texts = [os.environ.get(name, "") for name in FLAG_VARIABLES]
-    variables = dict(os.environ)
+    texts = [environment.get(name, "") for name in FLAG_VARIABLES]
+    variables = dict(environment)
 
     def value_of(use: re.Match[str]) -> str:
         return variables.get(use[1] or use[2]) or use[3] or use[0]

@@ -54,19 +54,40 @@ LISTENING: Final = {
     # The variables of Bitnami's image.
     "ZOO_PORT_NUMBER": "clientPort",
     "ZOO_ENABLE_ADMIN_SERVER": "admin.enableServer",
+    "ZOO_ADMIN_SERVER_ADDRESS": "admin.serverAddress",
     "ZOO_ADMIN_SERVER_PORT_NUMBER": "admin.serverPort",
     "ZOO_CFG_clientPort": "clientPort",
     "ZOO_CFG_clientPortAddress": "clientPortAddress",
     "ZOO_CFG_admin_enableServer": "admin.enableServer",
     "ZOO_CFG_admin_serverAddress": "admin.serverAddress",
     "ZOO_CFG_admin_serverPort": "admin.serverPort",
+    "ZOO_CFG_4lw_commands_whitelist": "4lw.commands.whitelist",
 }
 """Maps environment variables to zoo.cfg keys. A later variable overrides an earlier one."""
 VOLUMES: Final = ("/bitnami", "/bitnami/zookeeper", "/var/lib/zookeeper", "/opt/zookeeper/data")
 """Mount points of other images' volumes. Such a volume may itself be ZooKeeper's dataDir."""
 IDS: Final = ("ZOO_SERVER_ID", "ZOOKEEPER_SERVER_ID", "ZOOKEEPER_ID")
-_DATA: Final = r".*_(DATA_?DIR|DATA)"
-_LOGS: Final = r".*_(DATA_?LOG|TXN_?LOG)(_?DIR)?"
+FROM_FILES: Final = (
+    "ZOO_SERVERS",
+    "ZOO_SERVER_ID",
+    "ZOO_PEER_TYPE",
+    "ZOO_DATA_LOG_DIR",
+    "ZOO_PORT_NUMBER",
+    "ZOO_ENABLE_ADMIN_SERVER",
+    "ZOO_ADMIN_SERVER_ADDRESS",
+    "ZOO_ADMIN_SERVER_PORT_NUMBER",
+    "ZOO_4LW_COMMANDS_WHITELIST",
+    "ZOO_TICK_TIME",
+    "ZOO_INIT_LIMIT",
+    "ZOO_SYNC_LIMIT",
+    "ZOO_MAX_CLIENT_CNXNS",
+    "JVMFLAGS",
+    "ALLOW_ANONYMOUS_LOGIN",
+    "ALLOW_EMPTY_PASSWORD",
+)
+"""The variables that matter to coord, and that Bitnami's image reads from the file in NAME_FILE."""
+_DATA: Final = r".*_(DATA_?DIR|DATA)|ZOO_CFG_dataDir"
+_LOGS: Final = r".*_(DATA_?LOG|TXN_?LOG)(_?DIR)?|ZOO_CFG_dataLogDir"
 _LIST: Final = (
     r".*_(SERVERS|SERVER_LIST|ENSEMBLE|PEERS|MEMBERS|NODES|HOSTS|QUORUM|REPLICAS|GROUPS|WEIGHTS)"
     r"(_COUNT|_SIZE)?|.*_CLUSTER_SIZE|(.*_)?(SERVER|NODE|MEMBER|PEER|REPLICA)_COUNT"
@@ -76,6 +97,39 @@ _PEER: Final = r"(?<![^\s,;=])[^\s,;=|]+:\d+:\d+"
 
 Alternative addresses of that server, after `|`, are skipped.
 """
+
+
+def with_files(variables: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
+    """Replace each NAME_FILE by NAME with that file's text; also return a fault per unreadable one.
+
+    As in Bitnami's image, the file overrides the variable.
+    """
+    found = dict(variables)
+    faults = []
+    for name in FROM_FILES:
+        file = found.get(f"{name}_FILE")
+        # Bitnami's image refuses servers in the official form, so the user wrote those for coord.
+        if not file or (name == "ZOO_SERVERS" and "=" in found.get(name, "")):
+            continue
+        try:
+            found[name] = Path(file).read_text("utf-8-sig", "replace").strip()
+            del found[f"{name}_FILE"]
+        except OSError as error:
+            if name != "ZOO_SERVERS":  # `showing_members` reports that one
+                faults.append(
+                    f"{name}_FILE: {file} cannot be read ({error.strerror}): mount that file, or"
+                    f" set {name} instead"
+                )
+    return found, faults
+
+
+def zoo_cfg_keys(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the keys that Bitnami's image writes into its zoo.cfg for the variables ZOO_CFG_…."""
+    return {
+        name.removeprefix("ZOO_CFG_").replace("_", "."): value.strip()
+        for name, value in variables.items()
+        if name.startswith("ZOO_CFG_")
+    }
 
 
 def listening(variables: Mapping[str, str]) -> dict[str, tuple[str, str]]:
@@ -131,12 +185,15 @@ def _shows_members(name: str, value: str) -> bool:
         return False
     if numbered := re.fullmatch(r".*_SERVER[_.]?(\d+)", name):
         return int(numbered[1]) > 1
+    if re.fullmatch(r"ZOO_CFG_GROUP[_.]\d+", name):
+        return ":" in value
     if peers := re.findall(_PEER, value):
         return len(peers) > 1
     if re.fullmatch(_LIST, name):
         return len(words) > 1 or (words[0].isdecimal() and int(words[0]) > 1)
-    is_observer = name.endswith("_PEER_TYPE") and words == ["observer"]
-    return is_observer or name.endswith(("_SERVERS_FILE", "_DYNAMIC_CONFIG_FILE"))
+    if re.fullmatch(r".*_PEER_?TYPE", name):
+        return value.strip().lower() == "observer"
+    return bool(re.fullmatch(r".*_(SERVERS_FILE|DYNAMIC_?CONFIG_?FILE)", name))
 
 
 def data_folders(variables: Mapping[str, str], own: Path) -> list[Path]:

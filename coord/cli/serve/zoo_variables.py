@@ -11,10 +11,12 @@ Rules
    image's are left at their defaults, and unused. Other data, and other members, are refused.
 6. Another image's variables for ports and addresses override Java's flags. The official image's
    variables, and a zoo.cfg, override both.
+7. Bitnami's NAME_FILE counts as the variable NAME with that file's text.
 """
 
 import os
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -44,6 +46,11 @@ _OF_KUBERNETES: Final = r".*_(SERVICE_HOST|SERVICE_PORT.*|PORT_\d+_TCP.*)"
 """Kubernetes sets these, and NAME_PORT, for each service, such as one named zoo or zookeeper."""
 _SECURITY: Final = (
     "AUTH|SASL|JAAS|KERBEROS|KRB5|PASSWORD|_USERS?$|TLS|SSL|SECURE|X509|(KEY|TRUST)_?STORE|DIGEST"
+    "|HTTPS|PORT_?UNIFICATION"
+)
+_ASKS_IF_OFF: Final = (
+    r".*ALLOW_ANONYMOUS_LOGIN|ALLOW_EMPTY_PASSWORD"
+    r"|ZOO.*_DIGEST_?AUTHENTICATION_?PROVIDER[_.]ENABLED"
 )
 _OFF: Final = ("", "0", "false", "no", "off", "none")
 _OF_JAVA: Final = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS")
@@ -59,18 +66,22 @@ class ZooImage:
 
     def __init__(self, file: Path | None = None) -> None:
         """`file` replaces the zoo.cfg in ZOO_CONF_DIR. Raises OSError and ValueError."""
-        usual = Path(os.environ.get("ZOO_CONF_DIR") or "/conf", "zoo.cfg")
-        javas = (os.environ.get(name, "") for name in (*_OF_JAVA, *_OF_KAFKA))
-        self.flags = "\n".join([*javas, java_flags((file or usual).parent)])
+        self._variables, self._unreadable = other_images.with_files(os.environ)
+        usual = Path(self._variables.get("ZOO_CONF_DIR") or "/conf", "zoo.cfg")
+        javas = (self._variables.get(name, "") for name in (*_OF_JAVA, *_OF_KAFKA))
+        self.flags = "\n".join([*javas, java_flags((file or usual).parent, self._variables)])
         self._keys = dict(re.findall(_FLAG, os.path.expandvars(self.flags)))
-        self._unknown = {name: os.environ[name] for name in os.environ if _is_unknown(name)}
+        self._unknown = {
+            name: value for name, value in self._variables.items() if _is_unknown(name, value)
+        }
         self._listening = other_images.listening(self._unknown)
         self._keys.update(self._listening.values())
         # Only the official images of ZooKeeper 3.4 have the variable ZOO_PORT.
-        if (port := os.environ.get("ZOO_PORT", "")).isdecimal():
+        if (port := self._variables.get("ZOO_PORT", "")).isdecimal():
             self._keys["clientPort"] = port
         self._has_file = file is not None or usual.exists()
-        self._keys.update(properties(read_text(file or usual) if self._has_file else _made_file()))
+        text = read_text(file or usual) if self._has_file else _made_file(self._variables)
+        self._keys.update(properties(text))
         if dynamic := self._keys.pop("dynamicConfigFile", ""):
             self._keys.update(properties(read_text(Path(dynamic))))
             self._keys.pop("version", "")
@@ -80,7 +91,7 @@ class ZooImage:
         datas = other_images.data_folders(self._unknown, self.data)
         logs = other_images.log_folders(self._unknown, self.data)
         self._folders = [*datas, *logs, *other_images.named_folders(self._unknown)]
-        places = self._unknown | {"ZOOCFGDIR": os.environ.get("ZOOCFGDIR", "")}
+        places = self._unknown | {"ZOOCFGDIR": self._variables.get("ZOOCFGDIR", "")}
         self.skipped_files = other_images.stock_files(places, file or usual)
         # Use another image's folders only if the user has left ours at their defaults.
         if not self._has_file and self.data == DATA:
@@ -100,7 +111,7 @@ class ZooImage:
             return str(number if 1 <= number <= REPLICA_MAX else 1)
         if (self.data / "myid").exists():
             return read_text(self.data / "myid").strip()
-        return next(filter(None, map(os.environ.get, ("ZOO_MY_ID", *other_images.IDS))), "1")
+        return next(filter(None, map(self._variables.get, ("ZOO_MY_ID", *other_images.IDS))), "1")
 
     def text(self, data_dir: Path) -> str:
         """Return the zoo.cfg for a replica with this data folder."""
@@ -112,9 +123,9 @@ class ZooImage:
 
     def faults(self) -> list[str]:
         """Return a sentence for each setting that it would be unsafe to skip."""
-        asking = [name for name, value in sorted(os.environ.items()) if _asks(name, value)]
+        asking = [name for name, value in sorted(self._variables.items()) if _asks(name, value)]
         asking += [f"-D{_JAAS}"] * (_JAAS in self.flags)
-        found = []
+        found = [*self._unreadable]
         if asking:
             found.append(
                 f"{', '.join(asking)}: coord cannot translate these variables for logins or TLS,"
@@ -122,12 +133,13 @@ class ZooImage:
                 " /etc/coord/coord.toml, with tls_client_address, tls_certificate, tls_key and"
                 " tls_authority, or sasl_users and require_auth"
             )
-        words = [] if self._has_file else os.environ.get("ZOO_SERVERS", "").split()
+        words = [] if self._has_file else self._variables.get("ZOO_SERVERS", "").split()
         if wrong := [word for word in words if "=" not in word or ",server." in word]:
             # Skipped, it would leave each server an ensemble of its own.
+            is_file = "ZOO_SERVERS_FILE" in os.environ.keys() - self._variables.keys()
             found.append(
-                f"ZOO_SERVERS: {wrong[0]!r} is not one server: write words such as"
-                " server.1=zoo1:2888:3888;2181, with spaces between them"
+                f"ZOO_SERVERS{'_FILE' * is_file}: {wrong[0]!r} is not one server: write words"
+                " such as server.1=zoo1:2888:3888;2181, with spaces between them"
             )
         else:
             found += self._skipped_members()
@@ -136,7 +148,20 @@ class ZooImage:
                 found.append(
                     f"{file} {danger}. coord does not use the file there: mount it at /conf/zoo.cfg"
                 )
-        return found + self._wrong_ports() + self._skipped_data()
+        return (found or self._skipped_keys()) + self._wrong_ports() + self._skipped_data()
+
+    def _skipped_keys(self) -> list[str]:
+        """Check Bitnami's ZOO_CFG_ variables together, as the zoo.cfg that they would make."""
+        keys = other_images.zoo_cfg_keys(self._unknown)
+        keys.pop("dataDir", None)  # `_skipped_data` reports these two
+        keys.pop("dataLogDir", None)
+        if danger := self._danger_of_skipping_keys(keys):
+            names = sorted(name for name in self.ignored() if name.startswith("ZOO_CFG_"))
+            return [
+                f"{', '.join(names)}: this {danger}. Write the keys into ZOO_CFG_EXTRA, as in"
+                " ZOO_CFG_EXTRA='KEY=VALUE KEY=VALUE', or into a file at /conf/zoo.cfg"
+            ]
+        return []
 
     def _danger_of_skipping(self, file: Path) -> str:
         """Return why it is unsafe to ignore another image's zoo.cfg, or "" if it is safe."""
@@ -144,6 +169,9 @@ class ZooImage:
             keys = other_images.keys_in(file)
         except OSError as error:
             return f"may name several servers, and cannot be read ({error.strerror})"
+        return self._danger_of_skipping_keys(keys)
+
+    def _danger_of_skipping_keys(self, keys: dict[str, str]) -> str:
         has_several = len(other_images.servers_among(keys)) > 1 or keys.get("dynamicConfigFile")
         if self.is_single and has_several:
             return "shows several servers, but each would run alone, and grant the same locks"
@@ -167,7 +195,7 @@ class ZooImage:
 
     def _skipped_members(self) -> list[str]:
         others = ("ZOO_SERVERS", "SERVER_COUNT")  # SERVER_COUNT is from Debezium's image
-        named = self._unknown | {name: os.environ.get(name, "") for name in others}
+        named = self._unknown | {name: self._variables.get(name, "") for name in others}
         found = []
         if self.is_single and (names := other_images.showing_members(named)):
             way = (
@@ -229,23 +257,23 @@ def _with_single_servers_address(keys: dict[str, str]) -> dict[str, str]:
     return keys | _client_keys(keys[servers[0]]) if len(servers) == 1 else keys
 
 
-def _made_file() -> str:
-    values = {key: os.environ.get(name) or default for name, (key, default) in _KEYS.items()}
+def _made_file(variables: Mapping[str, str]) -> str:
+    values = {key: variables.get(name) or default for name, (key, default) in _KEYS.items()}
     lines = [f"{key}={value}" for key, value in values.items() if value]
     for name in ("ZOO_SERVERS", "ZOO_CFG_EXTRA"):
-        lines += os.environ.get(name, "").split()
+        lines += variables.get(name, "").split()
     return "\n".join(lines)
 
 
-def _is_unknown(name: str) -> bool:
+def _is_unknown(name: str, value: str) -> bool:
     is_known = name in _KEYS or re.fullmatch(f"{_OTHERS}|{_OF_KUBERNETES}", name)
-    is_service = os.environ[name].startswith("tcp://")
+    is_service = value.startswith("tcp://")
     return name.startswith(("ZOO_", "ZOOKEEPER_", "ZK_")) and not is_known and not is_service
 
 
 def _asks(name: str, value: str) -> bool:
     """Whether a variable asks for logins or TLS (rule 3)."""
     is_off = value.strip().lower() in _OFF
-    if name.endswith("ALLOW_ANONYMOUS_LOGIN"):
+    if re.fullmatch(_ASKS_IF_OFF, name.upper()):
         return is_off and bool(value)
-    return _is_unknown(name) and not is_off and bool(re.search(_SECURITY, name.upper()))
+    return _is_unknown(name, value) and not is_off and bool(re.search(_SECURITY, name.upper()))

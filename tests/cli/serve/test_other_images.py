@@ -47,6 +47,10 @@ def image(tmp_path, monkeypatch):
         ("ZOOKEEPER_DYNAMIC_CONFIG_FILE", "/members"),
         ("ZOO_SERVERS", TWO.replace(" ", ";")),
         ("ZOO_SERVERS_FILE", "/members"),
+        ("ZOO_CFG_dynamicConfigFile", "/members"),
+        ("ZOO_CFG_server_2", "b:2888:3888"),
+        ("ZOO_CFG_peerType", "observer"),
+        ("ZOO_CFG_group_1", "1:2:3"),
         ("ZK_ENSEMBLE", "zk-0;zk-1;zk-2"),
         ("ZK_REPLICAS", "3"),
         ("ZOOKEEPER_NODE_COUNT", "3"),
@@ -178,6 +182,7 @@ def test_a_leftover_default_zoo_cfg_does_not_stop_a_single_server_from_starting(
         ("ZOO_ENABLE_ADMIN_SERVER", "no", "[::]:2181", None),
         ("ZOO_ENABLE_ADMIN_SERVER", "YES", "[::]:2181", "[::]:8080"),
         ("ZOO_ADMIN_SERVER_PORT_NUMBER", "9090", "[::]:2181", "[::]:9090"),
+        ("ZOO_ADMIN_SERVER_ADDRESS", "127.0.0.1", "[::]:2181", "127.0.0.1:8080"),
         ("KAFKA_OPTS", "-Dzookeeper.admin.enableServer=false", "[::]:2181", None),
     ],
 )
@@ -210,3 +215,73 @@ def test_a_sasl_requirement_in_kafkas_java_flags_is_reported_instead_of_ignored(
     found = image(**{name: "-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true"})
     (fault,) = ZooCfg(found.text(tmp_path)).faults
     assert fault.startswith("sessionRequireClientSASLAuth")
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [
+        {"ZOO_CFG_DigestAuthenticationProvider_enabled": "false"},
+        {"ZOO_CFG_admin_forceHttps": "true"},
+        {"ZOO_CFG_client_portUnification": "true"},
+        {"ZOO_CFG_server_1": "a:2888:3888;127.0.0.1:2181"},
+        {"ZOO_CFG_admin.serverAddress": "127.0.0.1"},
+        {"ZOO_CFG_server_0": "a:2888:3888", "ZOO_CFG_server_1": "b:2888:3888"},
+    ],
+)
+def test_a_key_of_bitnami_is_refused_if_the_server_would_be_open_or_alone_without_it(
+    image, variables
+):
+    (fault,) = image(**variables).faults()
+    assert fault.startswith(", ".join(variables))
+
+
+def test_bitnamis_keys_for_folders_and_words_are_applied_and_a_harmless_one_is_ignored(
+    image, tmp_path
+):
+    variables = {"ZOO_CFG_4lw_commands_whitelist": "ruok", "ZOO_CFG_snapCount": "9"}
+    found = image(volume="/mine", ZOO_CFG_dataDir="/mine", **variables)
+    assert (found.faults(), found.ignored()) == ([], ["ZOO_CFG_snapCount"])
+    assert found.data == tmp_path / "mine"
+    assert ZooCfg(found.text(tmp_path)).settings["four_letter_words"] == ["ruok", "srvr"]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "others"),
+    [
+        ("ZOO_SERVERS", TWO, {}),
+        ("ZOO_SERVER_ID", "2", {"ZOO_SERVERS": TWO}),
+        ("ZOO_PEER_TYPE", "observer", {}),
+        ("ZOO_PORT_NUMBER", "2182", {"ZOO_PORT_NUMBER": "2183"}),
+        ("ZOO_ENABLE_ADMIN_SERVER", "no", {}),
+        ("ZOO_ADMIN_SERVER_ADDRESS", "127.0.0.1", {}),
+        ("ZOO_4LW_COMMANDS_WHITELIST", "ruok", {}),
+        ("ZOO_TICK_TIME", "500", {"ZOO_TICK_TIME": "2000"}),
+        ("JVMFLAGS", "-Dzookeeper.sessionRequireClientSASLAuth=true", {}),
+        ("ALLOW_ANONYMOUS_LOGIN", "no", {}),
+    ],
+)
+def test_a_file_variable_of_bitnami_acts_as_the_variable_itself(
+    image, tmp_path, monkeypatch, name, value, others
+):
+    def effect(found):
+        return found.text(tmp_path), found.own_id(), found.faults(), found.ignored()
+
+    write(tmp_path, {"value": f"{value}\n".encode()})
+    without = effect(image(**others))
+    from_file = effect(image(**{f"{name}_FILE": "/value"}))
+    monkeypatch.delenv(f"{name}_FILE")
+    assert from_file == effect(image(**{name: value})) != without
+
+
+@pytest.mark.parametrize(
+    ("name", "files"),
+    [
+        ("ZOO_SERVERS_FILE", {"value": b"a:2888:3888,b:2888:3888"}),
+        ("ZOO_ENABLE_AUTH_FILE", {"value": b"yes"}),
+        ("ZOO_SERVER_ID_FILE", {}),
+    ],
+)
+def test_a_file_variable_that_cannot_be_applied_is_refused_by_name(image, tmp_path, name, files):
+    write(tmp_path, files)
+    (fault,) = image(**{name: "/value"}).faults()
+    assert fault.startswith(name)
