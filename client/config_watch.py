@@ -27,6 +27,7 @@ from coord.client._configuration.cache_file import CacheFile
 from coord.client._configuration.file_fields import FileFields, fields_among
 from coord.client._configuration.readers import ReleaseReporter
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._inputs.settings_sources import without_local_words
 from coord.client._process.worker_threads import run_blocking, run_users_code
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit
@@ -328,6 +329,7 @@ class ConfigReader:
         try:
             value = await run_users_code(self._decode, {**files, **dict.fromkeys(unreadable)})
         except BadData as error:
+            reasons = await run_users_code(without_local_words, error.problems, self._cls)
             await self._recall()
             stat = znodes["/"].stat if "/" in znodes else None
             self.refused = BadConfig(
@@ -335,7 +337,7 @@ class ConfigReader:
             )
             if self.is_started:  # else the consumer hears of it
                 _log.warning(_WAITS if self.valid is None else _KEEPS, self.path, error)
-            self._refusal = Refusal(release, error.problems, znodes)
+            self._refusal = Refusal(release, reasons, znodes)
             return
         if self._file is not None:
             await run_blocking(self._file.store, release, files)

@@ -27,7 +27,9 @@ from coord.client._inputs.field_types import is_mapping as is_mapping
 from coord.client._inputs.field_types import is_model as is_model
 from coord.client._inputs.field_types import is_record as is_record
 from coord.client._inputs.formats import from_json, from_toml, to_json, to_toml
-from coord.client._inputs.unknown_keys import validated
+from coord.client._inputs.local_values import NO_ORIGIN, Origin, Trials, WouldPublish, publishable
+from coord.client._inputs.settings_sources import holds_settings
+from coord.client._inputs.unknown_keys import settle_omissible_items, validated
 from coord.client._inputs.yaml_format import NoYaml, from_yaml, to_yaml
 from coord.client._inputs.yaml_typing import Misread
 from coord.client.errors import PicklableError
@@ -311,6 +313,7 @@ def _refusals(made: Any) -> list[Exception]:
 
 def _validate(raw: Any, cls: Any) -> Any:
     """Have a model of pydantic validate by its own rules, but for unknown keys and durations."""
+    settle_omissible_items(_model_of, _is_valid, raw, cls, is_lenient=_IS_LENIENT.get())
     while True:
         try:
             return validated(_model_of, raw, cls, is_lenient=_IS_LENIENT.get())
@@ -328,6 +331,14 @@ def _validate(raw: Any, cls: Any) -> Any:
         found,
         cls,
     )
+
+
+def _is_valid(raw: Any, cls: Any) -> bool:
+    try:
+        _validate(raw, cls)
+    except cattrs.ClassValidationError:
+        return False
+    return True
 
 
 def _model_of(raw: Any, cls: Any, options: dict[str, Any]) -> Any:
@@ -420,36 +431,71 @@ class Codec:
         return structured(self, parsed(self, data, cls), cls)
 
     def encode(self, value: object, cls: Any) -> bytes:
-        """Encode `value`, an object of `cls`; raise ValueError or TypeError for other objects."""
-        kind: Any = get_origin(cls) or cls
-        is_exact = (
-            attrs.has(kind)
-            or dataclasses.is_dataclass(kind)
-            or is_model(kind)
-            or kind in (bool, int, float, str)
+        """Encode `value`, an object of `cls`; raise ValueError or TypeError for other objects.
+
+        What a `BaseSettings` has from this process's environment is left out.
+        """
+        return _encoded(self, value, cls, NO_ORIGIN)
+
+
+def _encoded(codec: Codec, value: object, cls: Any, origin: Origin) -> bytes:
+    kind: Any = get_origin(cls) or cls
+    is_exact = (
+        attrs.has(kind)
+        or dataclasses.is_dataclass(kind)
+        or is_model(kind)
+        or kind in (bool, int, float, str)
+    )
+    if is_exact and not isinstance(value, int | float if kind is float else kind):
+        raise ValueError(f"value must be an instance of {kind.__name__}, not {_shown(value):.40}")
+    try:
+        raw = codec.converter.unstructure(value, unstructure_as=cls)
+        if _has_local_values(value):
+            read = partial(structured, codec, ignore_unknown=True)
+            raw = publishable(value, raw, origin, Trials(read, codec.converter.unstructure))
+        return codec.dumps(raw)
+    except WouldPublish as error:
+        raise BadData([str(error)]) from None
+    except AttributeError as error:  # as for a text in a field for an Enum
+        raise ValueError(
+            f"a field of {_shown(value)} has the wrong type, so it cannot be encoded; give each"
+            f" field its declared type: {error}"
+        ) from error
+    except TypeError as error:
+        error.add_note(
+            "the codec cannot encode this type: use a dataclass or an attrs class, or"
+            " register a hook on client.strict_converter()"
         )
-        if is_exact and not isinstance(value, int | float if kind is float else kind):
-            raise ValueError(f"value must be an instance of {kind.__name__}, not {value!r:.40}")
-        try:
-            return self.dumps(self.converter.unstructure(value, unstructure_as=cls))
-        except AttributeError as error:  # as for a text in a field for an Enum
-            raise ValueError(
-                f"a field of {value!r:.200} has the wrong type, so it cannot be encoded; give each"
-                f" field its declared type: {error}"
-            ) from error
-        except TypeError as error:
-            error.add_note(
-                "the codec cannot encode this type: use a dataclass or an attrs class, or"
-                " register a hook on client.strict_converter()"
-            )
-            raise
+        raise
 
 
-def parsed(codec: Codec, data: bytes, cls: Any = Any) -> Any:
-    """Return the dicts, lists and the like in `data`, which are meant for `cls`; raise BadData."""
+def _has_local_values(value: object) -> bool:
+    """Whether an object may hold values from this process's environment."""
+    return "pydantic" in sys.modules and holds_settings(value)
+
+
+def _shown(value: object) -> str:
+    """Return an object's text for an error message, which may end up in a log."""
+    return f"{type(value).__name__}(…)" if _has_local_values(value) else f"{value!r:.200}"
+
+
+def decoded_with_origin(codec: Codec, data: bytes, cls: type[T]) -> tuple[T, Origin | None]:
+    """Decode an object, and note what an update must know to keep local values out of the znode."""
+    value = codec.decode(data, cls)
+    if _has_local_values(value):
+        with suppress(ValueError, TypeError):  # an object that cannot be written can still be read
+            return value, Origin(parsed(codec, data, cls), codec.converter.unstructure(value, cls))
+    return value, None
+
+
+def parsed(codec: Codec, data: bytes, cls: Any = Any, *, is_in_model: bool = False) -> Any:
+    """Return the dicts, lists and the like in `data`, which are meant for `cls`; raise BadData.
+
+    is_in_model: whether pydantic will validate them, as a field of a model.
+    """
     try:
         if codec.loads is from_yaml:
-            return from_yaml(data, cls, codec.converter.structure)
+            return from_yaml(data, cls, None if is_in_model else codec.converter.structure)
         return codec.loads(data)
     except (NoYaml, Misread) as error:
         raise BadData([str(error)]) from None
@@ -473,13 +519,13 @@ def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = F
         _IS_LENIENT.reset(token)
 
 
-def readable(codec: Codec, value: object, cls: Any) -> bytes:
+def readable(codec: Codec, value: object, cls: Any, origin: Origin | None = None) -> bytes:
     """Encode an object; raise BadData unless readers will get it back.
 
     Only the built-in codecs require the decoded object to be equal, because custom hooks may round
     on purpose. Every codec requires equal secrets, because pydantic writes them as asterisks.
     """
-    data = codec.encode(value, cls)
+    data = codec.encode(value, cls) if origin is None else _encoded(codec, value, cls, origin)
     try:
         back = codec.decode(data, cls)
     except BadData as error:
@@ -497,12 +543,18 @@ def readable(codec: Codec, value: object, cls: Any) -> bytes:
         )
     if _is_built_in(codec) and not _is_same(value, back):
         raise BadData(
-            [
-                f"{value!r:.200} was not written, because readers would get {back!r:.200}: make"
-                " each field fit its type"
-            ]
+            [f"{_shown(value)} was not written, because readers would get {_difference(back)}"]
         )
     return data
+
+
+def _difference(back: object) -> str:
+    if _has_local_values(back):
+        return (
+            "other values: make each field fit its type, and change no field that the environment"
+            " overrides or that a validator computes from others"
+        )
+    return f"{back!r:.200}: make each field fit its type"
 
 
 def _secrets_in(value: Any) -> Iterator[str]:

@@ -15,6 +15,8 @@
 4. An update is applied once, even if its reply is lost: a mark below the znode shows the outcome
    (see `exactly_once`).
 5. One client's updates of one znode take turns.
+6. What a `BaseSettings` has only from this process's environment is not written (see
+   `local_values`).
 
 An ephemeral znode can have no child. So there the outcome may be unknown, and the update misses a
 znode that is replaced between the comparison and the write.
@@ -24,9 +26,11 @@ from collections.abc import Callable, Sequence
 from inspect import isawaitable
 from typing import Any, Generic, TypeVar, overload
 
+import attrs
 import trio
 
 from coord.client._inputs.formats import from_json as from_json
+from coord.client._inputs.local_values import Origin
 from coord.client._network.pipeline import Pending
 from coord.client._process.worker_threads import run_users_code
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
@@ -37,7 +41,7 @@ from coord.client.config_watch import ConfigWatch
 from coord.client.conversion import JSON as JSON
 from coord.client.conversion import BadData as BadData
 from coord.client.conversion import Codec as Codec
-from coord.client.conversion import readable
+from coord.client.conversion import decoded_with_origin, readable
 from coord.client.conversion import strict_converter as strict_converter
 from coord.client.errors import MultiFailed, ReplyLost
 from coord.client.operations import Operations
@@ -67,6 +71,7 @@ class Found(Generic[T]):
     """The decoded data."""
     stat: Stat
     """Its Stat. An update with `since` is conditional on this version."""
+    _origin: Origin | None = attrs.field(default=None, eq=False, repr=False, kw_only=True)
 
 
 class Typed(Generic[T]):
@@ -95,12 +100,13 @@ class Typed(Generic[T]):
         """
         znode = await self._calls.synced(sync).get(self._full)
         try:
-            return Found(
-                await run_users_code(self._codec.decode, znode.data, self._cls), znode.stat
+            value, origin = await run_users_code(
+                decoded_with_origin, self._codec, znode.data, self._cls
             )
         except BadData as error:
             error.add_note(f"the invalid data are at {self._path}, version {znode.stat.version}")
             raise
+        return Found(value, znode.stat, origin=origin)
 
     async def create(
         self,
@@ -140,8 +146,8 @@ class Typed(Generic[T]):
         """
         return await self._zk.put(self._path, await self._encode(value), acl, idempotent=idempotent)
 
-    async def _encode(self, value: T) -> bytes:
-        return await run_users_code(readable, self._codec, value, self._cls)
+    async def _encode(self, value: T, origin: Origin | None = None) -> bytes:
+        return await run_users_code(readable, self._codec, value, self._cls, origin)
 
     @overload
     async def update(self, change: Callable[[T], T], *, guard: Guard | None = ...) -> T: ...
@@ -178,7 +184,7 @@ class Typed(Generic[T]):
                 if isawaitable(value):  # a callback of a blocking or asyncio program
                     value = await value
                 try:
-                    return await self._replace(operation, found.stat, value, *guards)
+                    return await self._replace(operation, found, value, *guards)
                 except exactly_once.NotDone:
                     continue
                 except BadVersion as error:
@@ -197,11 +203,12 @@ class Typed(Generic[T]):
         return ConfigWatch(self._calls, self._full, self._cls, self._codec)
 
     async def _replace(
-        self, operation: exactly_once.Operation, stat: Stat, value: T, *guards: MultiOperation
+        self, operation: exactly_once.Operation, found: Found[T], value: T, *guards: MultiOperation
     ) -> T:
         """Make one attempt; raise BadVersion after a conflict, NotDone if the attempt was lost."""
         calls = self._calls
-        data = await self._encode(value)
+        stat = found.stat
+        data = await self._encode(value, found._origin)  # noqa: SLF001
         if not stat.ephemeral_owner:
             pin = child_of(self._full, MARK + new_marker())
             try:

@@ -10,6 +10,7 @@ from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_
 from coord.client import conversion
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._inputs.field_types import Preprocessed, alternatives, has_fields
+from coord.client._inputs.yaml_typing import has_times
 from coord.client.conversion import JSON, TOML, YAML, BadData, Codec, is_many, is_mapping, is_model
 from coord.client.znodes import child_of, parent_of
 from coord.text.textfile import UnknownEncoding, decoded
@@ -177,9 +178,7 @@ class FileFields:
             if suffix in YAML_SUFFIXES:
                 return self._maybe_yaml(path, data, self._shape(cls))
             if suffix in FORMATS or is_nested:
-                return conversion.parsed(
-                    FORMATS.get(suffix) or self._default_codec(needed), data, cls
-                )
+                return self._parsed(FORMATS.get(suffix) or self._default_codec(needed), data, cls)
             return self._scalar(decoded(data), needed)
         except (BadData, UnknownEncoding) as error:
             is_secret = self._is_in_model and needed is sys.modules["pydantic"].SecretBytes
@@ -188,11 +187,16 @@ class FileFields:
             self._problems.append(f"{path[1:]}: {error}")
             return None
 
+    def _parsed(self, codec: Codec, data: bytes, cls: Any) -> Any:
+        return conversion.parsed(codec, data, cls, is_in_model=self._is_in_model)
+
     def _default_codec(self, cls: Any) -> Codec:
         # A TOML document cannot be a list.
         return JSON if self._codec is TOML and is_many(cls) else self._codec
 
     def _maybe_yaml(self, path: str, data: bytes, shape: Shape) -> Any:
+        if self._is_in_model and data and has_times(shape.given):
+            self._refuse_misread(data, shape.given)
         if not shape.is_nested:
             plain = self._scalar(decoded(data), shape.needed)
             if isinstance(plain, list | dict) and shape.needed is not Any:
@@ -210,9 +214,17 @@ class FileFields:
         self._yaml_files.add(path)
         return value
 
+    def _refuse_misread(self, data: bytes, cls: Any) -> None:
+        """Raise BadData for a misread value, even if the file is also JSON or plain text."""
+        try:
+            conversion.parsed(YAML, data)
+        except BadData:
+            return  # it is not YAML, or PyYAML is missing
+        self._yaml(data, cls)
+
     def _yaml(self, data: bytes, cls: Any) -> Any:
         with_hooks = Codec(self._codec.converter, YAML.loads, YAML.dumps, YAML.name)
-        return conversion.parsed(with_hooks, data, cls)
+        return self._parsed(with_hooks, data, cls)
 
     def _as_written(self, value: Any, data: bytes, cls: Any) -> Any:
         """Parse a file that is both JSON and YAML as typed YAML, if both give the same value.

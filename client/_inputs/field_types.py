@@ -216,3 +216,26 @@ def types_within(cls: Any) -> Iterator[Any]:
                 waiting += extra_types(kind)
             else:
                 waiting += [kind.kind] if isinstance(kind, AliasStep) else get_args(kind)
+
+
+def typed_parts(
+    raw: Any, declared: list[Any], location: tuple[Any, ...] = ()
+) -> Iterator[tuple[tuple[Any, ...], Any, list[Any]]]:
+    """Yield the location, the data and the declared types of each dict and list in parsed data.
+
+    The caller may change a part before the walk enters it.
+    """
+    if not isinstance(raw, dict | list):
+        return
+    kinds = alternatives(*declared)
+    yield location, raw, kinds
+    for step, part in list(raw.items() if isinstance(raw, dict) else enumerate(raw)):
+        if isinstance(part, dict | list):
+            yield from typed_parts(part, part_types(kinds, raw, step), (*location, step))
+
+
+def part_types(kinds: list[Any], raw: dict[Any, Any] | list[Any], step: Any) -> list[Any]:
+    """Return the types that any of `kinds` declares for a key of a dict or an index of a list."""
+    if isinstance(raw, dict):
+        return [each for kind in kinds for each in value_types(kind, step)]
+    return [each for kind in kinds for each in item_types(kind, step, len(raw))]

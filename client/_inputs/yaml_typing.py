@@ -18,8 +18,8 @@ different types.
 import re
 from collections.abc import Callable
 from enum import Enum, EnumType
-from types import NoneType
-from typing import TYPE_CHECKING, Any, Literal, get_args, get_origin
+from types import NoneType, UnionType
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Union, get_args, get_origin
 
 from coord.client._inputs.field_types import (
     AliasStep,
@@ -31,6 +31,7 @@ from coord.client._inputs.field_types import (
     is_mapping,
     is_model,
     item_types,
+    types_within,
     value_types,
 )
 from coord.lazy import LazyModule
@@ -54,6 +55,7 @@ _STRING_TYPES = {
 }
 _DATETIME_TYPES = {"datetime", "AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"}
 _DATE_TYPES = {"date", "PastDate", "FutureDate", *_DATETIME_TYPES}
+_TIME_TYPES = {"time", "timedelta", *_DATE_TYPES}
 _NUMBER_TYPES = {"int", "float", "Decimal", "timedelta"}
 _TYPES_BY_TAG = {
     "bool": {"bool"},
@@ -66,6 +68,14 @@ _TYPES_BY_TAG = {
 _OCTAL = r"[-+]?0[0-7_]+"
 _DECIMAL = r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d\d?)?"
 _TIME = r"([01]?\d|2[0-3]):[0-5]\d(:[0-5]\d(\.\d+)?)?"
+_YEAR = r"(19|20|21)\d\d"
+_MONTH = r"(0[1-9]|1[0-2])"
+_DAY = r"(0[1-9]|[12]\d|3[01])"
+_COMPACT_DATE = (
+    rf"({_YEAR}({_MONTH}({_DAY}(([01]\d|2[0-3])([0-5]\d){{1,2}})?)?)?"
+    rf"|({_DAY}{_MONTH}|{_MONTH}{_DAY}){_YEAR}|\d\d{_MONTH}{_DAY})(\.\d+)?"
+)
+"""A date without separators. As a Unix time, it would lie before 1977 or after 2500."""
 
 Convert = Callable[[Any, Any], Any]
 """Makes an object of a class from a value, with the hooks that the program has registered."""
@@ -83,14 +93,10 @@ def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) ->
     kinds = alternatives(*declared)
     if not kinds or Any in kinds or object in kinds:
         return node
+    if any(map(_is_for_pydantic, declared)):
+        convert = None
     if isinstance(node, yaml.ScalarNode):
-        if not _has_implicit_tag(node):
-            return node
-        if convert and _hook_wants_text(node, kinds, convert):
-            return _with_tag("str", node)
-        if not convert and kinds[0] is str and node.tag == f"{PREFIX}timestamp":
-            return _with_tag("str", node)  # pydantic picks the `str` of `str | datetime`
-        return _retag_scalar(node, kinds)
+        return _retag_unquoted(node, kinds, convert) if _has_implicit_tag(node) else node
     if isinstance(node, yaml.MappingNode):
         if len(kinds) > 1:
             kinds = _best_union_members(node, kinds)
@@ -106,6 +112,58 @@ def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) ->
             for index, item in enumerate(node.value)
         ]
     return type(node)(node.tag, parts, node.start_mark, node.end_mark)
+
+
+def _retag_unquoted(node: "yaml.Node", kinds: list[Any], convert: Convert | None) -> "yaml.Node":
+    if convert:
+        wants_text = _hook_wants_text(node, kinds, convert)
+        return _with_tag("str", node) if wants_text else _retag_scalar(node, kinds)
+    if kinds[0] is str and node.tag == f"{PREFIX}timestamp":
+        return _with_tag("str", node)  # pydantic picks the `str` of `str | datetime`
+    node = _retag_scalar(node, kinds)
+    if Preprocessed not in kinds:
+        _refuse_misread_time(node, kinds)
+    return node
+
+
+def _is_for_pydantic(kind: Any) -> bool:
+    """Whether a type is a `RootModel`, which `alternatives` replaces by its content."""
+    if get_origin(kind) in (Union, UnionType, Annotated):
+        return any(map(_is_for_pydantic, get_args(kind)))
+    return is_model(kind) and kind.__pydantic_root_model__
+
+
+def has_times(cls: Any) -> bool:
+    """Whether a type has a date, a time or a duration, at any depth."""
+    names = {name for kind in types_within(cls) for name in _class_names(kind)}
+    return bool(names & _TIME_TYPES)
+
+
+def _refuse_misread_time(node: "yaml.Node", kinds: list[Any]) -> None:
+    """Refuse what pydantic would read as another time, date or duration than is written."""
+    text: str = node.value
+    tag = node.tag.removeprefix(PREFIX)
+    names = [name for kind in kinds for name in _class_names(kind)]
+    choices = [str(each) for kind in kinds for each in _allowed_values(kind)]
+    if tag not in ("int", "float", "str") or text in choices:
+        return
+    # Of a union, pydantic prefers a number type for a number, and otherwise the first that fits.
+    fitting = _TIME_TYPES | _STRING_TYPES if tag == "str" else _TIME_TYPES
+    first = next((each for each in names if each in fitting), None)
+    if first not in _TIME_TYPES:
+        return
+    if "timedelta" in names and tag == "str" and re.fullmatch(r"[-+]?0\d*:\d\d", text):
+        raise Misread(
+            f"the duration in line {node.start_mark.line + 1} may mean hours or minutes: write it"
+            ' with units, such as 9h30m or 9m30s, or in quotes as "09:30:00"'
+        )
+    takers = _TYPES_BY_TAG.get(tag, set()) | ({"bool"} if text in ("0", "1") else set())
+    if (takers - {"timedelta"}).intersection(names) or first == "timedelta":
+        return
+    if _DATE_TYPES.intersection(names) and re.fullmatch(_COMPACT_DATE, text.replace("_", "")):
+        raise _needs_quotes(node, 'a number, but its field needs a date such as "2026-12-28"')
+    if first == "time" and tag != "str":
+        raise _needs_quotes(node, 'a number, but its field needs a time such as "07:30"')
 
 
 def _best_union_members(node: "yaml.Node", kinds: list[Any]) -> list[Any]:

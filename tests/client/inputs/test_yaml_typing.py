@@ -1,7 +1,7 @@
 """Unquoted YAML values are read by the declared types of their fields, not by YAML's guess."""
 
 from dataclasses import dataclass, make_dataclass
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
@@ -164,3 +164,48 @@ def test_a_custom_hook_gets_the_original_text_only_if_it_treats_values_as_string
 def test_a_yaml_timestamp_keeps_its_spelling_in_a_pydantic_field_of_str_or_datetime():
     cls = MAKERS["pydantic"]("at", str | datetime)
     assert client.YAML.decode(b"at: 2026-01-02T03:04:05Z", cls).at == "2026-01-02T03:04:05Z"
+
+
+@each_maker
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        *((time, each) for each in ("1800", "930", "18", "18.5")),
+        *((datetime, each) for each in ("20261228", "202612281030", "28122026", "2026")),
+        *((timedelta, each) for each in ("09:30", "0:30", "-09:30")),
+        (time | None, "1800"),
+        (list[time], "[1800]"),
+    ],
+)
+def test_a_number_is_not_read_as_another_time_than_it_spells(make, kind, text):
+    cls = make("value", kind)
+    with pytest.raises(client.BadData):
+        client.YAML.decode(f"value: {text}".encode(), cls)
+    if issubclass(cls, pydantic.BaseModel):
+        with pytest.raises(client.BadData, match="line 1"):
+            read(cls, {"value.yaml": text.encode()})
+        with pytest.raises(client.BadData, match="line 1"):
+            client.YAML.decode(text.encode(), pydantic.RootModel[kind])
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "wanted"),
+    [
+        (datetime, "1798416000", datetime(2026, 12, 28, tzinfo=UTC)),
+        (datetime, "1798416000000", datetime(2026, 12, 28, tzinfo=UTC)),
+        (datetime, "0", datetime(1970, 1, 1, tzinfo=UTC)),
+        (datetime | int, "20261228", 20261228),
+        (time | float, "1800", 1800),
+        (time | Literal[0], "0", 0),
+        (Annotated[time, pydantic.BeforeValidator(lambda n: time(n // 100))], "1800", time(18)),
+        (timedelta, "1:30", timedelta(seconds=90)),
+        (timedelta, "10:30", timedelta(seconds=630)),
+        (timedelta, "09:30:00", timedelta(hours=9.5)),
+        (timedelta, '"09:30"', timedelta(hours=9.5)),
+        (str | timedelta, "09:30", "09:30"),
+    ],
+)
+def test_a_pydantic_model_takes_unix_times_and_what_another_type_or_a_validator_takes(
+    kind, text, wanted
+):
+    assert client.YAML.decode(f"at: {text}".encode(), MAKERS["pydantic"]("at", kind)).at == wanted

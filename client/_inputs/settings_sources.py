@@ -1,0 +1,77 @@
+"""Finds out what a `BaseSettings` of pydantic-settings takes from its own process.
+
+The `__init__` of such a class merges its arguments with other *sources*: the environment, a `.env`
+file, a folder of secrets. A value that only those sources give is a *local value*.
+"""
+
+import re
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from copy import deepcopy
+from functools import lru_cache
+from inspect import signature
+from typing import Any, NoReturn
+
+from coord.client._inputs.field_types import is_model, types_within
+from coord.client._inputs.locations import objects_within
+
+
+def is_settings(cls: Any) -> bool:
+    """Whether a type is a `BaseSettings`. This imports nothing."""
+    return is_model(cls) and any(base.__name__ == "BaseSettings" for base in cls.__mro__)
+
+
+def holds_settings(value: Any) -> bool:
+    """Whether an object is a `BaseSettings`, or has one at any depth."""
+    return any(is_settings(type(each)) for each in objects_within(value))
+
+
+@lru_cache(maxsize=256)
+def source_options(cls: Any) -> frozenset[str]:
+    """Return the arguments, such as `_env_file`, that steer the sources of settings in `cls`."""
+    return frozenset(
+        name
+        for kind in filter(is_settings, types_within(cls))
+        for base in kind.__mro__
+        for name in signature(base.__init__).parameters
+        if name.startswith("_")
+    )
+
+
+class _InputRecorder(BaseException):
+    """Stands in for a model's validator, and ends `__init__` when that passes it the input."""
+
+    def validate_python(self, data: dict[str, Any], **_options: object) -> NoReturn:
+        self.data = data
+        raise self
+
+
+def merged_input(cls: Any, given: dict[str, Any]) -> dict[str, Any]:
+    """Return what `cls(**given)` would validate: `given`, as the model's `__init__` changes it."""
+    blank = cls.__new__(cls)
+    vars(blank)["__pydantic_validator__"] = _InputRecorder()
+    try:
+        blank.__init__(**deepcopy(given))
+    except _InputRecorder as recorder:
+        return recorder.data
+    return given
+
+
+def without_local_words(problems: Sequence[str], cls: Any) -> list[str]:
+    """Return validation errors without the words of local values, which a validator may quote."""
+    if "pydantic" not in sys.modules:
+        return list(problems)
+    secret: set[str] = set()
+    for kind in filter(is_settings, types_within(cls)):
+        with suppress(Exception):  # if a source fails, no validator has seen its values
+            for each in objects_within(merged_input(kind, {})):
+                text = each.get_secret_value() if hasattr(each, "get_secret_value") else each
+                if isinstance(text, str | bytes | int | float):
+                    secret.update(re.findall(r"\w+", f"{text!s} {text!r}".casefold()))
+
+    def hidden(word: re.Match[str]) -> str:
+        return "…" if word[0].casefold() in secret else word[0]
+
+    parts = (problem.partition(" @ $") for problem in problems)
+    return [re.sub(r"\w+", hidden, text) + at + key for text, at, key in parts]
