@@ -31,12 +31,13 @@ from benchmarks.uses.libraries import Coord, Kazoo, PeerLibrary
 from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, UseRow, verdict
 from benchmarks.uses.stage import Figure, UseStage
 from tests.support.machine import NotCompiled
+from tests.support.postgres import PostgresServer, postgres_missing
 from tests.support.servers import ProcessEnsemble, zookeeper_missing
 
 MISSING = {
     "zookeeper": zookeeper_missing,
     "etcd": etcd.etcd_missing,
-    "postgres": servers.postgres_missing,
+    "postgres": postgres_missing,
     "redis": servers.redis_missing,
 }
 """The peers, and what tells why one's server cannot be started."""
@@ -73,7 +74,7 @@ def start_servers(stack: ExitStack, options: argparse.Namespace) -> Standing:
         elif kind in standing:
             continue
         elif kind in ("postgres", "redis"):
-            single = servers.PostgresServer if kind == "postgres" else servers.RedisServer
+            single = PostgresServer if kind == "postgres" else servers.RedisServer
             standing[kind] = stack.enter_context(single(folder / kind, connections))
         else:
             described = ensemble.ensemble_of(kind, folder, options)
