@@ -20,6 +20,8 @@ timeout, L is half a tick. A session's *home* is the replica that reported it la
 5. Rule 4 also applies to the sessions of a home that was paused: its reports then have a gap.
 6. A session that is barred gets all of T again. Reports of its connection still count, because a
    replica that lags goes on answering its pings.
+7. Reports of an upgraded local session count even before their replica has applied the upgrade,
+   because that replica answers the session's pings meanwhile.
 
 Rule 4 does not simply restart all timeouts: on a machine that often pauses briefly, the sessions of
 dead clients would live for ever.

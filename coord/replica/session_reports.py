@@ -22,7 +22,7 @@ from coord.replica.messages import Echo, Report
 from coord.replica.peers.divergence import DivergenceCheck, StateDiffersError
 from coord.replica.session_expiry import SessionExpiry, WriteAges
 from coord.replica.timekeeper import Timekeeper
-from coord.state.sessions import BARRED
+from coord.state.sessions import BARRED, LOCAL_IDS
 
 REAP_EVERY_MS: Final = 1000
 REAPED_AT_ONCE: Final = 1000
@@ -95,7 +95,9 @@ class SessionTracker:
             if self._leadership is not None and known is not None:
                 expiry = self._leadership.expiry
                 restart = expiry.barred if is_barred else expiry.attached
-                restart(session, known.timeout_ms, now_ms, index)
+                # Rule 7 of `session_expiry`: with index 0, a report from any index counts.
+                is_upgrade = session not in expiry and session in LOCAL_IDS
+                restart(session, known.timeout_ms, now_ms, 0 if is_upgrade else index)
         self._activity.attached.clear()
 
     def installed(self, index: int) -> None:

@@ -5,6 +5,8 @@ import pytest
 
 from coord.replica.messages import Echo, Report
 from coord.replica.session_reports import DIGESTS_KEPT
+from coord.wire.numbers import CreateFlag, OpCode
+from tests.replica.ensemble import ServedEnsemble
 
 
 @pytest.fixture
@@ -91,6 +93,21 @@ def test_a_session_that_has_attached_anew_is_not_reported_for_its_old_connection
     follower.clients.activity.attach(7, 2)
     follower.sessions.applied(follower.applied.index + 1, follower.machine, follower.now_ms)
     assert listed(follower, 20) == ()
+
+
+def test_an_upgraded_session_lives_while_a_replica_that_lacks_the_upgrade_answers_its_pings():
+    ensemble = ServedEnsemble.led(3, has_local_sessions=True)
+    leader, number = ensemble[ensemble.leader].replica, ensemble.followers[0]
+    client = ensemble.client(number)
+    session_id, timeout_ms = client.connection.session_id, client.connection.timeout_ms
+    ensemble.network.starved_until[number] = 1 << 62
+    client.create("/own", flags=CreateFlag.EPHEMERAL)
+    for _ in range(9):
+        client.send(OpCode.PING, xid=-2)
+        ensemble.run(timeout_ms // 3)
+        assert client.xids() == [-2]
+        assert leader.machine.session(session_id) is not None
+    ensemble.until(lambda: leader.machine.session(session_id) is None, timeout_ms + 1000)
 
 
 def test_no_replica_keeps_the_ids_of_ended_sessions(ensemble):
