@@ -22,17 +22,17 @@ from functools import partial
 from itertools import chain, count
 from typing import Any
 
-import attrs
 import trio
 
 from coord.client._diagnosis.error_context import ErrorContext
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._network.dials import DIAL_SECONDS, Dials
+from coord.client._network.dials import Dials
 from coord.client._network.distances import Route
 from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
 from coord.client._requests.handshakes import EXPIRED, Handshakes, allowance
+from coord.client._requests.move import Move
 from coord.client._requests.sender import TOGETHER_MAX, Sender, Waiting
 from coord.client._runtime.spawning import spawn
 from coord.client.config import Auth, ClientConfig
@@ -58,7 +58,6 @@ from coord.client.errors import (
 )
 from coord.client.instruments import Call, Instrument, Instruments, State
 from coord.client.session import UNCONFIRMED, Clock, ExportedSession, Prove, Session, Watchdog
-from coord.frozen import define
 from coord.jute import EncodeError
 from coord.wire.connection import Reply
 from coord.wire.errors import AuthFailed, NotReadOnly, ThrottledOp, error_for
@@ -92,20 +91,6 @@ def new_sync() -> Pending:
 def _unless_throttled(then: Callable[[Reply], None], reply: Reply) -> None:
     if reply.error != ThrottledOp.code:
         then(reply)
-
-
-@define
-class _Move:
-    """The state of a voluntary switch of servers, while the client is between connections."""
-
-    stream: trio.abc.Stream
-    on_arrival: Callable[[], None]
-    deadline: float
-    """When the client gives the new server up, by Trio's clock."""
-    deferred: list[Pending] = attrs.field(factory=list)
-    """Requests that `post_first` got during the move. They are sent first on the new connection."""
-    failure: str = ""
-    ended: trio.Event = attrs.field(factory=trio.Event)
 
 
 class SessionLoop(Sender[SessionConnection]):
@@ -148,7 +133,7 @@ class SessionLoop(Sender[SessionConnection]):
         self._discarded: set[str] = set()
         """The znodes whose `discard` has had no reply."""
         self._numbers = count(1)
-        self._move: _Move | None = None
+        self._move: Move | None = None
         self._moved_at = -math.inf
         """When the latest move began, unless a connection was lost since."""
 
@@ -646,7 +631,7 @@ class SessionLoop(Sender[SessionConnection]):
         the failed server until the session expires.
         """
         assert self._live is not None
-        move = self._move = _Move(stream, on_arrival, deadline)
+        move = self._move = Move(self._handshakes, self.servers, stream, on_arrival, deadline)
         self._moved_at = self.now()
         self._live.drop("the client moves to another server")
         try:
@@ -658,11 +643,11 @@ class SessionLoop(Sender[SessionConnection]):
         if move.failure:
             raise ConnectionBroken(move.failure)
 
-    async def _finish_move(self, move: _Move) -> SessionConnection | None:
-        """Resume the session at the new server, or else at the old one; None if both fail."""
+    async def _finish_move(self, move: Move) -> SessionConnection | None:
+        """Return the connection in which a move ends; None if the client must search for one."""
         session = self.session
         assert session is not None
-        connection = await self._arrive(move, session) or await self._go_back(session)
+        connection = await move.resume(session)
         if connection is not None:
             self._replace(connection, session)
             for pending in move.deferred:
@@ -673,30 +658,6 @@ class SessionLoop(Sender[SessionConnection]):
             session.detached.set()
             self._report_away()
         return connection
-
-    async def _arrive(self, move: _Move, session: Session) -> SessionConnection | None:
-        try:
-            with trio.fail_at(move.deadline):
-                connection = await self._handshakes.shake(move.stream, session)
-        except (ConnectionBroken, *FAILURES) as error:
-            move.failure = str(error) or "the server did not answer in time"
-            return None
-        if connection is None:  # only the old server can tell whether it has expired
-            move.failure = "the server does not know the session"
-        else:
-            move.on_arrival()
-        return connection
-
-    async def _go_back(self, session: Session) -> SessionConnection | None:
-        with suppress(ConnectionBroken, *FAILURES):
-            began = trio.current_time()
-            with trio.fail_after(max(self._handshakes.patience, DIAL_SECONDS)):
-                stream = await self.servers.open_at(self.servers.current)
-            seconds = trio.current_time() - began
-            if connection := await self._handshakes.shake_in_time(stream, session, seconds):
-                return connection
-            session.end(EXPIRED)
-        return None
 
     # Connections.
 

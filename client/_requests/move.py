@@ -1,0 +1,63 @@
+"""A voluntary switch of servers, from when the client has dropped its old connection.
+
+Whatever the new server does, the session survives it. After a failure or a refusal, even
+"expired", the client asks its old server. Only that server's word ends the session.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import attrs
+import trio
+
+from coord.client._network.dials import DIAL_SECONDS
+from coord.client._network.pipeline import ConnectionBroken, Pending
+from coord.client._network.server_choice import ServerList
+from coord.client._requests.handshakes import EXPIRED, Handshakes
+from coord.client.connection import FAILURES, SessionConnection
+from coord.client.session import Session
+from coord.frozen import define
+
+
+@define
+class Move:
+    """The state of a move, while the client is between connections."""
+
+    _handshakes: Handshakes
+    _servers: ServerList
+    _stream: trio.abc.Stream
+    _on_arrival: Callable[[], None]
+    _deadline: float
+    """When the client gives the new server up, by Trio's clock."""
+    deferred: list[Pending] = attrs.field(factory=list)
+    """Requests that `post_first` got during the move. They are sent first on the new connection."""
+    failure: str = ""
+    ended: trio.Event = attrs.field(factory=trio.Event)
+
+    async def resume(self, session: Session) -> SessionConnection | None:
+        """Resume the session at the new server, or else at the old one; None if both fail."""
+        return await self._arrive(session) or await self._go_back(session)
+
+    async def _arrive(self, session: Session) -> SessionConnection | None:
+        try:
+            with trio.fail_at(self._deadline):
+                connection = await self._handshakes.shake(self._stream, session)
+        except (ConnectionBroken, *FAILURES) as error:
+            self.failure = str(error) or "the server did not answer in time"
+            return None
+        if connection is None:
+            self.failure = "the server does not know the session"
+        else:
+            self._on_arrival()
+        return connection
+
+    async def _go_back(self, session: Session) -> SessionConnection | None:
+        with suppress(ConnectionBroken, *FAILURES):
+            began = trio.current_time()
+            with trio.fail_after(max(self._handshakes.patience, DIAL_SECONDS)):
+                stream = await self._servers.open_at(self._servers.current)
+            seconds = trio.current_time() - began
+            if connection := await self._handshakes.shake_in_time(stream, session, seconds):
+                return connection
+            session.end(EXPIRED)
+        return None
