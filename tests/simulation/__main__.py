@@ -1,8 +1,9 @@
 """Run seeds: `python -m tests.simulation --seeds A:B` runs A to B - 1, one line for each run.
 
-A seed has three runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
+A seed has four runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
 members, and clients that check every reply. `library` is short: real storage on simulated devices,
 under the real client library and its recipes. `reservations` is like it, and longer.
+`liveness` has only faults that coord must survive, on links like TCP: nobody may lose a lock.
 """
 
 import argparse
@@ -14,6 +15,8 @@ from collections import Counter
 
 from tests.simulation.crashing import FATES
 from tests.simulation.library import LibraryRun
+from tests.simulation.liveness.plan import Fault
+from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.network import NAMES
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
@@ -66,7 +69,12 @@ LIBRARY_OTHERS = (
     "access: a holder is changed",
     "inline flush", "log waits for a checkpoint", "checkpoint goes on in the next round",
 )  # fmt: skip
-PARTS = {"protocol": Run, "library": LibraryRun, "reservations": ReservingRun}
+PARTS = {
+    "protocol": Run,
+    "library": LibraryRun,
+    "reservations": ReservingRun,
+    "liveness": LivenessRun,
+}
 EXPECTED = {
     "protocol": (
         *(f"fault {name}" for name in FAULTS),
@@ -85,6 +93,12 @@ EXPECTED = {
         *("fault clock jump", "fault pause", "snapshot installed", "windows: by_votes"),
         *("a second block is refused", "a second block takes over"),
         *(f"premise {number}" for number in (*range(50, 55), 59, *range(80, 86))),
+    ),
+    "liveness": (
+        *(f"fault {fault.value}" for fault in Fault),
+        *("fault lost segment", "planned stop", "drain", "client moved"),
+        *("hand-over for a site", "hand-over for links"),
+        *(f"premise {number}" for number in range(90, 94)),
     ),
 }
 """For each kind of run, the events that many seeds should cover. The summary lists missing ones."""

@@ -54,7 +54,12 @@ class Fault(Enum):
 
 FAULTS = (*Fault, Fault.LARGE_WRITES, Fault.SITES_CUT, Fault.SITES_CUT)
 """The last digit of a seed picks one."""
-DURATIONS_MS = {Fault.LARGE_WRITES: 22_000, Fault.STALLS: 50_000, Fault.SLOW_LINKS: 45_000}
+DURATIONS_MS = {
+    Fault.LARGE_WRITES: 22_000,
+    Fault.STALLS: 50_000,
+    Fault.SLOW_LINKS: 45_000,
+    Fault.ONE_SERVER: 0,
+}
 """How long a run goes on after these faults have begun; after the others, 14 s."""
 
 
