@@ -253,7 +253,7 @@ class SessionConnection(Pipeline):
         while True:
             timeout = self.session.timeout
             almost = timeout / 100
-            with trio.move_on_after(timeout / 6):
+            with trio.move_on_after(self._until_next_look(self.session)):
                 await self._insist(asked)
             if self.lost is not None:
                 return
@@ -262,7 +262,7 @@ class SessionConnection(Pipeline):
                 raise ConnectionBroken(
                     "the server stopped answering, so the client reconnects by itself"
                 )
-            if self.session.syncing or any(hold.prove == "sync" for hold in self.session.holds):
+            if self._needs_syncs():
                 if asked is not None and not asked.is_settled:
                     is_repeated = self._clock() - asked.sent_at < timeout / 6 - almost
                     if is_repeated or self._is_behind_replies(asked, timeout / 6):
@@ -278,6 +278,21 @@ class SessionConnection(Pipeline):
                 self._clock() - self.session.proofs.heard >= timeout / 3 - almost
             ):
                 self.post_ping()
+
+    def _needs_syncs(self) -> bool:
+        assert self.session is not None
+        return self.session.syncing > 0 or any(hold.prove == "sync" for hold in self.session.holds)
+
+    def _until_next_look(self, session: Session) -> float:
+        """Return a sixth of the timeout, or less if a holder's next sync is due earlier.
+
+        Any write is a proof. At a fixed pace, the proof after a write could come a whole look
+        late, and the holder would survive only a much shorter outage.
+        """
+        pace = session.timeout / 6
+        due_in = session.proofs.ordered + pace - self._clock()
+        is_asked = due_in <= session.timeout / 100  # `_ping` asks that much early
+        return min(pace, due_in) if self._needs_syncs() and not is_asked else pace
 
     async def _insist(self, asked: Pending | None) -> None:
         """Repeat a request for a proof while the server throttles it; then wait until cancelled."""
