@@ -4,6 +4,7 @@ import shutil
 import socket
 import subprocess
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from coord.operations.slices import BUDGET
@@ -88,9 +89,13 @@ class OldEnsemble(CoordEnsemble):
 def _has_newest_rules(ensemble: CoordEnsemble, replica: int) -> bool:
     """Whether /zookeeper/config tells an election port of its own, as of format level 7."""
     with Probe(ensemble.address(replica)) as probe:
-        first = probe.get("/zookeeper/config")[0].decode().splitlines()[0]
+        first = (probe.get("/zookeeper/config")[0] or b"").decode().splitlines()[0]
     _host, port, election_port, *_rest = first.split(":")
     return port != election_port
+
+
+def _has_window(ensemble: CoordEnsemble, replica: int) -> bool:
+    return ensemble.metrics(replica).get("zk_coord_window", "0") != "0"
 
 
 def _is_upgraded(ensemble: CoordEnsemble, replica: int) -> bool:
@@ -170,11 +175,11 @@ def upgraded(
             client.go_home()
         storm.verify()
         for replica in ensemble.ids:
-            wait_for(lambda at=replica: _has_newest_rules(ensemble, at), "them")
-            wait_for(lambda at=replica: _counts_all(ensemble, at), "a quota that counts")
+            wait_for(partial(_has_newest_rules, ensemble, replica), "them")
+            wait_for(partial(_counts_all, ensemble, replica), "a quota that counts")
             assert _obeys(ensemble, replica), "its file says so"
             wait_for(  # as of format level 7, voters decide without the leader
-                lambda at=replica: ensemble.metrics(at).get("zk_coord_window", "0") != "0",
+                partial(_has_window, ensemble, replica),
                 "a window",
             )
         wait_for(

@@ -121,7 +121,7 @@ class SecureZooKeeperEnsemble(ZooKeeperEnsemble):
         self.tls = authority.context()
         certificate, key = authority.sign("server")
         self._key_store = folder / "key-store.pem"
-        self._key_store.write_bytes(_as_pkcs8(key) + certificate.read_bytes())
+        self._key_store.write_bytes(as_pkcs8(key) + certificate.read_bytes())
         self._plain_ports = dict(enumerate(reserve_ports(size), 1))
         super().__init__(folder, size, tick_ms=TICK_MS, jvm=jvm)
 
@@ -147,7 +147,7 @@ class SecureZooKeeperEnsemble(ZooKeeperEnsemble):
         return four_letter_word(("127.0.0.1", self._plain_ports[replica]), word, seconds)
 
 
-def _as_pkcs8(key: Path) -> bytes:
+def as_pkcs8(key: Path) -> bytes:
     """Return a private key in the only PEM format that ZooKeeper reads."""
     return serialization.load_pem_private_key(key.read_bytes(), None).private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
