@@ -52,7 +52,7 @@ class Line:
     """One direction between two sites, or within one."""
 
     delay_us: int
-    mbit: int
+    mbit: float
     loss: float = 0.0
     """The share of its packets that are lost."""
     free_at: int = 0
@@ -268,7 +268,7 @@ class Sender:
         del self.unsent[:size]
         segments = -(-len(data) // SEGMENT_BYTES)
         overflows = line.free_at - now > QUEUE_US and segments > 1
-        line.free_at = max(line.free_at, now) + len(data) * 8 // line.mbit
+        line.free_at = max(line.free_at, now) + int(len(data) * 8 / line.mbit)
         has_loss = overflows or self._network.random.random() >= (1 - line.loss) ** segments
         self._flight.append((line.free_at + round_trip_us, now, segments, has_loss))
         self._flying += segments

@@ -19,9 +19,9 @@ from coord.replica.peers.pieces import FRAME_BYTES_MAX
 from coord.wire.frames import FrameBuffer, FrameError
 
 LENGTH: Final = Struct(">I")
-KERNEL_UNSENT_BYTES: Final = 8 << 10
+KERNEL_UNSENT_BYTES: Final = 4 << 10
 """The kernel gets the next piece of a long message when it has less than this left to send."""
-PIECE_BYTES_MIN: Final = 4 << 10
+PIECE_BYTES_MIN: Final = 2 << 10
 PIECE_BYTES_MAX: Final = 256 << 10
 BLIND_PIECE_BYTES: Final = 16 << 10
 """The size of a piece on a system that does not tell what a link carries."""

@@ -7,10 +7,11 @@ idle link can carry, so another voter must try it.
 1. Writes are *held up* while the voters whose links have no backlog are no replication quorum, or
    while heartbeats are answered later than the election timeout.
 2. When that has lasted WAIT_TIMEOUTS election timeouts, the leader asks one voter for a *trial*,
-   unless its links have carried so much that the load explains the backlog.
-3. That voter sends as many bytes as the leader has sent in that time to each voter but the leader.
-   It passes if those that have them in a quarter of the time form both quorums with it. So the
-   election needs nothing from the leader's links (C7 in `consensus.candidate`).
+   unless its links have carried so much that the load explains the backlog. With late heartbeats
+   it asks sooner, because no replica has a lease then, and holders are about to lose their locks.
+3. That voter sends padding to each voter but the leader. It passes if those that receive it FASTER
+   times as fast as the leader has sent form both quorums with it. So the election needs nothing
+   from the leader's links (C7 in `consensus.candidate`).
 4. The leader hands over to a voter that has passed, if writes are still held up. No setting and no
    back-off prevents that, just as none keeps a leader that has failed.
 5. Each trial doubles the time before the next, which goes to the next voter.
@@ -78,7 +79,8 @@ class TrickleWatch:
         if now_ms - self._held_ms > WAIT_TIMEOUTS_MAX * self._election_ms:
             self._trials = 0
         self._held_ms = now_ms
-        timeouts = min(WAIT_TIMEOUTS << min(self._trials, 8), WAIT_TIMEOUTS_MAX)
+        first = 1 if is_late else WAIT_TIMEOUTS
+        timeouts = min(first << min(self._trials, 8), WAIT_TIMEOUTS_MAX)
         if self._carried and now_ms - self._since_ms >= timeouts * self._election_ms:
             self._ask(now_ms)
             self._carried = {}
@@ -113,13 +115,15 @@ class TrickleWatch:
         )
         if carried >= TRICKLE_BYTES_PER_MS * passed_ms or not voters:
             return
-        carried = max(carried, TRIAL_BYTES_MIN)
-        size = min(carried, TRIAL_BYTES_MAX)
         voter = voters[self._trials % len(voters)][1]
         self._trials += 1
         self._asked = voter, now_ms
         self._bytes_per_ms = carried // passed_ms + 1
-        limit_ms = passed_ms * size // carried // FASTER
+        # A long trial is fairer to a far voter, whose TCP needs many round trips to speed up.
+        limit_ms = max(passed_ms // FASTER, self._election_ms)
+        needed = FASTER * self._bytes_per_ms
+        limit_ms = min(limit_ms, TRIAL_BYTES_MAX // needed)
+        size = max(needed * limit_ms, TRIAL_BYTES_MIN)
         self._links.send(voter, encode(TrialRequest(now_ms, size, limit_ms)))
 
     def passed(self, peer: int, reply: TrialReply) -> None:

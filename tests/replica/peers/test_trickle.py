@@ -1,0 +1,89 @@
+"""A leader whose links alone trickle is replaced. If all links are slow, it stays.
+
+Whole replicas and the real client run on simulated TCP. No holder may lose its lock meanwhile.
+"""
+
+import math
+
+import attrs
+import pytest
+import trio
+
+from tests.simulation.liveness.plan import (
+    ANY_TWO_SITES,
+    LARGE_BYTES,
+    Fault,
+    LivenessPlan,
+    draw_liveness_plan,
+)
+from tests.simulation.liveness.run import LivenessRun
+from tests.simulation.tcp import Line
+
+pytestmark = pytest.mark.costly
+
+
+class PatientPlan(LivenessPlan):
+    bound_s = 90
+
+
+class NarrowRun(LivenessRun):
+    """The links of the leader, or all links, become narrow. Then a client of it writes 900 kB."""
+
+    def __init__(self, sites, quorums, distance, mbit, *, are_all_narrow, seed=0):
+        fields = attrs.asdict(draw_liveness_plan(seed), recurse=False)
+        fields |= {"sites": sites, "voters": len(sites), "quorums": quorums, "distance": distance}
+        fields |= {"fault": Fault.SLOW_LINKS, "loss": 0.0, "leader_sites": ""}
+        super().__init__(PatientPlan(**fields))
+        self._mbit = mbit
+        self._are_all_narrow = are_all_narrow
+        self.led_s = math.inf
+        """For how long the leader has stayed in office."""
+        self.write_s = 0.0
+
+    async def _inject(self, nursery):
+        world = self.world
+        leader = world.leader
+        self._narrow(world.machines[leader])
+        program = type(world.programs[0])(world, "large", world.machines[leader].site, [leader])
+        async with program.connect() as zk:
+            began = trio.current_time()
+            nursery.start_soon(self._time_office, world.hosts[leader].life.node, began)
+            await zk.put("/large", bytes(LARGE_BYTES), idempotent=True)
+            self.write_s = trio.current_time() - began
+
+    async def _time_office(self, node, began):
+        epoch = node.epoch
+        while node.epoch == epoch and node.established:  # noqa: ASYNC110 - no event tells of it
+            await trio.sleep(0.1)
+        self.led_s = trio.current_time() - began
+
+    def _narrow(self, leader):
+        replicas = self.world.machines.values()
+        for sock in self.world.tcp.sockets.values():
+            ends = sock.machine, sock.other.machine
+            if all(end in replicas for end in ends) and (self._are_all_narrow or leader in ends):
+                sock._sender._line = Line(sock._sender._line.delay_us, self._mbit)
+
+
+LAYOUTS = [
+    ("ABC", "majority", "zones"),
+    ("AABBC", "majority", "regions"),
+    ("AABBC", ANY_TWO_SITES, "regions"),
+]
+IDS = ["three", "five", "any two sites"]
+
+
+@pytest.mark.parametrize(("layout", "mbit"), [*zip(LAYOUTS, (0.25, 1, 0.5), strict=True)], ids=IDS)
+def test_a_leader_whose_links_alone_trickle_hands_over(layout, mbit):
+    run = NarrowRun(*layout, mbit, are_all_narrow=False)
+    run.to_the_end()
+    assert run.led_s < 8
+    assert run.world.counts["hand-over"] == 1
+
+
+@pytest.mark.parametrize(("layout", "mbit"), [*zip(LAYOUTS, (0.25, 0.5, 1), strict=True)], ids=IDS)
+def test_a_leader_stays_if_all_links_trickle_and_sends_the_write_once(layout, mbit):
+    run = NarrowRun(*layout, mbit, are_all_narrow=True)
+    run.to_the_end()
+    assert run.led_s == math.inf
+    assert run.write_s < 1.2 * 8 * LARGE_BYTES / (mbit * 1e6)
