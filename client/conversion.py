@@ -28,7 +28,7 @@ from coord.client._inputs.field_types import is_model as is_model
 from coord.client._inputs.field_types import is_record as is_record
 from coord.client._inputs.formats import from_json, from_toml, to_json, to_toml
 from coord.client._inputs.local_values import NO_ORIGIN, Origin, Trials, WouldPublish, publishable
-from coord.client._inputs.settings_sources import holds_settings
+from coord.client._inputs.settings_sources import are_settings_in_use, holds_settings
 from coord.client._inputs.unknown_keys import settle_omissible_items, validated
 from coord.client._inputs.yaml_format import NoYaml, from_yaml, to_yaml
 from coord.client._inputs.yaml_typing import Misread
@@ -471,7 +471,7 @@ def _encoded(codec: Codec, value: object, cls: Any, origin: Origin) -> bytes:
 
 def _has_local_values(value: object) -> bool:
     """Whether an object may hold values from this process's environment."""
-    return "pydantic" in sys.modules and holds_settings(value)
+    return are_settings_in_use() and holds_settings(value)
 
 
 def _shown(value: object) -> str:

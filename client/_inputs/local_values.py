@@ -292,7 +292,8 @@ def _child(value: Any, step: Any, raw: Any) -> Any:
 
 def _at(raw: Any, location: Location) -> Any:
     for step in location:
-        if not (step in raw if isinstance(raw, dict) else step in steps_of(raw)):
+        steps = range(len(raw)) if isinstance(raw, list | tuple) else raw
+        if not isinstance(steps, dict | range) or step not in steps:
             return _ABSENT
         raw = raw[step]
     return raw

@@ -5,7 +5,7 @@ also puts the names of union members into a location. Those steps are skipped.
 """
 
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -50,7 +50,7 @@ def child_at(value: Any, step: Any, raw: Any = None) -> Any:
     if isinstance(value, Mapping):
         return _item_at(value, step, raw)
     if isinstance(value, _COLLECTIONS) and isinstance(step, int):
-        return list(value)[step]
+        return (value if isinstance(value, Sequence) else list(value))[step]
     if (name := field_name(value, step)) is not None:
         return getattr(value, name)
     if has_fields(type(value)) and step in declared_fields(type(value)):
@@ -92,21 +92,26 @@ def matched_parts(
 
 
 def objects_within(value: Any) -> Iterator[Any]:
-    """Yield an object and all that it holds in its fields and containers, at any depth."""
-    yield value
-    parts: Any = ()
+    """Yield an object and all that it holds in its fields and containers, each once."""
+    seen = {id(value): value}
+    waiting = [value]
+    while waiting:
+        yield (found := waiting.pop())
+        parts = {id(each): each for each in _parts_of(found) if id(each) not in seen}
+        seen |= parts
+        waiting += parts.values()
+
+
+def _parts_of(value: Any) -> Iterable[Any]:
     if isinstance(value, str | int | float):
-        return
+        return ()
     if is_model(type(value)):
-        parts = (each for _name, each in value)
-    elif isinstance(value, Mapping):
-        parts = value.values()
-    elif isinstance(value, _COLLECTIONS):
-        parts = value
-    elif has_fields(type(value)):
-        parts = (getattr(value, name, None) for name in _attribute_names(type(value)))
-    for each in parts:
-        yield from objects_within(each)
+        return [*vars(value).values(), *(value.model_extra or {}).values()]
+    if isinstance(value, Mapping):
+        return value.values()
+    if isinstance(value, _COLLECTIONS):
+        return value
+    return [getattr(value, name, None) for name in _attribute_names(type(value))]
 
 
 def _attribute_names(cls: Any) -> list[str]:

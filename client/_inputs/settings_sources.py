@@ -22,6 +22,12 @@ def is_settings(cls: Any) -> bool:
     return is_model(cls) and any(base.__name__ == "BaseSettings" for base in cls.__mro__)
 
 
+def are_settings_in_use() -> bool:
+    """Whether this program has imported a `BaseSettings`. Other programs need no checks."""
+    base = getattr(sys.modules.get("pydantic"), "BaseModel", None)
+    return base is not None and any(e.__name__ == "BaseSettings" for e in base.__subclasses__())
+
+
 def holds_settings(value: Any) -> bool:
     """Whether an object is a `BaseSettings`, or has one at any depth."""
     return any(is_settings(type(each)) for each in objects_within(value))
@@ -60,7 +66,7 @@ def merged_input(cls: Any, given: dict[str, Any]) -> dict[str, Any]:
 
 def without_local_words(problems: Sequence[str], cls: Any) -> list[str]:
     """Return validation errors without the words of local values, which a validator may quote."""
-    if "pydantic" not in sys.modules:
+    if not are_settings_in_use():
         return list(problems)
     secret: set[str] = set()
     for kind in filter(is_settings, types_within(cls)):

@@ -29,10 +29,10 @@ from types import NoneType
 from typing import Annotated, Any, get_args, get_origin
 
 from coord.client._inputs.field_types import (
-    Preprocessed,
     alternatives,
     declared_fields,
     has_fields,
+    is_mapping,
     is_model,
     part_types,
     typed_parts,
@@ -45,7 +45,7 @@ from coord.client._inputs.locations import (
     steps_of,
     unwrapped,
 )
-from coord.client._inputs.settings_sources import is_settings, merged_input, source_options
+from coord.client._inputs.settings_sources import merged_input, source_options
 
 Validate = Callable[[Any, Any, dict[str, Any]], Any]
 """Builds a model from the data, its class and the options for pydantic."""
@@ -139,9 +139,10 @@ def _without_source_options(raw: Any, cls: Any, *, is_lenient: bool) -> Any:
     raw = deepcopy(raw)
     key_errors = []
     for location, part, kinds in typed_parts(raw, [cls]):
-        owners = list(filter(is_settings, kinds))
-        # A validator may pass data without a declared type on to a BaseSettings.
-        if isinstance(part, dict) and (owners or not kinds or kinds == [Preprocessed]):
+        owners = list(filter(has_fields, kinds))
+        # A validator may pass the data of another class, or of none, on to a BaseSettings.
+        takes_any_key = Any in kinds or any(map(is_mapping, kinds))
+        if isinstance(part, dict) and (owners or not takes_any_key):
             for key in sorted(source_options(cls).intersection(part)):
                 value = part.pop(key)
                 if not is_lenient and all(_extra_setting(e) in (None, "forbid") for e in owners):
@@ -241,6 +242,7 @@ def settle_omissible_items(
             if len(declared) != 1 or (item := _omissible_model(declared[0])) is None:
                 continue
             if is_lenient:
+                part[step] = _without_source_options(part[step], item, is_lenient=True)
                 _drop_rejected_keys(validate, part[step], item, {})
             is_invalid = part[step] is not None and not is_valid(part[step], item)
             if is_invalid and not is_lenient and _extra_setting(cls) != "allow":

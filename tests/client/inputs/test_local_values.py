@@ -2,7 +2,7 @@
 
 import json
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import date
 from typing import Any
 
@@ -246,6 +246,19 @@ async def test_settings_inside_another_class_keep_their_local_values_too(zk, cls
     await typed.update(lambda _: hold(Shop(checkout=True)))
     assert SECRET not in str(await stored(zk))
     assert (await typed.get()).value == hold(Shop(checkout=True))
+
+
+async def test_the_search_for_settings_ends_in_an_object_that_refers_to_itself(zk):
+    @dataclass
+    class Node:
+        rate: int
+        root: Any = field(init=False, default=None)
+
+        def __post_init__(self):
+            self.root = self
+
+    await zk.put("/shop", b'{"rate": 1}')
+    assert (await zk.typed("/shop", Node).get()).value.rate == 1
 
 
 def test_settings_that_a_serializer_has_moved_are_refused():

@@ -221,3 +221,21 @@ def test_a_dict_whose_keys_validation_respells_keeps_the_rules_of_its_values(kin
     assert [each.labels.n for each in shop.backends.values()] == [1]
     with pytest.raises(client.BadData, match="new"):
         structured(client.JSON, {"backends": {key: {"labels": {"n": 1}, "new": 1}}}, cls)
+
+
+def test_a_published_option_is_not_obeyed_behind_a_validator_or_on_error_omit():
+    class Shop(BaseSettings):
+        rate: int = 1
+
+    class Flat(pydantic.BaseModel):
+        shop: Shop
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def nested(cls, raw):
+            return {"shop": raw}
+
+    order = {"_cli_parse_args": ["--help"]}  # it would end the program
+    assert structured(client.JSON, order, Flat, ignore_unknown=True).shop.rate == 1
+    cls = pydantic.RootModel[list[pydantic.OnErrorOmit[Shop]]]
+    assert structured(client.JSON, [order], cls, ignore_unknown=True).root == [Shop()]
