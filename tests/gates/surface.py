@@ -1,8 +1,8 @@
 """Lists the public surface of the coord that is installed, one line for each part of it.
 
-A release adds its lines to released.txt, which test_released.py holds against every later version:
+A release adds what is new to released.txt, which test_released.py holds against later versions:
 
-    PYTHONPATH=.build .venv/bin/python -m tests.gates.surface >> tests/gates/released.txt
+    .venv/bin/python -m tests.gates.surface
 """
 
 import enum
@@ -10,10 +10,12 @@ import inspect
 import pkgutil
 import re
 from importlib import import_module
+from pathlib import Path
 
 import attrs
 import click
 
+LISTED = Path(__file__).with_name("released.txt")
 EXPORTING = (
     "coord.client",
     "coord.client.testing",
@@ -126,6 +128,47 @@ def metrics():
         yield "metric", "prometheus", name
     for name, _value in import_module("coord.status.four_letter_words").figures(status):
         yield "metric", "mntr", re.sub(r"\d+", "N", name)
+    for name in import_module("coord.gateway.metrics").METRICS:
+        yield "metric", "gateway", name
+
+
+def gateway_routes():
+    """Yield `route gateway:/v1/locks/{path} PUT PUT?ttl...`: the methods and their parameters."""
+    for route, operations in import_module("coord.gateway.operations").ROUTES.items():
+        for method, operation in operations.items():
+            for word in (method, *(f"{method}?{name}" for name in operation.query)):
+                yield "route", f"gateway:{route}", word
+    for route in import_module("coord.gateway.application").PAGES:
+        yield "route", f"gateway:{route}", "GET"
+
+
+def admin_routes():
+    """Yield `route admin:GET /health...` and `route admin:POST ...`: a replica's admin port."""
+    pages = import_module("coord.status.admin_pages")
+    ensemble = import_module("tests.replica.ensemble").ServedEnsemble.led(3)
+    status = import_module("coord.status.status").Status(ensemble[ensemble.leader].replica)
+    for path in ("/", "/commands", "/metrics", "/health", "/ready"):
+        if pages.page(path, status).status == 200:
+            yield "route", "admin:GET", path
+    for name in pages.COMMANDS:
+        yield "route", "admin:GET", f"/commands/{name}"
+    console = import_module("tests.console.visitors").console(ensemble, ensemble.leader)
+    for place in ("", *console._answers):
+        yield "route", "admin:GET", f"/console{place}"
+    edits = import_module("coord.driver.admin.console_edits").ConsoleEdits(console, print, None)
+    for path in edits._actions:
+        yield "route", "admin:POST", path
+
+
+def beyond_python():
+    """Return all parts that are no Python names."""
+    return [*commands(), *shell_commands(), *metrics(), *gateway_routes(), *admin_routes()]
+
+
+def released():
+    """Return the parts that released.txt lists."""
+    rows = [line.split() for line in LISTED.read_text().splitlines()]
+    return [(kind, place, word) for kind, place, *words in rows for word in words]
 
 
 def lines(parts):
@@ -137,4 +180,8 @@ def lines(parts):
 
 
 if __name__ == "__main__":
-    print(*lines([*names(), *commands(), *shell_commands(), *metrics()]), sep="\n")
+    known = set(released())
+    new = lines(each for each in (*names(), *beyond_python()) if each not in known)
+    with LISTED.open("a") as file:
+        file.writelines(f"{line}\n" for line in new)
+    print(f"{len(new)} lines were added to {LISTED.name}")

@@ -1,12 +1,11 @@
 """A program, script, file or dashboard that was written for a release works with this version.
 
-released.txt lists the public names of the releases f6cb2d55, a1749474, 06a257f5 and 9e05330f. Of
-the first release, f347bc7, it lists the features that f6cb2d55 kept. surface.py generates such
-lists. Configuration keys appear as the parameters of `Config` and `ReplicaConfig`.
+released.txt lists the public names of each release in `tests.ensemble.upgrade.RELEASES`. Of the
+first release, f347bc7, it lists the features that the second kept. surface.py adds a release to the
+list. Configuration keys appear as the parameters of `Config` and `ReplicaConfig`.
 """
 
 from importlib import import_module
-from pathlib import Path
 
 import pytest
 
@@ -14,12 +13,7 @@ from tests.gates import surface
 
 pytestmark = pytest.mark.short
 
-RELEASED = [
-    (kind, place, word)
-    for line in Path(__file__).with_name("released.txt").read_text().splitlines()
-    for kind, place, *words in [line.split()]
-    for word in words
-]
+RELEASED = surface.released()
 
 
 def split(words):
@@ -85,6 +79,7 @@ def test_each_released_name_is_where_it_was_and_takes_the_same_arguments():
     assert [each for each in breaks if each] == []
 
 
-def test_each_released_command_option_and_metric_is_there():
-    present = {*surface.commands(), *surface.shell_commands(), *surface.metrics()}
+def test_each_released_command_option_metric_and_route_is_there():
+    assert ("route", "gateway:/v1/locks/{path}", "PUT?ttl") in RELEASED
+    present = set(surface.beyond_python())
     assert [each for each in RELEASED if each[0] != "python" and each not in present] == []
