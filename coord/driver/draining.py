@@ -18,11 +18,16 @@ Rules:
    that asks to resume its session is turned away once, so that it tries the others. If it comes
    again, it is served until the process ends. A client that returns over RETURN_MS after its turn
    is served at once: it has tried the others, or it pauses too long to be turned away.
+7. If most clients of a group of rule 2 come back instead of moving, the rest of that group stay
+   until the process ends. Their reconnects would help nobody, and could overload this replica. A
+   group's turns are interleaved, so that its first clients are a fair sample.
 """
 
 from collections import deque
+from itertools import groupby
 from typing import Final
 
+from coord.operations.machine import StateMachine
 from coord.replica.clients.connections import Connection
 from coord.replica.replica import Replica
 from coord.state.rows import number_key
@@ -39,6 +44,9 @@ GAP_MS_MAX: Final = 5
 """The longest pause between closing two connections, so that few clients drain quickly."""
 RETURN_MS: Final = 500
 """Java's client pauses for 1 to 2 s before it dials the same server again."""
+SAMPLE_CLIENTS: Final = 50
+"""Rule 7 is checked each time that this many more clients have come back."""
+STRIDE: Final = 31
 
 
 def should_drain(replica: Replica) -> bool:
@@ -60,6 +68,28 @@ def others_can_serve(replica: Replica) -> bool:
     return can_be_led and system.is_replication_quorum(staying)
 
 
+class _Group:
+    """Connections that are closed one after the other, and what became of their clients."""
+
+    def __init__(self, connections: list[Connection]) -> None:
+        self.waiting = deque(each for at in range(STRIDE) for each in connections[at::STRIDE])
+        self.attachments: dict[int, int] = {}
+        """By session: the number of the connection that had its turn."""
+        self._returned = 0
+
+    def note_return(self, session_id: int, machine: StateMachine) -> None:
+        """Note that a client resumes its session at this replica, and apply rule 7."""
+        if self.attachments.pop(session_id, None) is None:
+            return
+        self._returned += 1
+        if self._returned % SAMPLE_CLIENTS == 0 and self._returned > self._moved(machine):
+            self.waiting.clear()
+
+    def _moved(self, machine: StateMachine) -> int:
+        sessions = ((machine.session(each), old) for each, old in self.attachments.items())
+        return sum(session is None or session.attachment != old for session, old in sessions)
+
+
 class Drain:
     """The connections that a stopping replica has yet to close. The caller passes the time."""
 
@@ -67,9 +97,9 @@ class Drain:
         """Begin the drain. From now on it also decides who may resume a session here."""
         self._replica = replica
         store = replica.machine.store
-        self._waiting = deque(
-            sorted(replica.clients.connections, key=lambda each: _drain_order(each, store))
-        )
+        order = {each: _drain_order(each, store) for each in replica.clients.connections}
+        groups = groupby(sorted(order, key=order.__getitem__), key=lambda each: order[each][:2])
+        self._groups = [_Group(list(connections)) for _, connections in groups]
         self._closing: dict[Connection, int] = {}
         """The connections that only await their last replies, each with the time to abort it."""
         self._turn_ms = float(now_ms)
@@ -81,15 +111,19 @@ class Drain:
 
     def turns_away(self, session_id: int) -> bool:
         """Whether a client that asks for this session must try other replicas first (rule 6)."""
-        admitted_from_ms = self._admitted_from_ms.get(session_id)
-        if not session_id or (admitted_from_ms is not None and self._now_ms >= admitted_from_ms):
+        if not session_id:
             return False
-        self._admitted_from_ms[session_id] = self._now_ms
-        return True
+        admitted_from_ms = self._admitted_from_ms.get(session_id)
+        if admitted_from_ms is None or self._now_ms < admitted_from_ms:
+            self._admitted_from_ms[session_id] = self._now_ms
+            return True
+        for group in self._groups:
+            group.note_return(session_id, self._replica.machine)
+        return False
 
     def is_over(self, now_ms: int) -> bool:
         """Whether all connections are closed, or waiting longer would not help their clients."""
-        has_clients = bool(self._waiting or self._closing)
+        has_clients = bool(self._closing) or any(group.waiting for group in self._groups)
         return not has_clients or now_ms >= self._deadline_ms or not others_can_serve(self._replica)
 
     def step(self, now_ms: int) -> None:
@@ -112,17 +146,22 @@ class Drain:
 
     def _take_turns(self, now_ms: int) -> None:
         """Stop reading from the clients that are due; spread the rest over the remaining time."""
-        while self._waiting and self._turn_ms <= now_ms:
-            left_ms = self._deadline_ms - REPLIES_MS - self._turn_ms
-            gap_ms = min(GAP_MS_MAX, left_ms / len(self._waiting))
-            connection = self._waiting.popleft()
-            if not connection.closed:
-                connection.stop()
-                self._replica.clients.back_pressure.check(connection)
-                connection.wake()
-                self._closing[connection] = now_ms + REPLIES_MS
-                self._admitted_from_ms[connection.session_id] = now_ms + RETURN_MS
-                self._turn_ms += gap_ms
+        for group in self._groups:
+            while group.waiting and self._turn_ms <= now_ms:
+                left_ms = self._deadline_ms - REPLIES_MS - self._turn_ms
+                gap_ms = min(GAP_MS_MAX, left_ms / sum(len(each.waiting) for each in self._groups))
+                connection = group.waiting.popleft()
+                if not connection.closed:
+                    group.attachments[connection.session_id] = connection.attachment
+                    self._begin_to_close(connection, now_ms)
+                    self._turn_ms += gap_ms
+
+    def _begin_to_close(self, connection: Connection, now_ms: int) -> None:
+        connection.stop()
+        self._replica.clients.back_pressure.check(connection)
+        connection.wake()
+        self._closing[connection] = now_ms + REPLIES_MS
+        self._admitted_from_ms[connection.session_id] = now_ms + RETURN_MS
 
 
 def _drain_order(connection: Connection, store: Store) -> tuple[bool, bool, int]:

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 import trio
 
-from coord.driver.draining import CLIENTS_MIN, REPLIES_MS, RETURN_MS, Drain
+from coord.driver.draining import CLIENTS_MIN, REPLIES_MS, RETURN_MS, SAMPLE_CLIENTS, Drain
 from coord.driver.lifecycle import prepare_stop
 from coord.state.genesis import STOPPING_LEVEL
 from coord.status.admin_pages import page
@@ -114,6 +114,30 @@ def test_a_client_that_comes_back_during_the_drain_is_turned_away_once_at_most(a
     drain.step(4000)
     assert [attempt.is_cut for attempt in attempts] == [True] * refusals + [False]
     assert attempts[-1].welcome().session_id == first.session.session_id
+
+
+@pytest.mark.parametrize("moves_share", [0, 0.6])
+def test_the_drain_spares_a_group_only_if_most_of_its_clients_come_back(moves_share):
+    """The oldest clients are those that come back, so the drain must not judge by them."""
+    ensemble = led()
+    own, other = ensemble.followers
+    stop = Stop(ensemble, own, 4 * SAMPLE_CLIENTS)
+    *plain, owner = stop.clients
+    owner.create("/lock", flags=CreateFlag.EPHEMERAL)
+    ensemble.run(100)
+    stranded = set(plain[: round(len(plain) * (1 - moves_share))])
+    drain = Drain(stop.replica, now_ms := 0)
+    while not drain.is_over(now_ms):
+        drain.step(now_ms := now_ms + STEP_MS)
+        for client in [each for each in stop.clients if each.is_cut and not each.connection.closed]:
+            stop.replica.clients.closed(client.connection)
+            for number in [own, own] if client in stranded else [other]:
+                again = WakingClient(ensemble[number])
+                again.connect(client.session.session_id, client.session.password)
+        ensemble.run(STEP_MS)
+    drained = sum(client.is_cut for client in plain)
+    assert drained == pytest.approx(len(plain) if moves_share else SAMPLE_CLIENTS, abs=2)
+    assert owner.is_cut
 
 
 def test_a_draining_replica_serves_new_clients_but_turns_those_of_other_replicas_away():
