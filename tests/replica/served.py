@@ -53,9 +53,13 @@ class ServedClient:
         self.session = ConnectResponse(0, 0, 0, b"")
         self.last_xid = 0
         self.unread = 0
+        self.tcp_bytes = self.tcp_packets = 0
 
     def unread_bytes(self) -> int:
         return self.unread
+
+    def traffic(self) -> tuple[int, int]:
+        return self.tcp_bytes, self.tcp_packets
 
     def connect(
         self,

@@ -7,7 +7,7 @@ from array import array
 from coord.driver.net.buffers import send_buffer_of
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import READ, WRITE
-from coord.driver.net.sockets import ends_at_server, limit_unsent
+from coord.driver.net.sockets import ends_at_server, limit_unsent, probe_host, traffic_of
 from coord.driver.net.tls import Stream, TlsSocket
 from coord.replica.clients.connections import OUTBOX_PAUSE_BYTES, Connection
 from coord.replica.clients.memory_budget import OBJECT_BYTES
@@ -50,6 +50,10 @@ class ClientOutput(Handler):
         fcntl.ioctl(self._socket.fileno(), termios.FIONREAD, count)  # type: ignore[attr-defined,unused-ignore]
         return count[0]
 
+    def traffic(self) -> tuple[int, int]:
+        """Count the bytes that the client's TCP has sent or acknowledged, and its packets."""
+        return traffic_of(self._socket)
+
     def ends(self) -> bytes:
         """Name the ends of the connection; b"" if this system cannot report an orderly close."""
         return ends_at_server(self._socket)
@@ -87,6 +91,8 @@ class ClientOutput(Handler):
             self._count_unsent()
         wanted = (0 if connection.paused else READ) | (0 if empty else WRITE)
         if wanted != self._events:
+            if (wanted ^ self._events) & READ:
+                probe_host(self._socket, is_wanted=connection.paused)
             self._events = wanted
             self._poller.change(self._socket.fileno(), wanted)
 

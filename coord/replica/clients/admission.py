@@ -245,11 +245,7 @@ class Admission:
             self._lost_ms = now_ms
         elif now_ms - self._lost_ms > self._read_only_after_ms:
             self._begin_read_only(state, connections)
-        for connection in list(self.readers):
-            if connection.is_heard():
-                connection.keep_alive(now_ms)
-            elif now_ms - connection.heard_ms > connection.timeout_ms:
-                connection.abort()
+        self._close_silent_readers(now_ms)
         for session_id, attachment in self.abandoned.next_to_check():
             if not self._is_abandoned(session_id, attachment, state):
                 self.abandoned.remove(session_id)
@@ -258,6 +254,16 @@ class Admission:
         waiting = self.waiting.copy()
         self.waiting.clear()  # `Clients` has the same list
         return waiting
+
+    def _close_silent_readers(self, now_ms: int) -> None:
+        for connection in list(self.readers):
+            silent_ms = now_ms - connection.heard_ms
+            if silent_ms <= connection.timeout_ms // 2:
+                continue  # spare the system call
+            if connection.is_heard():
+                connection.keep_alive(now_ms)
+            elif silent_ms > connection.timeout_ms:
+                connection.abort()
 
     def suspend(self, now_ms: int) -> None:
         """Turn every client away (rule 6); call it in each tick while the state is not trusted."""

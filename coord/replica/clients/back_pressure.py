@@ -375,10 +375,9 @@ class BackPressure:
         has_room = self._parked_bytes < PARKED_BYTES_MAX
         heard = []
         for connection in list(self.waiting):
-            is_kept_waiting = connection.paused and (
-                connection in self.await_sweep or connection in self.await_disk
-            )
-            if connection.session_id and (connection.is_heard() or is_kept_waiting):
+            if connection.session_id and connection.is_heard(
+                is_kept_waiting=self.keeps(connection)
+            ):
                 heard.append(connection.session_id)
             stuck_ms = connection.stuck_for(passed_ms)
             if stuck_ms > max(connection.timeout_ms, FINISH_MS):

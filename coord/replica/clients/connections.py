@@ -5,6 +5,11 @@ read that follows such a request is queued as raw bytes (its *frame*), and is an
 request, before the connection's next write is applied. Pings are not queued. A request that cannot
 begin yet is *parked* in a second queue: see `back_pressure`.
 
+A client is *heard*, and its session lives on, only when its TCP sends or acknowledges something.
+Output that only the local kernel has taken is no sign of life. Neither is input that has waited in
+the socket while the connection was paused: it counted when it arrived. If the system does not tell
+what TCP does, both count.
+
 Only a connection's own methods change its fields.
 """
 
@@ -90,7 +95,7 @@ class Connection(Outbox):
         self.address = address
         self.protocol = ServerConnection(request_bytes_max)
         self.received_count = self.last_operation = 0
-        self.opened_ms = self.heard_ms = now_ms
+        self._begin_to_hear(now_ms)
         self._have_no_session(identities)
 
         self.queue: deque[InFlightRequest | bytes] = deque()
@@ -114,8 +119,6 @@ class Connection(Outbox):
         """The length of the request for which `LongRequests` has reserved room."""
         self.stops = 0
         """How many reasons to pause this connection there are, beside its own limits."""
-        self.unread_bytes = 0
-        """The socket's backlog at the last tick while it was paused."""
         # A connection ends in steps: `ending`, `close_when_sent`, `cut`, `closed`. Each implies the
         # earlier ones.
         self.ending = False
@@ -123,6 +126,15 @@ class Connection(Outbox):
         self.closed = False
         self.finishing_ms = -1
         """Since when a closing connection has waited for its client to read; -1: it has not."""
+
+    def _begin_to_hear(self, now_ms: int) -> None:
+        self.opened_ms = self.heard_ms = now_ms
+        self.unread_bytes = 0
+        """The socket's backlog at the last tick while it was paused."""
+        self.has_backlog = False
+        """Whether the socket may still hold input from the time of a pause."""
+        self._traffic = 0, 0
+        """The transport's counts when they were last read."""
 
     def _have_no_session(self, identities: tuple[Id, ...]) -> None:
         self.caller = Caller(0, identities, watcher=self, deliver=self.deliver)
@@ -222,12 +234,20 @@ class Connection(Outbox):
         if self.session_id and now_ms - self.heard_ms >= self.timeout_ms:
             self.abort()  # its session may be about to expire (rule 5 of `requests`)
             return []
-        self.heard_ms = now_ms
+        if not self.has_backlog or self._is_input_new():
+            self.heard_ms = now_ms
         events = cast("list[ServerEvent]", self.protocol.receive(data))  # compiles to faster code
         if events and type(last := events[-1]) is bytes:
             self.received_count += len(events)
             self.last_operation = read_i32_be(last, 4)
         return events
+
+    def _is_input_new(self) -> bool:
+        """Whether a read from the socket's backlog comes with a new sign of life."""
+        bytes_before = self._traffic[0]
+        self._traffic = self.transport.traffic()
+        self.has_backlog = self.paused or self.transport.unread_bytes() > 0
+        return not self._traffic[0] or self._traffic[0] > bytes_before
 
     def reset_counts(self) -> tuple[int, int]:
         """Count requests and replies from 0; return the counts so far."""
@@ -306,6 +326,7 @@ class Connection(Outbox):
 
     def pause(self) -> None:
         """Stop reading from the socket."""
+        self.has_backlog = True
         self.paused = True
         self.unread_bytes = 0
 
@@ -421,19 +442,24 @@ class Connection(Outbox):
             self.lease_lost_ms = now_ms
         return now_ms - self.lease_lost_ms > self.timeout_ms * 2 // 3
 
-    def is_heard(self) -> bool:
-        """Whether the client shows signs of life though nothing is read from it.
+    def is_heard(self, *, is_kept_waiting: bool = False) -> bool:
+        """Whether the client has shown a new sign of life, though nothing is read from it.
 
-        A client that reads its replies is alive: some send nothing meanwhile. So is a paused client
-        that keeps sending, or that waits for this replica.
+        A client that takes its replies is alive: some send nothing meanwhile. So is a client that
+        keeps sending. A paused client that waits for this replica may be unable to do either, so
+        any packet of its host counts.
         """
-        if self.has_taken:
-            return True
-        if not self.paused:
-            return False
+        waits = self.paused and (is_kept_waiting or bool(self.queue) or self.stops > 0)
+        bytes_before, packets_before = self._traffic
+        self._traffic = self.transport.traffic()
+        if not self._traffic[0]:
+            return self.has_taken or waits or (self.paused and self._has_sent_more())
+        return self._traffic[0] > bytes_before or (waits and self._traffic[1] != packets_before)
+
+    def _has_sent_more(self) -> bool:
         before = self.unread_bytes
         self.unread_bytes = self.transport.unread_bytes()
-        return bool(self.queue) or self.stops > 0 or self.unread_bytes > before
+        return self.unread_bytes > before
 
     @property
     def over_budget(self) -> bool:

@@ -56,6 +56,13 @@ class Transport(Protocol):
     def unread_bytes(self) -> int:
         """Return the backlog of the socket."""
 
+    def traffic(self) -> tuple[int, int]:
+        """Count the bytes that the client's TCP has sent or acknowledged, and its packets.
+
+        Both are 0 if the system does not tell. While the connection is paused, the driver probes
+        the client's host, so that packets keep arriving while that host lives.
+        """
+
     def ends(self) -> bytes:
         """Name the ends of the connection; b"" if the driver cannot report an orderly close."""
 
@@ -70,6 +77,10 @@ class Nowhere:
     def unread_bytes(self) -> int:
         """Return 0."""
         return 0
+
+    def traffic(self) -> tuple[int, int]:
+        """Return no counts."""
+        return 0, 0
 
     def ends(self) -> bytes:
         """Return no name."""
@@ -146,7 +157,7 @@ class Outbox:
         self.dirty = False
         """Whether the transport was put into `woken` since the last `take_output`."""
         self.has_taken = False
-        """Whether the client has read anything since the last tick."""
+        """Whether the socket has taken any output since the last tick."""
         self.stuck_ms = 0
         """For how long it has read nothing of the waiting output."""
         self.close_when_sent = False

@@ -242,7 +242,7 @@ class Clients:
             return
         if connection.long_bytes or connection.protocol.wanted_bytes > SHORT_BYTES_MAX:
             self.long_requests.received(connection, self.now_ms, has_finished=bool(events))
-        if connection.attachment:
+        if connection.attachment and connection.heard_ms == self.now_ms:
             self.activity.heard.add(connection.session_id)
         for event in events:
             if connection.ending:

@@ -11,7 +11,7 @@ Rules
    that write and with the number of waiting connections, which therefore share one rate.
 3. A pause lasts at most a quarter of the session timeout, because the client's pings may be stuck
    behind its writes. The replies then show the client that the replica lives, and `back_pressure`
-   renews the session of a client that takes them.
+   renews the session of a client whose TCP acknowledges them.
 4. After a change of users, grants or access, each waiting write is checked again.
 """
 

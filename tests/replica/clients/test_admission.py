@@ -320,6 +320,16 @@ def test_a_reader_that_only_takes_its_replies_is_not_silent(served):
     assert not reader.is_cut
 
 
+def test_a_reader_whose_tcp_acknowledges_nothing_is_closed(served):
+    reader = greeted(served)
+    reader.tcp_bytes = 100
+    reader.get("/a")
+    for _ in range(2):
+        reader.connection.sent(0)
+        served.pass_time(reader.session.timeout_ms + 1)
+    assert reader.is_cut
+
+
 def test_clients_wait_as_long_for_a_leader_at_the_second_loss_as_at_the_first():
     served = Served()
     for _ in range(2):

@@ -305,6 +305,53 @@ def test_a_client_whose_writes_wait_for_us_is_not_silent(served, client):
     assert touched_by_tick(served) == set()
 
 
+def test_replies_are_a_sign_of_life_only_once_the_clients_tcp_acknowledges_them(served, client):
+    client.tcp_bytes = 100
+    client.ask([get(xid) for xid in range(COUNT)])
+    touched_by_tick(served)
+    client.take()
+    client.tcp_packets += 1  # the host of a program that hangs still answers
+    assert touched_by_tick(served) == set()
+    client.tcp_bytes += 1
+    assert touched_by_tick(served) == {client.connection.session_id}
+
+
+@pytest.mark.parametrize("cause", ["writes", "stop", "disk", "sweep"])
+def test_a_paused_client_that_waits_for_us_lives_as_long_as_its_host_answers(served, client, cause):
+    pressure, connection = served.clients.back_pressure, client.connection
+    client.take()
+    client.tcp_bytes = 100
+    {
+        "writes": lambda: client.set("/small", b""),
+        "stop": connection.stop,
+        "disk": lambda: pressure.park_for_disk(connection, put(1, b"")),
+        "sweep": lambda: pressure.park_for_sweep(connection, get(1)),
+    }[cause]()
+    pressure.park(connection)
+    connection.pause()
+    touched_by_tick(served)
+    assert touched_by_tick(served) == set()
+    client.tcp_packets += 1
+    assert touched_by_tick(served) == {connection.session_id}
+
+
+@pytest.mark.parametrize(("new_bytes", "is_heard"), [(0, False), (1, True)])
+def test_requests_that_waited_in_the_socket_count_only_when_they_arrive(
+    served, client, new_bytes, is_heard
+):
+    connection = client.connection
+    client.tcp_bytes = client.unread = 5000
+    served.clients.back_pressure.park(connection)
+    connection.pause()
+    assert touched_by_tick(served) == {connection.session_id}
+    served.clients.go_on()
+    for _ in range(2):
+        assert touched_by_tick(served) == set()
+        client.tcp_bytes += new_bytes
+        client.send(OpCode.PING, xid=-2)
+        assert (connection.session_id in served.clients.activity.heard) == is_heard
+
+
 def test_a_client_with_very_many_events_to_take_is_not_read_from(client):
     while client.connection.outbox_bytes <= connections.OUTBOX_STOP_BYTES:
         client.connection.deliver(1, b"/" + b"n" * LARGE, 1)

@@ -35,6 +35,7 @@ MAY_DIFFER = {
     "LongRequests.<bool>": "it alternates",
     "longest_write": "it is set anew when a write joins an empty queue",
     "unread_bytes": "it is set anew when a pause begins",
+    "has_backlog": "the next read resets it",
     "stuck_ms": "the next tick resets it, because the client has read since",
 }
 MAY_GROW = {"machine": "the tree", "transport": "the test's client"}

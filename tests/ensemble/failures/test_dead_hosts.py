@@ -1,0 +1,17 @@
+"""Only what a client's TCP sends or acknowledges keeps its session alive."""
+
+import shutil
+import sys
+
+import pytest
+
+from tests.ensemble.failures.test_networks import ALONE
+from tests.support.commands import run
+
+
+def test_a_host_whose_writes_are_slowed_keeps_its_locks_until_it_dies(tmp_path):
+    veth = "ip", "link", "add", "type", "veth"
+    if not (shutil.which("ip") and shutil.which("unshare")) or run(*ALONE, *veth).returncode:
+        pytest.skip("no network namespace can be made")
+    done = run(*ALONE, sys.executable, "-m", "tests.ensemble.dead_hosts", tmp_path)
+    assert done.returncode == 0, done.stdout + done.stderr
