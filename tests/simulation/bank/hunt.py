@@ -19,6 +19,7 @@ from tests.simulation.bank import (
     changes,
     client,
     disks,
+    liveness,
     quorums,
     replicas,
     reservations,
@@ -26,6 +27,8 @@ from tests.simulation.bank import (
 )
 from tests.simulation.invariants import Violation
 from tests.simulation.library import PROGRAMS, LibraryRun
+from tests.simulation.liveness.plan import Fault, LivenessPlan
+from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.plan import SMALL, TINY, Plan, access_only_plan, draw_plan
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
@@ -44,7 +47,8 @@ BANK = sum(map(_bugs_of, (quorums, changes, disks, replicas, access, storage, cl
 OF_LIBRARY_RUNS = (*_bugs_of(storage), *_bugs_of(client), access.a_removal_passes_a_lock_on_at_once)
 OF_ACCESS = _bugs_of(access)
 OF_RESERVATIONS = _bugs_of(reservations)
-BANK += OF_RESERVATIONS
+OF_LIVENESS = _bugs_of(liveness)
+BANK += OF_RESERVATIONS + OF_LIVENESS
 OF_LIBRARY_RUNS += OF_RESERVATIONS
 
 OF_SWEEPS = (
@@ -102,6 +106,10 @@ def _loses_power_after_a_snapshot(plan: Plan) -> bool:
     return is_trimmed and plan.voters > 2 and plan.faults.cut_in_flush > 0.01
 
 
+def _has(fault: Fault) -> Callable[[LivenessPlan], bool]:
+    return lambda plan: plan.fault is fault
+
+
 NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     quorums.reads_confirmed_by_a_majority: _one_who_is_cut_off_elects_itself,
     quorums.epochs_that_nobody_owns: _election_quorums_may_miss_each_other,
@@ -136,6 +144,10 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     client.a_restarted_replica_claims_all_changes: _runs(programs.Tailing),
     client.a_write_whose_reply_is_lost_is_repeated: _runs(programs.Adding),
     client.a_put_whose_reply_is_lost_counts_as_done: _runs(programs.Queueing),
+    liveness.heartbeats_wait_behind_a_large_entry: _has(Fault.LARGE_WRITES),
+    liveness.near_replicas_that_refuse_win_each_race: _has(Fault.SITES_CUT),
+    liveness.a_replica_without_a_leader_keeps_its_clients: _has(Fault.SITES_CUT),
+    liveness.a_drain_shuts_holders_out_first: _has(Fault.ONE_SERVER),
 }
 """What a seed must bring along for a bug to show, or to show often; other seeds are passed over."""
 
@@ -154,6 +166,8 @@ class Catch:
 
 
 def _run_of(bug: Bug) -> type[Run]:
+    if bug in OF_LIVENESS:
+        return LivenessRun
     if bug in OF_RESERVATIONS:
         return ReservingRun
     return LibraryRun if bug in OF_LIBRARY_RUNS else Run
@@ -162,10 +176,13 @@ def _run_of(bug: Bug) -> type[Run]:
 def _plan_of(seed: int, bug: Bug) -> Plan:
     """Return the simulation plan with which to search for a bug.
 
-    A bug of `Rounds` meets the seed's ordinary plan. The others need no waits for the disk.
+    A bug of `Rounds` or of liveness meets the seed's ordinary plan. The others need no waits for
+    the disk.
     """
     if bug is disks.writes_are_reported_durable_while_in_flight:
         return draw_plan(seed)
+    if bug in OF_LIVENESS:
+        return LivenessRun.draw_plan(seed)
     plan = _focused_plan(seed, bug)
     return attrs.evolve(
         plan, flushes_inline=False, memtable_bytes_max=0, checkpoints_in_slices=False

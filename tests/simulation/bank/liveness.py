@@ -1,0 +1,29 @@
+"""Bugs that harm no safety: they cost a healthy program its lock, or keep it waiting."""
+
+import pytest
+
+from coord.client._network.server_choice import ServerList
+from coord.consensus.node import Node
+from coord.driver import draining
+from coord.replica.clients.leaderless import Leaderless
+from coord.replica.peers import links
+
+
+def heartbeats_wait_behind_a_large_entry(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(links, "BULK", frozenset())
+    patch.setattr(Node, "await_message", lambda _node, _sender: None)
+
+
+def near_replicas_that_refuse_win_each_race(patch: pytest.MonkeyPatch) -> None:
+    kept = ServerList.reach
+    patch.setattr(ServerList, "reach", lambda servers, _dials=None: kept(servers))
+
+
+def a_replica_without_a_leader_keeps_its_clients(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Leaderless, "tick", lambda _leaderless, _now_ms: None)
+
+
+def a_drain_shuts_holders_out_first(patch: pytest.MonkeyPatch) -> None:
+    kept = draining._drain_order
+    patch.setattr(draining, "_drain_order", lambda one, store: not kept(one, store)[0])
+    patch.setattr(draining.Drain, "turns_away", lambda _drain, _session_id: True)
