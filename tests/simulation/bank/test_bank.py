@@ -2,7 +2,16 @@
 
 import pytest
 
-from tests.simulation.bank import access, changes, client, disks, quorums, replicas, storage
+from tests.simulation.bank import (
+    access,
+    changes,
+    client,
+    disks,
+    liveness,
+    quorums,
+    replicas,
+    storage,
+)
 from tests.simulation.bank.hunt import BANK, OF_LIBRARY_RUNS, hunt
 from tests.simulation.device import needs_device
 
@@ -49,6 +58,8 @@ FIRST_SEED = {
     access.a_removal_ends_sessions_at_once: 6,
     access.a_removal_passes_a_lock_on_at_once: 30,
     storage.a_received_tree_is_named_before_its_flush: 883,
+    liveness.near_replicas_that_refuse_win_each_race: 29,
+    liveness.a_drain_shuts_holders_out_first: 16,
     client.an_export_leaves_the_lifeline_armed: 138,
     client.a_guard_guards_nothing: 140,
     client.a_put_whose_reply_is_lost_counts_as_done: 184,
