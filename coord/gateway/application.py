@@ -4,9 +4,10 @@ import asyncio
 import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Collection
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from time import monotonic
 from typing import Final
+from weakref import WeakValueDictionary
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
@@ -23,12 +24,13 @@ from coord.gateway.browsers import reject_browsers
 from coord.gateway.certificate import Certificate
 from coord.gateway.connections import Connection, Server
 from coord.gateway.limits import BODY_BYTES_MAX, SMALL_BYTES, FairQuota, Limits
-from coord.gateway.logins import Login, Logins, interrupt
+from coord.gateway.logins import Login, Logins
 from coord.gateway.logs import Exchange, log_access, log_bug
 from coord.gateway.metrics import CONTENT_TYPE, Metrics
-from coord.gateway.operations import ROUTES, Operation, description
+from coord.gateway.operations import HEALTH, LOCKS, ROUTES, Operation, description
 from coord.gateway.parameters import Call, credential_in, path_in, query_in, tags_in
 from coord.gateway.problems import Problem, code_of, refusal, respond
+from coord.gateway.takes import Takes, interrupt
 from coord.gateway.topics import Topics
 from coord.host.clock import boottime
 
@@ -60,6 +62,10 @@ class Gateway:
         self._requests = FairQuota(limits.connections * 3 // 4, "open requests of this login")
         self._memory = FairQuota(limits.memory_bytes, "large values are on their way")
         self._topics = Topics(limits)
+        self._takes: WeakValueDictionary[tuple[str, str], Takes] = WeakValueDictionary()
+        """By the lock's path and the holder ID."""
+        self._is_login_required = False
+        """Whether the servers have refused an anonymous health check because of `require_auth`."""
         self._readers: Counter[Response] = Counter()
         """How many requests are sending each large response. A shared response is charged to the
         memory limit only once."""
@@ -125,6 +131,7 @@ class Gateway:
         route = _route_of(request, exchange)
         with ExitStack() as held:
             try:
+                request.state.takes = self._takes_of(request, route)
                 body = await self._body(request, caller, held)
                 caller.cancel_timeout()
                 response = await self._answer(request, route, body, exchange, held)
@@ -151,6 +158,15 @@ class Gateway:
                 caller.expect_body()
             await _send(response, caller, send)
             caller.note_answered()
+
+    def _takes_of(self, request: Request, route: str) -> Takes | None:
+        """Return the takes that a request joins or ends. A take counts before its body is read."""
+        if route == LOCKS and request.method in ("PUT", "DELETE"):
+            with suppress(Problem):  # raised again once the body is read
+                _operation, call = _parsed(request, route, b"", 0.0)
+                if not call.token:
+                    return self._takes.setdefault((call.path, call.holder), Takes())
+        return None
 
     def _record(self, exchange: Exchange, response: Response | None) -> None:
         """Count and log a finished request. `response` is None if the caller disconnected."""
@@ -209,33 +225,54 @@ class Gateway:
             _method_among({"GET"}, request)
             return self._metrics_page(caller.server) if route == METRICS else self._description
         operation, call = _parsed(request, route, body, exchange.arrived)
+        call.takes = request.state.takes
         exchange.may_wait = bool(call.wait)
         if self._is_stopping:
             raise Problem("unavailable", "the gateway is stopping: retry, or use another")
         credential = credential_in(request.headers.getlist("authorization"))
+        if route == HEALTH and not credential:
+            return await self._check_health(operation, call, caller)
         login = self._logins.get(credential, caller.address)
-        try:
-            response = await self._perform(operation, call, login, caller)
-        except Exception as error:
-            cause: Exception = error
-            if isinstance(login.error, SessionClosedRequireSaslAuth) and not call.may_have_written:
-                cause = login.error
-            if credential and isinstance(cause, NoAuth | SessionClosedRequireSaslAuth):
-                # An unknown user name shows up as a denied request, so log it as a failed login.
-                self._logins.without_rights.note(caller.address)
-            if problem := refusal(cause, has_login=bool(credential)):
-                raise problem from None
-            if isinstance(error, TimeoutError | ClientClosed | ZooKeeperError):
-                raise self._failure(error, call, login) from None
-            raise
-        # Skip the health check, the only operation without parameters. It needs no permission, so
-        # its success says nothing about the login.
-        if operation.query:
+        response = await self._outcome(operation, call, login, caller, has_login=bool(credential))
+        # The health check needs no permission, so its success says nothing about the login.
+        if route != HEALTH:
             self._logins.note_served(login)
         if len(response.body) > SMALL_BYTES:
             self._count_reader(response, login, 1)
             held.callback(self._count_reader, response, login, -1)
         return response
+
+    async def _check_health(self, operation: Operation, call: Call, caller: Connection) -> Response:
+        """Answer a health check without a login, even if the servers demand one."""
+        if not self._is_login_required:
+            login = self._logins.get(b"", caller.address)
+            try:
+                return await self._outcome(operation, call, login, caller, has_login=False)
+            except Problem as problem:
+                if problem.response.status_code != 401:
+                    raise
+                self._is_login_required = True
+        login = self._logins.get(b"", caller.address, only_pings=True)
+        return await self._outcome(operation, call, login, caller, has_login=False)
+
+    async def _outcome(
+        self, operation: Operation, call: Call, login: Login, caller: Connection, *, has_login: bool
+    ) -> Response:
+        """Return an operation's response, or raise its failure as a Problem."""
+        try:
+            return await self._perform(operation, call, login, caller)
+        except Exception as error:
+            cause: Exception = error
+            if isinstance(login.error, SessionClosedRequireSaslAuth) and not call.may_have_written:
+                cause = login.error
+            if has_login and isinstance(cause, NoAuth | SessionClosedRequireSaslAuth):
+                # An unknown user name shows up as a denied request, so log it as a failed login.
+                self._logins.without_rights.note(caller.address)
+            if problem := refusal(cause, has_login=has_login):
+                raise problem from None
+            if isinstance(error, TimeoutError | ClientClosed | ZooKeeperError):
+                raise self._failure(error, call, login) from None
+            raise
 
     async def _perform(
         self, operation: Operation, call: Call, login: Login, caller: Connection

@@ -4,16 +4,19 @@ When you change the client's internals, check this module and the code that uses
 """
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from coord.client import Client
+from coord.client import Client, SessionExpired
 from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._mirror.feed import RESERVED, Feed
 from coord.client._mirror.mirror import Sight, ZnodeRead, is_sequential
 from coord.client._requests.calls import Calls
 from coord.client._requests.listeners import Change
 from coord.client.events import Events
+from coord.client.recipes._locking.departures import Holder as LockHolder
+from coord.client.recipes._locking.departures import Refused
 from coord.client.recipes._locking.layouts import SEEN
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.queue_head import watch_queue
@@ -26,6 +29,8 @@ __all__ = [
     "Change",
     "CountingFeed",
     "Granted",
+    "LockHolder",
+    "Refused",
     "Sight",
     "calls_of",
     "events_with_gaps",
@@ -33,6 +38,7 @@ __all__ = [
     "full_path",
     "is_sequential",
     "lock_queue",
+    "ping",
     "reservations_of",
     "run_in_trio",
     "trio_client",
@@ -64,6 +70,14 @@ def calls_of(zk: Client) -> Calls:
 def reservations_of(zk: Client) -> Reservations:
     """Return the client's operations on reservations, which take full paths."""
     return zk._reservations
+
+
+async def ping(zk: Client) -> None:
+    """Wait for the answer to a ping. It needs no login, and coord answers it only with a quorum."""
+    loop = zk._calls.loop
+    while True:
+        with suppress(SessionExpired):
+            return await loop.prove(await loop.attached(), "ping")
 
 
 def full_path(zk: Client, path: str) -> str:

@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from coord.client import Client, Contending
 from coord.client.recipes.description import describe
-from coord.gateway.client_internals import lock_queue, watch_queue
+from coord.gateway.client_internals import LockHolder, lock_queue, watch_queue
 from coord.gateway.logins import Login
 from coord.gateway.parameters import Call
 from coord.gateway.problems import respond, shown
@@ -31,8 +31,8 @@ class Contenders(Source):
             for side in (lock.holders, lock.waiting)
         ]
         tag = f'W/"{blake2b(repr(names).encode(), digest_size=12).hexdigest()}"'
-        holders = [*map(_contender_json, lock.holders)]
-        waiters = [*map(_contender_json, lock.waiting)]
+        holders = [*map(contender_json, lock.holders)]
+        waiters = [*map(contender_json, lock.waiting)]
         content = {"holder": holders[0] if holders else None, "waiters": waiters}
         sharing = {"other_holders": holders[1:]} if holders[1:] else {}
         return View(tag, respond(200, {**content, **sharing}, {"etag": tag}))
@@ -52,7 +52,8 @@ class Holder(Contenders):
     waiters_max: ClassVar = 0
 
 
-def _contender_json(each: Contending) -> dict[str, object]:
+def contender_json(each: Contending | LockHolder) -> dict[str, object]:
+    """Return a holder or a waiter as responses show it."""
     left = {} if each.seconds_left is None else {"left_ms": int(each.seconds_left * 1000)}
     return {"token": each.token, **shown(each.data), **left}
 

@@ -4,6 +4,8 @@ These locks are reservations: they last for a TTL, and do not depend on any conn
 """
 
 import json
+from contextlib import nullcontext
+from functools import partial
 from typing import Final
 
 from starlette.responses import Response
@@ -11,21 +13,25 @@ from starlette.responses import Response
 from coord.client import Client
 from coord.gateway.client_internals import (
     Granted,
+    Refused,
     calls_of,
     full_lock_path,
     full_path,
     reservations_of,
 )
-from coord.gateway.contenders import Holder
+from coord.gateway.contenders import Holder, contender_json
 from coord.gateway.logins import Login
 from coord.gateway.parameters import Call
 from coord.gateway.problems import Problem, respond
 from coord.gateway.topics import Topics
+from coord.host.clock import boottime
 from coord.wire.multi import MultiOperation
 from coord.wire.reservations import DATA_BYTES_MAX
 
 CLOCK_RATE: Final = 0.99
 """Allows for clock drift in `valid_ms`: the caller's clock may be 1% slower than the gateway's."""
+WAIT_MIN_S: Final = 0.001
+"""A take that arrived with a `wait` still joins the queue if its login has used up that time."""
 
 
 def _lost(path: str, token: int) -> Problem:
@@ -64,35 +70,59 @@ async def put(call: Call, login: Login, topics: Topics) -> Response:
     """Take a lock, or with `token` renew it. Others see the body of a take."""
     if len(call.body) > DATA_BYTES_MAX:
         raise Problem("too-large", f"a lock's body may have {DATA_BYTES_MAX} bytes: shorten it")
-    if (granted := await login.run(_acquire_or_renew, call)) is not None:
-        valid = (granted.sent_at - call.arrived) * CLOCK_RATE + granted.deadline - granted.sent_at
-        return respond(200, {"token": granted.token, "valid_ms": max(0, int(valid * 1000))})
-    if call.token:
-        raise _lost(call.path, call.token)
-    view = await topics.of(login, Holder, call.path).view(None)
+    if call.takes is None:
+        if (renewed := await login.run(_renew, call)) is None:
+            raise _lost(call.path, call.token)
+        return _hold(call, renewed)
+    take, settle = partial(login.run, _take, call), partial(login.run, _settle, call)
+    outcome = await call.takes.run(take, settle, call.arrived)
+    if isinstance(outcome, Granted):
+        return _hold(call, outcome)
+    if outcome is None:
+        view = await topics.of(login, Holder, call.path).view(None)
+        holder = json.loads(bytes(view.response.body)).get("holder")
+    else:
+        holder = None if outcome.holder is None else contender_json(outcome.holder)
     raise Problem(
         "held",
         f"{call.path} was not free: repeat this request with `wait`. Doing so at once keeps your"
         " place in the queue",
-        holder=json.loads(bytes(view.response.body)).get("holder"),
+        holder=holder,
     )
 
 
-async def _acquire_or_renew(zk: Client, call: Call) -> Granted | None:
+def _hold(call: Call, granted: Granted) -> Response:
+    valid = (granted.sent_at - call.arrived) * CLOCK_RATE + granted.deadline - granted.sent_at
+    return respond(200, {"token": granted.token, "valid_ms": max(0, int(valid * 1000))})
+
+
+async def _renew(zk: Client, call: Call) -> Granted | None:
     path = full_lock_path(zk, call.path)
     await before_write(zk, call)
-    if call.token:
-        return await reservations_of(zk).renew(path, call.holder, call.token, call.ttl)
+    return await reservations_of(zk).renew(path, call.holder, call.token, call.ttl)
+
+
+async def _take(zk: Client, call: Call) -> Granted | Refused | None:
+    path = full_lock_path(zk, call.path)
+    await before_write(zk, call)
     if call.ttl is None:
         raise ValueError("add the parameter ttl to the URL, such as ttl=30s: how long to hold")
+    # The caller's timeout began with its request, so count the wait from there.
+    wait = call.wait and max(call.arrived + call.wait - boottime(), WAIT_MIN_S)
     return await reservations_of(zk).take_for_caller(
-        path, call.holder, call.ttl, call.body, wait=call.wait
+        path, call.holder, call.ttl, call.body, wait=wait
     )
+
+
+async def _settle(zk: Client, call: Call) -> None:
+    if call.may_have_written:
+        await reservations_of(zk).settle(full_lock_path(zk, call.path), call.holder)
 
 
 async def delete(call: Call, login: Login, _topics: Topics) -> Response:
     """Leave a lock's queue, or with `token` release the hold."""
-    await login.run(_release_or_leave, call)
+    async with nullcontext() if call.takes is None else call.takes.ended():
+        await login.run(_release_or_leave, call)
     return respond(204)
 
 

@@ -9,6 +9,8 @@
    before is exempt, so password guessing cannot lock it out.
 4. While a login has requests, its client syncs twice a second to check for a quorum. If a sync
    hangs and no write commits, all requests of the login fail until a sync succeeds.
+5. Servers with `require_auth` refuse a sync without a login. Anonymous health checks then use a
+   client of their own, which sends only pings.
 """
 
 import asyncio
@@ -23,10 +25,11 @@ import attrs
 
 from coord.client import Auth, AuthFailed, Client, ClientConfig, ZooKeeperError
 from coord.client.errors import AnonymousRefused
-from coord.gateway.client_internals import calls_of, run_in_trio, trio_client
+from coord.gateway.client_internals import calls_of, ping, run_in_trio, trio_client
 from coord.gateway.limits import FairQuota, Limits
 from coord.gateway.logs import FailedLogins, log_bug
 from coord.gateway.problems import Problem
+from coord.gateway.takes import interrupt
 
 Result = TypeVar("Result")
 Connect = Callable[[ClientConfig], AbstractAsyncContextManager[Any]]
@@ -43,12 +46,8 @@ TREES_AT_ONCE: Final = 4
 """The most concurrent subtree reads per login. They have a separate limit because they can be slow,
 and must not block other reads."""
 NO_QUORUM: Final = "the gateway reaches no replica with a quorum (see `coord status`)"
-
-
-def interrupt(limit: asyncio.Timeout) -> None:
-    """Cancel a request by making its timeout expire now."""
-    if not limit.expired():
-        limit.reschedule(0)
+PINGING: Final = b"pinging"
+"""The key of the client that sends only pings. All other keys are hashes."""
 
 
 class Login:
@@ -58,6 +57,8 @@ class Login:
         self.key = key
         self.origin = origin
         """The IP address that first used this login, and the user name."""
+        self.probe = ping if key == PINGING else _sync
+        """Returns once the servers have shown a quorum."""
         self.zk: Any = None
         self.verified = asyncio.Event()
         self.requests: set[asyncio.Timeout] = set()
@@ -106,12 +107,12 @@ class Logins:
         """How many logins are in use."""
         return len(self._open)
 
-    def get(self, credential: bytes, address: str) -> Login:
+    def get(self, credential: bytes, address: str, *, only_pings: bool = False) -> Login:
         """Return the pooled login for a credential, or start one in the background.
 
         Raises Problem if a limit on logins is reached.
         """
-        key = sha256(credential).digest()
+        key = PINGING if only_pings else sha256(credential).digest()
         if (login := self._open.get(key)) is not None:
             return login
         login = Login(key, (address, credential.partition(b":")[0]))
@@ -194,7 +195,7 @@ class Logins:
     async def _reach_quorum(self, login: Login) -> None:
         timer = asyncio.create_task(self._fail_without_quorum(login))
         try:
-            await login.run(_sync)
+            await login.run(login.probe)
         finally:
             timer.cancel()
         login.failure = ""

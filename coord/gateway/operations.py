@@ -7,7 +7,6 @@ from typing import Any, Final, NamedTuple
 from starlette.responses import Response
 
 from coord import __version__
-from coord.client import Client
 from coord.gateway import contenders, data, locks
 from coord.gateway.limits import PATH_LENGTH_MAX
 from coord.gateway.logins import Login
@@ -33,10 +32,12 @@ class Operation(NamedTuple):
 
 async def _health(_call: Call, login: Login, _topics: Topics) -> Response:
     """Tell whether the gateway reaches a quorum."""
-    await login.run(Client.sync)
+    await login.run(login.probe)
     return respond(200, {"status": "ok"})
 
 
+LOCKS: Final = "/v1/locks/{path}"
+HEALTH: Final = "/v1/health"
 COMMON_STATUSES: Final = (400, 401, 403, 404, 413, 429, 431, 501, 503)
 _GUARD: Final = ("lock", "holder", "token")
 _TAKE: Final = ("holder", "ttl", "wait", "token")
@@ -46,7 +47,7 @@ ROUTES: Final = {
         "PUT": Operation("putData", data.put, (201, 204, 409, 410, 412, 507), _GUARD),
         "DELETE": Operation("deleteData", data.delete, (204, 409, 410, 412), _GUARD),
     },
-    "/v1/locks/{path}": {
+    LOCKS: {
         "GET": Operation("getLock", contenders.get, (200, 304, 412), ("wait",)),
         "PUT": Operation(
             "putLock", locks.put, (200, 409, 410, 507), _TAKE, ("holder",), is_conditional=False
@@ -60,7 +61,7 @@ ROUTES: Final = {
             is_conditional=False,
         ),
     },
-    "/v1/health": {"GET": Operation("getHealth", _health, (200,), is_conditional=False)},
+    HEALTH: {"GET": Operation("getHealth", _health, (200,), is_conditional=False)},
 }
 
 

@@ -14,6 +14,7 @@ from coord.frozen import define
 from coord.gateway.limits import FIELDS_MAX, PATH_LENGTH_MAX
 from coord.gateway.patterns import PATH, TTL, WAIT, text_like
 from coord.gateway.problems import Problem
+from coord.gateway.takes import Takes
 from coord.text.duration import seconds_of
 
 MISSING: Final = '"missing"'
@@ -37,6 +38,8 @@ class Call:
     lock: str = ""
     holder: str = ""
     token: int = 0
+    takes: Takes | None = None
+    """The takes of the same holder ID and path; None unless this is a take, or its DELETE."""
     may_have_written: bool = False
     """Set before a write is sent. If the request fails later, the write may have committed."""
 

@@ -5,6 +5,7 @@ A reservation is a lock contender that expires after a TTL instead of with a ses
 """
 
 import enum
+import re
 from typing import TYPE_CHECKING, Final
 
 from coord.frozen import frozen
@@ -46,6 +47,12 @@ def names_of(owner: int, token: int, number: int) -> list[str]:
     """Return a reservation's znode names: first coord's, then those for kazoo and Curator."""
     stem = f"{SIGN}{token:024x}-{owner:016x}"  # the fencing token makes the names unique
     return [f"{stem}{ending}{number + at:010d}" for at, ending in enumerate(ENDINGS)]
+
+
+def owner_named(path: str) -> int:
+    """Return the owner in the name of a reservation's znode; 0 for any other name."""
+    found = re.match(f"{SIGN}[0-9a-f]{{24}}-(40[0-9a-f]{{14}})", path.rpartition("/")[2])
+    return int(found[1], 16) if found else 0
 
 
 class Stage(enum.IntEnum):

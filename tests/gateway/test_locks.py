@@ -11,6 +11,8 @@ import pytest
 from coord.client import TimedOut
 from coord.gateway import data
 from coord.host.clock import boottime
+from coord.wire.errors import ThrottledOp
+from coord.wire.numbers import OpCode
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
 
@@ -99,6 +101,72 @@ def test_a_waiter_that_disconnects_or_cancels_is_not_granted_the_lock(http, star
         waiting.close()
         wait_for(lambda: not http.gateway._requests._used, "the end of the request")
     assert http("PUT locks/l?holder=b&ttl=1h&wait=5m").status == 200
+
+
+def leave(http, target, login=""):
+    """Give up as the Go and Node clients do."""
+    left = http(f"DELETE {target}", login=login)
+    if left.status == 409:
+        left = http(f"DELETE {target}&token={left.json['token']}", login=login)
+    assert left.status == 204
+
+
+@pytest.mark.parametrize("wait", ["", "&wait=5m"])
+def test_a_take_that_is_cancelled_at_once_leaves_no_lock_behind(http, wait):
+    for number in range(20):
+        http.begin(f"PUT locks/l/{number}?holder=a&ttl=1h{wait}").close()
+        leave(http, f"locks/l/{number}?holder=a")
+    wait_for(lambda: not http.server.running, "the end of the requests")
+    assert [http(f"GET locks/l/{n}").json["holder"] for n in range(20)] == [None] * 20
+
+
+@pytest.mark.parametrize("login", ["", "another:login"])
+@pytest.mark.parametrize("hangs_up", [False, True])
+def test_a_delete_awaits_the_write_of_a_take_that_the_servers_have_delayed(
+    http, servers, login, hangs_up
+):
+    leave(http, "locks/l?holder=a", login)
+    delayed = servers._target._plan("refuse", None, OpCode.RESERVE, ThrottledOp.code)
+    taking = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
+    wait_for(delayed.is_set, "the write")
+    if hangs_up:
+        taking.close()
+    leave(http, "locks/l?holder=a", login)
+    [anonymous] = [each for each in http.logins._open.values() if not each.origin[1]]
+    assert not anonymous.zk._target._reservations._asking
+    assert http("GET locks/l").json == {"holder": None, "waiters": []}
+    assert hangs_up or Answer(taking).status in (200, 409)
+
+
+def test_a_delete_ends_a_take_whose_body_is_late_and_the_id_can_be_used_again(http):
+    head = "PUT /v1/locks/l?holder=a&ttl=1h HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1"
+    taking = http.raw(f"{head}\r\n\r\n".encode())
+    wait_for(lambda: http.server.running, "the take")
+    assert http("DELETE locks/l?holder=a").status == 204
+    taking.sendall(b"x")
+    assert Answer(taking).problem == (409, "held")
+    assert http("GET locks/l").json["holder"] is None
+    assert http(f"DELETE locks/l?{take(http, 'a')}").status == 204
+
+
+def test_a_delete_ends_only_the_takes_of_its_holder_and_path(http, zk):
+    with zk.lock("/l"), zk.lock("/m"):
+        targets = ("l?holder=a", "l?holder=a", "l?holder=b", "m?holder=a")
+        takes = [http.begin(f"PUT locks/{each}&ttl=1h&wait=5m") for each in targets]
+        wait_for(lambda: http.gateway._requests._used.total() == len(targets), "the takes")
+        assert http("DELETE locks/l?holder=a&token=1").problem == (410, "lost")
+        assert http("DELETE locks/l?holder=a").status == 204
+        assert [Answer(each).problem for each in takes[:2]] == [(409, "held")] * 2
+    assert [Answer(each).status for each in takes[2:]] == [200, 200]
+
+
+def test_a_take_that_waited_in_vain_names_the_holder_as_a_try_does(http):
+    take(http, "a", body=b"\xff")
+    waited, tried = (
+        http(f"PUT locks/l?holder=b&ttl=1h&wait={each}").json["holder"] for each in ("10ms", "0s")
+    )
+    assert 0 < tried.pop("left_ms") <= waited.pop("left_ms")
+    assert waited == tried
 
 
 def test_a_long_poll_on_a_lock_wakes_when_the_holder_changes_but_not_on_renewal(http):

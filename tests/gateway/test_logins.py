@@ -30,6 +30,26 @@ def test_an_anonymous_request_under_require_auth_gets_401_with_login_instruction
     assert http("GET data/", login="a:b").status == 200
 
 
+@pytest.mark.parametrize(("scheme", "fault"), [("digest", "stop"), ("x509", "pause")])
+def test_the_health_check_needs_no_login_under_require_auth_and_still_needs_a_quorum(
+    start, servers, scheme, fault
+):
+    for number in (1, 2, 3):
+        servers._target._running(number).replica.clients.require_auth = frozenset({scheme})
+    http = start()
+    assert [Answer(each).status for each in [http.begin("GET health") for _ in "123"]] == [200] * 3
+    assert http("GET data/").problem == (401, "login")
+    syncs = servers.requests[OpCode.SYNC]
+    assert http("GET health").status == 200
+    assert servers.requests[OpCode.SYNC] == syncs, "each would be refused and logged"
+    for replica in (1, 2):
+        getattr(servers, fault)(replica)
+    http.logins._limits = attrs.evolve(http.logins._limits, quorum_s=0.5)
+    wait_for(lambda: http("GET health").status == 503, "the loss of the quorum")
+    (servers.start if fault == "stop" else servers.resume)(1)
+    wait_for(lambda: http("GET health").status == 200, "a quorum")
+
+
 @pytest.mark.parametrize(
     ("error", "problem"),
     [

@@ -6,12 +6,13 @@ The servers track the TTL (see `coord.operations.reservations`). The client foll
 2. A waiter has a TTL of a few seconds, so a crashed waiter does not block the queue for long.
 3. Of the client's waiters at one path, only the first lists the queue and watches its predecessor.
 4. A holder counts its TTL from the moment before it sent the request.
-5. A gateway withdraws abandoned waiters that block a free lock: see `departures`.
+5. A gateway keeps callers that give up from blocking a free lock: see `departures`.
 
 Each request names the reservation by its id, and may be repeated by any client in any session.
 """
 
-from collections.abc import Awaitable, Callable, Iterator
+import math
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
@@ -24,7 +25,7 @@ from coord.client._runtime.proofs import DRIFT, MARGIN
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
-from coord.client.recipes._locking.departures import Departed, Departures
+from coord.client.recipes._locking.departures import Departed, Departures, OpenTake, Refused
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
@@ -137,6 +138,12 @@ class ReservationKey:
         )
         return await self._write(OpCode.CHANGE_RESERVATION, request)
 
+    def withdrawal(self) -> ChangeReservationRequest:
+        """Return the request that cancels this waiter, unless its caller has asked again."""
+        return ChangeReservationRequest(
+            self.path, self._key, self.token, Act.WITHDRAW, 0, self.asks
+        )
+
     async def _write(self, opcode: OpCode, request: object) -> int:
         async def attempt() -> None:
             self.attempts += 1
@@ -169,6 +176,8 @@ class Reservations:
         self._calls = calls
         self._nursery = nursery
         self._departures: dict[str, Departures] = {}
+        self._asking: dict[trio.Event, int] = {}
+        """The owner of each RESERVE that `_ask` has begun. The event is set at its end."""
         self._are_supported = False
         """Whether the servers have said that they keep reservations."""
         self._lines: dict[str, dict[trio.Event, int]] = {}
@@ -203,39 +212,66 @@ class Reservations:
         time_ms = ms_of(seconds)
         refuse_long_data(data)
         key = await self.key(path, secret)
-        return await self._take(key, partial(key.reserve, data, time_ms), time_ms, wait)
+        if wait <= 0:
+            return await self._try(key, data, time_ms)
+        until = trio.current_time() + wait
+        if await key.reserve(data, time_ms, self._wait_ms()) == Stage.WAITING:
+            await self._wait(key, time_ms, until)
+        return key.granted
 
     async def take_for_caller(
         self, path: str, secret: str, seconds: float, data: bytes, *, wait: float
-    ) -> Granted | None:
-        """Like `take`, for an HTTP caller. If it gives up, its waiter may be withdrawn early."""
+    ) -> Granted | Refused | None:
+        """Like `take`, for an HTTP caller. None is a refusal for which the holder was not read.
+
+        While the lock is free, a call that waits may return late. If it gives up, its waiter may be
+        withdrawn early.
+        """
+        until = trio.current_time() + wait
         time_ms = ms_of(seconds)
         refuse_long_data(data)
         key = await self.key(path, secret)
         try:
-            return await self._take(key, partial(self._ask, key, data, time_ms), time_ms, wait)
+            if wait <= 0:
+                return await self._try(key, data, time_ms)
+            if await self._ask(key, data, time_ms) != Stage.WAITING:
+                return key.granted
+            take = OpenTake(key.token, key.paths[0], until, seconds)
+            with self._departures_at(path).serving(take), self._in_line(key) as first:
+                with take.scope:
+                    take.has_turn = await self._await_turn(key, first, math.inf)
+                if not take.has_turn:
+                    return take.refusal
+                await key.change(Act.GRANT, time_ms)
+                return key.granted
         finally:
             key.has_departed = True
             self._note_departure(key)
 
-    async def _ask(self, key: ReservationKey, data: bytes, time_ms: int, wait_ms: int) -> int:
+    async def settle(self, path: str, secret: str) -> None:
+        """Wait until no write of a cancelled `take_for_caller` can still take effect."""
+        owner = ReservationKey(self._calls, path, secret).owner
+        for done in [done for done, its in self._asking.items() if its == owner]:
+            await done.wait()
+        await self._calls.sync()
+
+    async def _ask(self, key: ReservationKey, data: bytes, time_ms: int) -> int:
         """Send RESERVE from a background task, which survives if the HTTP caller disconnects.
 
         Withdrawing the abandoned waiter needs the token and the request count from the reply.
         """
-        if not wait_ms:  # a request that does not wait is never cancelled by a disconnect
-            return await key.reserve(data, time_ms, 0)
         done = trio.Event()
         failure: Exception | None = ClientClosed("the client was closed during this request")
 
         async def reserve() -> None:
             nonlocal failure
             try:
-                await key.reserve(data, time_ms, wait_ms)
+                await key.reserve(data, time_ms, self._wait_ms())
                 failure = None
             except Exception as error:  # noqa: BLE001  (the caller's task raises it)
                 failure = error
             finally:
+                del self._asking[done]
                 done.set()
             if key.has_departed:
                 self._note_departure(key)
@@ -244,29 +280,26 @@ class Reservations:
 
         await self._calls.loop.attached()
         spawn(self._nursery, reserve)
+        self._asking[done] = key.owner
         await done.wait()
         if failure is not None:
             raise failure
         return key.reply.stage
 
     def _note_departure(self, key: ReservationKey) -> None:
-        if key.reply.stage != Stage.WAITING or not key.asks:
-            return
-        path = key.path
+        if key.reply.stage == Stage.WAITING and key.asks:
+            waiter = Departed(key.withdrawal(), trio.current_time())
+            with suppress(ClientClosed):  # the waiter just expires
+                self._departures_at(key.path).add(key.paths[0], waiter)
+
+    def _departures_at(self, path: str) -> Departures:
         if path not in self._departures:
             try:
                 spawn(self._nursery, self._watch_departures, path)
-            except RuntimeError:  # the client is closed, so the waiter just expires
-                return
-            self._departures[path] = Departures(
-                self._calls,
-                path,
-                partial(self._listing, path),
-                lambda: self._lines.get(path, {}).values(),
-            )
-        withdraw = partial(key.change, Act.WITHDRAW, block=key.asks)
-        waiter = Departed(key.token, key.asks, trio.current_time(), withdraw)
-        self._departures[path].add(key.paths[0], waiter)
+            except RuntimeError:
+                raise self._calls.loop.closed() from None
+            self._departures[path] = Departures(self._calls, path)
+        return self._departures[path]
 
     async def _watch_departures(self, path: str) -> None:
         try:
@@ -274,27 +307,19 @@ class Reservations:
         finally:
             del self._departures[path]
 
-    async def _take(
-        self,
-        key: ReservationKey,
-        reserve: Callable[[int], Awaitable[int]],
-        time_ms: int,
-        wait: float,
-    ) -> Granted | None:
-        """Join the queue and wait for the grant. `reserve` sends RESERVE with a waiter's TTL."""
-        until = trio.current_time() + wait
+    async def _try(self, key: ReservationKey, data: bytes, time_ms: int) -> Granted | None:
+        """Take the lock if nobody is ahead. Only a waiter that existed before stays queued."""
         wait_ms = self._wait_ms()
-        is_try = await reserve(wait_ms if wait > 0 else 0) == Stage.REFUSED
-        if is_try:
+        is_new = await key.reserve(data, time_ms, 0) == Stage.REFUSED
+        if is_new:
             listing = await self._listing(key.path)
             if len(listing.queue) > len(go_strays.suspects(listing)):
                 return None
-            await reserve(wait_ms)
+            await key.reserve(data, time_ms, wait_ms)
         if key.reply.stage == Stage.WAITING:
-            with self._in_line(key) as first:
-                await self._wait(key, first, time_ms, until)
-        if wait <= 0 and key.reply.stage == Stage.WAITING:
-            await (key.change(Act.LEAVE) if is_try else key.change(Act.WAIT, wait_ms))
+            await self._wait(key, time_ms, -math.inf)
+        if key.reply.stage == Stage.WAITING:
+            await (key.change(Act.LEAVE) if is_new else key.change(Act.WAIT, wait_ms))
             return None
         return key.granted
 
@@ -348,10 +373,14 @@ class Reservations:
             elif first.is_set():
                 min(line, key=line.__getitem__).set()
 
-    async def _wait(
-        self, key: ReservationKey, first: trio.Event, time_ms: int, until: float
-    ) -> None:
+    async def _wait(self, key: ReservationKey, time_ms: int, until: float) -> None:
         """Return when the reservation is held or over, or at the time `until`."""
+        with self._in_line(key) as first:
+            if await self._await_turn(key, first, until):
+                await key.change(Act.GRANT, time_ms)
+
+    async def _await_turn(self, key: ReservationKey, first: trio.Event, until: float) -> bool:
+        """Keep a waiter in the queue until `until` at most; return whether to send GRANT."""
         calls = self._calls
         renew_at = trio.current_time() + key.reply.left_ms / 1000 * WAIT_SHARE
         watch: Waiter | None = None
@@ -367,7 +396,7 @@ class Reservations:
                     if await calls.find(blocker, watch=True) is None:
                         watch.raise_flag()
                 if trio.current_time() >= until:
-                    return
+                    return False
                 with trio.move_on_at(min(until, renew_at)):
                     await (watch or first).wait()
                 if trio.current_time() >= renew_at:
@@ -378,8 +407,7 @@ class Reservations:
                 calls.watches.leave(watch)
         # Send GRANT even if a concurrent call has already acquired the lock for this reservation,
         # because this call needs a fresh TTL.
-        if key.reply.stage != Stage.OVER:
-            await key.change(Act.GRANT, time_ms)
+        return key.reply.stage != Stage.OVER
 
     async def _blocker(self, key: ReservationKey) -> str:
         """Return the nearest contender ahead; "" if there is none, or the reservation is over."""

@@ -1,12 +1,15 @@
 """Waiters abandoned by HTTP callers never block a free lock. Each client acts as a gateway."""
 
+import math
 import random
+from contextlib import AsyncExitStack, asynccontextmanager
 
+import attrs
 import pytest
 import trio
 
 from coord.client import testing
-from coord.client.recipes._locking.reserving import Reservations
+from coord.client.recipes._locking.reserving import Granted, Reservations
 from coord.state.genesis import WITHDRAWAL_LEVEL
 from tests.support.reservations import stay_at_level
 
@@ -18,7 +21,145 @@ async def gateways(autojump_clock):
 
 
 async def ask(zk, holder, wait, ttl=60):
-    return await zk._reservations.take_for_caller("/x", holder, ttl, b"", wait=wait)
+    """Return the granted reservation, or None."""
+    outcome = await zk._reservations.take_for_caller("/x", holder, ttl, b"", wait=wait)
+    return outcome if isinstance(outcome, Granted) else None
+
+
+@asynccontextmanager
+async def slow_gateways(count, write_s, *, are_reads_slow=True):
+    """Yield clients whose writes take `write_s`, on their own links or between the replicas."""
+
+    def delay(sender, receiver, _data):
+        is_between_replicas = isinstance(sender, int) and isinstance(receiver, int)
+        return write_s / 2 if is_between_replicas != are_reads_slow else 0.0
+
+    replicas = 1 if are_reads_slow else 3
+    async with testing.ensemble(replicas) as servers, AsyncExitStack() as stack:
+        leader = await servers.elected()
+        clients = [await stack.enter_async_context(servers.connect(leader)) for _ in range(count)]
+        for zk in clients:
+            await zk._reservations.key("/x", "learns the servers' abilities")
+        servers.network.delay = delay
+        yield clients
+
+
+@attrs.define
+class Take:
+    began: float
+    wait: float
+    ended: float = math.inf
+    granted: Granted | None = None
+
+
+@attrs.define
+class Traffic:
+    """Callers that stay connected and ask once. Whoever gets the lock releases it at once."""
+
+    gateways: list
+    rng: random.Random
+    rate: float
+    waits: tuple[float, ...]
+    ttl: float
+    takes: list[Take] = attrs.Factory(list)
+    freed: list[float] = attrs.Factory(list)
+
+    async def arrive(self, callers):
+        is_steady = self.rng.random() < 0.5
+        while True:
+            callers.start_soon(self.call, 0 if self.rng.random() < 0.05 else None)
+            await trio.sleep(1 / self.rate if is_steady else self.rng.expovariate(self.rate))
+
+    async def call(self, wait):
+        zk, holder = self.rng.choice(self.gateways), str(self.rng.random())
+        take = Take(trio.current_time(), self.rng.choice(self.waits) if wait is None else wait)
+        self.takes.append(take)
+        take.granted = await ask(zk, holder, take.wait, self.ttl)
+        take.ended = trio.current_time()
+        if take.granted:
+            await self.release(zk, holder, take.granted)
+
+    async def release(self, zk, holder, granted):
+        self.freed.append(trio.current_time())
+        await zk._reservations.release("/x", holder, granted.token)
+
+    async def run(self, held_s, then_s):
+        """Let a slow holder fill the queue with waiters that time out, and then release."""
+        first = await ask(self.gateways[0], "slow", 0)
+        async with trio.open_nursery() as callers:
+            callers.start_soon(self.arrive, callers)
+            await trio.sleep(held_s)
+            await self.release(self.gateways[0], "slow", first)
+            await trio.sleep(then_s)
+            callers.cancel_scope.cancel()
+        for take in self.takes:
+            take.ended = min(take.ended, trio.current_time())
+
+    def longest_jam(self):
+        """Return for how long the lock was free, after a release and a caller had come."""
+        jams = []
+        for freed in self.freed:
+            waiting = [each for each in self.takes if each.wait and each.ended > freed]
+            granted = [each.ended for each in self.takes if each.granted and each.ended > freed]
+            if waiting:
+                end = min(granted, default=max(each.ended for each in waiting))
+                jams.append(end - max(freed, waiting[0].began))
+        return max(jams)
+
+    def overtaken(self, write_s):
+        """Return the takes that were still open when a later one asked for its grant."""
+        return [
+            earlier
+            for later in self.takes
+            if later.granted
+            for earlier in self.takes
+            if earlier.wait and earlier.began + write_s < later.began
+            if earlier.ended > later.granted.sent_at
+        ]
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("write_s", [0.02, 0.08, 0.2])
+async def test_steady_callers_get_a_free_lock_within_two_seconds_in_order_and_in_time(
+    autojump_clock, count, write_s
+):
+    rng = random.Random(f"{random.random()} {count} {write_s}")
+    rate = math.exp(rng.uniform(math.log(3), math.log(50)))
+    write_s *= rng.choice((1, rng.uniform(0.5, 1)))
+    waits = rng.choice([(1,), (2,), (1, 1.5, 3)])
+    ttl = rng.choice((10, 15, 60) if write_s > 0.04 else (5, 15, 60))
+    async with slow_gateways(count, write_s, are_reads_slow=rng.random() < 0.7) as gateways:
+        traffic = Traffic(gateways, rng, rate, waits, ttl)
+        await traffic.run(held_s=max(waits) + rng.uniform(0.5, 2), then_s=2.5)
+    assert traffic.longest_jam() < 2
+    assert not traffic.overtaken(write_s)
+    for take in traffic.takes:
+        # The released Go and Node clients wait so much longer. A try sends up to six requests.
+        allowed = min(3, ttl / 5) if take.wait else 6 * write_s + 0.01
+        assert take.ended - take.began < take.wait + allowed
+
+
+@pytest.mark.parametrize("ttl", [1, 5, 15, 3600])
+async def test_a_take_at_a_blocked_free_lock_is_refused_before_the_go_and_node_clients_give_up(
+    autojump_clock, ttl
+):
+    async with slow_gateways(2, 0.04) as (zk, other):
+        async with zk.lock("/x"):
+            await other._reservations.take("/x", "never withdrawn", 60, b"", wait=0.1)
+        began = trio.current_time()
+        assert not await ask(zk, "try", 0, ttl)
+        assert trio.current_time() - began < 0.1
+        began = trio.current_time()
+        assert not await ask(zk, "waits", 1, ttl)
+        assert 1 < trio.current_time() - began < 1 + 0.8 * min(3, ttl / 5)
+
+
+async def test_a_take_at_a_held_lock_is_refused_on_time_and_learns_the_holder(autojump_clock):
+    async with slow_gateways(1, 0.04) as [zk], zk.lock("/x", b"host 7") as held:
+        began = trio.current_time()
+        refused = await zk._reservations.take_for_caller("/x", "a", 60, b"", wait=1)
+        assert 1 <= trio.current_time() - began < 1.1
+    assert (refused.holder.token, refused.holder.data) == (held.token, b"host 7")
 
 
 async def time_until_taken_again(gateways, seed, longest_wait):
@@ -102,5 +243,6 @@ async def test_an_abandoned_waiter_expires_on_servers_too_old_to_withdraw_it(
     async with testing.ensemble() as servers, servers.connect() as zk:
         async with zk.lock("/x"):
             await ask(zk, "gone", 0.1)
+        await trio.sleep(0.1)
         assert not zk._reservations._departures
         assert await ask(zk, "next", 7)
