@@ -2,6 +2,7 @@
 // Copy this file into your project. It has no dependencies.
 
 import { randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import http from "node:http";
 import https from "node:https";
 import { buffer } from "node:stream/consumers";
@@ -177,9 +178,11 @@ export class Client {
     }
   }
 
-  async #acquire({ target, id }, body, signal) {
+  async #acquire(hold, body, signal) {
+    const { target, id } = hold;
     const query = { holder: id, ttl: `${this.#ttlMs}ms` };
     const request = { method: "PUT", target, query, body, signal };
+    request.onAttempt = (index) => (hold.gateway = index);
     // The first wait is short, so that a gateway that hangs is noticed soon.
     for (let waitMs = 1000; ; waitMs = LONG_POLL_MS) {
       const response = await this.#request({ ...request, waitMs });
@@ -235,11 +238,12 @@ export class Client {
   }
 
   /** Gives up the lock, or the place in its queue. */
-  async #release({ target, id, token }) {
+  async #release({ target, id, token, gateway }) {
     const signal = AbortSignal.timeout(RELEASE_TIMEOUT_MS);
     const query = token ? { holder: id, token } : { holder: id };
     const request = { method: "DELETE", target, query, signal };
-    let response = await this.#request(request);
+    // Only `gateway` can stop a request for the lock that is still on its way.
+    let response = await this.#request(request, token ? undefined : gateway);
     if (response.status === 409 && !token) {
       // The lock was granted while we were leaving. The refusal has its token.
       query.token = tokenOf(response);
@@ -249,16 +253,18 @@ export class Client {
   }
 
   /**
-   * Tries the gateways in turn until one answers or the signal aborts.
+   * Tries the gateways from `index` on, until one answers or the signal aborts.
    * Every request in this file is safe to repeat.
    */
-  async #request(request) {
-    const { method, target, signal } = request;
+  async #request(request, index = this.#current) {
+    const { method, target, signal, onAttempt } = request;
+    // Any number of calls may share a signal. Each removes its listeners.
+    if (signal) setMaxListeners(0, signal);
     const count = this.#gateways.length;
-    let index = this.#current;
     for (let attempt = 1; ; attempt++) {
       signal?.throwIfAborted();
       const gateway = this.#gateways[index];
+      onAttempt?.(index);
       try {
         return await this.#send(gateway, request);
       } catch (error) {

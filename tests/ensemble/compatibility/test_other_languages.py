@@ -334,6 +334,48 @@ def test_a_waiter_releases_its_lock_even_if_a_proxy_dropped_the_acquire_response
     assert not zk.describe_lock("/shop/migration").holders
 
 
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_waiter_leaves_the_queue_at_the_gateway_of_its_take_first(shop, launch, is_down):
+    """The watches fail at that gateway, so the client as a whole has moved on to the other."""
+
+    def first(method, _target):
+        if method == "GET":
+            is_taking.wait(PATIENCE_S)
+            return 504, ""
+        if method == "PUT":
+            is_taking.set()
+            has_left.wait(PATIENCE_S)
+            return 504, ""
+        deletes.append("first")
+        return (504, "") if is_down else (204, "")
+
+    def second(method, _target):
+        if method == "DELETE":
+            deletes.append("second")
+            return 204, ""
+        (has_moved if method == "GET" else was_too_slow).set()
+        has_left.wait(PATIENCE_S)
+        return 504, ""
+
+    is_taking, has_moved, was_too_slow, has_left = (threading.Event() for _ in range(4))
+    deletes = []
+    with web_server(first) as one, web_server(second) as other:
+        program = launch(shop, [one, other])
+        wait_for(has_moved.is_set, "a watch moves on")
+        status = program.terminate()
+        has_left.set()
+    wanted = ["first", "second"] if is_down else ["first"]
+    # If the machine has stalled for 4 s, the take has timed out and moved on too.
+    assert (status, deletes) == (0, ["second"] if was_too_slow.is_set() else wanted)
+
+
+def test_many_node_calls_share_a_signal_without_a_warning(launch, gateway):
+    require("node")
+    program = launch(["node", str(HERE / "shared_signal.mjs")], [gateway.url])
+    wait_for(lambda: not program.running, "the program ends")
+    assert (program.status, program.output) == (0, "listeners left: 0\n")
+
+
 @pytest.mark.parametrize("status", [502, 504])
 def test_an_example_client_tries_the_next_url_when_a_proxy_returns_an_error(
     shop, launch, gateway, status

@@ -4,6 +4,7 @@ import re
 import shutil
 import socket
 import ssl
+from collections import Counter
 from contextlib import ExitStack, chdir, contextmanager, suppress
 from pathlib import Path
 
@@ -136,15 +137,30 @@ def http(proxy, site, tmp_path):
 
 
 def await_waiters(site, lock, count):
-    """Wait until the lock has `count` waiters.
-
-    Bypass the proxy to keep its round-robin position.
-    """
+    """Wait until the lock has `count` waiters."""
     with site.caller(min(site.gateways)) as http:
         wait_for(
             lambda: len(http(f"GET {lock}", login=site.login).json["waiters"]) == count,
             f"{count} callers wait",
         )
+
+
+def answered(site, operation):
+    """Return how many requests of an operation each gateway has answered, by its port."""
+    counts = {}
+    for port in site.gateways:
+        with site.caller(port) as http:
+            pattern = rf'(?m)^coord_http_requests_total.*"{operation}".* (\d+)$'
+            counts[port] = sum(map(int, re.findall(pattern, http("GET /metrics").body.decode())))
+    return Counter(counts)
+
+
+def gateway_of(site, http, line, operation):
+    """Send a request through the proxy, and return the port of the gateway that answered."""
+    before = answered(site, operation)
+    assert http(line, login=site.login).status < 300
+    [port] = answered(site, operation) - before
+    return port
 
 
 def logged(folder):
@@ -173,6 +189,26 @@ def test_a_waiter_that_disconnects_from_the_proxy_leaves_the_lock_queue(proxy, s
     await_waiters(site, lock, 0)
 
 
+def test_the_proxy_chooses_the_gateway_by_a_locks_path_and_spreads_data_and_renewals(
+    proxy, site, http
+):
+    for number in range(4):
+        lock = f"locks/{proxy}/sticky{number}?holder={number}"
+        left = gateway_of(site, http, f"DELETE {lock}", "deleteLock")
+        assert gateway_of(site, http, f"PUT {lock}&ttl=1s&wait=1s", "putLock") == left
+    hold = f"locks/{proxy}/renewed?holder=a&ttl=1h"
+    token = http(f"PUT {hold}", login=site.login).json["token"]
+    for operation, line in {
+        "getData": "GET data/",
+        "getLock": f"GET locks/{proxy}/{{}}",
+        "putLock": f"PUT {hold}&token={token}",
+    }.items():
+        before = answered(site, operation)
+        for number in range(30):
+            assert http(line.format(number), login=site.login).status == 200
+        assert len(answered(site, operation) - before) == 2
+
+
 def test_the_proxy_sends_nothing_to_a_gateway_with_an_untrusted_certificate(proxy, site, tmp_path):
     [authority] = Authority(tmp_path, "other").context().get_ca_certs(binary_form=True)
     trusted = tmp_path / "trusted.pem"
@@ -186,9 +222,8 @@ def test_the_proxy_neither_retries_a_sent_request_nor_logs_its_holder_id(
     proxy, site, http, tmp_path
 ):
     lock = f"locks/{proxy}/killed"
-    first, second = site.gateways
-    with site.caller(second) as direct:
-        token = direct(f"PUT {lock}?holder=SECRET1&ttl=1h", login=site.login).json["token"]
+    first = gateway_of(site, http, f"GET {lock}", "getLock")
+    token = http(f"PUT {lock}?holder=SECRET1&ttl=1h", login=site.login).json["token"]
     waiting = http.begin(f"PUT {lock}?holder=SECRET2&ttl=1h&wait=10m", login=site.login)
     await_waiters(site, lock, 1)
     site.gateways[first].kill()
@@ -209,3 +244,9 @@ def test_the_proxy_sends_a_write_to_another_gateway_if_the_first_is_down(proxy, 
         target = f"data/{proxy}/written%3F{number}"
         assert http(f"PUT {target}", b"value", login=site.login).status == 201
         assert http(f"GET {target}", login=site.login).body == b"value"
+
+
+def test_the_proxy_takes_a_lock_at_another_gateway_if_the_locks_own_is_down(proxy, site, http):
+    lock = f"locks/{proxy}/moved"
+    site.gateways[gateway_of(site, http, f"GET {lock}", "getLock")].kill()
+    assert http(f"PUT {lock}?holder=a&ttl=1s", login=site.login).status == 200

@@ -191,6 +191,7 @@ type hold struct {
 	id       string // secret: whoever knows it can release the lock
 	token    int64  // 0 until the lock is granted
 	deadline time.Time
+	gateway  int32 // index of the gateway that was last asked for the lock
 }
 
 func (c *Client) withLock(ctx context.Context, path, name string, work Work) (err error) {
@@ -201,7 +202,7 @@ func (c *Client) withLock(ctx context.Context, path, name string, work Work) (er
 	if _, err := rand.Read(id); err != nil {
 		return err
 	}
-	h := &hold{client: c, path: path, id: hex.EncodeToString(id)}
+	h := &hold{client: c, path: path, id: hex.EncodeToString(id), gateway: c.current.Load()}
 	defer func() {
 		if err := h.release(); err != nil {
 			c.config.Logger.Printf("coord: could not release %s, leaving it to expire: %v", path, err)
@@ -238,7 +239,7 @@ func (h *hold) acquire(ctx context.Context, name string) error {
 	req.ttl = h.client.config.TTL
 	// The first wait is short, so that a gateway that hangs is noticed soon.
 	for req.wait = time.Second; ; req.wait = longPoll {
-		res, err := h.client.do(ctx, req)
+		res, err := h.client.doFrom(ctx, req, h.client.current.Load(), &h.gateway)
 		if err != nil {
 			return err
 		}
@@ -296,7 +297,12 @@ func (h *hold) release() error {
 	defer cancel()
 	req := h.request(http.MethodDelete)
 	for {
-		res, err := h.client.do(ctx, req)
+		first := h.client.current.Load()
+		if req.token == 0 {
+			// Only this gateway can stop a request for the lock that is still on its way.
+			first = h.gateway
+		}
+		res, err := h.client.doFrom(ctx, req, first, new(int32))
 		if err != nil {
 			return err
 		}
@@ -371,9 +377,15 @@ func (r *response) isMissing() bool {
 // do tries the gateways in turn until one answers or ctx is done.
 // Every request in this file is safe to repeat.
 func (c *Client) do(ctx context.Context, req request) (*response, error) {
+	return c.doFrom(ctx, req, c.current.Load(), new(int32))
+}
+
+// doFrom is like do. It begins with the gateway at index, and stores the index
+// of each attempt in tried.
+func (c *Client) doFrom(ctx context.Context, req request, index int32, tried *int32) (*response, error) {
 	count := int32(len(c.gateways))
-	index := c.current.Load()
 	for attempt := int32(1); ctx.Err() == nil; attempt++ {
+		*tried = index
 		res, err := c.send(ctx, *c.gateways[index], req)
 		if err == nil {
 			return res, nil
