@@ -18,6 +18,13 @@ app.conf.update(
     worker_enable_remote_control=False,
 )
 
+from celery import signals
+
+@signals.before_task_publish.connect
+def note_what_logs_and_events_show(headers, **_):
+    with open("shown", "a") as file:
+        print(headers["argsrepr"], file=file)
+
 def write_export(number, token):
     if zk.counter(f"/attempts/{number}").add(1) <= number:
         raise ConnectionError("the database is away")
@@ -26,7 +33,7 @@ def write_export(number, token):
 """In this Celery application, the export task with argument N fails N times."""
 
 
-def test_retries_keep_the_reservation_and_the_last_attempt_releases_it(
+def test_retries_keep_the_reservation_and_hide_its_ticket_and_the_last_attempt_releases_it(
     coord, tmp_path, monkeypatch
 ):
     pytest.importorskip("celery")
@@ -52,3 +59,4 @@ def test_retries_keep_the_reservation_and_the_last_attempt_releases_it(
             assert zk.get_children("/exported") == ["2"]
     finally:
         worker.terminate()
+    assert (tmp_path / "shown").read_text().split() == ["(...)"] * 7
