@@ -140,6 +140,8 @@ def test_a_delete_awaits_the_write_of_a_take_that_the_servers_have_delayed(
 
 def test_a_delete_ends_a_take_whose_body_is_late_and_the_id_can_be_used_again(http):
     head = "PUT /v1/locks/l?holder=a&ttl=1h HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1"
+    assert http("GET health").status == 200
+    wait_for(lambda: not http.server.running, "the end of the request")
     taking = http.raw(f"{head}\r\n\r\n".encode())
     wait_for(lambda: http.server.running, "the take")
     assert http("DELETE locks/l?holder=a").status == 204
