@@ -46,7 +46,7 @@ _OF_KUBERNETES: Final = r".*_(SERVICE_HOST|SERVICE_PORT.*|PORT_\d+_TCP.*)"
 """Kubernetes sets these, and NAME_PORT, for each service, such as one named zoo or zookeeper."""
 _SECURITY: Final = (
     "AUTH|SASL|JAAS|KERBEROS|KRB5|PASSWORD|_USERS?$|TLS|SSL|SECURE|X509|(KEY|TRUST)_?STORE|DIGEST"
-    "|HTTPS|PORT_?UNIFICATION"
+    "|FORCE_?HTTPS|PORT_?UNIFICATION"
 )
 _ASKS_IF_OFF: Final = (
     r".*ALLOW_ANONYMOUS_LOGIN|ALLOW_EMPTY_PASSWORD"
