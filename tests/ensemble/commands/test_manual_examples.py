@@ -32,6 +32,7 @@ EXAMPLES = [
     for name, text in PAGES.items()
     for place, (example, output) in enumerate(examples(text, "python"), 1)
     if "pytest" not in example  # tests/client/testing/test_servers.py runs those
+    if "psycopg" not in example  # tests/ensemble/library/test_postgresql.py runs that
 ]
 
 

@@ -1,0 +1,92 @@
+"""The manual's fencing recipe, as it is printed, on a real PostgreSQL."""
+
+import re
+import runpy
+
+import psycopg
+import pytest
+
+from coord.client import blocking
+from tests.support.commands import coord_here
+from tests.support.pages import blocks, examples, page
+from tests.support.postgres import PostgresServer, postgres_missing
+from tests.support.servers import CoordEnsemble
+
+RECIPE = page("guide/locks").partition("### Fencing in PostgreSQL")[2].partition("\n## ")[0]
+[SCHEMA] = blocks(RECIPE, "sql")
+[(PROGRAM, OUTPUT)] = examples(RECIPE, "python")
+FENCE = "SELECT fence('nightly', %s)"
+
+
+@pytest.fixture(scope="module")
+def postgres(tmp_path_factory):
+    if reason := postgres_missing():
+        pytest.skip(reason)
+    with PostgresServer(tmp_path_factory.mktemp("postgres"), 10) as server:
+        yield server
+
+
+@pytest.fixture
+def database(postgres, monkeypatch):
+    """A connection to an empty database with the recipe's table and function."""
+    for name, value in postgres.variables.items():
+        monkeypatch.setenv(name, value)
+    with psycopg.connect(autocommit=True) as connection:
+        connection.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+        connection.execute(SCHEMA)
+        yield connection
+
+
+def test_the_recipe_admits_each_new_holder_and_refuses_earlier_ones_across_a_restore(
+    database, tmp_path, monkeypatch, capsys
+):
+    (program := tmp_path / "example.py").write_text(PROGRAM)
+
+    def token_of_a_run(ensemble):
+        monkeypatch.setenv("COORD_HOSTS", ensemble.hosts)
+        runpy.run_path(str(program), run_name="__main__")
+        printed = capsys.readouterr().out
+        assert re.sub(r"\d+", "N", printed) == re.sub(r"\d+", "N", OUTPUT)
+        return int(printed.split()[-1])
+
+    backup = str(tmp_path / "backup")
+    with CoordEnsemble(tmp_path / "old", 1) as old:
+        first = token_of_a_run(old)
+        assert coord_here("backup", backup, "--hosts", old.hosts).returncode == 0
+        forgotten = token_of_a_run(old)
+    new = CoordEnsemble(tmp_path / "new", 1)
+    assert coord_here("restore", backup, str(tmp_path / "new/1/coord.toml")).returncode == 0
+    with new:
+        restored = token_of_a_run(new)
+        assert first < forgotten < 2**40 < restored
+        database.execute(FENCE, [restored])  # a holder may make several transactions
+        with pytest.raises(psycopg.errors.RaiseException, match="stale"):
+            database.execute(FENCE, [forgotten])
+        with blocking.connect(new.hosts) as zk, zk.lock("/locks/nightly") as held:
+            database.execute(FENCE, [held.token])
+    with pytest.raises(psycopg.errors.RaiseException, match="stale"):
+        database.execute(FENCE, [restored])
+
+
+def test_a_holder_that_pauses_in_its_transaction_is_rolled_back_and_the_next_one_enters(database):
+    assert SCHEMA.count("'10s'") == 1
+    database.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    database.execute(SCHEMA.replace("'10s'", "'500ms'") + "; CREATE TABLE reports (total int)")
+    database.execute("SET lock_timeout = '60s'")
+    paused = psycopg.connect()
+    try:
+        paused.execute("SELECT fence('nightly', 1); INSERT INTO reports VALUES (1)")
+        database.execute(FENCE, [2])
+        with pytest.raises(psycopg.Error):
+            paused.commit()
+    finally:
+        paused.close()
+    assert database.execute("SELECT * FROM reports").fetchall() == []
+
+
+def test_the_statements_of_the_nightly_job_work_on_postgresql_with_large_tokens(database):
+    program = blocks(page("guide/programs"), "python")[0]
+    database.execute(re.search(r'"(CREATE TABLE .*)"', program)[1])
+    save = re.search(r'SAVE = """(.*?)"""', program, re.DOTALL)[1].replace("?", "%s")
+    tokens = [5, 2**62, 2**41]
+    assert [database.execute(save, ("day", 1, each)).rowcount for each in tokens] == [1, 1, 0]
