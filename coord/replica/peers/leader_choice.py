@@ -9,6 +9,8 @@ comes from the shortest round trips ever measured. The leader hands over:
 
 Neither rule chooses a voter that is even halfway to losing the lead to a less preferred site by
 rule 2. So the rules never undo each other while the round trips stay about the same.
+
+The leader also passes over every voter that `with_lossy_links` names.
 """
 
 import math
@@ -35,6 +37,8 @@ class Successor:
     id: int
     reason: str
     is_for_links: bool
+    may_be_load: bool
+    """Whether the voter may only seem better because writes fill the leader's links."""
 
 
 def site_rank(settings: Settings, replica: int) -> int:
@@ -80,6 +84,27 @@ def commit_times(
     return times
 
 
+def with_lossy_links(
+    system: QuorumSystem, present: AbstractSet[int], is_lossy: Callable[[int, int], bool]
+) -> set[int]:
+    """Return the voters that must not become the leader, because their links lose packets.
+
+    A voter that reaches no replication quorum over clean links is such a voter. It also takes the
+    blame for its links, so that one bad site does not bar all others. Any other lossy link bars
+    both its ends.
+    """
+    lossy = {voter: {peer for peer in present if is_lossy(voter, peer)} for voter in present}
+    blamed = {
+        voter for voter in present if not system.is_replication_quorum(present - lossy[voter])
+    }
+    return {voter for voter in present if voter in blamed or lossy[voter] - blamed}
+
+
+def has_slowed(ms: float, usual_ms: float) -> bool:
+    """Return whether a commit time is at least halfway to being much longer than usual."""
+    return _is_much_longer(ms, usual_ms, share=0.5)
+
+
 def successors(
     leader: int, settings: Settings, times: dict[int, float], usual: dict[int, float]
 ) -> list[Successor]:
@@ -88,23 +113,24 @@ def successors(
     fastest_ms = min(times.values())
     own_ms = times[leader]
     has_worsened = _is_much_longer(own_ms, usual[leader])
+    may_be_load = settings.leader_by_links and has_slowed(own_ms, usual[leader])
     found = []
     for voter in sorted(times, key=lambda each: (ranks[each], times[each], each)):
         ms = times[voter]
-        has_bad_links = _is_much_longer(ms, max(usual[voter], fastest_ms), share=0.5)
+        has_bad_links = has_slowed(ms, max(usual[voter], fastest_ms))
         if settings.leader_by_links and has_bad_links:
             continue
         is_faster = math.isfinite(own_ms) and _is_much_longer(own_ms, ms)
         may_go_there = ranks[voter] == ranks[leader] or has_worsened
         if ranks[voter] < ranks[leader]:
             reason = f"its site {settings.site_of[voter]} is preferred (leader_sites)"
-            found.append(Successor(voter, reason, is_for_links=False))
+            found.append(Successor(voter, reason, is_for_links=False, may_be_load=may_be_load))
         elif settings.leader_by_links and is_faster and may_go_there:
             reason = (
                 f"this leader's links are slow. It reaches a replication quorum in {own_ms:.0f}"
                 f" ms, and replica {voter} in {ms:.0f} ms"
             )
-            found.append(Successor(voter, reason, is_for_links=True))
+            found.append(Successor(voter, reason, is_for_links=True, may_be_load=True))
     return found
 
 

@@ -1,7 +1,8 @@
 """Decides when to transfer leadership automatically to a voter that `leader_choice` prefers.
 
-1. The voter must have been caught up, responsive and the better leader for STEADY_S. Load makes no
-   voter better, because `round_trips` leaves out the delays that it causes.
+1. The voter must have been caught up, responsive and the better leader for STEADY_S. If the
+   leader's links are slow, the voter must also be better while no writes fill them
+   (`quiet_probes`). So load makes no voter better.
 2. The leader starts nothing during a change of members, during the back-off (`placement_memory`),
    or if an operator has chosen it. A stopping replica counts as absent.
 3. The leader asks the successor first, and goes on writing. The successor pings the voters, and
@@ -9,7 +10,7 @@
 4. The leader then checks everything again, and resigns as it does for `coord leader move`.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from itertools import combinations
 from typing import Any, Final, Protocol
 
@@ -22,6 +23,8 @@ from coord.replica.messages import (
     Ping,
     PlacementRecord,
     Pong,
+    Probe,
+    ProbeReply,
     TakeOverReply,
     TakeOverRequest,
     UsualRoundTrip,
@@ -35,9 +38,12 @@ from coord.replica.peers.leader_choice import (
     commit_times,
     site_rank,
     successors,
+    with_lossy_links,
 )
 from coord.replica.peers.links import Links
 from coord.replica.peers.placement_memory import STEADY_S, PlacementMemory
+from coord.replica.peers.quiet_probes import QuietProbes
+from coord.replica.peers.round_trips import RoundTrips
 from coord.state.genesis import SITES_LEVEL
 
 EVALUATE_EVERY_S: Final = 2
@@ -49,6 +55,8 @@ because writes wait during a transfer until the successor has stored the whole l
 """
 LEARN_EVERY_S: Final = 10
 """How often the leader updates the baseline round trips, once every pair of voters is measured."""
+PAUSE_EVERY_S: Final = 20
+"""The leader pauses the writes for `quiet_probes` at most this often."""
 
 
 class PlacedReplica(Protocol):
@@ -58,6 +66,7 @@ class PlacedReplica(Protocol):
     node: Node
     links: Links
     machine: StateMachine
+    round_trips: RoundTrips
     now_ms: int
 
     @property
@@ -81,9 +90,12 @@ class LeaderPlacement:
         self._patience_ms = 2 * replica.settings.node.election_ms
         self._frequent_check_ms = max(self._second_ms, replica.settings.node.election_ms) // 2
         self.memory = PlacementMemory(self._node, self._links, self._second_ms)
+        self._quiet_probes = QuietProbes(
+            self._links, replica.round_trips.busy_ms, self._patience_ms
+        )
         self.due_ms = 0
         """When the leader must next call `evaluate`."""
-        self._evaluated_ms = self._learn_ms = 0
+        self._evaluated_ms = self._learn_ms = self._next_pause_ms = 0
         self._committed = 0
         """The commit index at the last evaluation. A voter that has stored it is caught up."""
         self._better_ms: dict[int, int] = {}
@@ -95,6 +107,8 @@ class LeaderPlacement:
         self._reached: set[int] = set()
         self.receivers: dict[type, Callable[[int, Any], None]] = {
             PlacementRecord: lambda _peer, record: self.memory.received(record, replica.now_ms),
+            Probe: self._probed,
+            ProbeReply: self._probe_answered,
             TakeOverRequest: self._requested,
             Pong: self._ponged,
             TakeOverReply: self._confirmed,
@@ -114,6 +128,7 @@ class LeaderPlacement:
         now_ms = self._replica.now_ms
         self._better_ms.clear()
         self._asked = self._request = None
+        self._quiet_probes.cancel()
         self.due_ms = now_ms + self._second_ms  # leave time for the followers' PlacementRecords
         if leader not in (0, self._own_id):
             self.memory.follow(leader, now_ms)
@@ -147,20 +162,53 @@ class LeaderPlacement:
         if self._asked is not None and now_ms - self._asked[1] > self._patience_ms:
             self._better_ms.pop(self._asked[0], None)  # timed out: let another voter be asked
             self._asked = None
-        better = self._successors()
+        better = self._successors({})
         self._better_ms = {
             each.id: self._better_ms[each.id] + passed_ms if each.id in self._better_ms else 0
             for each in better
         }
         if max(self._better_ms.values(), default=0) >= FREQUENT_CHECKS_AFTER_S * self._second_ms:
             self.due_ms = min(self.due_ms, now_ms + self._frequent_check_ms)
-        steady = [each.id for each in better if self._is_steady(each.id)]
-        if steady and self._asked is None and self._may_start():
-            self._asked = steady[0], now_ms
-            request = TakeOverRequest(now_ms, tuple(sorted(self._present())))
-            self._links.send(steady[0], encode(request))
+        self._ask_successor(better, now_ms)
         if self._asked is None:
             self._committed = self._node.commit_index
+
+    def _ask_successor(self, better: list[Successor], now_ms: int) -> None:
+        """Ask the best steady voter to take over, once load is ruled out as the reason."""
+        quiet_ms = self._quiet_probes.take_result(now_ms)
+        if quiet_ms is not None:
+            better = self._successors(quiet_ms)
+        best = next((each for each in better if self._is_steady(each.id)), None)
+        if best is None or self._asked is not None or not self._may_start():
+            return
+        if best.may_be_load and quiet_ms is None:
+            self._probe_quietly(now_ms)
+            return
+        self._asked = best.id, now_ms
+        request = TakeOverRequest(now_ms, tuple(sorted(self._present())))
+        self._links.send(best.id, encode(request))
+
+    def _probe_quietly(self, now_ms: int) -> None:
+        """Pause the writes and measure, unless a replica that catches up keeps a link full."""
+        heard = [each for each in self._node.peers if now_ms - each.contact_ms <= self._patience_ms]
+        is_filled = any(
+            each.flow is Flow.SNAPSHOT
+            or (each.stored < self._committed and self._links.is_busy(each.peer))
+            for each in heard
+        )
+        if now_ms >= self._next_pause_ms and not is_filled:
+            self._next_pause_ms = now_ms + self._patience_ms + PAUSE_EVERY_S * self._second_ms
+            self._quiet_probes.start([each.peer for each in heard], now_ms)
+
+    def _probed(self, peer: int, probe: Probe) -> None:
+        if not probe.pause_ms:
+            self._replica.round_trips.probed(peer, probe, self._replica.now_ms)
+        elif peer == self._node.leader:
+            self._quiet_probes.probed(peer, probe, self._replica.now_ms)
+
+    def _probe_answered(self, peer: int, reply: ProbeReply) -> None:
+        self._replica.round_trips.answered(peer, reply, self._replica.now_ms)
+        self._quiet_probes.answered(peer, reply, self._replica.now_ms)
 
     def _update_memory(self, now_ms: int) -> None:
         memory = self.memory
@@ -192,7 +240,8 @@ class LeaderPlacement:
         if len(usual) == len(pairs):
             self._learn_ms = now_ms + LEARN_EVERY_S * self._second_ms
 
-    def _successors(self) -> list[Successor]:
+    def _successors(self, quiet_ms: Mapping[int, int]) -> list[Successor]:
+        """Return the better leaders. `quiet_ms` replaces this replica's round trips, by peer."""
         settings = self._replica.machine.settings
         membership = self._node.membership
         has_slow_link = any(
@@ -208,12 +257,17 @@ class LeaderPlacement:
             return shortest.get(frozenset((one, other)))
 
         def present_ms(one: int, other: int) -> float | None:
-            ms = self._round_trip(one, other)  # None for a new link under heavy load
+            peer = other if one == self._own_id else one
+            if self._own_id in (one, other) and peer in quiet_ms:
+                return quiet_ms[peer]
+            ms = self._round_trip(one, other)  # None while a replica is very busy
             return usual_ms(one, other) if ms is None else ms
 
         times = commit_times(membership.system, present, present_ms)
         usual = commit_times(membership.system, present, usual_ms)
-        return successors(self._own_id, settings, times, usual)
+        barred = with_lossy_links(membership.system, present, self._replica.round_trips.is_lossy)
+        better = successors(self._own_id, settings, times, usual)
+        return [each for each in better if each.id not in barred]
 
     def _present(self) -> set[int]:
         """Return the leader, and the voters that answer, are caught up and are not stopping."""
@@ -266,7 +320,7 @@ class LeaderPlacement:
         if self._asked != (peer, reply.sent_ms) or now_ms - reply.sent_ms > self._patience_ms:
             return
         self._asked = None
-        successor = next((each for each in self._successors() if each.id == peer), None)
+        successor = next((each for each in self._successors({}) if each.id == peer), None)
         if successor is None or not self._is_steady(peer) or not self._may_start():
             return
         is_on_trial = self.memory.record.is_on_trial and successor.is_for_links

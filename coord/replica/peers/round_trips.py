@@ -1,14 +1,16 @@
-"""Measures the round trips between all replicas: their distance, without the delays of load.
+"""Probes the links between all replicas: whether they work, their round trips, and their losses.
 
 1. Of each pair, the replica with the lower id sends the probes, one at a time. It does so in a tick
-   that runs anyway, and less often while it is idle.
+   that runs anyway: less often while it is idle, and more often after packets were lost.
 2. A round trip is the minimum of the samples of the last WINDOW_MS. A single sample does not count,
    because the peer may have been paused.
-3. Under lasting load every sample is late. So a sample raises the round trip only by the time that
-   the two replicas' busy loops cannot explain. If the link carries so much that the probe may have
-   waited in a queue, the sample does not raise it at all.
-4. Probes and replies carry what their sender has measured, so every replica knows all pairs.
-5. A round trip is unknown once its link is lost, or its samples have left the window.
+3. A sample raises the round trip only by the time that the two replicas' busy loops cannot explain.
+   If that time is long, the sample says too little and is discarded. A queue in the network that
+   never drains does raise the round trip; `quiet_probes` tells that from distance.
+4. Each end reads its kernel's count of lost packets with every probe (`packet_loss`). If the system
+   has no such count, the prober takes a probe that is suddenly late for a lost packet.
+5. Probes and replies carry what their sender has measured, so every replica knows all pairs.
+6. A round trip is unknown once its link is lost or unheard, or its samples have left the window.
 """
 
 from typing import Final
@@ -16,16 +18,27 @@ from typing import Final
 from coord.replica.measurements import Measurements
 from coord.replica.messages import Probe, ProbeReply, RoundTrip, encode
 from coord.replica.peers.links import Link, Links
+from coord.replica.peers.packet_loss import Loss, LossMeter
 from coord.state.genesis import SITES_LEVEL
 
 PROBE_MS: Final = 1000
 IDLE_PROBE_MS: Final = 5000
 """The probe interval of an idle replica, and also the timeout of a probe."""
+LOSS_PROBE_MS: Final = 250
+"""The probe interval after a loss: an idle link carries too few packets for a timely verdict."""
+UNHEARD_MS: Final = 12_000
+"""A link that has been silent for this long has missed two probes, and counts as missing."""
+LINKING_MS: Final = 5000
+"""A replica that has started has opened all its links within this time."""
 WINDOW_MS: Final = 20_000
 SAMPLES_MIN: Final = 2
 LOAD_DELAY_MS_MAX: Final = 10
 """While a link's round trip is unknown, a sample is discarded if load may have delayed it by more
 than this and by more than 10%."""
+CORRECTION_MS_MAX: Final = 50
+"""A sample that would need a larger correction for load could hide that the link has slowed."""
+RETRANSMISSION_MS: Final = 150
+"""TCP waits for 200 ms or more before it sends a single lost packet again."""
 LOADED_BYTES_PER_MS: Final = 500
 """A link counts as loaded above 4 Mbit/s: probes may then queue unseen in the kernel or network."""
 
@@ -33,8 +46,10 @@ LOADED_BYTES_PER_MS: Final = 500
 class ProbedLink:
     """What this replica has learned from the probes on one link."""
 
-    def __init__(self, link: Link, now_ms: int) -> None:
+    def __init__(self, link: Link, meter: LossMeter, now_ms: int) -> None:
         self.link = link
+        self.meter = meter
+        self.since_ms = now_ms
         self.samples: list[tuple[int, int]] = []
         """The time and the round trip of each sample in the window."""
         self.probed_ms = 0
@@ -43,20 +58,25 @@ class ProbedLink:
         """Whether the last probe had to wait behind unsent frames."""
         self.reported: dict[int, int] = {}
         """The round trips that the peer has measured, by the replica at their other end."""
+        self.reported_links: dict[int, int] = {}
+        """The replicas that the peer hears, each with its `Loss`. Empty for an older release."""
         self.heard_ms = now_ms
         self._received_bytes = link.received_bytes
+        self._sent_packets = self._lost_packets = 0
 
     def minimum(self, now_ms: int) -> int | None:
         """Return the shortest round trip in the window, or None if there are too few samples."""
         recent = [ms for taken_ms, ms in self.samples if now_ms - taken_ms < WINDOW_MS]
         return min(recent) if len(recent) >= SAMPLES_MIN else None
 
+    def has_lost_packets(self, own_id: int) -> bool:
+        """Return whether either direction has lost packets recently."""
+        return self.meter.loss != Loss.NONE or self.reported_links.get(own_id, 0) != Loss.NONE
+
     def is_due(self, now_ms: int, *, is_idle: bool) -> bool:
-        """Return whether it is time to send the next probe on this link."""
-        if self.awaits_reply:
-            return now_ms - self.probed_ms >= IDLE_PROBE_MS
+        """Return whether it is time to send the next probe on a link without losses."""
         if not is_idle or len(self.samples) <= SAMPLES_MIN:
-            return True
+            return now_ms - self.probed_ms >= PROBE_MS
         # Align the probes of all links, so that an idle replica wakes only once for the replies.
         return now_ms // IDLE_PROBE_MS != self.probed_ms // IDLE_PROBE_MS
 
@@ -66,31 +86,58 @@ class ProbedLink:
         return received > LOADED_BYTES_PER_MS * max(PROBE_MS, now_ms - self.heard_ms)
 
     def hear(self, message: Probe | ProbeReply, now_ms: int) -> None:
-        """Store the round trips that the peer has measured to other replicas."""
+        """Store what the peer has measured on its links."""
         self.reported = {each.peer: each.ms for each in message.measured}
+        self.reported_links = dict(zip(message.links[::2], message.links[1::2], strict=False))
         self.heard_ms = now_ms
         self._received_bytes = self.link.received_bytes
 
-    def add_sample(self, now_ms: int, busy_ms: int, *, is_loaded: bool) -> None:
-        """Record the last probe's round trip, without any increase that load can explain."""
+    def read_packets(self) -> bool:
+        """Pass the kernel's counts to the loss meter. Return False if there are none."""
+        counts = self.link.count_packets()
+        if counts is None:
+            return False
+        sent, lost = counts
+        if sent >= self._sent_packets:  # else the counter has wrapped
+            self.meter.add(sent - self._sent_packets, lost - self._lost_packets)
+        self._sent_packets = sent
+        self._lost_packets = lost
+        return True
+
+    def infer_loss(self, now_ms: int, explained_ms: int, *, is_loaded: bool) -> None:
+        """Count the last probe and its reply as two packets, one of them lost if it was late.
+
+        The probe is compared with the last two only, so that a longer route soon counts as normal.
+        """
+        if not self.samples:
+            return
+        expected_ms = min([ms for _taken_ms, ms in self.samples[-2:]])
+        is_late = now_ms - self.probed_ms - explained_ms >= expected_ms + RETRANSMISSION_MS
+        if not (is_late and is_loaded):
+            self.meter.add(2, int(is_late))
+
+    def add_sample(self, now_ms: int, explained_ms: int) -> None:
+        """Record the last probe's round trip, without any increase that busy loops can explain."""
         self.samples = [each for each in self.samples if now_ms - each[0] < WINDOW_MS]
         known_ms = self.minimum(now_ms)
         elapsed_ms = now_ms - self.probed_ms
-        explained_ms = elapsed_ms if is_loaded else min(elapsed_ms, busy_ms)
         if known_ms is not None:
-            self.samples.append((now_ms, min(elapsed_ms, max(known_ms, elapsed_ms - explained_ms))))
-        elif explained_ms <= max(LOAD_DELAY_MS_MAX, elapsed_ms // 10):
+            corrected_ms = min(elapsed_ms, max(known_ms, elapsed_ms - explained_ms))
+            if elapsed_ms - corrected_ms <= CORRECTION_MS_MAX:
+                self.samples.append((now_ms, corrected_ms))
+        elif min(elapsed_ms, explained_ms) <= max(LOAD_DELAY_MS_MAX, elapsed_ms // 10):
             self.samples.append((now_ms, elapsed_ms))
 
 
 class RoundTrips:
-    """The round trips between the replicas, in ms, as far as one replica knows them."""
+    """The links between the replicas, and their round trips in ms, as one replica knows them."""
 
     def __init__(self, own_id: int, links: Links, measurements: Measurements) -> None:
         self._own_id = own_id
         self._links = links
         self._measurements = measurements
         self._peers: dict[int, ProbedLink] = {}
+        self._meters: dict[int, LossMeter] = {}
         self._now_ms = 0
         self._due_ms = 0
 
@@ -100,11 +147,26 @@ class RoundTrips:
             return 0.0
         prober = min(a, b)
         other = max(a, b)
-        peer = self._peers.get(other if prober == self._own_id else prober)
-        if peer is None or self._now_ms - peer.heard_ms >= WINDOW_MS:
+        peer = self._reporting(other if prober == self._own_id else prober)
+        if peer is None:
             return None
         ms = peer.minimum(self._now_ms) if prober == self._own_id else peer.reported.get(other)
         return None if ms is None else float(ms)
+
+    def hears(self, peer: int) -> bool:
+        """Return whether the link to a peer works. Without probes, a working link may be silent."""
+        link = self._links.ready.get(peer)
+        if link is None:
+            return False
+        return link.level < SITES_LEVEL or self._now_ms - link.heard_ms < UNHEARD_MS
+
+    def is_unlinked(self, a: int, b: int) -> bool:
+        """Return whether one of two replicas is known not to hear the other."""
+        return self._misses(a, b) or self._misses(b, a)
+
+    def is_lossy(self, a: int, b: int) -> bool:
+        """Return whether the link between two replicas is known to be lossy in either direction."""
+        return self._loses(a, b) or self._loses(b, a)
 
     def tick(self, now_ms: int, *, is_idle: bool) -> None:
         """Send the probes that are due. In each pair, the replica with the lower id probes."""
@@ -114,23 +176,31 @@ class RoundTrips:
         self._due_ms = now_ms + PROBE_MS
         frame = b""
         for link in list(self._links.ready.values()):
+            peer = self._peer(link.peer, now_ms)
             if link.peer < self._own_id or link.level < SITES_LEVEL:
                 continue
-            peer = self._peer(link.peer, now_ms)
-            if not peer.is_due(now_ms, is_idle=is_idle):
-                continue
-            peer.probed_ms = now_ms
-            peer.awaits_reply = True
-            peer.was_queued = self._links.is_busy(link.peer)
-            frame = frame or encode(Probe(now_ms, self._measured(now_ms)))
-            link.transport.send(frame)
+            has_losses = peer.has_lost_packets(self._own_id)
+            if has_losses:
+                self._due_ms = now_ms + LOSS_PROBE_MS
+            if peer.awaits_reply:
+                is_due = now_ms - peer.probed_ms >= IDLE_PROBE_MS
+            else:
+                is_due = has_losses or peer.is_due(now_ms, is_idle=is_idle)
+            if is_due:
+                peer.probed_ms = now_ms
+                peer.awaits_reply = True
+                peer.was_queued = self._links.is_busy(link.peer)
+                frame = frame or encode(Probe(now_ms, self._measured(now_ms), 0, self._described()))
+                link.transport.send(frame)
 
     def probed(self, sender: int, probe: Probe, now_ms: int) -> None:
         """Answer a probe."""
         peer = self._peer(sender, now_ms)
         is_loaded = peer.is_loaded(now_ms) or self._links.is_busy(sender)
         peer.hear(probe, now_ms)
-        reply = ProbeReply(probe.sent_ms, self._busy_ms(), is_loaded, self._measured(now_ms))
+        peer.read_packets()
+        measured = self._measured(now_ms)
+        reply = ProbeReply(probe.sent_ms, self.busy_ms(), is_loaded, measured, self._described())
         peer.link.transport.send(encode(reply))
 
     def answered(self, sender: int, reply: ProbeReply, now_ms: int) -> None:
@@ -138,23 +208,56 @@ class RoundTrips:
         peer = self._peer(sender, now_ms)
         if peer.awaits_reply and reply.sent_ms == peer.probed_ms:
             peer.awaits_reply = False
-            is_loaded = reply.is_loaded or peer.was_queued or peer.is_loaded(now_ms)
-            peer.add_sample(now_ms, reply.busy_ms + self._busy_ms(), is_loaded=is_loaded)
+            explained_ms = reply.busy_ms + self.busy_ms()
+            if not peer.read_packets():
+                is_loaded = reply.is_loaded or peer.was_queued or peer.is_loaded(now_ms)
+                peer.infer_loss(now_ms, explained_ms, is_loaded=is_loaded)
+            peer.add_sample(now_ms, explained_ms)
             peer.hear(reply, now_ms)
 
     def peer_lost(self, peer: int) -> None:
-        """Discard a lost link's measurements, because the peer may return at another location."""
+        """Discard a lost link's round trips, because the peer may return at another location."""
         self._peers.pop(peer, None)
+
+    def busy_ms(self) -> int:
+        """Estimate the delay that the event loop adds: one round to receive and one to send."""
+        return 2 * self._measurements.last_round_ms
 
     def _peer(self, peer: int, now_ms: int) -> ProbedLink:
         if peer not in self._peers:
-            self._peers[peer] = ProbedLink(self._links.ready[peer], now_ms)
+            meter = self._meters.setdefault(peer, LossMeter())
+            self._peers[peer] = ProbedLink(self._links.ready[peer], meter, now_ms)
         return self._peers[peer]
 
-    def _busy_ms(self) -> int:
-        """Estimate the delay that the event loop adds: one round to receive and one to send."""
-        return 2 * self._measurements.last_round_ms
+    def _reporting(self, number: int) -> ProbedLink | None:
+        """Return the link to a peer, unless its last probe or reply is too old to be trusted."""
+        peer = self._peers.get(number)
+        return peer if peer is not None and self._now_ms - peer.heard_ms < UNHEARD_MS else None
+
+    def _misses(self, listener: int, speaker: int) -> bool:
+        if listener == self._own_id:
+            return not self.hears(speaker)
+        peer = self._reporting(listener)
+        if peer is None or not peer.reported_links or speaker in peer.reported_links:
+            return False
+        # The speaker may be stopped, or may have started after the report.
+        running = self._peers.get(speaker) if self.hears(speaker) else None
+        return running is not None and peer.heard_ms - running.since_ms >= LINKING_MS
+
+    def _loses(self, sender: int, receiver: int) -> bool:
+        if sender == self._own_id:
+            return receiver in self._peers and self._meters[receiver].loss == Loss.LOSSY
+        peer = self._reporting(sender)
+        return peer is not None and peer.reported_links.get(receiver, 0) == Loss.LOSSY
 
     def _measured(self, now_ms: int) -> tuple[RoundTrip, ...]:
         found = [(number, peer.minimum(now_ms)) for number, peer in self._peers.items()]
         return tuple([RoundTrip(number, ms) for number, ms in found if ms is not None])
+
+    def _described(self) -> bytes:
+        """Return the field `links` of a probe or a reply."""
+        described = b""
+        for number in self._links.ready:
+            if 0 < number <= 0xFF and self.hears(number):  # a Hello can claim any id
+                described += bytes([number, self._peer(number, self._now_ms).meter.loss])
+        return described

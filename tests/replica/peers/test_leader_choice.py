@@ -6,7 +6,12 @@ import random
 import pytest
 
 from coord.quorums import parse
-from coord.replica.peers.leader_choice import can_risk_election, commit_times, successors
+from coord.replica.peers.leader_choice import (
+    can_risk_election,
+    commit_times,
+    successors,
+    with_lossy_links,
+)
 from tests.simulation.world import World
 
 SETTINGS = World.settings.with_site(1, "A").with_site(2, "B").with_leader_sites(["A", "B"])
@@ -65,3 +70,21 @@ def test_transfer_requires_elections_to_survive_any_failure_that_writes_survive(
     quorums, present, can
 ):
     assert can_risk_election(parse(quorums, range(1, 6)), present) == can
+
+
+@pytest.mark.parametrize(
+    ("lossy", "barred"),
+    [
+        ([], set()),
+        (["AB", "AC"], {1, 2}),
+        (["AC", "BC"], {5}),
+        (["AB"], {1, 2, 3, 4}),
+        (["AB", "AC", "BC"], {1, 2, 3, 4, 5}),
+    ],
+)
+def test_lossy_links_bar_the_site_at_fault_or_else_both_ends(lossy, barred):
+    def is_lossy(one, other):
+        return "".join(sorted("AABBC"[each - 1] for each in (one, other))) in lossy
+
+    voters = {1, 2, 3, 4, 5}
+    assert with_lossy_links(parse("majority", voters), voters, is_lossy) == barred

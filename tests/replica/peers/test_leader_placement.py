@@ -128,19 +128,28 @@ def test_a_preferred_site_that_was_always_far_keeps_the_lead():
     assert ensemble.stays(120)
 
 
-@pytest.mark.parametrize("load", ["processor", "network"])
-def test_latency_caused_by_load_triggers_no_leader_transfer(load):
-    ensemble = Sites("AAA", "", limits=Limits())
+def test_latency_caused_by_a_busy_processor_triggers_no_leader_transfer():
+    ensemble = Sites("AAA", "")
     ensemble.run(3000)
     ensemble.network.slow_us[3] = 100_000
     for _ in range(70):
-        if load == "processor":
-            ensemble[3].replica.measurements.last_round_ms = 100
-        else:
-            ensemble.propose(3, 900_000)
+        ensemble[3].replica.measurements.last_round_ms = 100
         assert ensemble.stays(1)
     ensemble.network.slow_us.clear()
     assert ensemble.stays()
+
+
+def test_a_leader_whose_links_never_fall_quiet_stays_and_pauses_writes_only_briefly():
+    ensemble = Sites("AAA", "", limits=Limits())
+    ensemble.network.slow_us[3] = 100_000
+    paused_ms = 0
+    for _ in range(300):
+        ensemble.propose(3, 20_000)  # this ignores the pause
+        ensemble.run(200)
+        replica = ensemble[3].replica
+        paused_ms += 200 * (replica.links.paused_until_ms > replica.now_ms)
+    assert (ensemble.leader, ensemble.moves) == (3, 0)
+    assert 0 < paused_ms <= 4400
 
 
 def test_no_leader_transfer_starts_if_one_more_failure_would_block_elections_but_not_writes():

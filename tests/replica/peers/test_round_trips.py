@@ -1,10 +1,11 @@
-"""Measured round trips reflect the network distance between replicas, not their load."""
+"""Probes show which links work, their present round trips, and whether they lose packets."""
 
 from itertools import permutations
 
 import pytest
 
 from coord.replica.measurements import Measurements
+from coord.replica.messages import Probe, RoundTrip, decode, encode
 from coord.replica.peers.links import BUSY_BYTES, Links
 from coord.replica.peers.round_trips import WINDOW_MS, RoundTrips
 from coord.state.genesis import SITES_LEVEL
@@ -43,6 +44,7 @@ class Pair:
                 self.probes += 1
                 probe = one.sent.pop()
                 if takes_ms is not None:
+                    one.link.heard_ms = two.link.heard_ms = self.now_ms
                     two.round_trips.probed(1, probe, self.now_ms + takes_ms // 2)
                     one.round_trips.answered(2, two.sent.pop(), self.now_ms + takes_ms)
         return {end.round_trips.between(1, 2) for end in self.ends}
@@ -69,12 +71,21 @@ def long_frames(end):
 
 
 @pytest.mark.parametrize("place", [0, 1])
-@pytest.mark.parametrize("load", [busy_loop, backlog, long_frames])
-@pytest.mark.parametrize(("calm_seconds", "expected"), [(0, None), (3, 40)])
-def test_sustained_load_does_not_raise_the_round_trip_estimate(load, place, calm_seconds, expected):
+@pytest.mark.parametrize(
+    ("load", "expected"), [(busy_loop, None), (backlog, 400), (long_frames, 400)]
+)
+@pytest.mark.parametrize("calm_seconds", [0, 3])
+def test_sustained_load_never_preserves_an_old_round_trip(load, expected, place, calm_seconds):
     pair = Pair()
     pair.run(calm_seconds, 40)
-    assert pair.run(120, 400, lambda: load(pair.ends[place])) == {expected}
+    assert pair.run(25, 400, lambda: load(pair.ends[place])) == {expected}
+
+
+def test_a_short_delay_that_a_busy_loop_explains_does_not_raise_the_round_trip():
+    pair = Pair()
+    pair.run(3, 1)
+    pair.ends[0].measurements.last_round_ms = 20
+    assert pair.run(60, 35) == {1}
 
 
 def test_moderate_load_does_not_hide_a_slow_link():
@@ -122,3 +133,57 @@ def test_every_replica_knows_the_round_trips_between_all_running_replicas():
     ensemble.pause(4)
     ensemble.run(WINDOW_MS + 7000)
     assert_known([1, 3, 5])
+
+
+def lossy(pair):
+    return {end.round_trips.is_lossy(1, 2) for end in pair.ends}
+
+
+@pytest.mark.parametrize("place", [0, 1])
+def test_both_ends_learn_of_losses_in_either_direction_and_remember_them_for_a_new_link(place):
+    pair = Pair()
+    for end in pair.ends:
+        end.link.count_packets = lambda: (pair.now_ms // 100, 0)
+    pair.ends[place].link.count_packets = lambda: (pair.now_ms // 100, pair.now_ms // 700)
+    pair.run(10, 40)
+    assert lossy(pair) == {True}
+    for end in pair.ends:
+        end.round_trips.peer_lost(end.link.peer)
+        end.link.count_packets = lambda: (1, 0)
+    pair.run(2, 40)
+    assert lossy(pair) == {True}
+
+
+def test_an_idle_pair_probes_more_often_until_one_late_probe_is_outweighed():
+    pair = Pair()
+    pair.run(5, 40)
+    pair.run(1, 290)
+    assert lossy(pair) == {False}
+    before = pair.probes
+    pair.run(9, 40, is_idle=True)
+    assert pair.probes == before + 9
+    pair.run(20, 40, is_idle=True)
+    assert pair.probes <= before + 9 + 5
+
+
+def test_a_route_that_becomes_longer_is_not_taken_for_loss():
+    pair = Pair()
+    pair.run(5, 40)
+    for _ in range(30):
+        pair.run(1, 400)
+        assert lossy(pair) == {False}
+
+
+@pytest.mark.parametrize("load", [busy_loop, backlog, long_frames])
+def test_probes_that_load_delays_are_not_taken_for_loss(load):
+    pair = Pair()
+    for _ in range(30):
+        pair.run(1, 40)
+        pair.run(1, 400, lambda: load(pair.ends[0]))
+        assert lossy(pair) == {False}
+
+
+def test_probes_are_compatible_with_those_of_a_release_that_describes_no_links():
+    probe = Probe(7, (RoundTrip(2, 40),))
+    assert decode(encode(probe)[:-8]) == probe
+    assert encode(Probe(7, probe.measured, 5, b"\2\0")).startswith(encode(probe)[:-8])

@@ -1,0 +1,114 @@
+"""Measures the leader's round trips while no writes travel, to tell slow links from full ones.
+
+A probe that waits in a router's queue behind the ensemble's own writes looks like a probe on a long
+route. Only an empty queue shows the difference, so the leader lets the queues drain, as TCP BBR
+does in its ProbeRTT phase.
+
+1. The leader holds back its writes, and its probes ask the peers to hold back theirs.
+2. It probes all peers in rounds. A round is *quiet* if hardly anything has arrived on any link, in
+   either direction, since the previous round. All links count, because they may share one line.
+3. The result is each peer's shortest round trip in QUIET_ROUNDS quiet rounds, less the time that
+   busy loops can explain.
+4. Every replica ends its pause by its own clock, even if the leader is gone. If no round was quiet
+   by then, there is no result.
+
+A replica of an older release does not pause, and calls its link quiet below 4 Mbit/s.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from coord.replica.messages import Probe, ProbeReply, encode
+from coord.replica.peers.links import Links
+
+QUIET_ROUNDS: Final = 2
+"""A single round may be late by chance."""
+QUIET_BYTES: Final = 2048
+QUIET_BYTES_PER_MS: Final = 64
+"""Heartbeats and session reports go on during the pause. They stay below this rate."""
+
+
+class QuietProbes:
+    """Both sides of the measurement. Its probes carry a negative `sent_ms`, unlike regular ones."""
+
+    def __init__(self, links: Links, busy_ms: Callable[[], int], pause_ms: int) -> None:
+        """`busy_ms` estimates the delay that this replica's event loop adds to a round trip."""
+        self._links = links
+        self._busy_ms = busy_ms
+        self._pause_ms = pause_ms
+        self._marks: dict[int, tuple[int, int]] = {}
+        """By peer: the time of its last probe or reply, and the bytes received from it by then."""
+        self._peers: tuple[int, ...] = ()
+        """The peers that this replica is measuring."""
+        self._probed_ms = 0
+        self._round: dict[int, int] = {}
+        """The round trips of the present round, as far as the replies are in."""
+        self._is_quiet = False
+        self._quiet_rounds: list[dict[int, int]] = []
+
+    def start(self, peers: Iterable[int], now_ms: int) -> None:
+        """Pause the writes, and begin to measure the round trips to these peers."""
+        self._peers = tuple(peers)
+        self._quiet_rounds = []
+        self._links.paused_until_ms = now_ms + self._pause_ms
+        self._begin_round(now_ms)
+        self._is_quiet = False  # the first probes travel behind the last writes
+
+    def take_result(self, now_ms: int) -> dict[int, int] | None:
+        """Return the round trips by peer, once, after the measurement has ended with a result."""
+        if now_ms < self._links.paused_until_ms:
+            return None
+        rounds = self._quiet_rounds
+        self.cancel()
+        return {peer: min(each[peer] for each in rounds) for peer in rounds[0]} if rounds else None
+
+    def cancel(self) -> None:
+        """Resume the writes, and forget the measurement."""
+        self._links.paused_until_ms = 0
+        self._peers = ()
+        self._quiet_rounds = []
+
+    def probed(self, leader: int, probe: Probe, now_ms: int) -> None:
+        """Pause for as long as the leader asks, and answer its probe."""
+        self._links.paused_until_ms = now_ms + min(probe.pause_ms, self._pause_ms)
+        is_loaded = self._was_loaded(leader, now_ms)
+        reply = ProbeReply(probe.sent_ms, self._busy_ms(), is_loaded, ())
+        self._links.send(leader, encode(reply))
+
+    def answered(self, peer: int, reply: ProbeReply, now_ms: int) -> None:
+        """Take a reply. After the last reply of a round, begin the next round or end the pause."""
+        is_awaited = peer in self._peers and reply.sent_ms == -self._probed_ms
+        if not is_awaited or now_ms >= self._links.paused_until_ms:
+            return
+        explained_ms = reply.busy_ms + self._busy_ms()
+        self._round[peer] = max(0, now_ms - self._probed_ms - explained_ms)
+        if self._was_loaded(peer, now_ms) or reply.is_loaded:
+            self._is_quiet = False
+        if len(self._round) < len(self._peers):
+            return
+        if self._is_quiet:
+            self._quiet_rounds.append(self._round)
+        if len(self._quiet_rounds) < QUIET_ROUNDS:
+            self._begin_round(now_ms)
+        else:
+            self._links.paused_until_ms = now_ms
+            self._probe(now_ms, pause_ms=1)  # ends the peers' pauses
+
+    def _begin_round(self, now_ms: int) -> None:
+        self._probed_ms = now_ms
+        self._round = {}
+        self._is_quiet = not any(self._links.is_busy(peer, QUIET_BYTES) for peer in self._peers)
+        self._probe(now_ms, self._links.paused_until_ms - now_ms)
+
+    def _probe(self, now_ms: int, pause_ms: int) -> None:
+        frame = encode(Probe(-now_ms, (), pause_ms))
+        for peer in self._peers:
+            self._links.send(peer, frame)
+
+    def _was_loaded(self, peer: int, now_ms: int) -> bool:
+        """Return whether data have arrived since the last call for this peer, or wait to leave."""
+        total = self._links.ready[peer].received_bytes
+        since_ms, before = self._marks.get(peer, (now_ms, total))
+        self._marks[peer] = now_ms, total
+        allowed = QUIET_BYTES + QUIET_BYTES_PER_MS * (now_ms - since_ms)
+        return not 0 <= total - before <= allowed or self._links.is_busy(peer, QUIET_BYTES)

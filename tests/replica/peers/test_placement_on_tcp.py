@@ -1,0 +1,168 @@
+"""Where the leader runs when links are slow, full or lossy: whole replicas on simulated TCP."""
+
+import attrs
+import pytest
+import trio
+
+from coord.driver.net import peer_links
+from tests.simulation import tcp
+from tests.simulation.clock import MS
+from tests.simulation.liveness.clients import ClientMachine
+from tests.simulation.liveness.plan import draw_liveness_plan
+from tests.simulation.liveness.run import LivenessRun
+
+pytestmark = pytest.mark.costly
+
+
+class Story(LivenessRun):
+    """An ensemble without programs or faults, until `story` adds them."""
+
+    def __init__(self, story, sites="ABC", preferred="", distance="zones"):
+        plan = attrs.evolve(
+            draw_liveness_plan(0),
+            voters=len(sites),
+            sites=sites,
+            quorums="majority",
+            leader_sites=preferred,
+            distance=distance,
+            mbit=1000,
+            loss=0.0,
+        )
+        super().__init__(plan)
+        self._story = story
+        self.longest_write_s = 0.0
+
+    async def _start_programs(self, nursery):
+        self._nursery = nursery
+        assert await self.within(20, lambda: self.leader_site)
+        await trio.sleep(5)
+
+    async def _inject(self, _nursery):
+        await self._story(self)
+
+    @property
+    def leader_site(self):
+        return self.world.leader and self.plan.sites[self.world.leader - 1]
+
+    @property
+    def moves(self):
+        return self.world.counts["hand-over for a site"] + self.world.counts["hand-over for links"]
+
+    def replica(self, number):
+        return self.world.hosts[number].life.replica
+
+    async def within(self, seconds, condition):
+        for _ in range(2 * seconds):
+            if condition():
+                return True
+            await trio.sleep(0.5)
+        return False
+
+    def change_lines(self, site, *, both_ways=True, **fields):
+        """Change the lines from a site to the other sites, and back."""
+        for (sender, receiver), line in self.world.tcp.lines.items():
+            if sender != receiver and (sender == site or (both_ways and receiver == site)):
+                for name, value in fields.items():
+                    setattr(line, name, value)
+
+    def write(self, site, size, *, per_second, at_once=1000):
+        """Write at a site's replica at a fixed rate, with at most `at_once` writes under way."""
+        program = ClientMachine(self.world, f"in {site}", site, [self.plan.sites.index(site) + 1])
+        places = trio.Semaphore(at_once)
+
+        async def put(zk):
+            began = trio.current_time()
+            await zk.put(f"/{site}", bytes(size), idempotent=True)
+            self.longest_write_s = max(self.longest_write_s, trio.current_time() - began)
+            places.release()
+
+        async def work():
+            async with program.connect() as zk, trio.open_nursery() as puts:
+                while True:
+                    await places.acquire()
+                    puts.start_soon(put, zk)
+                    await trio.sleep(1 / per_second)
+
+        if per_second:
+            self._nursery.start_soon(work)
+
+    async def restart_leader(self):
+        """Kill the leader, and start it again once another site leads."""
+        number, site = self.world.leader, self.leader_site
+        self.world.hosts[number].stop()
+        assert await self.within(30, lambda: self.leader_site not in (None, site))
+        self._start(number, self._nursery)
+
+
+@pytest.fixture(params=["counted by the kernel", "inferred from probes"])
+def _losses(request, monkeypatch):
+    if request.param == "inferred from probes":
+        monkeypatch.setattr(peer_links, "packets_of", lambda _sock: None)
+
+
+@pytest.mark.parametrize(
+    ("delay_ms", "writing", "kib", "per_second"),
+    [(100, "the leader", 64, 10), (60, "all", 48, 5), (200, "all", 16, 2)],
+)
+def test_a_loaded_leader_with_slow_links_hands_over_within_80_s(delay_ms, writing, kib, per_second):
+    async def story(run):
+        leader, site = run.world.leader, run.leader_site
+        for each in "ABC" if writing == "all" else site:
+            run.write(each, kib << 10, per_second=per_second)
+        await trio.sleep(3)
+        run.change_lines(site, delay_us=delay_ms * MS)
+        await trio.sleep(25)
+        shown_ms = run.replica(leader).round_trips.between(leader, leader % 3 + 1)
+        assert 2 * delay_ms - 10 <= shown_ms <= 3 * delay_ms
+        run.longest_write_s = 0.0
+        assert await run.within(55, lambda: run.leader_site not in (None, site))
+        assert run.moves == 1
+        assert run.longest_write_s < 30 * delay_ms / 1000
+
+    Story(story).to_the_end()
+
+
+def test_writes_that_fill_the_leaders_links_cause_no_hand_over(monkeypatch):
+    monkeypatch.setattr(tcp, "QUEUE_US", 400 * MS)
+
+    async def story(run):
+        leader, site = run.world.leader, run.leader_site
+        run.change_lines(site, mbit=6, delay_us=10 * MS)
+        run.write(site, 10, per_second=5)  # shows the distance, so that entries overlap
+        await trio.sleep(15)
+        for each in "ABC":
+            run.write(each, 32 << 10, per_second=7.7, at_once=40)
+        assert not await run.within(50, lambda: run.world.leader != leader)
+        assert run.replica(leader).placement._next_pause_ms, "the links never seemed slow"
+
+    Story(story).to_the_end()
+
+
+@pytest.mark.usefixtures("_losses")
+@pytest.mark.parametrize(("loss", "both_ways", "per_second"), [(0.15, True, 0), (0.15, False, 1)])
+def test_the_leader_returns_to_a_lossy_site_only_after_it_has_healed(loss, both_ways, per_second):
+    async def story(run):
+        assert await run.within(40, lambda: run.leader_site == "A")
+        run.write("B", 100, per_second=per_second)
+        await run.restart_leader()
+        run.change_lines("A", both_ways=both_ways, loss=loss)
+        asked = run.moves
+        await run.within(90, lambda: run.leader_site == "A")
+        assert run.moves == asked
+        run.change_lines("A", loss=0.0)
+        assert await run.within(100, lambda: run.leader_site == "A")
+
+    Story(story, "ABC", "A", "regions").to_the_end()
+
+
+@pytest.mark.usefixtures("_losses")
+@pytest.mark.parametrize("losses", [{"A": 0.01}, {"C": 0.1}], ids=str)
+def test_slight_loss_or_a_lossy_third_site_does_not_keep_the_leader_away(losses):
+    async def story(run):
+        assert await run.within(60, lambda: run.leader_site == "A")
+        await run.restart_leader()
+        for site, loss in losses.items():
+            run.change_lines(site, loss=loss)
+        assert await run.within(120, lambda: run.leader_site == "A")
+
+    Story(story, "ABC", "AB", "regions").to_the_end()
