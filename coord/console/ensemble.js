@@ -112,14 +112,15 @@ function drawing(told, choose) {
     "aria-label": `${told.members.length} replicas; the table says the same` }, links, circles);
 }
 
-function sites({ site_of, leader_sites, round_trips_ms, site_loss }, ids) {
+function sites({ site_of, leader_sites, round_trips_ms, unlinked, site_loss }, ids) {
   const hasSites = ids.some((id) => site_of[id]);
   const time = (ms) => (ms === undefined ? null : `${ms || "< 1"} ms`);
+  const cell = (pair) => (unlinked.includes(pair) ? el("span", { class: "badge bad" }, "no link") : time(round_trips_ms[pair]));
   return (hasSites || ids.length > 1) && el("section", { class: "card sites" },
     el("h2", {}, hasSites ? "Sites and round trips" : "Round trips"),
     table(["Replica", ...ids.map((id) => `To ${id}#`)], ids.map((from) => [{},
       site_of[from] ? `${from} in ${site_of[from]}` : String(from),
-      ...ids.map((to) => time(round_trips_ms[`${from}_${to}`]))])),
+      ...ids.map((to) => cell(`${from}_${to}`))])),
     leader_sites.length > 0 && el("p", {}, `Leader sites, in order of preference: ${leader_sites.join(", ")}.`),
     site_loss.map((text) => el("p", {}, sentence(text))));
 }

@@ -13,9 +13,27 @@ from coord.consensus.membership import Membership
 from coord.console.sessions import Whereabouts
 from coord.quorums.expression import Expression, replicas_of
 from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums
-from coord.quorums.tolerance import LiveVoters, Tolerance, named, shortage, tolerance
+from coord.quorums.tolerance import (
+    LiveVoters,
+    Pairs,
+    Tolerance,
+    named,
+    possible_leaders,
+    reached_by,
+    shortage,
+    tolerance,
+)
 from coord.replica.replica import Replica
-from coord.status.diagnosis import WELL, Row, counting, diagnose, leader_of, releases, remarks
+from coord.status.diagnosis import (
+    WELL,
+    Row,
+    counting,
+    diagnose,
+    leader_of,
+    releases,
+    remarks,
+    unlinked,
+)
 from coord.status.four_letter_words import answer
 from coord.status.quorums import needed
 from coord.status.sites import (
@@ -69,6 +87,7 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     rows = [by_id[each] for each in sorted(by_id)]
     diagnosis = diagnose(rows)
     up = frozenset(counting(rows))
+    pairs = unlinked(rows)
     leader = leader_of(rows)
     if "fault" in by_id.get(leader, {}):
         leader = 0  # the leader is gone, but its followers have not noticed yet
@@ -83,7 +102,7 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
         "epoch": {"round": epoch >> 16, "owner": owner_of(epoch)},
         "committed": newest,
         "missing": status.missing,
-        "is_well": diagnosis.exit_status == WELL,
+        "is_well": diagnosis.exit_status == WELL and not pairs,
         "findings": [*diagnosis.findings, *leader_notes(rows)],
         "sites": _sites(rows),
         "warnings": [*filter(None, [releases(rows)]), *(t for r in rows for t in remarks(r, rows))],
@@ -92,14 +111,14 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
         "znodes": status.node_count,
         "bytes": status.data_bytes,
         "writes_waiting": status.outstanding,
-        "tolerance": str(_tolerance(membership, up)),
+        "tolerance": str(_tolerance(membership, up, pairs)),
         "members": [
             {
                 **_member(member, by_id.get(member.id, {}), expected[member.id]),
                 "is_voter": member.id in membership.voters,
                 "is_heard": member.id in up or "coord_replica" in by_id.get(member.id, {}),
                 "counts": member.id in up,
-                "without": without(member.id, membership, up, leader),
+                "without": without(member.id, membership, up, leader, pairs),
             }
             for member in members
         ],
@@ -116,6 +135,7 @@ def _sites(rows: Sequence[Row]) -> dict[str, Any]:
         "site_of": {str(member): site for member, site in sites_of(rows).items()},
         "leader_sites": leader_sites_of(rows),
         "round_trips_ms": {f"{a}_{b}": ms for (a, b), ms in round_trips_of(rows).items()},
+        "unlinked": [f"{a}_{b}" for pair in sorted(unlinked(rows)) for a, b in (pair, pair[::-1])],
         "site_loss": loss_verdicts(rows),
     }
 
@@ -165,8 +185,14 @@ def _member(member: EnsembleMember, row: Row, committed: int) -> dict[str, Any]:
     }
 
 
-def without(replica: int, membership: Membership, up: frozenset[int], leader: int) -> str:
-    """Say what would stop if a replica died now."""
+def without(
+    replica: int,
+    membership: Membership,
+    up: frozenset[int],
+    leader: int,
+    pairs: Pairs = frozenset(),
+) -> str:
+    """Say what would stop if a replica died now. `pairs` are the voters without a link."""
     if replica not in membership.voters:
         return "Nothing would stop: this replica has no vote."
     if replica not in up:
@@ -176,12 +202,19 @@ def without(replica: int, membership: Membership, up: frozenset[int], leader: in
     lacks = shortage(needed(membership), rest, has_leader=bool(leader) and not leads)
     if lacks:
         return f"{lacks[0].upper()}{lacks[1:]}."
-    left = f"After that, {_tolerance(membership, rest)}."
-    if leads:
-        heirs = named(sorted(rest), "or")
-        return f"Writes would wait for an election, about a second, until {heirs} leads. {left}"
-    return f"Nothing would stop. {left}"
+    if not leads:
+        return f"Nothing would stop. After that, {_tolerance(membership, rest, pairs)}."
+    heirs = possible_leaders(needed(membership), rest, pairs)
+    if not heirs:
+        return "Writes would stop: no other voter has links to a quorum."
+    # The next leader has only its own links.
+    reaches = [frozenset(reached_by(heir, rest, pairs)) for heir in heirs]
+    left = min((_tolerance(membership, each, pairs) for each in reaches), key=attrs.astuple)
+    return (
+        f"Writes would wait for an election, about a second, until {named(heirs, 'or')} leads."
+        f" After that, {left}."
+    )
 
 
-def _tolerance(membership: Membership, up: frozenset[int]) -> Tolerance:
-    return tolerance(*(LiveVoters(each.system, up) for each in membership.electorates))
+def _tolerance(membership: Membership, up: frozenset[int], pairs: Pairs) -> Tolerance:
+    return tolerance(*(LiveVoters(each.system, up, pairs) for each in membership.electorates))

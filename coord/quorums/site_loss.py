@@ -3,7 +3,8 @@
 The leader may stand in the lost site, so writes are sure to go on only if the other sites hold both
 an election quorum and a replication quorum. If a quorum that commits fits into the site, a write
 can be acknowledged before any other site has it. The other sites then cannot elect a leader, and
-`coord rescue` from their data lacks that write.
+`coord rescue` from their data lacks that write. Writes also stop if none of the other sites' voters
+has links to both quorums.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,6 +12,7 @@ from enum import StrEnum
 
 from coord.quorums.expression import mask_of
 from coord.quorums.system import QuorumSystem
+from coord.quorums.tolerance import Pairs, possible_leaders, reached_by
 
 
 class SiteLoss(StrEnum):
@@ -28,6 +30,7 @@ _CONSEQUENCES = {
         "writes stop, and acknowledged writes can be lost, because that site can commit alone"
     ),
 }
+_LACKS_LINKS = "the other voters lack the links to elect a leader"
 
 
 def voters_by_site(voters: Sequence[int], site_of: Mapping[int, str]) -> dict[str, list[int]]:
@@ -66,16 +69,26 @@ def matters_only_with_leader(system: QuorumSystem, site: Sequence[int]) -> bool:
     return system.is_replication_quorum(left) and not system.is_election_quorum(left)
 
 
-def site_verdicts(system: QuorumSystem, site_of: Mapping[int, str]) -> list[str]:
+def _consequence(system: QuorumSystem, site: Sequence[int], loss: SiteLoss, unlinked: Pairs) -> str:
+    left = set(system.members) - set(site)
+    commits = [system.is_replication_quorum(reached_by(each, left, unlinked)) for each in left]
+    if loss is SiteLoss.NOTHING and not possible_leaders(system, left, unlinked):
+        return f"{_CONSEQUENCES[SiteLoss.WRITES_STOP]} ({_LACKS_LINKS})"
+    if matters_only_with_leader(system, site) and all(commits):
+        return f"{_CONSEQUENCES[loss]} (writes go on if the leader is in another site)"
+    return _CONSEQUENCES[loss]
+
+
+def site_verdicts(
+    system: QuorumSystem, site_of: Mapping[int, str], unlinked: Pairs = frozenset()
+) -> list[str]:
     """Describe the effect of losing each site, in one sentence per outcome; [] without sites."""
     losses = site_losses(system, site_of)
     voters = voters_by_site(system.members, site_of)
     alike: dict[str, list[str]] = {}
     for loss in reversed(SiteLoss):
         for site in (site for site in losses if losses[site] is loss):
-            consequence = _CONSEQUENCES[loss]
-            if matters_only_with_leader(system, voters[site]):
-                consequence += " (writes go on if the leader is in another site)"
+            consequence = _consequence(system, voters[site], loss, unlinked)
             alike.setdefault(consequence, []).append(site)
     sentences = [f"if site {' or '.join(sites)} is lost: {then}" for then, sites in alike.items()]
     unplaced = [str(voter) for voter in system.members if not site_of.get(voter)]

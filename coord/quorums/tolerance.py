@@ -8,6 +8,8 @@ may have forgotten its votes, so it counts in no quorum until it is readmitted.
 
 During a change, an ensemble needs quorums of the old and of the new configuration. So it tolerates
 as many failures as the weaker of the two.
+
+A leader needs a link to each voter of its quorums, because no replica relays messages.
 """
 
 from collections.abc import Iterable
@@ -27,6 +29,9 @@ RESCUE: Final = "or, if that data is lost for good, create a new ensemble with `
 HALF_WAY: Final = "; the previous quorums are needed too until the change is over"
 READMIT: Final = "`coord member readmit`"
 NAMED_MAX: Final = 3
+
+Pairs = frozenset[tuple[int, int]]
+"""Pairs of replicas, each with the lower id first."""
 
 
 def shortage(
@@ -71,6 +76,21 @@ def spare(expression: Expression, up: AbstractSet[int]) -> int:
     If there are too many sets to try, the result is a lower bound.
     """
     return _spare(expression, mask_of(up) & expression.support)
+
+
+def reached_by(replica: int, up: AbstractSet[int], unlinked: Pairs) -> set[int]:
+    """Return those of `up` to which a replica has a link, and the replica itself if it is up."""
+    return {peer for peer in up if (min(replica, peer), max(replica, peer)) not in unlinked}
+
+
+def possible_leaders(system: QuorumSystem, up: AbstractSet[int], unlinked: Pairs) -> list[int]:
+    """Return the voters that have links to an election quorum and to a replication quorum."""
+    reached = {voter: reached_by(voter, up, unlinked) for voter in system.members if voter in up}
+    return [
+        voter
+        for voter, peers in sorted(reached.items())
+        if system.is_election_quorum(peers) and system.is_replication_quorum(peers)
+    ]
 
 
 def named(replicas: Iterable[int], joint: str = "and") -> str:
@@ -122,6 +142,18 @@ def _spare(expression: Expression, up: int) -> int:
     )
 
 
+@lru_cache(maxsize=64)
+def _spare_with_links(system: QuorumSystem, up: frozenset[int], unlinked: Pairs) -> int:
+    """Return how many more failures leave a possible leader; a lower bound, as in `spare`."""
+    left = TRIED_MAX
+    for failures in range(len(up)):
+        left -= comb(len(up), failures) * len(up)
+        rests = (up.difference(gone) for gone in combinations(up, failures))
+        if left < 0 or not all(possible_leaders(system, rest, unlinked) for rest in rests):
+            return failures - 1
+    return len(up) - 1
+
+
 def _ways(found: list[tuple[int, ...]], down: tuple[int, ...]) -> str:
     size = len(found[0])
     if size == 1:
@@ -140,6 +172,8 @@ class LiveVoters:
 
     system: QuorumSystem
     up: frozenset[int]
+    unlinked: Pairs = frozenset()
+    """The pairs of voters that have no link. The present leader has links to all of `up`."""
 
 
 @frozen
@@ -169,4 +203,5 @@ def tolerance(*bodies: LiveVoters) -> Tolerance:
     """Return the tolerance while quorums of all these configurations are needed."""
     led = min(spare(body.system.replicates, body.up) for body in bodies)
     elects = min(spare(body.system.elects, body.up) for body in bodies)
-    return Tolerance(led, min(led, elects))
+    linked = [_spare_with_links(b.system, b.up, b.unlinked) for b in bodies if b.unlinked]
+    return Tolerance(led, min(led, elects, *linked))

@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.frozen import frozen
 from coord.quorums import QuorumError, QuorumSystem, joint, parse
-from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
+from coord.quorums.tolerance import LiveVoters, Pairs, named, possible_leaders, shortage, tolerance
 from coord.state.genesis import CLOSED, OPEN, WARN
 
 WELL: Final = 0
@@ -63,6 +63,11 @@ STRANGERS: Final = (
 ELECTING: Final = (
     "writes stop: enough replicas run, but no leader is confirmed. An election takes a second or"
     " two; if this lasts, the replicas cannot reach each other: check their `peer` addresses"
+)
+NO_POSSIBLE_LEADER: Final = "writes stop: enough replicas run, but none has links to a quorum"
+NO_LINK: Final = (
+    "Every pair of voters needs a link, because any voter may have to lead. If this lasts, check"
+    " routes and firewalls between their `peer` addresses, and read their logs"
 )
 KEEP_ONE: Final = (
     "ensembles share no data, so if two serve, a lock can have two holders. If an address in"
@@ -245,6 +250,33 @@ def counting(rows: Sequence[Row]) -> set[int]:
     return _counted_voters(rows)[0]
 
 
+def unlinked(rows: Sequence[Row]) -> Pairs:
+    """Return the pairs of running voters that have no link. An older release reports none."""
+    told = _answers(rows)
+    if not told:
+        return frozenset()
+    running = (counting(rows) | set(map(_id, told))) & _listed([newest_of(told)], "coord_voters")
+    return frozenset(pair for pair in pairs_in(rows, "coord_unlinked") if running.issuperset(pair))
+
+
+def pairs_in(rows: Sequence[Row], figure: str) -> Pairs:
+    """Return the pairs that a figure lists. If both ends report it, their word is the newest."""
+    telling = [row for row in rows if figure in row]
+    first_hand = set(map(_id, telling))
+    found = set()
+    for row in telling:
+        for text in row[figure].split():
+            one, other = map(int, text.split("_"))
+            if _id(row) in (one, other) or not first_hand.issuperset((one, other)):
+                found.add((one, other))
+    return frozenset(found)
+
+
+def named_pairs(pairs: Pairs) -> str:
+    """Return `replicas 1 and 2, 1 and 3`."""
+    return "replicas " + ", ".join(f"{one} and {other}" for one, other in sorted(pairs))
+
+
 def leader_of(rows: Sequence[Row]) -> int:
     """Return the leader of the newest epoch in which a replica serves; 0 if none serves."""
     led = [(int(row["coord_epoch"]), int(row["coord_leader"])) for row in rows if _serves(row)]
@@ -369,7 +401,10 @@ def _abilities(
     cut_off = absent & set(map(_id, told))
     stopped = _stopped(rows, absent - cut_off)
     unheard = absent - cut_off - stopped
-    findings = [missing or (_working(system, up) if is_served else ELECTING)]
+    pairs = unlinked(rows)
+    findings = [missing or _outlook(LiveVoters(system, frozenset(up), pairs), is_served=is_served)]
+    if pairs:
+        findings.append(f"no link between {named_pairs(pairs)}. {NO_LINK}")
     if stopped and is_served and not missing:
         whom = "it" if len(stopped) == 1 else "them"
         findings.append(f"not running: {named(sorted(stopped))}. Start {whom} again")
@@ -420,6 +455,10 @@ def _leaderless(told: Sequence[Row], cut_off: set[int]) -> Iterator[str]:
         yield f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}"
 
 
-def _working(system: QuorumSystem, up: set[int]) -> str:
-    borne = tolerance(LiveVoters(system, frozenset(up)))
+def _outlook(voters: LiveVoters, *, is_served: bool) -> str:
+    """Say whether writes work, given that enough voters run."""
+    if not is_served:
+        can_elect = possible_leaders(voters.system, voters.up, voters.unlinked)
+        return ELECTING if can_elect else NO_POSSIBLE_LEADER
+    borne = tolerance(voters)
     return f"writes and reads work: {borne if borne.led else 'the next failure may stop them'}"

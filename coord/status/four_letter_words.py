@@ -369,6 +369,8 @@ def _tell(status: Status) -> str:
         *([("coord_dev", "1")] if ("coord.dev", "1") in status.server.environment else []),
         ("coord_counting", _spaced(sorted(status.voters.counting))),
         ("coord_without_vote", _spaced(sorted(status.voters.lost))),
+        ("coord_unlinked", " ".join(f"{a}_{b}" for a, b in status.unlinked())),
+        ("coord_lossy", " ".join(f"{a}_{b}" for a, b in status.lossy())),
         ("coord_foreign", _spaced(sorted(status.replica.links.foreign))),
         *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
         *(

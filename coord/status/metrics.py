@@ -31,7 +31,7 @@ def metrics(status: Status) -> str:
     known = dict(figures(status))
     rows = [(name, kind, text, _one(known.get(name))) for name, (kind, text) in FIGURES.items()]
     rows += [*_process(status), *_durations(status), *_others(status, known), _ungranted(status)]
-    rows += _sites(status)
+    rows += [*_sites(status), *_links(status)]
     return "".join(_metric(*row) for row in rows)
 
 
@@ -134,6 +134,25 @@ def _sites(status: Status) -> Iterator[Metric]:
             for a, b, ms in status.round_trips()
             if own in (a, b)
         ],
+    )
+
+
+def _links(status: Status) -> Iterator[Metric]:
+    own = status.replica_id
+    voters = status.replica.node.membership.voters
+    known = status.replica.round_trips
+    peers = [voter for voter in voters if voter != own] if own in voters else []
+    yield (
+        "coord_peer_linked",
+        "gauge",
+        "On a voter, for each other voter: 1 while the link to it works.",
+        [(f'{{peer="{peer}"}}', int(known.hears(peer))) for peer in peers],
+    )
+    yield (
+        "coord_peer_lossy",
+        "gauge",
+        "On a voter, for each other voter: 1 while the link to it loses over about 5% of packets.",
+        [(f'{{peer="{peer}"}}', int(known.is_lossy(own, peer))) for peer in peers],
     )
 
 

@@ -8,7 +8,17 @@ from typing import Final
 from coord.quorums import QuorumError, QuorumSystem
 from coord.quorums.site_loss import site_verdicts, voters_by_site
 from coord.replica.peers.leader_choice import LARGE_MS, commit_times
-from coord.status.diagnosis import Row, comparable_to, counting, leader_of, needed, newest_of
+from coord.status.diagnosis import (
+    Row,
+    comparable_to,
+    counting,
+    leader_of,
+    named_pairs,
+    needed,
+    newest_of,
+    pairs_in,
+    unlinked,
+)
 
 SITE: Final = "coord_site_"
 """The prefix of the status key for a member's site. The member's id follows."""
@@ -73,15 +83,20 @@ def loss_verdicts(rows: Sequence[Row]) -> list[str]:
     system = _system(rows)
     if system is None:
         return []
-    verdicts = site_verdicts(system, sites_of(rows))
+    verdicts = site_verdicts(system, sites_of(rows), unlinked(rows))
     if verdicts and not counting(rows).issuperset(system.members):
         verdicts.append("while a voter is missing, the loss of a site may stop writes in any case")
     return verdicts
 
 
 def leader_notes(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield notes if the leader has slow links, or was pinned by `coord leader move`."""
+    """Yield notes on lossy links, and on a leader with slow links or one that was pinned."""
     system = _system(rows)
+    if system is not None and (lossy := pairs_in(rows, "coord_lossy")):
+        yield (
+            f"more than about 5 % of the packets are lost between {named_pairs(lossy)}: check the"
+            " network. The leader does not hand over across such links"
+        )
     is_pinned = any(row.get("coord_leader_pinned") == "1" for row in rows)
     round_trips = round_trips_of(rows)
     if system is None or not (is_pinned or round_trips):
@@ -94,7 +109,8 @@ def leader_notes(rows: Sequence[Row]) -> Iterator[str]:
             yield (
                 f"the leader's links are slow: replica {leader} reaches a replication quorum in"
                 f" {times[leader]:.0f} ms, and replica {best} in {times[best]:.0f} ms. Unless that"
-                f" is the usual distance, check the network of replica {leader}"
+                f" is the usual distance, check the network of replica {leader}, and whether"
+                " writes fill it"
             )
     if leader and is_pinned:
         yield (

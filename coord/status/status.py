@@ -99,6 +99,16 @@ class Status:
             if (ms := self.replica.round_trips.between(a, b)) is not None:
                 yield a, b, ms
 
+    def unlinked(self) -> list[tuple[int, int]]:
+        """Return the pairs of voters known to have no link, also if one of the two is stopped."""
+        pairs = combinations(sorted(self.replica.node.membership.voters), 2)
+        return [pair for pair in pairs if self.replica.round_trips.is_unlinked(*pair)]
+
+    def lossy(self) -> list[tuple[int, int]]:
+        """Return the pairs of members whose link is known to lose packets."""
+        pairs = combinations(sorted(each.id for each in self.members), 2)
+        return [pair for pair in pairs if self.replica.round_trips.is_lossy(*pair)]
+
     def sessions(self) -> Iterator[tuple[int, int]]:
         """Yield each session's id and timeout in ms, unless it ends during the listing."""
         machine = self.replica.machine

@@ -24,6 +24,12 @@ groups:
         for: 1m
         annotations:
           summary: "a voter is away, or runs without its disk: one failure less is survived"
+      - alert: CoordLinkMissing
+        # A peer to which another voter has a link is running.
+        expr: coord_peer_linked == 0 and on (job, peer) max by (job, peer) (coord_peer_linked) == 1
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} has no link to replica {{ $labels.peer }}, which runs: a fail-over may fail. Check routes and firewalls between their `peer` addresses"
       - alert: CoordLogSyncsSlow
         expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(coord_log_sync_seconds_bucket[5m]))) > 0.1
         for: 1m

@@ -19,6 +19,26 @@ tests:
         exp_samples:
           - {labels: '{alertname="CoordVoteLost"}', value: 1}
           - {labels: '{alertname="CoordNotServing"}', value: 1}
+  - name: replicas 2 and 3 reach replica 1 but not each other, and replica 4 is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_serving{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_peer_linked{job="coord", instance="1", peer="2"}', values: 1x20}
+      - {series: 'coord_peer_linked{job="coord", instance="1", peer="3"}', values: 1x20}
+      - {series: 'coord_peer_linked{job="coord", instance="1", peer="4"}', values: 0x20}
+      - {series: 'coord_peer_linked{job="coord", instance="2", peer="1"}', values: 1x3 0 1x15}
+      - {series: 'coord_peer_linked{job="coord", instance="2", peer="3"}', values: 1x5 0x14}
+      - {series: 'coord_peer_linked{job="coord", instance="2", peer="4"}', values: 0x20}
+      - {series: 'coord_peer_linked{job="coord", instance="3", peer="1"}', values: 1x20}
+      - {series: 'coord_peer_linked{job="coord", instance="3", peer="2"}', values: 1x5 0x14}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: count by (alertname, instance, peer) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="CoordLinkMissing", instance="2", peer="3"}', value: 1}
+          - {labels: '{alertname="CoordLinkMissing", instance="3", peer="2"}', value: 1}
   - name: the data folder of a replica is deleted, and it serves on
     interval: 1m
     input_series:

@@ -75,6 +75,7 @@ def expressions(name):
 @pytest.mark.parametrize("name", ["alerts.yaml", "board.json"])
 def test_alerts_and_board_ask_for_metrics_that_there_are(name):
     ensemble = ServedEnsemble.led(3)
+    ensemble.run(2000)  # until the round trips are known
     page = metrics(Status(ensemble[ensemble.leader].replica))
     there = {"histogram_quantile", "max_over_time", "clamp_max", "clamp_min", "group_right"}
     there |= set(re.findall(r"^(\w+)", page, re.MULTILINE)) | set(METRICS)

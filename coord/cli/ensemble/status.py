@@ -34,6 +34,7 @@ from coord.status.diagnosis import (
     newest_of,
     releases,
     remarks,
+    unlinked,
 )
 from coord.status.sites import layout, leader_notes, loss_verdicts
 
@@ -84,7 +85,11 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     verdict = diagnose(rows)
     uncommitted = [*uncommitted_slots(rows), *voted_slots(rows)] if explain else []
     if as_json:
-        placement = {"site_loss": loss_verdicts(rows), "leader_notes": list(leader_notes(rows))}
+        placement = {
+            "site_loss": loss_verdicts(rows),
+            "leader_notes": list(leader_notes(rows)),
+            "unlinked": sorted(unlinked(rows)),
+        }
         told = [{**row, "verdict": attrs.asdict(verdict), **placement} for row in rows]
         print(json.dumps([*told, *map(slot_record, uncommitted)], indent=2))
     else:
