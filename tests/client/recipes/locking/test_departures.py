@@ -119,18 +119,17 @@ class Traffic:
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
-@pytest.mark.parametrize("write_s", [0.02, 0.08, 0.2])
+@pytest.mark.parametrize(("write_s", "rates"), [(0.04, (8, 40)), (0.1, (1, 10)), (0.2, (10, 30))])
 async def test_steady_callers_get_a_free_lock_within_two_seconds_in_order_and_in_time(
-    autojump_clock, count, write_s
+    autojump_clock, count, write_s, rates
 ):
     rng = random.Random(f"{random.random()} {count} {write_s}")
-    rate = math.exp(rng.uniform(math.log(3), math.log(50)))
     write_s *= rng.choice((1, rng.uniform(0.5, 1)))
-    waits = rng.choice([(1,), (2,), (1, 1.5, 3)])
+    waits = (1, 1.5, 3) if rng.random() < 0.2 else (rng.choice((1, 2)),)  # equal ones jam most
     ttl = rng.choice((10, 15, 60) if write_s > 0.04 else (5, 15, 60))
     async with slow_gateways(count, write_s, are_reads_slow=rng.random() < 0.7) as gateways:
-        traffic = Traffic(gateways, rng, rate, waits, ttl)
-        await traffic.run(held_s=max(waits) + rng.uniform(0.5, 2), then_s=2.5)
+        traffic = Traffic(gateways, rng, rng.uniform(*rates), waits, ttl)
+        await traffic.run(held_s=max(waits) + rng.uniform(1, 2), then_s=2.5)
     assert traffic.longest_jam() < 2
     assert not traffic.overtaken(write_s)
     for take in traffic.takes:
