@@ -27,12 +27,16 @@ async def ask(zk, holder, wait, ttl=60):
 
 
 @asynccontextmanager
-async def slow_gateways(count, write_s, *, are_reads_slow=True):
+async def slow_gateways(count, write_s, *, are_reads_slow=True, jitter=0.0):
     """Yield clients whose writes take `write_s`, on their own links or between the replicas."""
 
     def delay(sender, receiver, _data):
         is_between_replicas = isinstance(sender, int) and isinstance(receiver, int)
-        return write_s / 2 if is_between_replicas != are_reads_slow else 0.0
+        return (
+            write_s / 2 * random.uniform(1 - jitter, 1)
+            if is_between_replicas != are_reads_slow
+            else 0.0
+        )
 
     replicas = 1 if are_reads_slow else 3
     async with testing.ensemble(replicas) as servers, AsyncExitStack() as stack:
@@ -127,7 +131,8 @@ async def test_steady_callers_get_a_free_lock_within_two_seconds_in_order_and_in
     write_s *= rng.choice((1, rng.uniform(0.5, 1)))
     waits = (1, 1.5, 3) if rng.random() < 0.2 else (rng.choice((1, 2)),)  # equal ones jam most
     ttl = rng.choice((10, 15, 60) if write_s > 0.04 else (5, 15, 60))
-    async with slow_gateways(count, write_s, are_reads_slow=rng.random() < 0.7) as gateways:
+    network = {"are_reads_slow": rng.random() < 0.7, "jitter": rng.choice((0, 0.5))}
+    async with slow_gateways(count, write_s, **network) as gateways:
         traffic = Traffic(gateways, rng, rng.uniform(*rates), waits, ttl)
         await traffic.run(held_s=max(waits) + rng.uniform(1, 2), then_s=2.5)
     assert traffic.longest_jam() < 2
@@ -139,10 +144,10 @@ async def test_steady_callers_get_a_free_lock_within_two_seconds_in_order_and_in
 
 
 @pytest.mark.parametrize("ttl", [1, 5, 15, 3600])
-async def test_a_take_at_a_blocked_free_lock_is_refused_before_the_go_and_node_clients_give_up(
+async def test_a_take_at_a_blocked_free_lock_lingers_but_ends_before_the_go_and_node_clients_give_up(
     autojump_clock, ttl
 ):
-    async with slow_gateways(2, 0.04) as (zk, other):
+    async with slow_gateways(2, 0.02) as (zk, other):
         async with zk.lock("/x"):
             await other._reservations.take("/x", "never withdrawn", 60, b"", wait=0.1)
         began = trio.current_time()
@@ -150,7 +155,8 @@ async def test_a_take_at_a_blocked_free_lock_is_refused_before_the_go_and_node_c
         assert trio.current_time() - began < 0.1
         began = trio.current_time()
         assert not await ask(zk, "waits", 1, ttl)
-        assert 1 < trio.current_time() - began < 1 + 0.8 * min(3, ttl / 5)
+        allowed = 0.8 * min(3, ttl / 5)
+        assert allowed - 0.1 < trio.current_time() - began - 1 < allowed
 
 
 async def test_a_take_at_a_held_lock_is_refused_on_time_and_learns_the_holder(autojump_clock):
