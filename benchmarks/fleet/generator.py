@@ -41,9 +41,10 @@ class LoadGenerator:
         self._read = workloads.read(READ_XID, team.path.encode())
         self._read_until = 0.0
 
-    def add_clients(self, count: int) -> None:
+    def add_clients(self, count: int, host: str | None = None) -> None:
+        """Add clients that connect from this address, by default from many loopback addresses."""
         for number in range(count):
-            JavaLikeClient(self._loop, f"127.0.1.{1 + number % HOSTS}")
+            JavaLikeClient(self._loop, host or f"127.0.1.{1 + number % HOSTS}")
 
     def add_readers(self) -> None:
         self.add_clients(READERS)

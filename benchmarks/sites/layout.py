@@ -1,12 +1,18 @@
 """The site of each replica, and the network delays between sites."""
 
+from collections.abc import Mapping
+
 SITES = ("A", "B", "C")
 SITE_OF = {1: "A", 2: "A", 3: "B", 4: "B", 5: "C"}
 REPLICAS = tuple(SITE_OF)
 LEADER_SITES = ("A", "B")
 HOME = LEADER_SITES[0]
 """The site in which the leader should be."""
-ONE_WAY_MS = {("A", "B"): 20.0, ("A", "C"): 40.0, ("B", "C"): 50.0}
+
+Delays = Mapping[tuple[str, str], float]
+"""The one-way delay in ms for each pair of sites."""
+REGIONS: Delays = {("A", "B"): 20.0, ("A", "C"): 40.0, ("B", "C"): 50.0}
+CONTINENTS: Delays = {("A", "B"): 40.0, ("A", "C"): 110.0, ("B", "C"): 85.0}
 
 Host = int | str
 """A replica's host is named by its id. The host of a site's programs is named by the site."""
@@ -18,10 +24,15 @@ def replicas_in(site: str) -> list[int]:
     return [replica for replica in REPLICAS if SITE_OF[replica] == site]
 
 
-def one_way_ms(source: Host, target: Host) -> float:
+def site_of(host: Host) -> str:
+    """Return the site in which a host stands."""
+    return SITE_OF[host] if isinstance(host, int) else host
+
+
+def one_way_ms(source: Host, target: Host, delays: Delays) -> float:
     """Return the delay of a packet. Within a site there is none."""
-    first, second = sorted(SITE_OF[h] if isinstance(h, int) else h for h in (source, target))
-    return 0.0 if first == second else ONE_WAY_MS[first, second]
+    first, second = sorted((site_of(source), site_of(target)))
+    return 0.0 if first == second else delays[first, second]
 
 
 def ip_of(host: Host) -> str:

@@ -18,13 +18,16 @@ from contextlib import ExitStack, contextmanager
 import attrs
 
 from benchmarks.sites import router
-from benchmarks.sites.layout import HOSTS, Host, ip_of, one_way_ms
+from benchmarks.sites.layout import HOSTS, REGIONS, Delays, Host, ip_of, one_way_ms, site_of
 
 CLONE_NEWNET = 0x40000000
 TUNSETIFF = 0x400454CA
 IFF_TUN = 0x0001
 IFF_NO_PI = 0x1000
 DEVICE = "sites"
+SUBNET = "198.18.0.0/24"
+QUEUE_PACKETS = 10_000
+"""How many packets may wait for the router. With the default of 500, a burst would lose some."""
 OWN_NAMESPACE = "/proc/thread-self/ns/net"
 
 
@@ -60,6 +63,7 @@ def _create_host(host: Host, stack: ExitStack) -> tuple[int, int]:
         subprocess.run(["ip", "address", "add", f"{ip_of(host)}/24", "dev", DEVICE], check=True)
         for name in ("lo", DEVICE):
             subprocess.run(["ip", "link", "set", name, "up"], check=True)
+        subprocess.run(["ip", "link", "set", DEVICE, "txqueuelen", str(QUEUE_PACKETS)], check=True)
         return _open(OWN_NAMESPACE, os.O_RDONLY, stack), device
 
 
@@ -78,6 +82,7 @@ class Network:
     """The hosts of one ensemble and of its programs."""
 
     _namespaces: Mapping[Host, int]
+    _router: subprocess.Popen[bytes]
 
     @contextmanager
     def at(self, host: Host) -> Iterator[None]:
@@ -86,9 +91,31 @@ class Network:
             _call_libc("setns", self._namespaces[host], CLONE_NEWNET)
             yield
 
+    def use_cubic(self) -> None:
+        """Give new connections CUBIC, Linux's usual congestion control. BBR would ignore losses."""
+        for host in HOSTS:
+            with self.at(host):
+                route = ["ip", "route", "replace", SUBNET, "dev", DEVICE, "congctl", "cubic"]
+                subprocess.run(route, check=True)
+
+    def set_link(self, one: str, other: str, *, loss: float = 0.0, mbit: float = 0.0) -> None:
+        """Change the link between two sites in both directions. Return when the change holds.
+
+        loss: the share of packets that are dropped; 1 cuts the link.
+        mbit: the Mbit/s that all hosts of the two sites share in each direction; 0: no limit.
+        """
+        assert self._router.stdin is not None
+        assert self._router.stdout is not None
+        for name in (one + other, other + one):
+            order: router.Order = (name, loss, mbit * 1e6 / 8)
+            self._router.stdin.write(json.dumps(order).encode() + b"\n")
+            self._router.stdin.flush()
+            if not self._router.stdout.readline():
+                raise RuntimeError("the router has ended: see its error above")
+
 
 @contextmanager
-def delayed_network() -> Iterator[Network]:
+def delayed_network(delays: Delays = REGIONS) -> Iterator[Network]:
     """Create the hosts, and forward their packets during a block."""
     with ExitStack() as stack:
         namespaces: dict[Host, int] = {}
@@ -96,9 +123,17 @@ def delayed_network() -> Iterator[Network]:
         for host in HOSTS:
             namespaces[host], devices[host] = _create_host(host, stack)
         routes: list[router.Route] = [
-            (devices[source], ip_of(target), devices[target], one_way_ms(source, target) / 1000)
+            (
+                devices[source],
+                ip_of(target),
+                devices[target],
+                one_way_ms(source, target, delays) / 1000,
+                site_of(source) + site_of(target),
+            )
             for source, target in itertools.permutations(HOSTS, 2)
         ]
         command = [sys.executable, "-I", router.__file__, json.dumps(routes)]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=list(devices.values())):
-            yield Network(namespaces)
+        with subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, pass_fds=list(devices.values())
+        ) as process:
+            yield Network(namespaces, process)

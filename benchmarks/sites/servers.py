@@ -2,11 +2,12 @@
 
 import json
 import os
+import ssl
 import subprocess
 import sys
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -43,7 +44,8 @@ POLL_S = 0.25
 T = TypeVar("T")
 
 
-def _poll(condition: Callable[[], T | None], what: str) -> T:
+def poll(condition: Callable[[], T | None], what: str) -> T:
+    """Wait until the condition returns a true value, and return that."""
     deadline = time.monotonic() + PATIENCE_S
     while not (answer := condition()):
         if time.monotonic() > deadline:
@@ -61,6 +63,8 @@ class Servers(ABC):
     """An ensemble that is spread over the sites."""
 
     kind: str
+    tls: ssl.SSLContext | None = None
+    """For four-letter words, if the client port needs TLS."""
 
     def __init__(self, network: Network, folder: Path) -> None:
         self.network = network
@@ -97,21 +101,25 @@ class Servers(ABC):
     def wait_until_serving(self) -> None:
         """Wait until every running server accepts clients."""
         running = [replica for replica in REPLICAS if self.processes[replica].running]
-        _poll(lambda: all(map(self.role, running)), f"{self.kind}'s servers {running} serve")
+        poll(lambda: all(map(self.role, running)), f"{self.kind}'s servers {running} serve")
 
     def leader(self) -> int:
         """Wait for a leader, and return its id."""
-        return _poll(
+        return poll(
             lambda: next((each for each in REPLICAS if self.role(each) == "leader"), None),
             f"{self.kind} has a leader",
         )
 
     def mntr(self, replica: int) -> dict[str, str]:
-        """Return the answer to the four-letter word, which is empty if the server is down."""
+        """Return a server's metrics, or none if it is down."""
+        lines = self.ask(replica, "mntr").splitlines()
+        return dict(line.split("\t", 1) for line in lines if "\t" in line)
+
+    def ask(self, replica: int, word: str) -> str:
+        """Return the answer to a four-letter word, which is empty if the server is down."""
         with self.network.at(replica), suppress(OSError):
-            lines = four_letter_word((ip_of(replica), CLIENT_PORT), "mntr").splitlines()
-            return dict(line.split("\t", 1) for line in lines if "\t" in line)
-        return {}
+            return four_letter_word((ip_of(replica), CLIENT_PORT), word, tls=self.tls)
+        return ""
 
 
 class CoordServers(Servers):
@@ -173,6 +181,7 @@ class ZooKeeperServers(Servers):
     """Debian's ZooKeeper, with the timers of its sample configuration."""
 
     kind = "zookeeper"
+    jars: Sequence[Path] = ZooKeeperEnsemble.jars
 
     def configure(self, replica: int, folder: Path) -> list[str]:
         """Write zoo.cfg and myid."""
@@ -183,12 +192,12 @@ class ZooKeeperServers(Servers):
             "initLimit=10",
             "syncLimit=5",
             "admin.enableServer=false",
-            "4lw.commands.whitelist=mntr",
+            "4lw.commands.whitelist=mntr,srvr",
             *(f"server.{each}={ip_of(each)}:{PEER_PORT}:{ELECTION_PORT}" for each in REPLICAS),
         ]
         (folder / "myid").write_text(str(replica))
         (folder / "zoo.cfg").write_text("\n".join(lines) + "\n")
-        jars = ":".join(map(str, ZooKeeperEnsemble.jars))
+        jars = ":".join(map(str, self.jars))
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         return ["java", *JVM_QUICK, "-cp", jars, main, str(folder / "zoo.cfg")]
 

@@ -1,0 +1,227 @@
+"""The four situations. Each prepares a running ensemble, disturbs it, and returns its figures."""
+
+import argparse
+import itertools
+import math
+import statistics
+import threading
+import time
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+from pathlib import Path
+
+import attrs
+
+from benchmarks.fleet.clients import Team
+from benchmarks.fleet.generator import LoadGenerator, generating
+from benchmarks.links.programs import Programs, Record, Site, running
+from benchmarks.links.servers import LOGIN, ROOT, SecureCoord, SecureServers
+from benchmarks.sites.layout import (
+    CONTINENTS,
+    HOME,
+    LEADER_SITES,
+    REGIONS,
+    REPLICAS,
+    SITES,
+    Delays,
+    ip_of,
+    replicas_in,
+)
+from benchmarks.sites.servers import CLIENT_PORT, POLL_S, poll
+from tests.support.processes import PATIENCE_S
+
+LOSS = 0.01
+LARGE_BYTES = 900_000
+APART_S = 10.0
+MBIT = 50.0
+CUT_WRITERS = 4
+"""The writers in each site while a link is cut. Each client tries the servers in its own order."""
+CATCH_UP_PATIENCE_S = 300.0
+SETTLE_S = 3.0
+"""The quiet time before a disturbance."""
+
+Figures = dict[str, float]
+
+ELECTIONS = "elections"
+LOST = "leaderships lost in A and B"
+LOST_IN_C = "leaderships lost in C"
+STILL_OUT = "leaders of A and B without a term at the end"
+CATCH_UP = "time to catch up, s"
+
+
+def median_pause(site: str) -> str:
+    return f"median pause of writes in {site}, s"
+
+
+def longest_pause(site: str) -> str:
+    return f"longest pause of writes in {site}, s"
+
+
+@attrs.define
+class Trial:
+    """One system in one situation: its running servers, and its programs."""
+
+    servers: SecureServers
+    options: argparse.Namespace
+    folder: Path
+    stack: ExitStack
+    """Ends the processes that the situation starts."""
+    ready: threading.Barrier
+    """Passed by all trials that run side by side, so that none starts while another measures."""
+    sites: dict[str, Programs] = attrs.field(factory=dict, init=False)
+    begun: float = attrs.field(default=math.inf, init=False)
+    _epoch: int = attrs.field(default=0, init=False)
+
+    def add_sites(self, sites: Iterable[str], replicas: Iterable[int] = REPLICAS) -> None:
+        """Start a process in each of these sites, whose programs will know these replicas."""
+        config = self.servers.client_config(replicas)
+        if self.options.session_timeout is not None:
+            config = attrs.evolve(config, session_timeout=self.options.session_timeout)
+        for site in sites:
+            programs = running(self.servers.network, site, config, f"{self.folder}/{site}.log")
+            self.sites[site] = self.stack.enter_context(programs)
+
+    def begin(self, writers: int = 1) -> None:
+        """Start the programs, and begin to measure once the other trials are ready too."""
+        for programs in self.sites.values():
+            programs.call(Site.start, self.options.leaders, writers)
+        self.ready.wait()
+        time.sleep(SETTLE_S)
+        self._epoch = self.servers.epoch()
+        self.begun = time.monotonic()
+
+    def wait_for_losses(self) -> None:
+        """Wait until a leader that has had no proof since the disturbance must have noticed."""
+        time.sleep(self.servers.client_config(REPLICAS).session_timeout * 2 / 3)
+
+    def records(self) -> dict[str, Record]:
+        """Return what each site's programs have seen."""
+        return {site: self.sites[site].call(Site.record) for site in SITES}
+
+    def figures(self) -> Figures:
+        """Return the figures that every situation has, from `begin` until now."""
+        now = time.monotonic()
+        records = self.records()
+        lost = {site: sum(at > self.begun for at in records[site].losses) for site in SITES}
+        figures: Figures = {
+            ELECTIONS: self.servers.epoch() - self._epoch,
+            LOST: sum(lost[site] for site in LEADER_SITES),
+            LOST_IN_C: lost["C"],
+            STILL_OUT: sum(self.options.leaders - len(records[s].leading) for s in LEADER_SITES),
+        }
+        for site, record in records.items():
+            figures[longest_pause(site)] = record.longest_pause_s(self.begun, now, now)
+        return figures
+
+
+def large_writes(trial: Trial) -> Figures:
+    """Delays of 20, 40 and 50 ms, and 1 % loss. A program in A writes 900 kB every 10 s."""
+    trial.add_sites(SITES)
+    trial.begin()
+    for pair in itertools.combinations(SITES, 2):
+        trial.servers.network.set_link(*pair, loss=LOSS)
+    time.sleep(SETTLE_S)
+    count = trial.options.writes
+    begins, failures = trial.sites[HOME].call(Site.write_large, count, LARGE_BYTES, APART_S)
+    now = time.monotonic()
+    periods = list(itertools.pairwise([*begins, now]))
+    medians = {
+        median_pause(site): statistics.median(record.longest_pause_s(*p, now) for p in periods)
+        for site, record in trial.records().items()
+    }
+    return trial.figures() | medians | {"large writes that failed": failures}
+
+
+def cut(trial: Trial) -> Figures:
+    """Delays of 40, 110 and 85 ms. The link between A and B loses all packets."""
+    trial.add_sites(SITES)
+    trial.begin(CUT_WRITERS)
+    trial.servers.network.set_link("A", "B", loss=1)
+    time.sleep(trial.options.cut)
+    return trial.figures()
+
+
+def wipe(trial: Trial) -> Figures:
+    """Delays of 40, 110 and 85 ms, and 50 Mbit/s. A wiped replica in B fetches the tree."""
+    servers = trial.servers
+    assert isinstance(servers, SecureCoord)
+    wiped = replicas_in("B")[0]
+    servers.wipe(wiped)
+    trial.add_sites(SITES)
+    trial.sites[HOME].call(Site.fill, round(trial.options.megabytes * 1e6))
+    goal = poll(lambda: servers.zxid(servers.leader()), "the leader answers")
+    for replica in set(REPLICAS) - {wiped}:
+        if not _catches_up(servers, replica, goal):
+            raise TimeoutError(f"replica {replica} does not get the tree: --keep keeps the logs")
+    for pair in itertools.combinations(SITES, 2):
+        servers.network.set_link(*pair, mbit=MBIT)
+    trial.begin()
+    with servers.network.at(wiped):
+        servers.processes[wiped].start()
+    has_caught_up = _catches_up(servers, wiped, goal)
+    took_s = time.monotonic() - trial.begun if has_caught_up else math.inf
+    trial.wait_for_losses()
+    return {CATCH_UP: took_s} | trial.figures()
+
+
+def _catches_up(servers: SecureCoord, replica: int, zxid: int) -> bool:
+    """Wait until a replica serves and has applied a zxid; return False if it takes too long."""
+    deadline = time.monotonic() + CATCH_UP_PATIENCE_S
+    while not (servers.zxid(replica) >= zxid and servers.role(replica)):
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(POLL_S)
+    return True
+
+
+def restart(trial: Trial) -> Figures:
+    """Delays of 20, 40 and 50 ms. A follower restarts under clients that know only it."""
+    servers = trial.servers
+    follower = next(each for each in replicas_in(HOME) if each != servers.leader())
+    trial.add_sites(LEADER_SITES, [follower])
+    trial.add_sites(["C"])
+    trial.sites[HOME].call(Site.fill, 0)  # creates the znode that the clients watch
+    team = Team([(ip_of(follower), CLIENT_PORT)], LOGIN, f"{ROOT}/{HOME}/tree")
+    with servers.network.at(HOME):
+        crowd = trial.stack.enter_context(generating(team))
+    crowd.call(LoadGenerator.add_clients, trial.options.clients, ip_of(HOME))
+    if out := crowd.wait_until_connected(PATIENCE_S):
+        raise TimeoutError(f"{out} clients do not connect: --keep keeps the logs")
+    trial.begin()
+    expired_before = crowd.call(LoadGenerator.tally).expired
+    stops_s = []
+    for _ in range(trial.options.restarts):
+        signalled = time.monotonic()
+        servers.processes[follower].terminate()
+        stops_s.append(time.monotonic() - signalled)
+        servers.start(follower)
+        trial.wait_for_losses()
+        crowd.wait_until_connected(PATIENCE_S)
+    expired = crowd.call(LoadGenerator.tally).expired - expired_before
+    return trial.figures() | {
+        "median time from SIGTERM to the exit, s": statistics.median(stops_s),
+        "sessions of the other clients that expired": expired,
+    }
+
+
+@attrs.frozen
+class Situation:
+    """A row of the benchmark."""
+
+    run: Callable[[Trial], Figures]
+    delays: Delays
+    baseline: str | None
+    """The system that runs it too, for comparison."""
+    is_side_by_side: bool = True
+    """Whether its systems run at the same time. They do not if they need much processor time."""
+
+
+ZOOKEEPER = "zookeeper"
+RELEASE = "0.5"
+
+SITUATIONS = {
+    "loss": Situation(large_writes, REGIONS, ZOOKEEPER),
+    "cut": Situation(cut, CONTINENTS, ZOOKEEPER),
+    "wipe": Situation(wipe, CONTINENTS, None),
+    "restart": Situation(restart, REGIONS, RELEASE, is_side_by_side=False),
+}
