@@ -168,10 +168,17 @@ class LeaderPlacement:
             for each in better
         }
         if max(self._better_ms.values(), default=0) >= FREQUENT_CHECKS_AFTER_S * self._second_ms:
-            self.due_ms = min(self.due_ms, now_ms + self._frequent_check_ms)
+            self.due_ms = min(self.due_ms, now_ms + self._lag_ms_max(better))
         self._ask_successor(better, now_ms)
         if self._asked is None:
             self._committed = self._node.commit_index
+
+    def _lag_ms_max(self, better: list[Successor]) -> int:
+        """Return how far a successor may lag. Slow links make it lag, and must not rule it out."""
+        slow = [
+            self._round_trip(self._own_id, each.id) or 0 for each in better if each.is_for_links
+        ]
+        return self._frequent_check_ms + int(3 * max(slow, default=0))
 
     def _ask_successor(self, better: list[Successor], now_ms: int) -> None:
         """Ask the best steady voter to take over, once load is ruled out as the reason."""

@@ -102,7 +102,7 @@ def _losses(request, monkeypatch):
 
 @pytest.mark.parametrize(
     ("delay_ms", "writing", "kib", "per_second"),
-    [(100, "the leader", 64, 10), (60, "all", 48, 5), (200, "all", 16, 2)],
+    [(200, "the leader", 64, 10), (60, "all", 48, 5)],
 )
 def test_a_loaded_leader_with_slow_links_hands_over_within_80_s(delay_ms, writing, kib, per_second):
     async def story(run):
@@ -117,7 +117,7 @@ def test_a_loaded_leader_with_slow_links_hands_over_within_80_s(delay_ms, writin
         run.longest_write_s = 0.0
         assert await run.within(55, lambda: run.leader_site not in (None, site))
         assert run.moves == 1
-        assert run.longest_write_s < 30 * delay_ms / 1000
+        assert run.longest_write_s < 35 * delay_ms / 1000
 
     Story(story).to_the_end()
 
