@@ -2,7 +2,7 @@
 
 Each message is a *frame*: a length of four bytes, then that many bytes. The first frames, the
 *greetings*, attach the connection to a new or resumed session. A greeting may have an *appendix*
-behind its record, which ZooKeeper ignores: see `crash`.
+behind its record, which ZooKeeper ignores: `SHARED_RECORDS`, or the offer of `crash`.
 
 Each end is a machine with four states and a table of transitions. A step that the table lacks is
 the caller's mistake and raises StateError. A mistake of the peer raises FrameError and ends the
@@ -22,6 +22,7 @@ from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be
 
 from coord import jute
 from coord.frozen import frozen, record
+from coord.wire.crash import OFFER
 from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame
 from coord.wire.numbers import Xid
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
@@ -40,6 +41,12 @@ KEPT_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
 """The most bytes that may arrive between a ConnectRequest and the server's answer to it."""
 
 PASSWORD_BYTES: Final = 16
+
+SHARED_RECORDS: Final = b"shared_records"
+"""The appendix by which a client announces that it reads several frames from one TLS record.
+
+An offer of `release_on_crash` announces the same, and takes its place: older replicas compare the
+whole appendix with the offer that they expect. Every client that makes the offer is coord's."""
 
 _READS: Final = frozenset({ExistsRequest, GetChildren2Request, GetDataRequest})
 _NOTIFICATION: Final[int] = int(Xid.NOTIFICATION)
@@ -117,6 +124,11 @@ class ServerConnection:
     def state(self) -> ServerState:
         """The current state."""
         return self._state
+
+    @property
+    def reads_shared_records(self) -> bool:
+        """Whether the client's greeting allows several frames in one TLS record."""
+        return self.appendix == SHARED_RECORDS or self.appendix.startswith(OFFER)
 
     @property
     def kept_bytes(self) -> int:

@@ -353,10 +353,13 @@ class Socket:
             raise BlockingIOError
         return min(taken, len(data))
 
-    def recv_into(self, buffer: bytearray) -> int:
+    def recv(self, size: int) -> bytes:
         if not self.is_readable:
             raise BlockingIOError
-        data = self.take(len(buffer))
+        return self.take(size)
+
+    def recv_into(self, buffer: bytearray, size: int) -> int:
+        data = self.recv(size)
         buffer[: len(data)] = data
         return len(data)
 

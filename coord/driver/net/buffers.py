@@ -3,7 +3,9 @@
 import socket
 from typing import Final
 
-from coord.driver.net.tls import Stream, TlsSocket
+from librt.strings import read_i32_be
+
+from coord.driver.net.tls_socket import Stream, TlsSocket
 
 SHORT_BYTES: Final = 479
 """The size of the first read: a few requests, and still one of Python's small allocations."""
@@ -12,7 +14,6 @@ RECEIVE_BYTES: Final = 256 << 10
 SEND_BYTES: Final = 64 << 10
 """Parts are joined up to this size, because copying costs less than separate sends."""
 LENGTH_BYTES: Final = 4
-_PLAIN: Final = socket.socket
 _buffer: Final = bytearray(RECEIVE_BYTES)
 _view: Final = memoryview(_buffer)
 
@@ -23,15 +24,14 @@ def receive(sock: Stream, size: int = RECEIVE_BYTES) -> bytes | None:
     Large reads go through one buffer, because `socket.recv` would map fresh memory for each. Over
     TLS, `size` is ignored: the result is whatever one read of the socket decrypts to.
     """
+    if isinstance(sock, TlsSocket):
+        return sock.receive()
     begun = b""
     try:
-        if isinstance(sock, _PLAIN):
-            begun = sock.recv(SHORT_BYTES)
-            if len(begun) < SHORT_BYTES:
-                return begun
-            size = sock.recv_into(_buffer, min(size, RECEIVE_BYTES))
-        else:
-            size = sock.recv_into(_buffer)
+        begun = sock.recv(SHORT_BYTES)
+        if len(begun) < SHORT_BYTES:
+            return begun
+        size = sock.recv_into(_buffer, min(size, RECEIVE_BYTES))
     except BlockingIOError:
         return begun or None
     except OSError:
@@ -55,6 +55,9 @@ class SendBuffer:
     def part_count(self) -> int:
         """The number of objects that hold the unsent bytes."""
         return len(self._parts)
+
+    def share_records(self) -> None:
+        """Note that the other side reads frames that share a TLS record. Only TLS has records."""
 
     def put(self, data: bytes) -> None:
         """Append bytes."""
@@ -109,11 +112,12 @@ class TlsSendBuffer(SendBuffer):
 
     So `unsent_bytes` includes all that waits, and the TLS buffers, which never shrink, stay small.
 
-    Each frame (a length and a message) gets its own TLS records. kazoo reads one frame and then
-    waits for the socket, so it would not see a second reply in the same record until the next ping.
+    Until `share_records`, each frame (a length and a message) gets its own TLS records. kazoo reads
+    one frame and then waits for the socket, so it would not see a second reply in the same record
+    until the next ping.
     """
 
-    __slots__ = ("_encrypted_bytes", "_frame_rest", "_tls")
+    __slots__ = ("_encrypted_bytes", "_frame_rest", "_shares_records", "_tls")
 
     def __init__(self, tls: TlsSocket) -> None:
         super().__init__(tls.socket)
@@ -122,6 +126,11 @@ class TlsSendBuffer(SendBuffer):
         """The part of `unsent_bytes` that is encrypted already."""
         self._frame_rest = 0
         """The bytes of the current frame that are not encrypted yet."""
+        self._shares_records = False
+
+    def share_records(self) -> None:
+        """Let frames share TLS records from now on, which costs both sides far less."""
+        self._shares_records = True
 
     def send(self) -> bool:
         """Encrypt and send, and return whether nothing is left. Raises OSError."""
@@ -133,7 +142,10 @@ class TlsSendBuffer(SendBuffer):
             data = self._next_part()
             offset = self._offset
             end = min(offset + SEND_BYTES, len(data))
-            self._encrypt(data, offset, end)
+            if self._shares_records:
+                self._tls.encrypt(data if end - offset == len(data) else data[offset:end])
+            else:
+                self._encrypt_each_frame(data, offset, end)
             self._encrypted_bytes = end - offset
             if end < len(data):
                 self._offset = end
@@ -142,16 +154,21 @@ class TlsSendBuffer(SendBuffer):
                 del self._parts[0]
         return False
 
-    def _encrypt(self, data: bytes, begin: int, end: int) -> None:
-        view = memoryview(data)
+    def _encrypt_each_frame(self, data: bytes, begin: int, end: int) -> None:
         while begin < end:
             if not self._frame_rest:
-                length = view[begin : begin + LENGTH_BYTES]
-                self._frame_rest = LENGTH_BYTES + int.from_bytes(length)
+                self._frame_rest = _frame_bytes(data, begin)
             size = min(self._frame_rest, end - begin)
-            self._tls.encrypt(view[begin : begin + size])
+            self._tls.encrypt(data[begin : begin + size])
             self._frame_rest -= size
             begin += size
+
+
+def _frame_bytes(data: bytes, begin: int) -> int:
+    """Return the size of the frame at `begin`. The answer to a four-letter word has no length."""
+    rest = len(data) - begin
+    length: int = read_i32_be(data, begin) if rest >= LENGTH_BYTES else -1
+    return rest if length < 0 else LENGTH_BYTES + length
 
 
 def send_buffer_of(stream: Stream) -> SendBuffer:

@@ -8,7 +8,7 @@ from coord.driver.net.client_output import ClientOutput
 from coord.driver.net.poller import Poller
 from coord.driver.net.readiness import BROKEN, READ, WRITE
 from coord.driver.net.sockets import is_closed_in_order
-from coord.driver.net.tls import Stream
+from coord.driver.net.tls_socket import Stream
 from coord.replica.clients.requests import Clients
 from coord.wire.connection import ServerState
 from coord.wire.records import Id
@@ -61,6 +61,8 @@ class ClientSocket(ClientOutput):
             self._clients.received(connection, data)
         except OWN_FAULTS as error:
             self._clients.refusal_log.cut_off(connection, described(error))
+        if not before and connection.protocol.reads_shared_records:
+            self._send_buffer.share_records()
         if len(data) > SHORT_BYTES:
             self._is_terse = (connection.received_count - before) * TERSE_BYTES > len(data)
         if connection.outbox_bytes > SEND_BYTES:

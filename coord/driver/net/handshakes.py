@@ -33,14 +33,8 @@ from coord.driver.bug_containment import OWN_FAULTS, described
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import READ, RING, WRITE, open_bell
 from coord.driver.net.sockets import host_of
-from coord.driver.net.tls import (
-    HANDSHAKE_S,
-    RECORD_TYPES,
-    TlsSocket,
-    drain_and_close,
-    failure_text,
-    timeout_text,
-)
+from coord.driver.net.tls import HANDSHAKE_S, drain_and_close, failure_text, timeout_text
+from coord.driver.net.tls_socket import RECORD_TYPES, TlsSocket
 from coord.frozen import frozen
 from coord.host import tcp
 

@@ -24,7 +24,8 @@ from coord.driver.net.handshakes import Handshakes, TlsPort
 from coord.driver.net.mesh import Mesh
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.sockets import ListenError, caller_text, host_of, is_hidden, listen
-from coord.driver.net.tls import HandshakeError, Stream, TlsSocket, speaks_tls
+from coord.driver.net.tls import HandshakeError, speaks_tls
+from coord.driver.net.tls_socket import Stream, TlsSocket
 from coord.driver.resources import client_descriptors
 from coord.host.pem import Renewed
 from coord.replica.replica import Replica

@@ -31,7 +31,8 @@ from coord.driver.net.sockets import (
     limit_silence,
     limit_unsent,
 )
-from coord.driver.net.tls import HandshakeError, MuteError, Stream, TlsSocket, shake_hands
+from coord.driver.net.tls import HandshakeError, MuteError, shake_hands
+from coord.driver.net.tls_socket import Stream, TlsSocket
 from coord.host import dns
 from coord.host.pem import Renewed
 from coord.replica.messages import PeerMessageError

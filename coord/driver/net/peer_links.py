@@ -11,7 +11,7 @@ from librt.strings import BytesWriter, write_i32_be
 from coord.driver.net.buffers import SEND_BYTES, receive, send_buffer_of
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import BROKEN, READ, WRITE
-from coord.driver.net.tls import Stream, TlsSocket
+from coord.driver.net.tls_socket import Stream, TlsSocket
 from coord.host.tcp import packets_of, sending_of
 from coord.replica.messages import PeerMessageError
 from coord.replica.peers.links import Link
@@ -59,6 +59,7 @@ class PeerSocket(Handler):
         self._lost = lost
         self._frames = FrameBuffer(FRAME_BYTES_MAX)
         self._send_buffer = send_buffer_of(sock)
+        self._send_buffer.share_records()  # replicas of every release decrypt all that they read
         self._is_flush_due = False
         self._has_backlog = False
         self._closing = False

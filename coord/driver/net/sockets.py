@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import trio
 
-from coord.driver.net.tls import Stream, TlsSocket
+from coord.driver.net.tls_socket import Stream, TlsSocket
 from coord.host import dns, tcp
 from coord.wire.address import Address
 

@@ -14,7 +14,7 @@ from coord.driver.net.buffers import send_buffer_of
 from coord.driver.net.client_connections import ClientSocket
 from coord.driver.net.poller import Poller
 from coord.driver.net.readiness import READ
-from coord.driver.net.tls import TlsSocket
+from coord.driver.net.tls_socket import TlsSocket
 from coord.host.tcp import ends_of
 from coord.wire.crash import OFFER
 from coord.wire.frames import encode_frame

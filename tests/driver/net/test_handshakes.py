@@ -24,7 +24,8 @@ from coord.driver.net.handshakes import (
     TlsPort,
 )
 from coord.driver.net.poller import Poller
-from coord.driver.net.tls import HANDSHAKE_S, TlsSocket, timeout_text
+from coord.driver.net.tls import HANDSHAKE_S, timeout_text
+from coord.driver.net.tls_socket import TlsSocket
 from coord.host import tcp
 from tests.support.certificates import Authority
 

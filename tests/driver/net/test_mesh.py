@@ -21,7 +21,8 @@ from coord.driver.net.peer_links import (
     PeerSocket,
 )
 from coord.driver.net.sockets import UnknownNameError
-from coord.driver.net.tls import HandshakeError, MuteError, TlsSocket
+from coord.driver.net.tls import HandshakeError, MuteError
+from coord.driver.net.tls_socket import TlsSocket
 from tests.driver.net.listening import (
     ACCEPT,
     NEED,

@@ -14,7 +14,8 @@ from coord.config.credentials import CredentialFiles, contexts
 from coord.driver.bug_containment import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
 from coord.driver.net import tls
 from coord.driver.net.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
-from coord.driver.net.tls import HANDSHAKE_S, HandshakeError, TlsSocket, shake_hands, speaks_tls
+from coord.driver.net.tls import HANDSHAKE_S, HandshakeError, shake_hands, speaks_tls
+from coord.driver.net.tls_socket import TlsSocket
 from tests.support.certificates import LATER, LONG_AGO, Authority
 
 
