@@ -26,7 +26,7 @@ from coord.client.errors import refused_identity
 from coord.client.session import Clock, Session
 from coord.frozen import frozen
 from coord.jute import DecodeError
-from coord.wire.connection import Notification, Reply
+from coord.wire.connection import SHARED_RECORDS, Notification, Reply
 from coord.wire.crash import OFFER
 from coord.wire.digest_md5 import answer
 from coord.wire.errors import (
@@ -136,7 +136,8 @@ class SessionConnection(Pipeline):
         else:
             ended += ": check that it has a quorum, and whether it needs TLS"
         offer = b"" if self.lifeline is None else OFFER + self.lifeline.ends
-        response = await self._exchange_first(self._wire.connect_frame(request, offer), ended)
+        appendix = offer or (b"" if config.tls is None else SHARED_RECORDS)
+        response = await self._exchange_first(self._wire.connect_frame(request, appendix), ended)
         assert isinstance(response, ConnectResponse)
         if not session_id:  # a new ensemble may have lower zxids, so a new session starts at 0
             self.zxid = self._last_ordered_zxid = 0
