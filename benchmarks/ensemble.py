@@ -2,6 +2,7 @@
 
     python -m benchmarks ensemble --replicas 3 --against zookeeper etcd --json out.json
     python -m benchmarks ensemble --secure --against zookeeper
+    python -m benchmarks ensemble --secure --against plain --rows get 8x100
 
 All ensembles start together. After a warm-up the rounds alternate between them, so that background
 load affects them equally. Every figure is the median of the rounds.
@@ -12,14 +13,23 @@ import json
 import statistics
 import sys
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import attrs
 
 from benchmarks import etcd, plot, workloads
-from benchmarks.load import Load, LoadSession, LoadSource, Measurement, Pipeline, close, pipeline
+from benchmarks.load import (
+    CLIENTS,
+    Load,
+    LoadSession,
+    LoadSource,
+    Measurement,
+    Pipeline,
+    close,
+    pipeline,
+)
 from benchmarks.login import login_at
 from benchmarks.workloads import EncodedRequests
 from coord.text.duration import seconds_of
@@ -44,6 +54,8 @@ LOADS = ("set", "create", "get", "mixed")
 READ_PERCENT = {"set": 0, "get": 100, "mixed": 90}
 DELETING_DEPTH = 200
 OTHERS = ("zookeeper", "etcd")
+COMPARED = (*OTHERS, "plain")
+"""`plain` is coord without TLS and logins."""
 # Where a server tells among its metrics how often it has synced its log.
 SYNC_COUNTERS = {
     "coord": "zk_log_syncs",
@@ -65,6 +77,8 @@ class Row:
     """Clients, spread over the replicas."""
     depth: int
     """Requests that each keeps in flight; with 1 it is a synchronous client."""
+    client: str = "coord"
+    """Which of `CLIENTS` they imitate."""
 
     @property
     def parents(self) -> list[bytes]:
@@ -107,9 +121,10 @@ def addresses(ensemble: ProcessEnsemble, count: int) -> list[tuple[str, int]]:
     return [ensemble.address(replicas[n % len(replicas)]) for n in range(count)]
 
 
-def connect(ensemble: ProcessEnsemble, count: int) -> list[LoadSession]:
+def connect(ensemble: ProcessEnsemble, count: int, client: str = "coord") -> list[LoadSession]:
     """Open sessions, spread over the replicas."""
-    return [LoadSession(address, login_at(ensemble)) for address in addresses(ensemble, count)]
+    login = login_at(ensemble)
+    return [LoadSession(address, login, client) for address in addresses(ensemble, count)]
 
 
 def run_out(
@@ -134,7 +149,7 @@ def prepare(ensemble: ProcessEnsemble) -> None:
 @contextmanager
 def zookeeper_clients(ensemble: ProcessEnsemble, row: Row) -> Iterator[Start]:
     """A scope with clients of ZooKeeper's protocol; what they create is deleted in the end."""
-    connections = connect(ensemble, row.connections)
+    connections = connect(ensemble, row.connections, row.client)
     loads: list[Iterator[EncodedRequests]]
     if row.load == "create":
         run_out(connections, [workloads.parent(path) for path in row.parents])
@@ -279,23 +294,27 @@ def chosen(names: Iterable[str], words: Collection[str] | None) -> list[str]:
 
 
 def run(
-    ensembles: Sequence[ProcessEnsemble], options: argparse.Namespace
+    ensembles: Mapping[str, ProcessEnsemble], options: argparse.Namespace
 ) -> list[dict[str, object]]:
     """Measure every row on every ensemble in turn; print and return the table."""
     loads = chosen(LOADS, options.rows)
-    rows = [Row(load, *SHAPES[shape]) for load in loads for shape in chosen(SHAPES, options.rows)]
-    for ensemble in ensembles:
+    shapes = [SHAPES[shape] for shape in chosen(SHAPES, options.rows)]
+    rows = [Row(load, *shape, options.client) for load in loads for shape in shapes]
+    for ensemble in ensembles.values():
         prepare(ensemble)
         if not options.warm_up:
             continue
         for load in loads:
-            measure(ensemble, Row(load, 8, 100), warm_up=0, seconds=options.warm_up / len(loads))
+            row = Row(load, 8, 100, options.client)
+            measure(ensemble, row, warm_up=0, seconds=options.warm_up / len(loads))
+    if options.secure:
+        print(f"The load generator imitates {CLIENTS[options.client]}.")
     print(HEADINGS)
     table: list[dict[str, object]] = []
     for row in rows:
-        rounds: dict[str, list[Figures]] = {ensemble.kind: [] for ensemble in ensembles}
+        rounds: dict[str, list[Figures]] = {kind: [] for kind in ensembles}
         for _ in range(options.rounds):
-            for ensemble in ensembles:
+            for kind, ensemble in ensembles.items():
                 result = measure(
                     ensemble,
                     row,
@@ -303,7 +322,7 @@ def run(
                     seconds=options.seconds,
                     pause_ms=options.pause_ms,
                 )
-                rounds[ensemble.kind].append(result)
+                rounds[kind].append(result)
         medians = {kind: median(results) for kind, results in rounds.items()}
         table.append(reported(row, medians))
     return table
@@ -330,6 +349,11 @@ SECURE_HELP = (
     "run coord as `coord init --secure` sets it up, and ZooKeeper with TLS; clients use TLS and log"
     " in as an ordinary user"
 )
+AGAINST_HELP = "measure these beside it; plain is coord without --secure"
+CLIENT_HELP = (
+    "the client that the load generator imitates with --secure: coord's (the default) accepts"
+    " replies that share a TLS record, and kazoo does not"
+)
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -342,8 +366,9 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--replicas", type=int, default=3, metavar="N")
     parser.add_argument("--quorums", default="majority", metavar="TEXT")
     parser.add_argument("--servers", choices=("coord", *OTHERS), default="coord")
-    parser.add_argument("--against", nargs="+", choices=OTHERS, help="measure these beside it")
+    parser.add_argument("--against", nargs="+", choices=COMPARED, help=AGAINST_HELP)
     parser.add_argument("--secure", action="store_true", help=SECURE_HELP)
+    parser.add_argument("--client", choices=CLIENTS, default="coord", help=CLIENT_HELP)
     parser.add_argument(
         "--rows",
         nargs="+",
@@ -367,13 +392,15 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the table there")
     parser.add_argument("--plot", type=Path, metavar="FILE.svg", help="also draw it there")
     options = parser.parse_args(arguments)
-    against = [kind for kind in OTHERS if kind in (options.against or ())]
+    against = [kind for kind in COMPARED if kind in (options.against or ())]
     options.kinds = [*dict.fromkeys([options.servers, *against])]
     options.against = " ".join(against) or None
     if options.disk_ms and "etcd" in options.kinds:
         parser.error("--disk-ms cannot slow etcd: Go flushes without the C library")
     if options.secure and "etcd" in options.kinds:
         parser.error("--secure does not set up TLS for etcd: leave out etcd, or --secure")
+    if "plain" in options.kinds and not options.secure:
+        parser.error("--against plain compares TLS with plain connections: add --secure")
     if options.plot and plot.MISSING:
         parser.error(plot.MISSING)
     for file in filter(None, (options.json, options.plot)):
@@ -386,7 +413,7 @@ def ensemble_of(kind: str, folder: Path, options: argparse.Namespace) -> Process
     """Describe an ensemble that is not started yet."""
     if kind == "coord" and options.secure:
         return SecureCoordEnsemble(folder / kind, options.replicas, quorums=options.quorums)
-    if kind == "coord":
+    if kind in ("coord", "plain"):
         return CoordEnsemble(
             folder / kind, options.replicas, tick_ms=TICK_MS, quorums=options.quorums
         )
@@ -423,7 +450,7 @@ def title(options: argparse.Namespace) -> str:
     """Say what the servers ran on."""
     words = [f"Ensembles of {options.replicas} on one machine"]
     if options.secure:
-        words.append("with TLS and logins")
+        words.append(f"with TLS and logins, clients like {options.client}'s")
     if options.disk_ms:
         words.append(f"a flush takes {options.disk_ms:g} ms longer")
     if options.delay_ms:
@@ -445,7 +472,7 @@ def main(arguments: Sequence[str]) -> int:
             ensembles = [stack.enter_context(standing(each, options)) for each in described]
         except NotCompiled as reason:
             sys.exit(str(reason))
-        table = run(ensembles, options)
+        table = run(dict(zip(options.kinds, ensembles, strict=True)), options)
     if options.json:
         options.json.write_text(json.dumps({"options": vars(options), "table": table}, default=str))
     if options.plot:

@@ -23,6 +23,7 @@ import attrs
 
 from benchmarks.login import BenchmarkLogin
 from benchmarks.workloads import EncodedRequests, text
+from coord.wire.connection import SHARED_RECORDS
 
 RECEIVE_BYTES = 1 << 15
 """Larger than a TLS record, because epoll does not report data left in the TLS buffer."""
@@ -33,6 +34,11 @@ SYNC = 9
 CLOSE_SESSION = -11
 AUTH = 100
 AUTH_XID = -4
+CLIENTS = {
+    "coord": "coord's client, which accepts replies that share a TLS record",
+    "kazoo": "kazoo, to which coord sends each reply in its own TLS record",
+}
+"""The kinds of client whose greeting the generator can imitate. They differ only over TLS."""
 HEADER = struct.Struct(">iiqi")
 
 
@@ -91,8 +97,8 @@ def open_socket(address: tuple[str, int]) -> socket.socket:
 def receive_available(sock: socket.socket) -> bytes:
     """Wait for data, and return what has arrived; b"" if the server has closed the connection.
 
-    A TLS socket returns one record per call, and coord puts each reply into its own record. Taking
-    only the first would make a pipeline send its next requests one by one.
+    A TLS socket returns one record per call, and each reply may have its own record. Taking only
+    the first would make a pipeline send its next requests one by one.
     """
     data = sock.recv(RECEIVE_BYTES)
     if not isinstance(sock, ssl.SSLSocket):
@@ -109,7 +115,10 @@ def receive_available(sock: socket.socket) -> bytes:
 class LoadSession:
     """A session that keeps so many requests in flight."""
 
-    def __init__(self, address: tuple[str, int], login: BenchmarkLogin | None = None) -> None:
+    def __init__(
+        self, address: tuple[str, int], login: BenchmarkLogin | None = None, client: str = "coord"
+    ) -> None:
+        """`client` is a key of `CLIENTS`."""
         self.socket = open_socket(address)
         if login:
             # A TLS socket retries forever when the kernel's receive timeout fires. Use Python's
@@ -117,6 +126,8 @@ class LoadSession:
             self.socket.settimeout(SECONDS_WITHOUT_REPLY_MAX)
             self.socket = login.tls.wrap_socket(self.socket, server_hostname=address[0])
         greeting = struct.pack(">iqiqi16s?", 0, 0, SESSION_TIMEOUT_MS, 0, 16, b"", 0)
+        if login and client == "coord":
+            greeting += SHARED_RECORDS
         self.socket.sendall(struct.pack(">i", len(greeting)) + greeting)
         response = self.receive_frame()
         if struct.unpack_from(">i", response, 4)[0] <= 0:

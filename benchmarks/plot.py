@@ -27,6 +27,7 @@ STYLES: Mapping[str, Mapping[str, Any]] = {
     "coord": {"marker": "o", "color": "#0b6fa4"},
     "zookeeper": {"marker": "D", "color": "#c2571a"},
     "etcd": {"marker": "s", "color": "#3b7d3b"},
+    "plain": {"marker": "^", "color": "#6b6b6b"},
 }
 WIDTH, HEAD, ROW = 13.0, 1.3, 0.34
 """Inches: the whole width, what stands above and below the rows, and each row."""

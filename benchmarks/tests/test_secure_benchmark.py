@@ -10,7 +10,7 @@ import trustme
 from kazoo.exceptions import NoAuthError
 
 from benchmarks.ensemble import ensemble_of, main, parse
-from benchmarks.load import receive_available
+from benchmarks.load import CLIENTS, receive_available
 from benchmarks.login import SUBTREE, kazoo_options, login_at
 from tests.ensemble.test_slower_machine import needs_compiler
 from tests.support.servers import kazoo, zookeeper_missing
@@ -36,6 +36,17 @@ def test_secure_servers_are_measured_with_delayed_links(tmp_path, kind):
     assert main(["--secure", f"--servers={kind}", "--delay-ms=10", f"--json={output}", *short]) == 0
     [row] = json.loads(output.read_text())["table"]
     assert row[kind]["p50_ms"] >= 20
+
+
+@pytest.mark.parametrize("client", CLIENTS)
+def test_tls_is_compared_with_plain_connections_for_a_named_client(tmp_path, capsys, client):
+    output = tmp_path / "table.json"
+    short = ["--rounds=1", "--seconds=0.1", "--warm-up=0", "--settle=0", "--rows", "get", "8x100"]
+    options = ["--secure", "--against=plain", "--replicas=1", f"--client={client}"]
+    assert main([*options, f"--json={output}", *short]) == 0
+    assert f"The load generator imitates {client}" in capsys.readouterr().out
+    [row] = json.loads(output.read_text())["table"]
+    assert row["ratios"]["throughput"] == row["coord"]["throughput"] / row["plain"]["throughput"]
 
 
 def test_the_load_generator_takes_all_waiting_tls_records_at_once():
