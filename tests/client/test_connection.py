@@ -1,6 +1,7 @@
 """One connection: how requests share it, what is seen of them, and what their replies prove."""
 
 import logging
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -126,6 +127,26 @@ async def attached(autojump_clock):
     await connection.greet(None, ClientConfig("one:1"))
     connection.session = Session(1, bytes(16), Proofs(10.0, 0.0, 0.0))
     return connection, theirs
+
+
+@pytest.mark.parametrize(
+    ("tls", "lifeline", "appendix"),
+    [
+        (False, None, b""),
+        (True, None, b"shared_records"),
+        (True, SimpleNamespace(ends=b"ENDS"), b"release_on_crash ENDS"),
+    ],
+)
+async def test_a_greeting_announces_shared_records_over_tls_and_leaves_an_offer_as_it_is(
+    tls, lifeline, appendix
+):
+    connection, theirs = dialled()
+    connection.lifeline = lifeline
+    await theirs.send_all(greeting())
+    await connection.greet(None, ClientConfig("one:1", tls=tls))
+    wire = ServerConnection()
+    wire.receive(bytes(await theirs.receive_some()))
+    assert (wire.appendix, wire.reads_shared_records) == (appendix, tls)
 
 
 @pytest.mark.parametrize("is_new", [True, False])

@@ -31,6 +31,14 @@ def read_all(poller, sock, size):
     return data
 
 
+def record_count(sock):
+    """Count the TLS records that wait in the kernel, and leave them there."""
+    data, count = sock.recv(1 << 20, socket.MSG_PEEK), 0
+    while data:
+        data, count = data[5 + int.from_bytes(data[3:5]) :], count + 1
+    return count
+
+
 def linked(poller, sock):
     transport = PeerSocket(poller, sock, "peer:1", print, print, lambda _link: None)
     transport.start(Link(transport, 2))

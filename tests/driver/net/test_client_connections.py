@@ -1,4 +1,4 @@
-"""Of all the ways in which a client's socket ends, only FIN counts as the death of its process."""
+"""What a client's greeting agrees on: shared TLS records, and that only FIN means its death."""
 
 import os
 import select
@@ -10,18 +10,23 @@ import pytest
 
 from coord import jute
 from coord.config.credentials import contexts
-from coord.driver.net.buffers import send_buffer_of
+from coord.driver.net.buffers import receive, send_buffer_of
 from coord.driver.net.client_connections import ClientSocket
 from coord.driver.net.poller import Poller
 from coord.driver.net.readiness import READ
 from coord.driver.net.tls_socket import TlsSocket
 from coord.host.tcp import ends_of
+from coord.wire.connection import SHARED_RECORDS
 from coord.wire.crash import OFFER
-from coord.wire.frames import encode_frame
+from coord.wire.frames import FrameBuffer, encode_frame
+from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest
+from tests.driver.net.socket_pairs import ends, record_count
 from tests.replica.served import Served
 from tests.support.certificates import Authority
 from tests.support.systems.stubs import LIKE
+
+__all__ = ["ends"]
 
 pytestmark = pytest.mark.skipif(
     sys.platform != "linux" or LIKE in os.environ, reason="only Linux tells the TCP state"
@@ -96,3 +101,30 @@ def test_only_fin_counts_as_an_orderly_close_under_tls(end, tmp_path):
 def test_a_system_without_tcp_info_takes_nothing_for_a_crash(monkeypatch):
     monkeypatch.delattr(socket, "TCP_INFO")
     assert not is_taken_for_a_crash(fin)
+
+
+@pytest.mark.parametrize(
+    ("appendix", "records"),
+    [(b"", 10), (b"unknown", 10), (SHARED_RECORDS, 1), (OFFER + b"ends", 1)],
+)
+def test_replies_share_a_tls_record_only_if_the_greeting_allows_it(
+    ends, tmp_path, appendix, records
+):
+    poller, near, far = ends
+    served, tls = Served(), contexts(Authority(tmp_path).files("replica"))
+    theirs, ours = TlsSocket(far, tls.peer_dialer, "127.0.0.1"), TlsSocket(near, tls.peer_listener)
+    while not all([theirs.shake_hands(), ours.shake_hands()]):
+        pass
+    transport = ClientSocket(poller, served.clients, ours, "127.0.0.1:1")
+
+    def ask(data):
+        send_buffer_of(theirs).send_all([data], len(data))
+        transport.ready(READ)
+        served.commit()
+        transport.flush()
+
+    ask(encode_frame(jute.encode(ConnectRequest(0, 0, 4000, 0, b"", False)) + appendix))
+    assert receive(theirs)
+    ask(10 * encode_frame(struct.pack(">iii1s?", 1, OpCode.EXISTS, 1, b"/", False)))
+    assert record_count(far) == records
+    assert len(FrameBuffer().feed(receive(theirs))) == 10

@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import random
 import socket
 import ssl
 from itertools import chain, repeat
@@ -14,8 +15,13 @@ from coord.config.credentials import CredentialFiles, contexts
 from coord.driver.bug_containment import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
 from coord.driver.net import tls
 from coord.driver.net.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
+from coord.driver.net.peer_links import PeerSocket
+from coord.driver.net.poller import Poller
 from coord.driver.net.tls import HANDSHAKE_S, HandshakeError, shake_hands, speaks_tls
 from coord.driver.net.tls_socket import TlsSocket
+from coord.replica.peers.links import Link
+from coord.wire.frames import encode_frame
+from tests.driver.net.socket_pairs import record_count
 from tests.support.certificates import LATER, LONG_AGO, Authority
 
 
@@ -102,6 +108,60 @@ def test_no_frame_is_missed_that_shares_a_tls_record_with_another(pair, good):
             while len(received) < len(frame):
                 received += reader.recv(len(frame) - len(received))
             assert (received, reader.pending()) == (frame, 0)
+
+
+def test_the_messages_of_a_round_share_a_record_between_replicas(pair, good):
+    dialer, acceptor = linked(pair, good)
+    with contextlib.closing(Poller()) as poller:
+        transport = PeerSocket(poller, dialer, "peer:1", print, print, print)
+        transport.start(Link(transport, 2))
+        for _ in range(10):
+            transport.send(b"message")
+        poller.flush_all()
+    assert record_count(pair[1]) == 1
+    assert receive(acceptor) == 10 * encode_frame(b"message")
+
+
+@pytest.mark.parametrize("shares_records", [False, True])
+@pytest.mark.parametrize("seed", range(5))
+def test_a_stream_that_is_cut_anywhere_arrives_as_soon_as_its_records_are_whole(
+    pair, good, seed, shares_records
+):
+    chance = random.Random(seed)
+    dialer, acceptor = linked(pair, good)
+    pair[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+    outgoing = send_buffer_of(dialer)
+    if shares_records:
+        outgoing.share_records()
+    relay, acceptor.socket = socket.socketpair()
+    acceptor.socket.settimeout(0)
+    with relay, acceptor.socket:
+        for _ in range(20):
+            sizes = chance.choices([0, 1, 300, (16 << 10) - 4, 16 << 10, SEND_BYTES + 1], k=3)
+            frames = [encode_frame(chance.randbytes(size)) for size in sizes]
+            outgoing.send_all(list(frames), sum(map(len, frames)))
+            received = b""
+            with contextlib.suppress(BlockingIOError):
+                while True:
+                    outgoing.send()
+                    relay.sendall(pair[1].recv(chance.choice([1, 4, 5, 22, 1000, 30_000])))
+                    data = receive(acceptor)
+                    assert data != b""
+                    received += data or b""
+            assert (received, outgoing.unsent_bytes) == (b"".join(frames), 0)
+
+
+def test_a_damaged_record_ends_the_stream_after_the_data_before_it_and_alerts_the_sender(
+    pair, good
+):
+    dialer, acceptor = linked(pair, good)
+    dialer.encrypt(b"whole")
+    dialer.push()
+    pair[0].send(b"\x17\x03\x03\x00\x20" + bytes(0x20))
+    assert [receive(acceptor), receive(acceptor)] == [b"whole", b""]
+    assert receive(dialer) == b""
+    assert "bad record mac" in acceptor.fault
+    assert "bad record mac" in dialer.fault
 
 
 @pytest.mark.parametrize("size", [SHORT_BYTES, SHORT_BYTES + 1])

@@ -19,7 +19,7 @@ from tests.ensemble.crashes import (
     MortalHolder,
     seconds_after_kill,
 )
-from tests.ensemble.security.test_tls import TlsEnsemble
+from tests.ensemble.security.test_tls import OldTlsEnsemble, TlsEnsemble
 from tests.ensemble.upgrade import RELEASES, OldEnsemble, has, unpack
 from tests.support.commands import run, run_python
 from tests.support.processes import has_ipv6, stretched, wait_for
@@ -71,9 +71,17 @@ def test_the_lock_of_a_killed_holder_passes_soon_over_ipv6(servers, zk, host):
 
 
 def test_the_lock_of_a_killed_holder_passes_soon_over_tls(servers, zk):
-    certificate, key = servers.authority.sign("holder")
-    files = f"tls_ca={servers.authority.path}&tls_certificate={certificate}&tls_key={key}"
-    assert passes_soon(zk, f"{servers.tls_hosts(1)}?{files}")
+    assert passes_soon(zk, servers.tls_url(1))
+
+
+def test_a_replica_that_knows_no_shared_records_accepts_the_offer_over_tls(tmp_path):
+    if not has("d82f8a6d"):
+        pytest.skip("this clone has no history: d82f8a6d is not in it")
+    with (
+        OldTlsEnsemble(tmp_path, release=unpack("d82f8a6d", tmp_path / "release")) as ensemble,
+        blocking.connect(ensemble.hosts) as zk,
+    ):
+        assert passes_soon(zk, ensemble.tls_url(1))
 
 
 @pytest.mark.parametrize(

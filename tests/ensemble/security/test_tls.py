@@ -1,5 +1,7 @@
 """Three real replicas that speak TLS to clients and to each other."""
 
+import contextlib
+import random
 import socket
 import ssl
 import subprocess
@@ -17,10 +19,20 @@ from coord.cli.serve.joining import joined
 from coord.config import load
 from coord.config.config import Address
 from tests.ensemble.library.test_process_exit import BEGINNING, STUBBORN, is_free
+from tests.ensemble.storm import Storm
+from tests.ensemble.upgrade import RELEASES, OldEnsemble, has, unpack
 from tests.support.certificates import LONG_AGO, Authority
 from tests.support.commands import coord_here, run_python
-from tests.support.processes import wait_for
-from tests.support.servers import CLIENTS_AT, PEER_HOST, CoordEnsemble, kazoo
+from tests.support.processes import PATIENCE_S, wait_for
+from tests.support.secure_servers import SecureZooKeeperEnsemble
+from tests.support.servers import (
+    CLIENTS_AT,
+    JVM_QUICK,
+    PEER_HOST,
+    CoordEnsemble,
+    kazoo,
+    zookeeper_missing,
+)
 
 ATTEMPTS = 2
 
@@ -45,6 +57,12 @@ class TlsEnsemble(CoordEnsemble):
     def tls_hosts(self, *replicas):
         return ",".join(f"{PEER_HOST}:{self.spare_ports[i]}" for i in replicas)
 
+    def tls_url(self, replica):
+        """A connection string for coord's client, with a certificate."""
+        certificate, key = self.authority.sign("client")
+        files = f"tls_ca={self.authority.path}&tls_certificate={certificate}&tls_key={key}"
+        return f"{self.tls_hosts(replica)}?{files}"
+
     def kazoo(self, certificate, *replicas, **options):
         path, key = map(str, certificate)
         return kazoo(
@@ -63,6 +81,10 @@ class TlsEnsemble(CoordEnsemble):
         """The lines of its log with this text; waits for the first."""
         process = self.processes[replica]
         return wait_for(lambda: [it for it in process.output.splitlines() if text in it], text)
+
+
+class OldTlsEnsemble(TlsEnsemble, OldEnsemble):
+    """Such replicas of a release; `upgrade` lets one run the present code."""
 
 
 @pytest.fixture(scope="module")
@@ -136,6 +158,36 @@ def test_kazoo_works_over_tls_with_the_identity_of_its_certificate(secure, alice
         zk.create("/mine", b"", acl=[ACL(31, Id("auth", ""))])
         (granted,) = zk.get_acls("/mine")[0]
         assert (granted.id.scheme, granted.id.id[:9]) == ("x509", "CN=alice,")
+
+
+def test_kazoo_gets_all_pipelined_replies_without_a_ping(secure, alice):
+    """Its first ping is due after 20 s, and would uncover a reply that it has overlooked."""
+    with secure.kazoo(alice, 1) as zk:
+        with secure.paused(1):  # so that the replica answers many requests in one round
+            results = [zk.exists_async("/") for _ in range(200)]
+        assert all(result.get(timeout=10) for result in results)
+
+
+def test_zookeeper_ignores_the_announcement_of_shared_records(tmp_path):
+    if reason := zookeeper_missing():
+        pytest.skip(reason)
+    with (
+        SecureZooKeeperEnsemble(tmp_path, 1, jvm=JVM_QUICK) as servers,
+        client.blocking.connect(servers.hosts, tls=client.Tls(servers.authority)) as zk,
+    ):
+        zk.create("/greeted", b"yes")
+        assert zk.get("/greeted")[0] == b"yes"
+
+
+def test_a_replica_answers_after_a_key_update(secure, alice):
+    options = ["-CAfile", secure.authority.path, "-cert", alice[0], "-key", alice[1], "-brief"]
+    command = ["openssl", "s_client", "-connect", f"127.0.0.1:{secure.spare_ports[1]}", *options]
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen(["timeout", f"{PATIENCE_S}", *command], bufsize=0, **pipes) as process:
+        process.stdin.write(b"K\n")  # updates its key, and asks the replica to do the same
+        assert b"KEYUPDATE\n" in iter(process.stderr.readline, b"")
+        process.stdin.write(b"isro")
+        assert process.stdout.read() == b"rw"
 
 
 def test_four_letter_words_are_answered_over_tls_up_to_a_clean_end(secure, alice):
@@ -220,3 +272,39 @@ def test_the_last_replica_serves_read_only_clients_over_tls(tmp_path):
             assert zk.get("/")[0] == b"the last"
             with pytest.raises(NotReadOnlyCallError):
                 zk.set("/", b"")
+
+
+def write_large_values(ensemble):
+    """Write 900 kB through each replica, and read each value at all of them."""
+    with contextlib.ExitStack() as stack:
+        urls = map(ensemble.tls_url, ensemble.ids)
+        clients = [stack.enter_context(client.blocking.connect(url)) for url in urls]
+        for seed, writer in enumerate(clients):
+            data = random.Random(seed).randbytes(900_000)
+            writer.set("/", data)
+            for reader in clients:
+                reader.sync()
+                assert reader.get("/")[0] == data
+
+
+@pytest.mark.parametrize("release", RELEASES[-1:])
+def test_replicas_with_tls_between_them_are_upgraded_under_load(tmp_path, release):
+    if not has(release):
+        pytest.skip(f"this clone has no history: {release} is not in it")
+    old = OldTlsEnsemble(tmp_path, release=unpack(release, tmp_path / "release"))
+    with old as ensemble, Storm(ensemble) as storm:
+        assert is_refused(ensemble.peer_ports[1], ensemble.authority.context())
+        last = ensemble.leader()
+        for follower in ensemble.followers():
+            ensemble.upgrade(follower)
+            storm.progress()
+            assert ensemble.leader() == last
+            write_large_values(ensemble)
+        ensemble.kill(last)
+        storm.progress()
+        ensemble.restart(last)  # still the old release, which now follows a new leader
+        assert ensemble.leader() != last
+        write_large_values(ensemble)
+        ensemble.upgrade(last)
+        write_large_values(ensemble)
+        storm.verify()
