@@ -368,7 +368,7 @@ class Client(Operations):
         the call.
         """
         queue = self._queue(path, layout_of(LOCKS, layout, "lock"), data, prove)
-        return with_wait_limit(wait, partial(hold, Held, path, queue), timeout)
+        return hold(Held, path, queue, wait=wait, timeout=timeout)
 
     def write_lock(
         self,
@@ -389,7 +389,7 @@ class Client(Operations):
         `prove`, and for the errors TimedOut, LockLost and RuntimeError.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
-        return with_wait_limit(wait, partial(hold, Held, path, queue), timeout)
+        return hold(Held, path, queue, wait=wait, timeout=timeout)
 
     def read_lock(
         self,
@@ -415,7 +415,7 @@ class Client(Operations):
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
         readers = attrs.evolve(queue, kind="read")
-        return with_wait_limit(wait, partial(hold, ReadHeld, path, readers), timeout)
+        return hold(ReadHeld, path, readers, wait=wait, timeout=timeout)
 
     def lock_all(
         self,
@@ -491,7 +491,7 @@ class Client(Operations):
             chosen,
             limit,
         )
-        return with_wait_limit(wait, partial(hold, Held, path, semaphore), timeout)
+        return hold(Held, path, semaphore, wait=wait, timeout=timeout)
 
     async def set_limit(self, path: str, limit: int) -> None:
         """Change the limit of the semaphore at `path`. It applies at once to all contenders.
@@ -528,7 +528,7 @@ class Client(Operations):
         RuntimeError.
         """
         queue = self._queue(path, layout_of(ELECTIONS, layout, "election"), data, prove)
-        return with_wait_limit(wait, partial(hold, Term, path, queue), timeout)
+        return hold(Term, path, queue, wait=wait, timeout=timeout)
 
     def observe(self, path: str, *, layout: LayoutName = "coord") -> Observation:
         """Iterate over the leaders of the election at `path`: `Leader`, or None without one.

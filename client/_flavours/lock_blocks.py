@@ -1,8 +1,9 @@
 """The blocks of locks and leaderships, which need no Trio task as long as all goes as usual.
 
 Callbacks in the Trio thread take the steps into the lock and out of it (`_requests.steps`). At
-anything else, such as a retry, a cancellation, a loss or an error of the body, a task takes over at
-the point that the block has reached. From then on it is a `Block` like any other.
+anything else, such as a retry, a cancellation, the end of a `timeout`, a loss or an error of the
+body, a task takes over at the point that the block has reached. From then on it is a `Block` like
+any other.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -13,11 +14,10 @@ import trio
 from outcome import Error, Value
 
 from coord.client import Client, Held
-from coord.client._diagnosis.scopes import Scope
 from coord.client._diagnosis.self_deadlock import ASKER, Asker
 from coord.client._flavours import bridge
 from coord.client._flavours.bridge import Block, Body, Errand, Tell
-from coord.client._requests.steps import Run, Soon
+from coord.client._requests.steps import Run, Soon, Timers
 from coord.client.recipes._locking.holding import HoldBlock
 
 Enter = Callable[[], AbstractAsyncContextManager[Any]]
@@ -72,6 +72,9 @@ class LockBlock(Block):
 
     _life: _Life
     _soon: Soon
+    _timers: Timers
+    _limited: HoldBlock[Held] | None = None
+    """The block, while a timer waits for the end of its `timeout`."""
     _run: Run[Any] | None = None
     """The steps into the lock, and later those out of it."""
     _held: Held | None = None
@@ -86,16 +89,17 @@ class LockBlock(Block):
         """Take the steps into the lock."""
         enter: Any = self._enter
         try:
-            made = enter()
-            block = made.unwrap() if isinstance(made, Scope) else made
+            block = enter().unwrap()
         except BaseException as error:  # noqa: BLE001  (the caller raises it)
             self._life.end(Error(error))
             return
         self._enter = lambda: block
-        if type(block) is not HoldBlock:  # it has a time limit
-            self.hand_over()
-            return
-        self._soon = enter.args[0]._calls.loop.soon
+        client = enter.args[0]
+        self._soon = client._calls.loop.soon
+        self._timers = client._janitor.timers
+        if block.limit is not None:
+            self._limited = block
+            self._timers.add(block.deadline, self.hand_over)
         self._run = block.entry
         self._run.start(self._soon, self._on_entered)
 
@@ -114,12 +118,17 @@ class LockBlock(Block):
         if held is None or held._must_end or body.has_ended or body.has_vanished:
             self.hand_over()
             return
+        if (block := self._limited) is not None:
+            if trio.current_time() >= block.deadline:  # the poller reads before Trio runs timers
+                self.hand_over()
+                return
+            block.limit = None
+            self._stop_waiting()
         self._held = held
         held._on_cancel = self._on_cancel
         body.then = self._leave
         if body.can_vanish:  # only a task notices that the loop was closed
-            at = trio.current_time() + bridge.LOOK_SECONDS
-            held._source.janitor.timers.add(at, self.hand_over)
+            self._timers.add(trio.current_time() + bridge.LOOK_SECONDS, self.hand_over)
         self._begin_body(held)
 
     def _on_cancel(self) -> None:
@@ -127,10 +136,13 @@ class LockBlock(Block):
         self.hand_over()
 
     def _stop_waiting(self) -> None:
+        if self._limited is not None:
+            self._limited = None
+            self._timers.discard(self.hand_over)
         if (held := self._held) is not None:
             self._held = held._on_cancel = self._body.then = None
             if self._body.can_vanish:
-                held._source.janitor.timers.discard(self.hand_over)
+                self._timers.discard(self.hand_over)
 
     def _leave(self) -> None:
         held = self._held

@@ -18,8 +18,8 @@ import math
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from functools import partial
-from heapq import heappop, heappush
-from typing import Any, Generic, TypeVar
+from heapq import heapify, heappop, heappush
+from typing import Any, Final, Generic, TypeVar
 
 import trio
 
@@ -71,6 +71,10 @@ TaskStep = Callable[[], Awaitable[Any]]
 Step = Pending | Flag | TaskStep | None
 Steps = Generator[Step, Any, Result]
 Soon = Callable[[Callable[[], None]], object]
+
+_DISCARDED_MAX: Final = 64
+"""`Timers` removes discarded times once they outnumber the others by so many. With `timeout=3600`
+it would otherwise keep an entry for each lock of the last hour."""
 
 _BEGIN = Flag()
 _BEGIN.set()
@@ -185,7 +189,7 @@ class Timers:
         self._number_of: dict[Callable[[], object], int] = {}
         self._functions: dict[int, Callable[[], object]] = {}
         self._heap: list[tuple[float, int]] = []
-        """The times and numbers, also of discarded functions until their time has come."""
+        """The times and numbers, also of some discarded functions."""
         self._sleep: trio.CancelScope | None = None
         """The scope in which the task waits; None without a task."""
         self._next = math.inf
@@ -210,6 +214,9 @@ class Timers:
             if not self._functions:
                 self._heap.clear()
                 self._count = 0
+            elif len(self._heap) > 2 * len(self._functions) + _DISCARDED_MAX:
+                self._heap[:] = [each for each in self._heap if each[1] in self._functions]
+                heapify(self._heap)
 
     async def _run(self) -> None:
         while self._sleep is not None:

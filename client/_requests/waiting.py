@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from datetime import timedelta
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import trio
 
@@ -87,14 +87,20 @@ def seconds_to_wait(timeout: object) -> float:
 
 
 @contextmanager
-def time_limit(seconds: float, late: type[WouldBlock] = TimedOut) -> Iterator[trio.CancelScope]:
+def time_limit(
+    seconds: float, late: type[WouldBlock] = TimedOut, deadline: float | None = None
+) -> Iterator[trio.CancelScope]:
     """Raise `late` if the block takes too long or raises WouldBlock.
 
     With `seconds` of 0 or less the block must try only once. It lifts the limit by setting the
     scope's deadline to infinity.
+
+    deadline: when the seconds end, if they have begun before the block.
     """
-    told, seconds = "", seconds if seconds > 0 else TRY_SECONDS
-    with trio.move_on_after(seconds) as limit:
+    told, seconds = "", _allowed(seconds)
+    if deadline is None:
+        deadline = trio.current_time() + seconds
+    with trio.CancelScope(deadline=deadline) as limit:
         try:
             yield limit
         except (trio.Cancelled, BaseExceptionGroup) as cancelled:
@@ -108,10 +114,15 @@ def time_limit(seconds: float, late: type[WouldBlock] = TimedOut) -> Iterator[tr
         raise late(f"timed out after {seconds:g} s: {told}".removesuffix(": "))
 
 
-def with_wait_limit(
-    wait: object, make: Callable[..., AbstractAsyncContextManager[Value]], timeout: object = None
-) -> AbstractAsyncContextManager[Value]:
-    """Return the block of `make(wait=…)`, whose entry is limited by a user's `timeout` or `wait`.
+class WaitLimit(NamedTuple):
+    """How long the entry into a block may take, and the error after that."""
+
+    seconds: float
+    late: type[WouldBlock]
+
+
+def wait_and_limit(wait: object, timeout: object) -> tuple[bool, WaitLimit | None]:
+    """Return whether a user's `wait` and `timeout` allow waiting for others, and their limit.
 
     `wait` raises a plain WouldBlock: programs tell that from the TimeoutError of an outer limit.
     """
@@ -121,19 +132,31 @@ def with_wait_limit(
                 "timeout and wait cannot be combined: pass only timeout, where timeout=0 tries once"
             )
         seconds = seconds_to_wait(timeout)
-        return make(wait=True) if seconds == math.inf else _entered_within(seconds, make, TimedOut)
+        return seconds > 0, None if seconds == math.inf else WaitLimit(_allowed(seconds), TimedOut)
     if isinstance(wait, bool):
-        return make(wait=wait)
+        return wait, None
     if isinstance(wait, int) and wait == 1:
         _tell_of_one()
     elif isinstance(wait, numbers.Number | timedelta):
         seconds = seconds_to_wait(wait)
-        return _entered_within(seconds, make, WouldBlock) if seconds > 0 else make(wait=False)
+        return (True, WaitLimit(seconds, WouldBlock)) if seconds > 0 else (False, None)
     try:
         refuse_odd_flags(wait=wait)
     except ValueError:
         raise ValueError(f"wait must be True, False or seconds, not {wait!r:.40}") from None
-    return make(wait=bool(wait))
+    return bool(wait), None
+
+
+def with_wait_limit(
+    wait: object, make: Callable[..., AbstractAsyncContextManager[Value]], timeout: object = None
+) -> AbstractAsyncContextManager[Value]:
+    """Return the block of `make(wait=…)`, whose entry a user's `timeout` or `wait` limits."""
+    waits, limit = wait_and_limit(wait, timeout)
+    return make(wait=waits) if limit is None else _entered_within(limit, make, wait=waits)
+
+
+def _allowed(seconds: float) -> float:
+    return seconds if seconds > 0 else TRY_SECONDS
 
 
 @cache
@@ -143,12 +166,10 @@ def _tell_of_one() -> None:
 
 @scope
 async def _entered_within(
-    seconds: float,
-    make: Callable[..., AbstractAsyncContextManager[Value]],
-    late: type[WouldBlock],
+    allowed: WaitLimit, make: Callable[..., AbstractAsyncContextManager[Value]], *, wait: bool
 ) -> AsyncIterator[Value]:
-    with time_limit(seconds, late) as limit:
-        async with make(wait=seconds > 0) as value:
+    with time_limit(allowed.seconds, allowed.late) as limit:
+        async with make(wait=wait) as value:
             limit.deadline = math.inf
             if limit.cancel_called:  # the limit has just passed: do not begin the body
                 await trio.lowlevel.checkpoint()

@@ -7,7 +7,6 @@ the body and cancels it when the hold is lost.
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from functools import partial
 from typing import TypeVar
 
 import attrs
@@ -15,7 +14,7 @@ import trio
 
 from coord.client._diagnosis.scopes import Scope, scope
 from coord.client._requests.steps import Steps
-from coord.client._requests.waiting import note_wait, with_wait_limit
+from coord.client._requests.waiting import note_wait, wait_and_limit
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import DELETED, ClientClosed
 from coord.client.instruments import Instrument
@@ -201,15 +200,21 @@ class ReadHeld(Held):
         """
         self._demand_block()
         queue = attrs.evolve(self._source, kind="upgrade", base=self._place)
-        return with_wait_limit(wait, partial(hold, Held, self.path, queue), timeout)
+        return hold(Held, self.path, queue, wait=wait, timeout=timeout)
 
 
 AnyHeld = TypeVar("AnyHeld", bound=Held)
 
 
-def hold(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) -> Scope[AnyHeld]:
-    """Acquire a lock, a permit or a leadership, and hold it while the body runs."""
-    return Scope(lambda: HoldBlock(_entering(cls, path, source, wait=wait)))
+def hold(
+    cls: type[AnyHeld], path: str, source: Acquirer, *, wait: object, timeout: object = None
+) -> Scope[AnyHeld]:
+    """Acquire a lock, a permit or a leadership, and hold it while the body runs.
+
+    wait, timeout: as the user has passed them to `Client.lock`.
+    """
+    waits, limit = wait_and_limit(wait, timeout)
+    return Scope(lambda: HoldBlock(_entering(cls, path, source, wait=waits), limit))
 
 
 def _entering(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) -> Steps[AnyHeld]:

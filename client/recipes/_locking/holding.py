@@ -16,6 +16,7 @@ should carry `held.token` for its receiver to check (`Fence`). A write to the sa
 go through `held.client` or `held.transaction()`, which add a *guard*: a check of the znode.
 """
 
+import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -30,6 +31,7 @@ from coord.client._diagnosis.standstill import watch_end
 from coord.client._diagnosis.usage_errors import OF_A_HOLD
 from coord.client._requests.calls import Calls
 from coord.client._requests.steps import Run, Steps, TaskStep
+from coord.client._requests.waiting import WaitLimit, time_limit
 from coord.client.errors import (
     BLOCK_ENDED,
     LockLost,
@@ -298,16 +300,28 @@ class HoldBlock(Generic[AnyHold]):
     Ctrl-C arrives only where the steps wait. Between two steps it would leave them unfinished.
     """
 
-    __slots__ = ("_held", "entry")
+    __slots__ = ("_held", "deadline", "entry", "limit")
 
-    def __init__(self, entering: Steps[AnyHold]) -> None:
+    def __init__(self, entering: Steps[AnyHold], limit: WaitLimit | None = None) -> None:
         self.entry = Run(entering)
+        self.limit = limit
+        """The user's `timeout`. `LockBlock` clears it when it begins the body without a task."""
+        self.deadline = math.inf if limit is None else trio.current_time() + limit.seconds
         self._held: AnyHold | None = None
 
     @trio.lowlevel.enable_ki_protection
     async def __aenter__(self) -> AnyHold:
-        held = self._held = await self.entry.finish()
+        entering = self.entry.finish() if self.limit is None else self._enter_within(self.limit)
+        held = self._held = await entering
         held._begin_in_task()
+        return held
+
+    async def _enter_within(self, limit: WaitLimit) -> AnyHold:
+        with time_limit(limit.seconds, limit.late, self.deadline) as scope:
+            held = await self.entry.finish()
+            if scope.cancel_called:  # the limit has just passed: do not begin the body
+                await Run(held._leaving(None, has_begun=False)).finish()
+                await trio.lowlevel.checkpoint()
         return held
 
     @trio.lowlevel.enable_ki_protection

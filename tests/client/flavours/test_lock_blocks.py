@@ -3,6 +3,7 @@
 The test itself acts as the calling thread, so the order of events is deterministic.
 """
 
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from types import SimpleNamespace
 from weakref import ref
@@ -18,11 +19,24 @@ from coord.client._flavours.lock_blocks import new_block
 from coord.client._flavours.mailbox import Mailbox
 from coord.wire.numbers import OpCode
 from tests.client import conftest
-from tests.client.cancelling import ephemerals
+from tests.client.cancelling import ephemerals, leaves_nothing, leaving_soon
 from tests.client.flavours.through import ThisThread
-from tests.client.waiting import contenders, is_taken, until_quiet
+from tests.client.waiting import contenders, enter, is_taken, until_quiet
 
 zk = conftest.zk  # not the one for threads that other files here have
+
+
+class Outcomes(list):
+    def __init__(self):
+        self._has_one = trio.Event()
+
+    def append(self, outcome):
+        super().append(outcome)
+        self._has_one.set()
+
+    async def first(self):
+        await self._has_one.wait()
+        return self[0].unwrap()
 
 
 class Caller:
@@ -32,8 +46,8 @@ class Caller:
         mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)
         self.thread = ThisThread(mailbox, nursery)
         self.thread._ident = 0  # as if this were another thread
-        self.entered = []
-        self.ended = []
+        self.entered = Outcomes()
+        self.ended = Outcomes()
         self.alarms = []
         self.body = Body(self.thread, partial(self.alarms.append, "end"), is_gone=is_gone)
         enter = partial(method.__func__, method.__self__, options.pop("path", "/x"), **options)
@@ -62,9 +76,13 @@ def call(nursery):
     return partial(Caller, nursery)
 
 
+limits = pytest.mark.parametrize("limit", [{}, {"timeout": 1.5}, {"wait": 1.5}], ids=str)
+
+
+@limits
 @pytest.mark.parametrize("name", ["lock", "read_lock", "write_lock", "lead"])
-async def test_the_usual_lock_starts_no_task(fake, zk, call, name):
-    caller = call(getattr(zk, name))
+async def test_the_usual_lock_starts_no_task(fake, zk, call, name, limit):
+    caller = call(getattr(zk, name), **limit)
     (await caller.held()).check()
     assert len(contenders(fake, "/x")) == 1
     assert await caller.leave() is None
@@ -72,17 +90,19 @@ async def test_the_usual_lock_starts_no_task(fake, zk, call, name):
 
 
 @pytest.mark.parametrize("is_local", [False, True], ids=["at the servers", "in the process"])
-async def test_a_wait_starts_no_task(zk, other, call, is_local):
+@limits
+async def test_a_wait_starts_no_task(zk, other, call, is_local, limit):
     async with (zk if is_local else other).lock("/x"):
-        caller = call(zk.lock)
+        caller = call(zk.lock, **limit)
         await until_quiet()
         assert caller.entered == []
     (await caller.held()).check()
     assert (await caller.leave(), caller.has_task) == (None, False)
 
 
-async def test_a_block_is_freed_without_the_garbage_collector(zk, call, without_collector):
-    caller = call(zk.lock)
+@limits
+async def test_a_block_is_freed_without_the_garbage_collector(zk, call, without_collector, limit):
+    caller = call(zk.lock, **limit)
     kept = [ref(await caller.held()), ref(caller.block), ref(caller.body)]
     await caller.leave()
     del caller
@@ -104,6 +124,94 @@ async def test_a_lock_with_a_time_limit_gives_up_in_time(zk, other, call):
         caller = call(zk.lock, timeout=3)
         await trio.sleep(4)
         assert isinstance(caller.entered[0].error, client.TimedOut)
+
+
+async def test_a_time_limit_counts_from_the_call_also_if_a_task_takes_over(fake, zk, other, call):
+    async with other.lock("/x"):
+        caller = call(zk.lock, timeout=3)
+        await trio.sleep(2)
+        fake.cut()
+        await trio.sleep(0.9)
+        assert (caller.has_task, caller.entered) == (True, [])
+        await trio.sleep(0.2)
+        assert str(caller.entered[0].error).startswith("timed out after 3 s: waited for its turn")
+
+
+async def test_a_time_limit_does_not_concern_a_task_that_takes_over_in_the_body(zk, call):
+    caller = call(zk.lock, timeout=1)
+    held = await caller.held()
+    await trio.sleep(2)
+    caller.block.hand_over()
+    await until_quiet()
+    held.check()
+    assert (caller.alarms, await caller.leave()) == ([], None)
+
+
+class JumpAt(trio.abc.Instrument):
+    """Moves the clock forward after the n-th step of any task but the servers'."""
+
+    def __init__(self, number, seconds):
+        self.left = number
+        self._seconds = seconds
+
+    def after_task_step(self, task):
+        if not task.name.startswith("tests.client.fake"):
+            self.left -= 1
+            if not self.left:
+                trio.lowlevel.current_clock().jump(self._seconds)
+
+
+@pytest.mark.parametrize(
+    ("is_held", "mishap"),
+    [
+        (False, "none"),
+        (True, "none"),
+        (False, "the reply to the create is lost"),
+        (False, "the create is late"),
+    ],
+)
+@pytest.mark.parametrize("way", ["Trio", "callbacks"])
+async def test_a_timeout_at_any_step_leaves_no_znode(fake, zk, call, way, is_held, mishap):
+    @asynccontextmanager
+    async def by_callbacks(zk):
+        caller = call(zk.lock, timeout=timeout)
+        yield await caller.entered.first()
+        caller.body.end(Value(None))
+        await caller.ended.first()
+
+    async def late_at(number, attempt):
+        trio.lowlevel.add_instrument(jump := JumpAt(number, timeout))
+        with suppress(client.TimedOut):
+            async with attempt:
+                trio.lowlevel.remove_instrument(jump)
+                return jump.left <= 0
+        trio.lowlevel.remove_instrument(jump)
+        timeouts.append(number)
+        return True
+
+    def prepare(fake):
+        if is_held:
+            leaving_soon(fake, "/x/" + "0" * 32 + "__lock__{:010}")
+
+    timeout, timeouts = 1.5 if is_held else 0.5, []
+    attempt = by_callbacks if way == "callbacks" else lambda zk: zk.lock("/x", timeout=timeout)
+    await leaves_nothing(fake, zk, attempt, mishap, prepare=prepare, cancelled_at=late_at)
+    assert len(timeouts) > 2
+
+
+@pytest.mark.parametrize("way", ["Trio", "callbacks"])
+async def test_a_grant_just_after_the_time_limit_begins_no_body(fake, call, way, autojump_clock):
+    class Pause(client.Instrument):
+        def lock_waited(self, *_about):
+            autojump_clock.jump(1)
+
+    async with fake.connect(instruments=[Pause()]) as zk:
+        with pytest.raises(client.TimedOut, match="timed out after 1 s"):
+            if way == "Trio":
+                await enter(zk.lock("/x", timeout=1))
+            else:
+                await call(zk.lock, timeout=1).entered.first()
+        assert (ephemerals(fake), zk.session.holds) == ([], set())
 
 
 async def test_instruments_see_the_requests_of_a_lock(fake, call):

@@ -151,6 +151,18 @@ async def test_a_discarded_timer_does_not_fire_even_if_it_is_due(nursery, autoju
     await trio.sleep(2)
 
 
+async def test_discarded_timers_do_not_pile_up_behind_one_that_waits(nursery, autojump_clock):
+    timers, fired = Timers(nursery), []
+    for at in (7, 5, 6):
+        timers.add(at, lambda: fired.append(trio.current_time()))
+    for _ in range(1000):
+        timers.add(3600, pytest.fail)
+        timers.discard(pytest.fail)
+    assert len(timers._heap) < 100
+    await trio.sleep(4000)
+    assert fired == [5, 6, 7]
+
+
 async def test_one_task_serves_all_timers_and_only_while_there_are_any(nursery, autojump_clock):
     timers, fired = Timers(nursery), []
     for now in (0, 2):
