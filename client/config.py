@@ -24,6 +24,7 @@ import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._inputs.acls import OPEN_ACL, default_acl_of
+from coord.client._runtime.tls_stream import TlsStream
 from coord.client.errors import PicklableError
 from coord.client.session import Prove
 from coord.frozen import frozen
@@ -358,8 +359,8 @@ def encryption(tls: Tls) -> Callable[[OpenStream, str, int], Awaitable[trio.abc.
     async def open_encrypted(open_stream: OpenStream, host: str, port: int) -> trio.abc.Stream:
         context = kept.newest
         plain = await open_stream(host, port)
-        stream = trio.SSLStream(plain, context, server_hostname=certified_name(host))
         try:
+            stream = TlsStream(plain, context, certified_name(host))
             await stream.do_handshake()
         except BaseException:
             await trio.aclose_forcefully(plain)

@@ -8,7 +8,6 @@ client keeps its locks only while it has a recent proof; see `proofs`.
 """
 
 import os
-import sys
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import Any, Final
@@ -222,24 +221,27 @@ class SessionConnection(Pipeline):
             self._outbox_bytes = self._unsent = 0
             data = self._write_now(data)
             self._is_writing = True
+            if self._tls is not None:
+                data = self._tls.encrypt(data)
             if data:
-                await self.stream.send_all(data)
+                await self._transport.send_all(data)
             self._is_writing = False
             self._on_room()
 
     async def _read(self) -> None:
         for item in self._early:
             self._take(item)
-        stream = self.stream
-        if type(stream) is not trio.SocketStream or sys.platform == "win32":
+        if self._tls is not None:  # records may have arrived with the last reply of the handshake
+            self._decrypt(self._tls, b"")
+        if (socket := self._socket) is None:
             while True:
-                self._hear(bytes(await stream.receive_some(RECEIVE_BYTES)))
+                self._hear(bytes(await self._transport.receive_some(RECEIVE_BYTES)))
         poller = None if self.needs_task else POLLER.get()
-        if poller is not None and (descriptor := stream.socket.fileno()) >= 0:
+        if poller is not None and (descriptor := socket.fileno()) >= 0:
             await poller.serve(descriptor, partial(self._read_now, descriptor))
         while True:  # `receive_some` would first try a read, which is nearly always too early
-            await trio.lowlevel.wait_readable(stream.socket)
-            self._read_now(stream.socket.fileno())
+            await trio.lowlevel.wait_readable(socket)
+            self._read_now(socket.fileno())
 
     async def _ping(self) -> None:
         """Ask for proofs that the session lives, and drop a server that gives none.

@@ -1,7 +1,8 @@
 """The requests of one connection, from their encoding to their replies.
 
 Servers answer in the order of the requests, so a reply belongs to the oldest one that has none.
-`connection` has the tasks that move the bytes.
+`connection` has the tasks that move the bytes. With TLS, the bytes pass through `TlsRecords` right
+before and after the transport, and all else is the same.
 
 Compiled code looks a method of `self` up by name if the class has an interpreted subclass. So the
 frequent calls here name the class.
@@ -21,8 +22,11 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._inputs.arguments import refuse_odd_request
 from coord.client._runtime.parking import park
 from coord.client._runtime.proofs import Proofs
+from coord.client._runtime.tls_records import TlsRecords
+from coord.client._runtime.tls_stream import TlsStream
 from coord.client.errors import ReplyLost, refusal
 from coord.client.session import Clock, Session
+from coord.host.pem import reason_of
 from coord.jute import EncodeError
 from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
 from coord.wire.errors import (
@@ -77,6 +81,7 @@ ORDERED: Final = frozenset(
 )
 """The requests that pass through the leader. Their replies prove that the session lived there."""
 
+_CLOSED: Final = "the server closed the connection, so the client reconnects"
 _PROVING: Final = ORDERED | {OpCode.PING}
 _REFUSALS: Final = (SessionExpired.code, SessionMoved.code)
 _LOGIN_REQUIRED: Final = SessionClosedRequireSaslAuth.code
@@ -219,6 +224,20 @@ class Pending:
         return trio.lowlevel.Abort.SUCCEEDED
 
 
+def _socket_of(stream: trio.abc.Stream) -> trio.socket.SocketType | None:
+    """Return the socket of a stream, if the client can read and write it without a task."""
+    is_descriptor = sys.platform != "win32"
+    return stream.socket if is_descriptor and isinstance(stream, trio.SocketStream) else None
+
+
+def _unwritten(socket: trio.socket.SocketType, data: bytes) -> bytes:
+    """Write as much as the socket takes now, and return the rest."""
+    try:
+        return data[os.write(socket.fileno(), data) :]
+    except OSError:
+        return data  # the writer task meets the same error, and drops the connection
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Pipeline:
     """The requests that were sent on one stream, or are about to be, and have no reply."""
@@ -241,6 +260,13 @@ class Pipeline:
         self.is_paused = False
         """Whether new requests must wait, because the client is about to switch servers."""
         self.stream = stream
+        self._tls: TlsRecords | None = None
+        self._transport = stream
+        """The stream that carries the bytes, which are encrypted if there is `_tls`."""
+        if isinstance(stream, TlsStream):
+            self._tls = stream.records
+            self._transport = stream.transport_stream
+        self._socket = _socket_of(self._transport)
         self._in_flight = in_flight
         self._clock = clock
         self._now: Callable[[], float] = trio.lowlevel.current_clock().current_time
@@ -260,6 +286,7 @@ class Pipeline:
         self._unsent = 0
         self._wake_writer = trio.Event()
         self._is_writing = False
+        """Whether the writer task has bytes to send that are no longer in the outbox."""
         self._is_amid_reply = False
         """Whether a long reply is arriving. No other reply can come before its end."""
         self._is_taking = False
@@ -372,14 +399,17 @@ class Pipeline:
         return pending
 
     def _write_now(self, frame: bytes) -> bytes:
-        if self._is_writing or self._outbox or not isinstance(self.stream, trio.SocketStream):
+        """Write without waiting; return the part of the frame that the caller must still send."""
+        if self._is_writing or self._outbox or self._socket is None:
             return frame
-        if sys.platform == "win32":  # a socket is no file descriptor there
-            return frame
-        try:
-            return frame[os.write(self.stream.socket.fileno(), frame) :]
-        except OSError:
-            return frame  # the writer task meets the same error, and drops the connection
+        tls = self._tls
+        if tls is None:
+            return _unwritten(self._socket, frame)
+        if left := _unwritten(self._socket, tls.encrypt(frame)):
+            tls.put_back(left)
+            self._is_writing = True
+            self._wake_writer.set()
+        return b""
 
     def _send(self, frame: bytes) -> None:
         self._outbox.append(frame)
@@ -398,7 +428,7 @@ class Pipeline:
             self._outbox.append(left)
 
     def _read_now(self, descriptor: int) -> None:
-        """Handle what has arrived on a plain socket."""
+        """Handle what has arrived on the socket."""
         try:
             data = os.read(descriptor, RECEIVE_BYTES)
         except BlockingIOError:
@@ -410,10 +440,27 @@ class Pipeline:
         Pipeline._hear(self, data)
 
     def _hear(self, data: bytes) -> None:
-        """Handle bytes that have arrived."""
+        """Handle bytes that have arrived on the transport."""
         if not data:
-            raise ConnectionBroken("the server closed the connection, so the client reconnects")
+            raise ConnectionBroken(_CLOSED)
         self.heard_at = self._now()
+        if self._tls is None:
+            Pipeline._take_all(self, data)
+        else:
+            Pipeline._decrypt(self, self._tls, data)
+
+    def _decrypt(self, tls: TlsRecords, data: bytes) -> None:
+        if plain := tls.decrypt(data):
+            Pipeline._take_all(self, plain)
+        if tls.failure is not None:
+            reason = reason_of(tls.failure, "this client")
+            raise ConnectionBroken(f"TLS has failed, so the client reconnects: {reason}")
+        if tls.has_ended:
+            raise ConnectionBroken(_CLOSED)
+        if tls.has_output:
+            self._wake_writer.set()
+
+    def _take_all(self, data: bytes) -> None:
         items = self._wire.receive(data)
         functions = self._afterwards
         self._is_amid_reply = not items
@@ -502,7 +549,7 @@ class Pipeline:
         self._unsent = 0
         for pending in refused:
             pending.settle(reply)
-        raise ConnectionBroken("the server closed the connection, so the client reconnects")
+        raise ConnectionBroken(_CLOSED)
 
     def _refused(self, reply: Reply, pending: Pending) -> NoReturn:
         """Drop the connection: the session has expired or moved, and the request did not run.

@@ -24,6 +24,7 @@ from contextlib import suppress
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._runtime.tls_stream import ENCRYPTED
 from coord.client.session import Session
 from coord.host.tcp import ends_of
 from coord.wire.crash import CrashVerdict
@@ -117,7 +118,7 @@ class Lifelines:
 
     def _lifeline_of(self, stream: trio.abc.Stream) -> Lifeline | str:
         """Return the stream's lifeline, or why it has none."""
-        while isinstance(stream, trio.SSLStream):
+        while isinstance(stream, ENCRYPTED):
             stream = stream.transport_stream
         if self._process != os.getpid():
             return "this process is a fork of the one that connected"

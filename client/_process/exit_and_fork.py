@@ -31,6 +31,7 @@ from weakref import WeakKeyDictionary
 import trio
 
 from coord.client._requests.session_loop import SessionLoop
+from coord.client._runtime.tls_stream import ENCRYPTED
 from coord.client.errors import ClientClosed, LockLost
 from coord.host.clock import monotonic
 from coord.wire.connection import ClientConnection
@@ -268,7 +269,7 @@ def _prepare_farewell(loop: SessionLoop) -> Farewell | None:
     stream = loop.stream
     if session is None or session.is_exported or not loop.servers.uses_dns:
         return None
-    plain = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
+    plain = stream.transport_stream if isinstance(stream, ENCRYPTED) else stream
     if not isinstance(plain, trio.SocketStream):
         return None
     timeout_ms = round(session.timeout * 1000)
@@ -279,7 +280,7 @@ def _prepare_farewell(loop: SessionLoop) -> Farewell | None:
         link.settimeout(FAREWELL_SECONDS)
         link.connect(plain.socket.getpeername())
         kept = link.dup()
-        if isinstance(stream, trio.SSLStream):
+        if isinstance(stream, ENCRYPTED):
             kept = stream.context.wrap_socket(kept, server_hostname=stream.server_hostname)
         return Farewell(kept, frames)
     return None

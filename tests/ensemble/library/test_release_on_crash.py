@@ -110,6 +110,18 @@ def test_an_exported_session_outlives_a_kill(servers, zk):
         assert stays(zk, holder)
 
 
+def test_a_fork_that_exits_leaves_its_parents_tls_connection_alone(servers, zk):
+    """A record of the child, such as close_notify, would end the connection or the session."""
+    with MortalHolder(servers.tls_url(1)) as holder:
+        holder.order("fork")
+        holder.hear("child ")
+        holder.end_children(signal.SIGTERM)
+        assert stays(zk, holder)
+        holder.order("settle")
+        assert not holder.said("reconnects")
+        assert holder.holds(zk)
+
+
 def test_the_lock_of_a_killed_holder_stays_while_its_fork_lives(servers, zk):
     with MortalHolder(servers.hosts) as holder:
         holder.order("fork")
