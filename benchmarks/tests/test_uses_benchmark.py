@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from benchmarks import uses
+from benchmarks.uses import evidence
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
 from benchmarks.uses.rates import passed_share
@@ -77,6 +78,32 @@ def test_every_kind_of_client_logs_in_to_a_secure_ensemble(tmp_path):
     names = ["two", "tasks", "release", "enter"]
     rows, _ = run(tmp_path, "--secure", "--rows", *names, "--peers", change=change)
     assert [row["failures"] for row in rows.values()] == [{}] * len(names)
+
+
+def test_the_cost_of_tls_and_of_a_timeout_is_printed_for_every_flavour(tmp_path):
+    rows, printed = run(tmp_path, "--secure", "--rows", "costs", "--peers", "--seconds=0.1")
+    assert [row["verdict"] for row in rows.values()] == [f"wanted: at most {n}" for n in (1.3, 1.2)]
+    for flavour in ("threads", "asyncio", "Trio"):
+        assert len(re.findall(rf"^ +{flavour} +\d+\.\d\d ", printed, re.MULTILINE)) == 3
+
+
+def test_the_slowest_rounds_of_watchers_are_listed_with_what_took_the_time():
+    parts = [{evidence.CLIENTS: 40, evidence.SERVERS: 10, evidence.OTHERS: 57}]
+    parts += [{evidence.COLLECTING: 15}] * 2
+    rest = dict.fromkeys(evidence.COLUMNS, 0)
+    rounds = [evidence.round_of([rest, {evidence.WAIT: ms}, *parts]) for ms in (900, 100, 200)]
+    median, slowest = (line.split() for line in evidence.table_of(rounds)[2:])
+    assert (median[:2], slowest) == (
+        ["3", "200"],
+        ["1", "900", "0", "40", "30", "10", "7", "0", "0"],
+    )
+
+
+def test_a_secure_run_has_goals_of_its_own_that_plain_calls_do_not_cap():
+    values = {PLAIN: 150, Coord.label: 139, Kazoo.label: 100}
+    for name, wanted in ("one", 1.4), ("two", 1.7), ("sixteen", 2):
+        line = f"1.39 times as fast as {Kazoo.label}; wanted: {wanted:.2f}"
+        assert verdict(ROWS[name], values, is_secure=True) == (line, False)
 
 
 def test_a_secure_run_measures_zookeeper_and_names_what_it_skips(tmp_path):

@@ -3,7 +3,8 @@
     python -m benchmarks uses
     python -m benchmarks uses --rows one two --peers zookeeper --seconds 1
     python -m benchmarks uses --rows http
-    python -m benchmarks uses --secure
+    python -m benchmarks uses --secure --rows costs one two sixteen
+    python -m benchmarks uses --secure --rows watchers --samples 100
 
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
 nothing, are there for orientation. A peer that is not installed is skipped. The rounds of a rate
@@ -28,7 +29,7 @@ from benchmarks import ensemble, etcd
 from benchmarks.uses import rates, servers
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import Coord, Kazoo, PeerLibrary
-from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, UseRow, verdict
+from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, TIMES, UseRow, verdict
 from benchmarks.uses.stage import Figure, UseStage
 from tests.support.machine import NotCompiled
 from tests.support.postgres import PostgresServer, postgres_missing
@@ -124,10 +125,12 @@ def median(rounds: Sequence[Figure]) -> Figure:
         label: statistics.median(each.details[label] for each in rounds)
         for label in rounds[0].details
     }
-    return Figure(statistics.median(each.value for each in rounds), details)
+    return Figure(statistics.median(each.value for each in rounds), details, rounds[-1].notes)
 
 
-def reported(name: str, count: int, found: Mapping[str, Figure | str]) -> dict[str, object]:
+def reported(
+    name: str, count: int, found: Mapping[str, Figure | str], *, is_secure: bool
+) -> dict[str, object]:
     """Print a row; return it for JSON."""
     row = ROWS[name]
     print(f"\n{name}: {row.title.format(f'{count:,}')}")
@@ -136,10 +139,13 @@ def reported(name: str, count: int, found: Mapping[str, Figure | str]) -> dict[s
             print(f"  {label:<25}FAILED: {figure}")
         else:
             details = "".join(f"{value:>9,.0f} {what}" for what, value in figure.details.items())
-            digits = 0 if row.unit == RATE else 1
+            digits = {RATE: 0, TIMES: 2}.get(row.unit, 1)
             print(f"  {label:<25}{figure.value:>9,.{digits}f} {row.unit}{details}")
+            for note in figure.notes:
+                print(f"    {note}")
     figures = {label: each for label, each in found.items() if isinstance(each, Figure)}
-    line, is_met = verdict(row, {label: each.value for label, each in figures.items()})
+    values = {label: each.value for label, each in figures.items()}
+    line, is_met = verdict(row, values, is_secure=is_secure)
     if line:
         print(f"  {'met' if is_met else 'MISSED'}: {line}")
     sys.stdout.flush()
@@ -206,7 +212,8 @@ def main(arguments: Sequence[str]) -> int:
             found = measure(ROWS[name], standing, options)
             # The result is empty if every library of this row was skipped.
             if found:
-                table.append(reported(name, count_of(ROWS[name], options), found))
+                count = count_of(ROWS[name], options)
+                table.append(reported(name, count, found, is_secure=options.secure))
     if options.json:
         options.json.write_text(json.dumps({"options": vars(options), "table": table}, default=str))
     return int(any(row["failures"] or not row["met"] for row in table))

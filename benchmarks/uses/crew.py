@@ -3,6 +3,7 @@
 import ctypes
 import multiprocessing
 import signal
+import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -58,6 +59,11 @@ class Crew:
         for _, pipe in self._members.values():
             with suppress(BrokenPipeError):  # `hear` says why
                 pipe.send(order)
+
+    def cpu_seconds(self) -> float:
+        """Return the processor time of all processes, by the clocks of clock_getcpuclockid."""
+        pids = (process.pid or 0 for process, _ in self._members.values())
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
 
     def kill(self, number: int) -> None:
         """Send SIGKILL to one process."""

@@ -7,7 +7,7 @@ from functools import partial
 
 import attrs
 
-from benchmarks.uses import over_http, rates, releases, trips, waits
+from benchmarks.uses import costs, over_http, rates, releases, trips, waits
 from benchmarks.uses.libraries import (
     LIBRARIES,
     Coord,
@@ -28,6 +28,7 @@ PLAIN_SHARE = 0.8
 RATE = "a second"
 MS = "ms"
 TRIPS = "round trips"
+TIMES = "times"
 
 
 @attrs.frozen
@@ -47,6 +48,8 @@ class UseRow:
     libraries: tuple[type[PeerLibrary], ...] = LIBRARIES
     bounds: Mapping[str, Measure] = attrs.field(factory=dict)
     """Parts of a lock, which show where its time goes. They change no goal."""
+    secure_goal: float | None = None
+    """Replaces `goal` with --secure. The rate of plain calls does not cap it."""
 
 
 def _own_locks(title: str, count: int, goal: float) -> UseRow:
@@ -54,10 +57,15 @@ def _own_locks(title: str, count: int, goal: float) -> UseRow:
     return attrs.evolve(row, bounds={WRITES: rates.own_writes})
 
 
-def _one_lock(processes: int) -> UseRow:
+def _one_lock(processes: int, secure_goal: float) -> UseRow:
     row = UseRow("{} processes on one lock", rates.one_lock, RATE, 1.5, count=processes)
     bare = partial(rates.one_lock, is_bare=True)
-    return attrs.evolve(row, plain=rates.one_writer, bounds={BARE: bare})
+    return attrs.evolve(row, plain=rates.one_writer, bounds={BARE: bare}, secure_goal=secure_goal)
+
+
+def _cost(title: str, measure: Measure, goal: float) -> UseRow:
+    title = f"the client's processor time for a free lock, {title}"
+    return UseRow(title, measure, TIMES, goal, beside=None, libraries=(Coord,))
 
 
 def _trips(title: str, measure: Measure, goal: int, count: int = 1) -> UseRow:
@@ -75,7 +83,7 @@ def _over_http(title: str, measure: Measure, unit: str, count: int = 1) -> UseRo
 
 
 ROWS = {
-    "one": _own_locks("one process takes and releases", 1, 1.7),
+    "one": attrs.evolve(_own_locks("one process takes and releases", 1, 1.7), secure_goal=1.4),
     "timeout": UseRow(
         "one process takes with timeout= and releases",
         rates.own_locks,
@@ -83,8 +91,10 @@ ROWS = {
         1,
         libraries=(CoordWithTimeout, KazooWithTimeout),
     ),
-    "two": _one_lock(2),
-    "sixteen": _one_lock(16),
+    "two": _one_lock(2, secure_goal=1.7),
+    "sixteen": _one_lock(16, secure_goal=2),
+    "cost-tls": _cost("TLS against plain", costs.of_tls, 1.3),
+    "cost-limit": _cost("with timeout= against without", costs.of_timeout, 1.2),
     "threads": _own_locks("{} threads, a lock each", 100, 5),
     "tasks": UseRow(
         "{} Trio tasks, a lock each",
@@ -149,13 +159,14 @@ ROWS = {
 
 GROUPS = {
     "rates": [name for name, row in ROWS.items() if row.unit == RATE],
+    "costs": [name for name, row in ROWS.items() if row.unit == TIMES],
     "trips": [name for name, row in ROWS.items() if row.unit == TRIPS],
     "http": [name for name, row in ROWS.items() if CoordHttp in row.libraries],
 }
 """Words for several rows."""
 
 
-def verdict(row: UseRow, values: dict[str, float]) -> tuple[str, bool]:
+def verdict(row: UseRow, values: dict[str, float], *, is_secure: bool = False) -> tuple[str, bool]:
     """Compare the values, by their labels, with the goal. Return a line, and whether it is met."""
     ours = values.get(row.libraries[0].label)
     if ours is None or row.goal == math.inf or (row.beside and row.beside not in values):
@@ -168,7 +179,9 @@ def verdict(row: UseRow, values: dict[str, float]) -> tuple[str, bool]:
     goal = row.goal
     why = ""
     ratio = ours / theirs if row.unit == RATE else theirs / ours
-    if PLAIN in values and (most := PLAIN_SHARE * values[PLAIN] / theirs) < goal:
+    if is_secure and row.secure_goal is not None:
+        goal = row.secure_goal
+    elif PLAIN in values and (most := PLAIN_SHARE * values[PLAIN] / theirs) < goal:
         goal = most
         why = f", which is {PLAIN_SHARE:.0%} of plain calls, in place of {row.goal:g}"
     return f"{ratio:.2f} times as fast as {row.beside}; wanted: {goal:.2f}{why}", ratio >= goal

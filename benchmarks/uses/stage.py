@@ -61,6 +61,8 @@ class Figure:
     """In the unit of its row."""
     details: dict[str, float] = attrs.field(factory=dict)
     """Further numbers, by their labels."""
+    notes: list[str] = attrs.field(factory=list)
+    """Lines to print below the figure."""
 
 
 Measure = Callable[[UseStage, int], Figure]

@@ -7,7 +7,10 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import partial
 
-from benchmarks.uses.crew import Failed, Report, crew_of
+import attrs
+
+from benchmarks.uses import evidence
+from benchmarks.uses.crew import Crew, Failed, Report, crew_of
 from benchmarks.uses.libraries import TIMEOUT_S, Address
 from benchmarks.uses.stage import Figure, UseStage
 from tests.support.processes import PATIENCE_S
@@ -23,25 +26,35 @@ def last_watcher(stage: UseStage, watchers: int) -> Figure:
     """From the call that changes a value until the last watcher has it; each has a connection."""
     at = stage.addresses(watchers)
     shares = [at[first:][:WATCHERS_A_PROCESS] for first in range(0, watchers, WATCHERS_A_PROCESS)]
-    waits = []
     with crew_of([partial(_change, stage, at[0])]) as writer:
         writer.hear()
         with crew_of([partial(_watch, stage, share) for share in shares]) as readers:
             readers.hear()
-            for number in range(1 + stage.samples):
-                value = b"%0100d" % number
-                readers.tell(value)
-                time.sleep(REST_S)
-                writer.tell(value)
-                waits.append(max(readers.hear()) - writer.hear()[0])
-    return figure_of(waits[1:])
+            values = (b"%0100d" % number for number in range(1 + stage.samples))
+            rounds = [_round(stage, writer, readers, value) for value in values][1:]
+    figure = figure_of([each[evidence.WAIT] / 1000 for each in rounds])
+    return attrs.evolve(figure, notes=evidence.table_of(rounds))
+
+
+def _round(stage: UseStage, writer: Crew, readers: Crew, value: bytes) -> evidence.Counts:
+    time.sleep(REST_S)
+    readers.tell(value)
+    readers.hear()
+    before = evidence.machine_counters(stage.servers, readers)
+    readers.tell()
+    writer.tell(value)
+    lasts, counts = zip(*readers.hear(), strict=True)
+    machine = evidence.growth(before, evidence.machine_counters(stage.servers, readers))
+    [(began, written)] = writer.hear()
+    times = {evidence.WAIT: 1000 * (max(lasts) - began), evidence.WRITE: 1000 * (written - began)}
+    return evidence.round_of([times, machine, *counts])
 
 
 def _change(stage: UseStage, address: Address, report: Report) -> None:
     with stage.connect(address) as library:
         library.create(stage.name)
         began = 0.0
-        while value := report(began):
+        while value := report((began, now())):
             began = now()
             library.put(stage.name, value)
 
@@ -63,12 +76,15 @@ def _watch(stage: UseStage, addresses: Sequence[Address], report: Report) -> Non
     with ExitStack() as stack:
         for watcher, address in enumerate(addresses):
             stack.enter_context(stage.connect(address)).watch(stage.name, partial(heard, watcher))
-        last = 0.0
-        while value := report(last):
+        collections = evidence.FullCollections()
+        found = None
+        while value := report(found):
+            report(None)
+            before = collections.read()
             with complete:
                 if not complete.wait_for(is_complete, PATIENCE_S / 2):
                     raise Failed("a change has not reached every watcher")
-            last = max(arrivals[value].values())
+            found = max(arrivals[value].values()), evidence.growth(before, collections.read())
 
 
 def after_a_kill(stage: UseStage, _count: int) -> Figure:
