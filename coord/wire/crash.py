@@ -10,7 +10,8 @@ from enum import Enum
 from typing import Final
 
 OFFER: Final = b"release_on_crash "
-"""Begins the offer. The ends follow, in ASCII."""
+"""Begins the offer. The ends follow, in ASCII, and nothing else may: replicas compare the whole
+appendix. So an offer also stands for `coord.wire.connection.SHARED_RECORDS`."""
 
 
 class CrashVerdict(bytes, Enum):
