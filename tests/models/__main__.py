@@ -6,7 +6,7 @@ With `--quick` only what the tests search as well.
 import argparse
 import sys
 
-from tests.models import windows
+from tests.models import requests, windows
 from tests.models.checker import ABSENT, SearchResult, search
 from tests.models.configurations import (
     BROKEN,
@@ -37,12 +37,13 @@ def main() -> int:
     surprises = 0
     quick = options.quick
     clean = (*CLEAN, *windows.CLEAN) if quick else (*CLEAN_AT_LENGTH, *windows.CLEAN_AT_LENGTH)
+    clean += requests.CLEAN if quick else requests.CLEAN_AT_LENGTH
     for model in (*clean, *REACHED):
         found = search(model, is_long=not quick)
         surprises += found.broken != (0 if model in REACHED else None)
         print(line(str(model), found), flush=True)
         print("" if model in REACHED else found.trace, end="", flush=True)
-    for fault in (*BROKEN, *BROKEN_CHANGES, *windows.BROKEN):
+    for fault in (*BROKEN, *BROKEN_CHANGES, *windows.BROKEN, *requests.BROKEN):
         found = search(fault.model)
         surprises += found.broken != fault.breaks
         print(line(str(fault), found), flush=True)

@@ -39,6 +39,13 @@ Rules.
   R9  Once it is known to be committed only the new system's quorums are needed. A replica learns
       that from a leader that committed it, and tells with its promises: `knows`.
 
+With REQUESTS, these two rules take the place of R7.
+  R10 An established leader announces what its own disk stored. A follower commits that by itself
+      if the two disks are a replication quorum.
+  R11 A replica's request names the newest epoch it promised, and covers the reads that it has by
+      then. That epoch's leader answers at once if the two are a set as in R7 and R8, by the quorums
+      in force when it answers. It answers with what it committed or announced, whichever is more.
+
 Invariants, asserted where they could break.
   I1  A replica never promises, or stores for, an epoch below one which it promised.
   I2  At most one value is committed in a slot, whichever leaders commit there.
@@ -50,6 +57,9 @@ Invariants, asserted where they could break.
 Reductions, none of which hides a fault.
   - Reads change nothing, so one at a time is enough; and one asked for before a later leader began
     can break neither I4 nor I5, so only the others are: none of them may be confirmed.
+  - A request is sent in the step in which its read arrives: an earlier read demands less. Only
+    those are sent for which the leader's commit index of that moment would be a wrong answer, or
+    a later leader has begun.
   - What is left of a history that nobody can take any more is what its leader committed.
   - Where replicas are alike (ALIKE), they own their first epochs in the order of their numbers.
 
@@ -131,6 +141,13 @@ byte reader;              /* the epoch whose leader was asked for a read */
 bit behind;               /* others had committed more than it noted */
 byte answers;             /* who confirmed that epoch since */
 
+#ifdef REQUESTS
+byte announced[E + 1];    /* how much its leader said that its own disk stored */
+byte done;                /* seen from outside: the most that any leader or follower committed */
+byte begun;               /* ... and the newest epoch that had a leader */
+byte wanted, newest;      /* those two when the read arrived; `answers` is who sent the request */
+#endif
+
 #define LEADS(f, e)    ((f) > (e) && stage[f] >= SYNCING)
 #if E == 4
 #define BEHIND(e)      (com[1] > com[e] || com[2] > com[e] || com[3] > com[e] || com[4] > com[e])
@@ -181,6 +198,8 @@ byte answers;             /* who confirmed that epoch since */
     BY(e, K, m, BARRIER))
 #elif defined(NEW_CONFIRM)   /* ... by the new quorums alone */
 #define CONFIRMS(e, m) BY_ONE(e, K, m, BARRIER_OLD, BARRIER_NEW)
+#elif defined(OLD_CONFIRM)   /* ... by the old quorums alone */
+#define CONFIRMS(e, m) (UNDER_WAY(e) -> IN(BARRIER_OLD, m) : BY(e, K, m, BARRIER))
 #else
 #define CONFIRMS(e, m) BY(e, K, m, BARRIER)
 #endif
@@ -238,6 +257,29 @@ byte answers;             /* who confirmed that epoch since */
 #define MAY_NOT(e)     HAS_LATER(e)
 #endif
 
+#ifdef NO_EPOCH           /* broken R11: a leader takes any request that reaches it */
+#define NAMES(r, e)    true
+#elif defined(OLD_EPOCH)  /* broken R11: it names the epoch adopted, though a later is promised */
+#define NAMES(r, e)    (cur[r] == e)
+#else
+#define NAMES(r, e)    (prom[r] == e)
+#endif
+#ifdef LATER_READ         /* broken R11: it also covers a read that its sender gets afterwards */
+#define JOINS(r)       IN(answers, r)
+#elif defined(OTHERS_READ) /* broken R11: ... or a read of another replica */
+#define JOINS(r)       (!IN(answers, r))
+#endif
+#if defined(JOINS) || defined(AS_CONTACT)
+#define MAY_REQUEST(e) true
+#else
+#define MAY_REQUEST(e) (begun > e || done > com[e])
+#endif
+#ifdef UNANNOUNCED        /* broken R11: the answer is the leader's commit index */
+#define COVERS(e, n)   (com[e] >= n)
+#else
+#define COVERS(e, n)   (com[e] >= n || announced[e] >= n)
+#endif
+
 #define KEEPS(n, holds)         assert((n) && (holds))  /* invariant n; the checker prints it */
 #ifdef OUTCOME_ONLY       /* not broken: without I1, which tells before anything is lost */
 #define KEEPS_PROMISES(holds)  skip
@@ -264,6 +306,9 @@ inline leave(p) {
     fi;
     if
     :: reader == p -> reader = 0; answers = 0; behind = 0
+#ifdef REQUESTS
+        ; wanted = 0; newest = 0
+#endif
     :: else
     fi
 }
@@ -293,6 +338,9 @@ inline promise() {
 /* The leader of e commits n entries. */
 inline commit(n) {
     com[e] = n;
+#ifdef REQUESTS
+    done = (com[e] > done -> com[e] : done);
+#endif
     for (j : 1 .. E) {
         if
         :: j != e ->
@@ -346,6 +394,9 @@ end:
         printf("%d promises epoch %d, not counted\n", r, e) }
     :: d_step { owner[e] == r && stage[e] == ASKING && ELECTS(e, mask[e]) ->
         stage[e] = SYNCING; mask[e] = 0; best[e] = 0;
+#ifdef REQUESTS
+        begun = (e > begun -> e : begun);
+#endif
         for (j : 1 .. e - 1) {
             KEEPS(3, EXTENDS(e, j))
         };
@@ -392,6 +443,38 @@ end:
         commit(com[e] + 1);
         printf("%d commits %d entries in epoch %d\n", r, com[e], e) }
 
+#ifdef REQUESTS
+    /* Followers that commit (R10), and requests in place of a heartbeat (R11). */
+    :: d_step { owner[e] == r && stage[e] == LEADING && cur[r] == e && LEN(log[r]) > com[e] &&
+        LEN(log[r]) > announced[e] ->
+        announced[e] = LEN(log[r]);
+        printf("%d announces %d entries in epoch %d\n", r, announced[e], e) }
+    :: d_step { owner[e] != r && prom[r] == e && cur[r] == e && LEN(log[r]) > com[e] &&
+        LEN(log[r]) <= announced[e] && REPLICATES(e, LEN(log[r]), (1 << r | 1 << owner[e])) ->
+        done = (LEN(log[r]) > done -> LEN(log[r]) : done);
+        knows[r] = (CHANGE_AT(log[r]) > 0);
+        printf("%d commits %d entries by itself in epoch %d\n", r, LEN(log[r]), e) }
+    :: d_step { reader == 0 && stage[e] >= ASKING && stage[e] != GONE && NAMES(r, e) &&
+        MAY_REQUEST(e) ->
+        reader = e; answers = 1 << r; wanted = done; newest = begun;
+        printf("%d sends a request to the leader of epoch %d\n", r, e) }
+#ifdef JOINS
+    :: d_step { reader == e && JOINS(r) ->
+        wanted = done; newest = begun;
+        printf("a read arrives at %d, and relies on that request\n", r) }
+#endif
+    :: d_step { owner[e] == r && reader == e && stage[e] == LEADING &&
+        CONFIRMS(e, (answers | 1 << r)) ->
+        printf("the request is confirmed in epoch %d\n", e);
+        KEEPS(4, COVERS(e, wanted));
+#ifdef AS_CONTACT         /* broken R11: for leases, the leader takes itself to be alone by now */
+        KEEPS(5, begun <= e);
+#endif
+#ifndef READS_ONLY
+        KEEPS(5, newest <= e)
+#endif
+    }
+#else
     /* Reads (R7), of which only those are asked for that may not be confirmed (I4, I5). */
     :: d_step { owner[e] == r && stage[e] == LEADING && reader == 0 && MAY_ASK(e) ->
         reader = e; behind = BEHIND(e);
@@ -403,6 +486,7 @@ end:
         printf("the read in epoch %d is confirmed\n", e);
         KEEPS(4, !NOTED_LESS(e));
         KEEPS(5, !HAS_LATER(e)) }
+#endif
 
 #ifdef CHANGE
     /* The change of quorums (R8, R9). */
@@ -440,6 +524,8 @@ init {
     atomic {
 #ifdef ALIKE
         owner[1] = 0;
+#elif defined(FIRST_OWNER) /* a part of a long search */
+        owner[1] = FIRST_OWNER;
 #else
         select(i : 0 .. N - 1); owner[1] = i;
 #endif

@@ -27,6 +27,9 @@ Rules.
       Then it proposes as ever.
   V6  Electing. A promise tells the votes, too. To the best settled history the candidate adds what
       the same promises force, as they made it: of the best history's epoch, not of its own.
+  V7  Reading (with REQUESTS). A request of a replica that has promised no later epoch is answered
+      if that replica and the leader meet every election quorum, and no window is open. Replica 0
+      leads in epoch 1, and gets the requests.
 
 Invariants.
   I1  At most one entry is decided in a slot, by a replication quorum that has settled it or by a
@@ -34,6 +37,7 @@ Invariants.
   I2  What any older epoch decided is in the history of every leader.
   I3  What is decided when the leader closes a window is in its log from then on. So a read that it
       confirms after that misses nothing.
+  I4  A leader that answers a request has all that was decided when the request was sent.
 */
 
 #ifndef N
@@ -101,6 +105,10 @@ short fixed;              /* the longest log that is decided */
 byte by;                  /* ... and in which epoch it was */
 byte i, j, m, k, b1, b2, seen;  /* within a step, 0 between steps */
 short path;
+#ifdef REQUESTS
+byte pair;                /* the leader, and who sent a request */
+short wanted;             /* what was decided by then */
+#endif
 
 #define IS_OVER(e)     (prom[0] > e && prom[1] > e && prom[N - 2] > e && prom[N - 1] > e)
 #define IS_ALONE(e)    (prom[0] <= e && prom[1] <= e && prom[N - 2] <= e && prom[N - 1] <= e)
@@ -362,6 +370,11 @@ end:
         CAST(e, opened[e], r) = 0;
         finals[WIN(e, opened[e])] = finals[WIN(e, opened[e])] | (1 << r) }
 #endif
+#ifdef REQUESTS           /* only a request for more than the leader has can get a wrong answer */
+    :: d_step { e == 1 && !pair && prom[0] == e && prom[r] == e && !HAS(hist[e], fixed) ->
+        pair = 1 | 1 << r; wanted = fixed;
+        printf("%d sends a request when %x is decided\n", r, fixed) }
+#endif
 
 #ifdef VOTES_FORGOTTEN    /* broken V2 */
     :: d_step { settled[r] < LEN(log[r]) && cur[r] == e -> log[r] = PREFIX(log[r], settled[r]);
@@ -374,6 +387,12 @@ end:
 #define MAY_PROPOSE    true
 #else
 #define MAY_PROPOSE    !is_open[e]
+#endif
+
+#ifdef ANSWERS_WHILE_OPEN /* broken V7 */
+#define MAY_ANSWER     true
+#else
+#define MAY_ANSWER     !is_open[e]
 #endif
 
 proctype Leader(byte e) {
@@ -428,6 +447,10 @@ end:
         path = 0; b1 = 0; b2 = 0; seen = 0 }
 #ifdef READS_WHILE_OPEN   /* broken V5: a read is confirmed without closing the window */
     :: d_step { is_open[e] && IS_ALONE(e) -> KEEPS(3, HAS(hist[e], fixed)) }
+#endif
+#ifdef REQUESTS
+    :: d_step { e == 1 && pair && prom[0] == e && MAY_ANSWER && !IN(ELECTION, ALL & ~pair) ->
+        KEEPS(4, HAS(hist[e], wanted)) }
 #endif
     od
 }

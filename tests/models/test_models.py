@@ -5,7 +5,7 @@ Here a few of each kind, in small sizes; `python -m tests.models` searches all, 
 
 import pytest
 
-from tests.models import windows
+from tests.models import requests, windows
 from tests.models.checker import ABSENT, PromelaModel, SearchResult, search
 from tests.models.configurations import (
     BROKEN,
@@ -26,7 +26,9 @@ def searched(model: PromelaModel) -> SearchResult:
     return found
 
 
-@pytest.mark.parametrize("model", [CLEAN[1], CLEAN[-1], windows.CLEAN[-1]], ids=str)
+@pytest.mark.parametrize(
+    "model", [CLEAN[1], CLEAN[-1], windows.CLEAN[-1], requests.CLEAN[0]], ids=str
+)
 def test_no_run_breaks_an_invariant(model):
     found = searched(model)
     assert found.broken is None
@@ -35,7 +37,9 @@ def test_no_run_breaks_an_invariant(model):
 
 
 @pytest.mark.parametrize(
-    "fault", [BROKEN[0], BROKEN[-1], *BROKEN_CHANGES[::6], *windows.BROKEN[:2]], ids=str
+    "fault",
+    [BROKEN[0], BROKEN[-1], *BROKEN_CHANGES[::6], *windows.BROKEN[:2], *requests.BROKEN[-2:]],
+    ids=str,
 )
 def test_a_broken_variant_is_found(fault):
     assert searched(fault.model).broken == fault.breaks

@@ -20,7 +20,7 @@ class FastModel:
     windows: int = 1
     """In each epoch but the last; in the only one."""
     variant: str = ""
-    """A macro of the model; "" for none."""
+    """Macros of the model, with spaces between them."""
     file = Path(__file__).with_name("fast.pml")
 
     @property
@@ -32,7 +32,7 @@ class FastModel:
         macros["ELECTION"] = self._table(elects)
         macros["REPLICATION"] = self._table(replicates)
         macros["FAST"] = self._table(fast)
-        return macros | ({self.variant: ""} if self.variant else {})
+        return macros | dict.fromkeys(self.variant.split(), "")
 
     def _sides(self) -> tuple[Expression, Expression, Expression]:
         voters = range(1, self.replicas + 1)
