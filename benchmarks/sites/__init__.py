@@ -114,6 +114,8 @@ def misses(results: Mapping[str, Result]) -> Iterator[str]:
             continue
         missed = [*targets.against_hand_placed(result.measured)]
         missed += targets.against_planner(result.measured, result.predicted_ms)
+        if system == "two-sites":
+            missed += targets.against_writes(result.measured)
         if system == "two-sites" and "etcd" in results:
             missed += targets.against_etcd(result.measured, results["etcd"].measured)
         yield from (f"Missed with {system}: {sentence}." for sentence in missed)
@@ -168,6 +170,10 @@ def main(arguments: Sequence[str]) -> int:
         results = run(deployments, options)
     if options.json:
         options.json.write_text(json.dumps(results, default=attrs.asdict))
+    if "two-sites" in results:
+        ratio = targets.sync_read_ratio(results["two-sites"].measured)
+        wanted = f"target: at most {targets.SYNC_READ_FACTOR}"
+        print(f"A sync read in B against a write, with two-sites: {ratio:.2f} ({wanted})")
     missed = list(misses(results))
     print("\n".join(missed) or "No target was missed.")
     return 1 if missed else 0

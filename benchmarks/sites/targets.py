@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from benchmarks.sites.clients import LOCK, WRITE
+from benchmarks.sites.clients import LOCK, SYNC_READ, WRITE
 from benchmarks.sites.deployment import BY_HAND, Measurement
 from benchmarks.sites.layout import HOME, LEADER_SITES, SITE_OF
 
@@ -10,6 +10,7 @@ SLACK_MS = 5.0
 HAND_PLACED_FACTOR = 1.2
 ETCD_FACTOR = 0.6
 PLANNER_ERROR = 0.15
+SYNC_READ_FACTOR = 1.1
 
 ByEvent = Mapping[str, Measurement]
 
@@ -27,6 +28,17 @@ def against_etcd(measured: ByEvent, etcd: ByEvent) -> Iterator[str]:
     """Report locks in site B that take over 0.6 times the latency of manually placed etcd."""
     limit_ms = ETCD_FACTOR * etcd[BY_HAND].mean_ms(LOCK, "B")
     yield from _slow_locks(measured, "B", limit_ms, "etcd's time")
+
+
+def sync_read_ratio(measured: ByEvent) -> float:
+    """Return the latency of a `sync` read in site B over that of a write, placed by hand."""
+    return measured[BY_HAND].mean_ms(SYNC_READ, "B") / measured[BY_HAND].mean_ms(WRITE, "B")
+
+
+def against_writes(measured: ByEvent) -> Iterator[str]:
+    """Report `sync` reads in site B that take over 1.1 times as long as a write there."""
+    if (ratio := sync_read_ratio(measured)) > SYNC_READ_FACTOR:
+        yield f"a sync read in B took {ratio:.2f} times as long as a write"
 
 
 def against_planner(measured: ByEvent, predicted_ms: Mapping[str, float]) -> Iterator[str]:

@@ -5,11 +5,11 @@ import time
 
 import pytest
 
-from benchmarks.sites.clients import LOCK
+from benchmarks.sites.clients import LOCK, SYNC_READ, WRITE
 from benchmarks.sites.deployment import BY_HAND, Measurement
 from benchmarks.sites.layout import ip_of
 from benchmarks.sites.network import delayed_network, namespaces_missing
-from benchmarks.sites.targets import against_hand_placed
+from benchmarks.sites.targets import against_hand_placed, against_writes
 from tests.support.processes import PATIENCE_S
 
 
@@ -34,3 +34,12 @@ def test_one_client_left_at_a_far_server_fails_the_latency_target():
     assert list(against_hand_placed(measured)) == [
         "after the outage, a lock in A took 60.0 ms; the hand-placed time allows 9.8 ms"
     ]
+
+
+def test_a_sync_read_that_takes_two_round_trips_fails_its_target():
+    def misses(read_ms):
+        measurement = Measurement(1, {WRITE: {"B": [47.0]}, SYNC_READ: {"B": [read_ms]}})
+        return list(against_writes({BY_HAND: measurement}))
+
+    assert misses(51.0) == []
+    assert misses(85.0) == ["a sync read in B took 1.81 times as long as a write"]

@@ -68,6 +68,11 @@ def read_confirmation_reaches(membership: Membership, answered: dict[Disk, int])
     return min([e.system.highest_confirmed(e.positions(answered)) for e in membership.electorates])
 
 
+def pair_confirms(membership: Membership, one: Disk, other: Disk) -> bool:
+    """Tell whether two disks alone rule out a newer leader."""
+    return read_confirmation_reaches(membership, {one: 0, other: 0}) == 0
+
+
 def has_room(membership: Membership, with_room: AbstractSet[int]) -> bool:
     """Tell whether writes can be committed on the disks of these replicas."""
     return all(e.system.is_replication_quorum(with_room) for e in membership.electorates)

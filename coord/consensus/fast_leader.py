@@ -43,7 +43,8 @@ class WindowKeeper:
         """Where the log has ended since `_stuck_ms`, while undecided votes wait beyond it."""
         self._stuck_ms = node.now_ms
         self._opened_at = 0
-        self._waiting: list[int] = []
+        self._waiting: list[tuple[int, Disk | None]] = []
+        """The arguments for `LeaderRole.barrier` of the reads that wait (W5)."""
         self._closed_at = 0
         """The end of the log when the last window closed; clients may know of those entries."""
 
@@ -57,16 +58,16 @@ class WindowKeeper:
         self._is_log_wanted |= self.is_open
         return not self.is_open
 
-    def delays_barrier(self, token: int) -> bool:
+    def delays_barrier(self, token: int, asker: Disk | None) -> bool:
         """Keep a read waiting until all that was decided without the leader is committed (W5)."""
         if self._is_done:
             return False
-        self._waiting.append(token)
+        self._waiting.append((token, asker))
         return True
 
     def fail_barriers(self) -> None:
         """Fail the reads that wait."""
-        self._node.effects.failed.extend(self._waiting)
+        self._node.effects.failed.extend([token for token, _ in self._waiting])
         self._waiting.clear()
 
     def check_contact_soon(self) -> None:
@@ -89,8 +90,8 @@ class WindowKeeper:
         if self._waiting and not self._role.is_established:
             self.fail_barriers()
         elif self._waiting and self._is_done:
-            for token in self._waiting:
-                self._role.barrier(token)
+            for token, asker in self._waiting:
+                self._role.barrier(token, asker)
             self._waiting.clear()
 
     @property

@@ -34,6 +34,7 @@ from coord.consensus import checks
 from coord.consensus.fast_leader import WindowKeeper
 from coord.consensus.fast_voter import Voting
 from coord.consensus.leader import LeaderRole
+from coord.consensus.membership import Disk
 from coord.consensus.messages import CloseWindow, FinalWord, Offer, OpenWindow, Vote, WindowMessage
 from coord.consensus.role import NodeState
 
@@ -60,9 +61,9 @@ class FastPath:
         """Begin to close the window, if one is open; tell whether the leader may propose now."""
         return self._keeper is None or self._keeper.yield_log()
 
-    def delays_barrier(self, token: int) -> bool:
+    def delays_barrier(self, token: int, asker: Disk | None) -> bool:
         """Tell whether a read must wait for the end of a window; if so, keep it until then."""
-        return self._keeper is not None and self._keeper.delays_barrier(token)
+        return self._keeper is not None and self._keeper.delays_barrier(token, asker)
 
     def receive(self, sender: int, message: WindowMessage) -> None:
         """Handle a message, if this replica has promised its epoch and has that leader's log."""

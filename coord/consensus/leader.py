@@ -26,6 +26,12 @@ L8. A leader also hands over when its disk hangs and the unstored entries have f
 L9. For L4, a late answer counts too if data on the member's link explain the delay: the next leader
     would have to send the same data. Reads and leases get no such excuse: they go by the time at
     which the answered heartbeat was sent.
+L10. A member's request for a read barrier replaces the heartbeat of L6 if it names this epoch, and
+    if the member's disk and the leader's together meet every election quorum of each configuration
+    in force. The member had promised no later epoch when it sent the request, and the leader still
+    has not. So no later leader existed when the member's reads arrived. The request may be old: it
+    confirms no other read, and is no contact for L4 or for leases. The reads wait for the same
+    index as in L6.
 
 Progress is counted by *disk*, a replica's id with its disk id: an emptied replica counts anew.
 """
@@ -248,17 +254,21 @@ class LeaderRole(Role):
         self._uncommitted_bytes += size
         return entry.index
 
-    def barrier(self, token: int) -> None:
-        """Confirm a read by the next heartbeat (L6).
+    def barrier(self, token: int, asker: Disk | None) -> None:
+        """Confirm a read by the next heartbeat (L6), or at once by the request of `asker` (L10).
 
-        Its answers prove that no newer leader existed when the read arrived. So the index that the
+        Either proves that no newer leader existed when the read arrived. So the index that the
         read must wait for covers every write that was acknowledged before the read.
         """
         require(
             self.is_established, "L2: a leader must not confirm a read before it is established"
         )
         index = max(self._journal.commit_index, self._announced)
-        self._barriers.append((self._last_beat + 1, token, index, self._node.now_ms))
+        node = self._node
+        if asker is not None and checks.pair_confirms(node.membership, node.disk, asker):
+            node.effects.confirmed.append((token, index))
+        else:
+            self._barriers.append((self._last_beat + 1, token, index, node.now_ms))
 
     @property
     def reads_due_ms(self) -> int | None:

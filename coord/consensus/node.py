@@ -27,7 +27,7 @@ from coord.consensus.invariants import require
 from coord.consensus.journal import Journal
 from coord.consensus.leader import LeaderRole
 from coord.consensus.log import LogEntry, LogReader
-from coord.consensus.membership import Membership
+from coord.consensus.membership import Disk, Membership
 from coord.consensus.messages import (
     Ack,
     Commit,
@@ -425,16 +425,21 @@ class Node:
             raise Backlogged
         return role
 
-    def barrier(self, token: int) -> None:
-        """Ask for a read barrier: proof that this replica still leads after this call.
+    def barrier(self, token: int, asker: Disk | None = None, epoch: int = 0) -> None:
+        """Ask for a read barrier: proof that this replica still led after a read arrived.
+
+        `asker` is the disk of the member that has the read, and `epoch` is the newest one that this
+        member had promised when it asked. These may save a heartbeat (L10 in `leader`).
 
         The token returns in `Effects.confirmed`, or in `Effects.failed` if there is no such proof.
         """
         role = self._role
+        if epoch != role.epoch:
+            asker = None
         if not isinstance(role, LeaderRole) or not role.is_established:
             self._state.effects.failed.append(token)
-        elif self._fast is None or not self._fast.delays_barrier(token):
-            role.barrier(token)
+        elif self._fast is None or not self._fast.delays_barrier(token, asker):
+            role.barrier(token, asker)
 
     @property
     def reads_due_ms(self) -> int | None:

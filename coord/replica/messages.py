@@ -117,6 +117,10 @@ class BarrierRequest:
 
     TAG = 133
     token: jute.Long
+    epoch: jute.AddedLong = 0
+    """The newest epoch that the sender has promised (L10 in `consensus.leader`). Older releases
+    send neither this nor `disk_id`, and ignore both."""
+    disk_id: jute.TrailingLong = 0
 
 
 @record

@@ -613,7 +613,7 @@ class Replica:
 
     def _ask_leader(self) -> None:
         if (token := self._barriers.ask(self.now_ms)) is not None:
-            self._tell(self._leader, BarrierRequest(token))
+            self._tell(self._leader, BarrierRequest(token, self.node.epoch, self.node.disk[1]))
         if self.clients.pending_changes.are_new:
             for message in self.clients.pending_changes.take():
                 self._tell(self._leader, message)
@@ -621,7 +621,7 @@ class Replica:
     def _barrier_asked(self, peer: int, message: BarrierRequest) -> None:
         # An earlier message of this round may have deposed this leader. The peer then asks again.
         if self.node.established and self.node.leader == self.id:
-            self.node.barrier(message.token << 8 | peer)
+            self.node.barrier(message.token << 8 | peer, (peer, message.disk_id), message.epoch)
 
     def _barrier_answered(self, peer: int, message: BarrierReply) -> None:
         if peer == self._leader:

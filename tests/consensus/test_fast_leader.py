@@ -65,15 +65,26 @@ def test_each_collision_doubles_the_pause_before_the_next_window():
 
 
 @pytest.mark.rule("W5")
-def test_a_read_waits_until_the_forced_entries_are_committed():
+@pytest.mark.parametrize("asker", [None, (3, 3)])
+def test_a_read_waits_until_the_forced_entries_are_committed(asker):
     one = leader()
     (forced,) = entries_after(one.last, one.node.epoch, b"decided elsewhere")
-    one.node.barrier(1)
+    one.node.barrier(1, asker, one.node.epoch)
     one.run()
     give_words(one, 1, forced)
     assert one.confirmed == []
     one.acknowledge(2, forced.index)
     assert one.confirmed == [(1, forced.index)]
+
+
+@pytest.mark.rule("L10")
+def test_a_request_that_has_waited_for_a_window_still_needs_no_heartbeat():
+    one = leader()
+    one.node.barrier(1, (3, 3), one.node.epoch)
+    one.run()
+    assert one.confirmed == []
+    give_words(one, 1)
+    assert (one.confirmed, one.take(m.Heartbeat)) == ([(1, one.last.index)], [])
 
 
 @pytest.mark.parametrize("is_deposed", [True, False])

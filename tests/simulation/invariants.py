@@ -21,6 +21,8 @@
     stands in no election, until it was mended or has another history.
 15. No link is refused, but to a process that has ended meanwhile, to a stranger, or for once where
     a Hello was overtaken: what a replica shows of its disk is not less than it had said by then.
+16. A read barrier covers all that was applied anywhere when its request left, and no leader of a
+    later epoch had begun by then.
 
 What clients see has numbers from 20 on: see `history`.
 """
@@ -34,6 +36,7 @@ from coord.consensus.epochs import owner_of
 from coord.consensus.log import EntryKind, LogEntry, LogPosition
 from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
 from coord.consensus.role import RoleName
+from coord.replica.messages import BarrierReply, BarrierRequest, decode
 from tests.simulation.roll import MemberDisk, Roll
 
 _ACK = Struct(">qqqq")  # epoch, disk_id, stored, gathered
@@ -43,6 +46,7 @@ _PROMISE = Struct(">qqqqq")  # epoch, round, disk_id, current_epoch, last_index
 _HEARTBEAT = Struct(">8xq33xqq")  # ensemble, epoch, five more fields, disk_id, stored
 SAID = frozenset({Promise.TAG, Prepare.TAG, Ack.TAG, HeartbeatReply.TAG, Heartbeat.TAG})
 """Tags of the messages that a disk must bear out."""
+BARRIERS = frozenset({BarrierRequest.TAG, BarrierReply.TAG})
 SLACK_US = 3000
 """Clocks show whole milliseconds."""
 
@@ -73,6 +77,8 @@ class Invariants:
         self._began_us: dict[int, int] = {}
         self._established: set[int] = set()
         self._seen: dict[object, tuple[int, int, int, int]] = {}
+        self._requests: dict[tuple[int, int], tuple[int, int]] = {}
+        """By replica and token: the last applied index, and the newest epoch that had a leader."""
 
     def _met(self, number: int) -> None:
         self._counts[f"premise {number:02}"] += 1
@@ -153,6 +159,17 @@ class Invariants:
             if disk.hard.current_epoch == epoch:
                 require(disk.appended_index >= stored, "6: an acknowledged entry is durable")
             self._met(6)
+
+    def barrier(self, life, receiver: int, frame: bytes) -> None:
+        """A replica asks the leader for a read barrier, or the leader answers."""
+        message = decode(frame)
+        if isinstance(message, BarrierRequest):
+            now = len(self.sequence), max(self._leaders, default=0)
+            self._requests[life.id, message.token] = now
+        elif (then := self._requests.get((receiver, message.token))) is not None:
+            require(message.index >= then[0], "16: a barrier lacks what was applied before")
+            require(life.node.epoch >= then[1], "16: a deposed leader confirms a read")
+            self._met(16)
 
     # ----------------------------------------------------------------------------- replicas
 

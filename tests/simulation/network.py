@@ -12,7 +12,7 @@ from coord.consensus.propose_and_ack import Propose
 from coord.replica import messages as peer_messages
 from coord.virtual.process import LinkEnd
 from coord.virtual.timeline import OrderedChannel
-from tests.simulation.invariants import SAID, require
+from tests.simulation.invariants import BARRIERS, SAID, require
 
 DIAL_AGAIN_US = 30_000
 NAMES = (
@@ -184,6 +184,8 @@ class SimulatedNetwork:
             self._sent[tag] += 1
             if tag in SAID:
                 world.invariants.said(end.process.host.disk, frame)
+            elif tag in BARRIERS:
+                world.invariants.barrier(end.process, there, frame)
             if world.is_traced:
                 world.trace("send", here, there, NAMES[tag], frame.hex())
         if (here, there) in self.cut:

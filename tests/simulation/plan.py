@@ -175,6 +175,8 @@ class Plan:
     """The site of each replica as one letter, in the order of their ids, such as "AAB"."""
     leader_sites: str = ""
     placement_second_ms: int = 1000
+    syncs: int = 0
+    """How many syncs clients send for about a hundred other requests; 0: the usual few."""
 
     @property
     def is_fast(self) -> bool:

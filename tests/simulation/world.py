@@ -63,7 +63,8 @@ class World:
         self.history = ObservedHistory(self)
         # With access control, put the lock in a subtree for which teams get grants.
         lock = f"/b{LOCK}" if plan.faults.access else LOCK
-        self.workload = Workload(self.random, syncs=1 if plan.is_fast else 6, lock=lock)
+        syncs = plan.syncs or (1 if plan.is_fast else 6)
+        self.workload = Workload(self.random, syncs=syncs, lock=lock)
         self.network = self.network_class(self)
         self.answered = 0
         self.pipes_made = 0

@@ -4,7 +4,8 @@ import pytest
 
 from coord.replica.clients.connections import InFlightRequest
 from coord.replica.clients.leases import ReadBarriers, ReplicaLease
-from coord.replica.messages import BarrierReply, BarrierRequest, Echo, encode
+from coord.replica.messages import BarrierReply, BarrierRequest, Echo, decode, encode
+from tests.replica.ensemble import ServedEnsemble
 
 
 def test_a_lease_counts_from_the_newest_report_that_was_echoed():
@@ -166,8 +167,10 @@ def delay_heartbeats(ensemble):
         ensemble.network.hold(ensemble.leader, peer, 500_000)
 
 
-def test_replicas_schedule_a_wakeup_for_the_next_overlapping_read_confirmation(ensemble, follower):
-    one, other = (ensemble.client(peer) for peer in ensemble.followers)
+def test_replicas_schedule_a_wakeup_for_the_next_overlapping_read_confirmation():
+    ensemble = ServedEnsemble.led(5)
+    follower = ensemble[ensemble.followers[0]].replica
+    one, other = (ensemble.client(peer) for peer in ensemble.followers[:2])
     delay_heartbeats(ensemble)
     for client in one, other, one:
         client.sync()
@@ -176,16 +179,44 @@ def test_replicas_schedule_a_wakeup_for_the_next_overlapping_read_confirmation(e
         assert replica.now_ms < replica.due_ms <= replica.now_ms + 4
 
 
-def test_syncs_cause_bounded_traffic_while_no_confirmation_comes(ensemble):
-    clients = [ensemble.client(peer) for peer in ensemble.followers]
+def test_syncs_cause_bounded_traffic_while_no_confirmation_comes():
+    ensemble = ServedEnsemble.led(5)
+    clients = [ensemble.client(peer) for peer in ensemble.followers[:2]]
     delay_heartbeats(ensemble)
     before = ensemble.network.sent
     xids = [[], []]
     for step in range(400):
         xids[step % 2].append(clients[step % 2].sync())
         ensemble.run(1)
-    for name in "BarrierRequest", "Heartbeat":
-        per_link = (ensemble.network.sent[name] - before[name]) / 2
+    for name, links in ("BarrierRequest", 2), ("Heartbeat", 4):
+        per_link = (ensemble.network.sent[name] - before[name]) / links
         assert 30 <= per_link <= 55
     ensemble.run(200)
     assert [client.xids() for client in clients] == xids
+
+
+def test_a_barrier_request_of_an_older_release_names_no_epoch_and_is_a_prefix_of_the_new_one():
+    released = bytes([BarrierRequest.TAG]) + (7).to_bytes(8, "big")
+    assert decode(released) == BarrierRequest(7, epoch=0, disk_id=0)
+    assert encode(BarrierRequest(7, epoch=5, disk_id=6)).startswith(released)
+
+
+@pytest.mark.rule("L10")
+def test_a_new_disk_that_follows_a_deposed_leader_gets_no_barrier_from_it(ensemble):
+    """The old disk has helped to elect a new leader, and the new disk knows nothing of that."""
+    old = ensemble.leader
+    wiped, other = ensemble.followers
+    for peer in wiped, other:
+        ensemble.network.break_link(old, peer)
+    ensemble.network.isolate({old})
+    ensemble.await_leader(other_than=old)
+    ensemble.hosts[wiped].wipe()
+    ensemble.network.isolate({other})
+    ensemble.start(wiped)
+    ensemble.until(lambda: ensemble.node(wiped).established)
+    assert ensemble.node(wiped).leader == old
+    barriers = ensemble[wiped].clients.barriers
+    token = barriers.reserve()
+    ensemble.run(1000)
+    assert ensemble.network.sent["BarrierRequest"]
+    assert not barriers.has_passed(token)

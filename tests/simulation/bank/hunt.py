@@ -22,6 +22,7 @@ from tests.simulation.bank import (
     liveness,
     quorums,
     replicas,
+    requests,
     reservations,
     storage,
 )
@@ -48,7 +49,7 @@ OF_LIBRARY_RUNS = (*_bugs_of(storage), *_bugs_of(client), access.a_removal_passe
 OF_ACCESS = _bugs_of(access)
 OF_RESERVATIONS = _bugs_of(reservations)
 OF_LIVENESS = _bugs_of(liveness)
-BANK += OF_RESERVATIONS + OF_LIVENESS
+BANK += OF_RESERVATIONS + OF_LIVENESS + _bugs_of(requests)
 OF_LIBRARY_RUNS += OF_RESERVATIONS
 
 OF_SWEEPS = (
@@ -183,6 +184,8 @@ def _plan_of(seed: int, bug: Bug) -> Plan:
         return draw_plan(seed)
     if bug in OF_LIVENESS:
         return LivenessRun.draw_plan(seed)
+    if bug in requests.PLANS:
+        return requests.PLANS[bug](seed)
     plan = _focused_plan(seed, bug)
     return attrs.evolve(
         plan, flushes_inline=False, memtable_bytes_max=0, checkpoints_in_slices=False
