@@ -224,10 +224,17 @@ class Pending:
         return trio.lowlevel.Abort.SUCCEEDED
 
 
-def _socket_of(stream: trio.abc.Stream) -> trio.socket.SocketType | None:
-    """Return the socket of a stream, if the client can read and write it without a task."""
-    is_descriptor = sys.platform != "win32"
-    return stream.socket if is_descriptor and isinstance(stream, trio.SocketStream) else None
+def _layers_of(
+    stream: trio.abc.Stream,
+) -> tuple[TlsRecords | None, trio.abc.Stream, trio.socket.SocketType | None]:
+    tls: TlsRecords | None = None
+    if isinstance(stream, TlsStream):
+        tls = stream.records
+        stream = stream.transport_stream
+    is_descriptor = sys.platform != "win32"  # a socket is no file descriptor there
+    if is_descriptor and isinstance(stream, trio.SocketStream):
+        return tls, stream, stream.socket
+    return tls, stream, None
 
 
 def _unwritten(socket: trio.socket.SocketType, data: bytes) -> bytes:
@@ -241,6 +248,14 @@ def _unwritten(socket: trio.socket.SocketType, data: bytes) -> bytes:
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Pipeline:
     """The requests that were sent on one stream, or are about to be, and have no reply."""
+
+    _tls: TlsRecords | None
+    _transport: trio.abc.Stream
+    """The stream that carries the bytes, which are encrypted if there is `_tls`."""
+    _socket: trio.socket.SocketType | None
+    """The transport's socket, if the client can read and write it without a task."""
+    _is_writing: bool
+    """Whether the writer task has bytes to send that are no longer in the outbox."""
 
     def __init__(  # noqa: PLR0915 - one for each field
         self,
@@ -260,13 +275,7 @@ class Pipeline:
         self.is_paused = False
         """Whether new requests must wait, because the client is about to switch servers."""
         self.stream = stream
-        self._tls: TlsRecords | None = None
-        self._transport = stream
-        """The stream that carries the bytes, which are encrypted if there is `_tls`."""
-        if isinstance(stream, TlsStream):
-            self._tls = stream.records
-            self._transport = stream.transport_stream
-        self._socket = _socket_of(self._transport)
+        self._tls, self._transport, self._socket = _layers_of(stream)
         self._in_flight = in_flight
         self._clock = clock
         self._now: Callable[[], float] = trio.lowlevel.current_clock().current_time
@@ -286,7 +295,6 @@ class Pipeline:
         self._unsent = 0
         self._wake_writer = trio.Event()
         self._is_writing = False
-        """Whether the writer task has bytes to send that are no longer in the outbox."""
         self._is_amid_reply = False
         """Whether a long reply is arriving. No other reply can come before its end."""
         self._is_taking = False

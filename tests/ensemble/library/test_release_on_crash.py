@@ -118,7 +118,7 @@ def test_a_fork_that_exits_leaves_its_parents_tls_connection_alone(servers, zk):
         holder.end_children(signal.SIGTERM)
         assert stays(zk, holder)
         holder.order("settle")
-        assert not holder.said("reconnects")
+        assert not holder.said("connection lost")
         assert holder.holds(zk)
 
 
