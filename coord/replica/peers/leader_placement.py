@@ -4,7 +4,8 @@
    leader's links are slow, the voter must also be better while no writes fill them
    (`quiet_probes`). So load makes no voter better.
 2. The leader starts nothing during a change of members, during the back-off (`placement_memory`),
-   or if an operator has chosen it. A stopping replica counts as absent.
+   or if an operator has chosen it. A stopping replica counts as absent. A return to a preferred
+   site also waits while a large entry is on its way: the successor would have to send it again.
 3. The leader asks the successor first, and goes on writing. The successor pings the voters, and
    confirms once those that have answered are enough for a safe election.
 4. The leader then checks everything again, and resigns as it does for `coord leader move`.
@@ -41,6 +42,7 @@ from coord.replica.peers.leader_choice import (
     with_lossy_links,
 )
 from coord.replica.peers.links import Links
+from coord.replica.peers.pieces import DIRECT_BYTES
 from coord.replica.peers.placement_memory import STEADY_S, PlacementMemory
 from coord.replica.peers.quiet_probes import QuietProbes
 from coord.replica.peers.round_trips import RoundTrips
@@ -186,7 +188,7 @@ class LeaderPlacement:
         if quiet_ms is not None:
             better = self._successors(quiet_ms)
         best = next((each for each in better if self._is_steady(each.id)), None)
-        if best is None or self._asked is not None or not self._may_start():
+        if best is None or self._asked is not None or not self._may_start(best):
             return
         if best.may_be_load and quiet_ms is None:
             self._probe_quietly(now_ms)
@@ -290,7 +292,7 @@ class LeaderPlacement:
     def _is_steady(self, voter: int) -> bool:
         return self._better_ms.get(voter, 0) >= STEADY_S * self._second_ms
 
-    def _may_start(self) -> bool:
+    def _may_start(self, successor: Successor) -> bool:
         """Return whether a transfer may start. A connected learner implies a coming reconfig."""
         node = self._node
         has_learner = any(
@@ -303,7 +305,11 @@ class LeaderPlacement:
             and self._own_id not in node.stopping
             and self._replica.now_ms >= self.memory.wait_until_ms
             and can_risk_election(node.membership.system, self._present())
+            and (successor.is_for_links or not self._has_backlog())
         )
+
+    def _has_backlog(self) -> bool:
+        return any(self._links.is_busy(voter, DIRECT_BYTES) for voter in self._present())
 
     def _requested(self, peer: int, request: TakeOverRequest) -> None:
         if peer == self._node.leader:
@@ -328,7 +334,7 @@ class LeaderPlacement:
             return
         self._asked = None
         successor = next((each for each in self._successors({}) if each.id == peer), None)
-        if successor is None or not self._is_steady(peer) or not self._may_start():
+        if successor is None or not self._is_steady(peer) or not self._may_start(successor):
             return
         is_on_trial = self.memory.record.is_on_trial and successor.is_for_links
         self.memory.change(now_ms, successor=peer, is_manual=False, is_on_trial=is_on_trial)

@@ -194,6 +194,15 @@ def test_leadership_is_not_transferred_to_a_replica_whose_disk_lags_over_a_secon
     ensemble.await_site("A")
 
 
+def test_leadership_returns_to_a_preferred_site_only_when_no_large_entry_is_on_its_way():
+    ensemble = Sites()
+    link = ensemble[3].replica.links.ready[2]
+    link.transport.unsent_bytes = 100_000
+    assert ensemble.stays(25)
+    link.transport.unsent_bytes = 0
+    ensemble.await_site("A", 3)
+
+
 def test_no_hand_over_starts_during_a_change_of_members():
     ensemble = Sites("ABBBC", "A")
     ensemble.run(1000)
