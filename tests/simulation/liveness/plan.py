@@ -31,6 +31,8 @@ STALL_S = 7
 STALL_EVERY_S = 20
 SLOW_LINKS_MS = 100
 """The further delay of every packet to or from a machine whose links are slow."""
+SILENT_SERVER_BOUND_S = 10
+"""The longest write at a server that falls silent. The client leaves it after 6.7 s."""
 ANY_TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
 _DEFAULTS = attrs.fields(Config)
 
@@ -80,7 +82,7 @@ class LivenessPlan(Plan):
         if self.fault is Fault.LARGE_WRITES:
             return 15
         if self.fault in (Fault.DEATH, Fault.STALLS):
-            return 9  # a client gives a silent server two thirds of the session timeout
+            return SILENT_SERVER_BOUND_S
         return 7 if self.distance == "continents" else 5
 
 
@@ -107,6 +109,7 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         log_kept=1000,
         faults=Faults(disk_us=rng.choice((500, 2000))),
         sleeps=True,
+        flushes_inline=True,
         sites=sites,
         leader_sites=rng.choice(("", "AB", "BA")),
         fault=fault,

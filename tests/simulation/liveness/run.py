@@ -1,6 +1,7 @@
 """A run in which nobody may lose a lock. Its faults, which `plan` states, never heal.
 
-In each of the sites A and B, some programs hold a leadership and do nothing, and one keeps writing.
+In each of the sites A and B, some programs hold a leadership and seldom or never write. Another
+program keeps writing.
 
 90. No hold is lost.
 91. No program's session expires.
@@ -11,6 +12,7 @@ In each of the sites A and B, some programs hold a leadership and do nothing, an
 The invariants of the replicas, 1 to 5 and 7 to 14, are checked as well.
 """
 
+import math
 import os
 import random
 from collections.abc import Awaitable, Callable, Iterator
@@ -36,6 +38,7 @@ from tests.simulation.liveness.clients import (
 from tests.simulation.liveness.plan import (
     LARGE_BYTES,
     LARGE_EVERY_S,
+    SILENT_SERVER_BOUND_S,
     SLOW_LINKS_MS,
     STALL_EVERY_S,
     STALL_S,
@@ -49,12 +52,15 @@ from tests.simulation.tcp import Machine
 
 HOLDERS = 3
 """In each site that has programs."""
+HOLDERS_WRITE_EVERY_S = (8, math.inf, math.inf)
 WRITE_EVERY_S = 0.7
 LARGE_BOUND_S = 30
 START_S = 20
 """The ensemble serves, and all programs have their sessions and holds, within this time."""
 RESTART_S = (0.3, 1.0)
 """From the end of a stopped process until the next one listens."""
+SETTLE_S = 2
+"""No large write begins for this long after a restart."""
 APART_S = 6
 """The least time between the fault and the planned stop, in either order."""
 
@@ -74,6 +80,10 @@ class LivenessRun(Run):
         self._is_over = trio.Event()
         self._working = 0
         self._hanging: set[int] = set()
+        self._silent_until: dict[Machine, float] = {}
+        """For each machine whose connection a cut has hit: when it must have found that out."""
+        self._lines_in_use = trio.Lock()
+        """Held by a large write until all replicas have it, and by the planned stop."""
         self.longest_s = 0.0
         """The longest that a small write has taken."""
 
@@ -104,7 +114,8 @@ class LivenessRun(Run):
                     self._start(number, nursery)
                 await self._start_programs(nursery)
                 await self._inject(nursery)
-                self._is_over.set()
+                async with self._lines_in_use:  # for the holders, which all write at the end
+                    self._is_over.set()
                 while self._working:  # noqa: ASYNC110 - invariant 92 bounds the wait
                     await trio.sleep(0.1)
                 nursery.cancel_scope.cancel()
@@ -155,11 +166,16 @@ class LivenessRun(Run):
 
     async def _hold(self, program: ClientMachine, zk: client.Client, task_status) -> None:
         name = program.machine.name
-        async with zk.lead(f"/leaders/{name}", b"") as term:
+        pause_s = self._random.choice(HOLDERS_WRITE_EVERY_S)
+        # A sync waits behind the holder's own write, and so behind any large one. A ping does not.
+        prove = "ping" if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf else None
+        async with zk.lead(f"/leaders/{name}", b"", prove=prove) as term:
             task_status.started()
             try:
-                await self._is_over.wait()
-                await self._put(program, zk)
+                while not self._is_over.is_set():
+                    with trio.move_on_after(pause_s * self._random.uniform(0.5, 1.5)):
+                        await self._is_over.wait()
+                    await self._put(program, zk)
             finally:  # LockLost comes only after the release, which needs a server
                 if term.lost:
                     self.world.clock.fail(Violation(f"90: {name} has lost its leadership"))
@@ -177,9 +193,22 @@ class LivenessRun(Run):
         task_status.started()
         await self._has_fault.wait()
         while not self._is_over.is_set():
-            await self._put(program, zk, LARGE_BYTES)
-            with trio.move_on_after(LARGE_EVERY_S):
+            due = trio.current_time() + LARGE_EVERY_S
+            async with self._lines_in_use:
+                if self._is_over.is_set():
+                    return
+                await self._put(program, zk, LARGE_BYTES)
+                await self._until_level()
+            with trio.move_on_at(due):
                 await self._is_over.wait()
+
+    async def _until_level(self) -> None:
+        index = len(self.world.invariants.sequence)
+        with trio.move_on_after(LARGE_BOUND_S) as limit:
+            for host in self.world.hosts.values():
+                while host.life.replica.applied.index < index:  # noqa: ASYNC110 - no event for it
+                    await trio.sleep(0.2)
+        require(not limit.cancelled_caught, f"92: a replica lags for over {LARGE_BOUND_S} s")
 
     async def _put(self, program: ClientMachine, zk: client.Client, size: int = 10) -> None:
         world = self.world
@@ -187,10 +216,12 @@ class LivenessRun(Run):
         is_large = size == LARGE_BYTES
         bound_s = LARGE_BOUND_S if is_large else self.plan.bound_s
         began = trio.current_time()
-        with trio.move_on_after(bound_s) as limit:
+        with trio.move_on_after(LARGE_BOUND_S + 1):
             await zk.put(f"/{name}", bytes(size), idempotent=True)
-        require(not limit.cancelled_caught, f"92: a write of {name} takes over {bound_s} s")
         seconds = trio.current_time() - began
+        if began < self._silent_until.get(program.machine, 0):
+            bound_s = SILENT_SERVER_BOUND_S
+        require(seconds <= bound_s, f"92: a write of {name} takes {seconds:.1f} s, not {bound_s} s")
         if seconds > 1:
             world.trace(name, f"has written {size} bytes in {seconds:.1f} s")
         if not is_large:
@@ -206,14 +237,14 @@ class LivenessRun(Run):
         stops_first = self.plan.fault is Fault.ONE_SERVER or rng.random() < 0.5
         if stops_first:
             await self._restart_one(nursery)
-            await trio.sleep(APART_S + rng.uniform(0, 4))
+            await trio.sleep(APART_S - SETTLE_S + rng.uniform(0, 4))
         self._begin_fault(nursery)
         with trio.move_on_after(self.plan.faulty_ms / 1000) as fault:
             await trio.sleep(APART_S + rng.uniform(0, 4))
             if not stops_first:
                 with trio.CancelScope(shield=True):
                     await self._restart_one(nursery)
-                fault.deadline = max(fault.deadline, trio.current_time() + APART_S)
+                fault.deadline = max(fault.deadline, trio.current_time() + APART_S - SETTLE_S)
             await trio.sleep_forever()
 
     def _begin_fault(self, nursery: trio.Nursery) -> None:
@@ -238,10 +269,14 @@ class LivenessRun(Run):
                 world.machines[leader].extra_us = SLOW_LINKS_MS * MS
 
     def _cut(self, some: list[Machine], others: list[Machine]) -> None:
+        tcp = self.world.tcp
         ways = [(some, others), (others, some)]
         for senders, receivers in self._random.sample(ways, self._random.choice((1, 2))):
             self.world.trace("cut from", senders[0].name, "to", receivers[0].name)
-            self.world.tcp.cut(senders, receivers)
+            tcp.cut(senders, receivers)
+        for sock in tcp.sockets.values():
+            if not tcp.connects(sock.machine, sock.other.machine):
+                self._silent_until[sock.machine] = trio.current_time() + SILENT_SERVER_BOUND_S
 
     def _kill(self, number: int) -> None:
         host = self.world.hosts[number]
@@ -262,6 +297,12 @@ class LivenessRun(Run):
             await trio.sleep(STALL_EVERY_S)
 
     async def _restart_one(self, nursery: trio.Nursery) -> None:
+        """Make the planned stop, between two large writes: to resume a session is a write too."""
+        async with self._lines_in_use:
+            await self._stop_and_start(nursery)
+            await trio.sleep(SETTLE_S)
+
+    async def _stop_and_start(self, nursery: trio.Nursery) -> None:
         """Stop a replica as an operator does, if one can be spared, and start it again."""
         world = self.world
         spare = [number for number in world.living if self._can_spare(number)]
