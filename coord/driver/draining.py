@@ -23,8 +23,7 @@ Rules:
    group's turns are interleaved, so that its first clients are a fair sample.
 """
 
-from collections import deque
-from itertools import groupby
+from collections import defaultdict, deque
 from typing import Final
 
 from coord.operations.machine import StateMachine
@@ -47,6 +46,7 @@ RETURN_MS: Final = 500
 SAMPLE_CLIENTS: Final = 50
 """Rule 7 is checked each time that this many more clients have come back."""
 STRIDE: Final = 31
+"""Neighbours in a group's order are this many sessions apart."""
 
 
 def should_drain(replica: Replica) -> bool:
@@ -97,9 +97,10 @@ class Drain:
         """Begin the drain. From now on it also decides who may resume a session here."""
         self._replica = replica
         store = replica.machine.store
-        order = {each: _drain_order(each, store) for each in replica.clients.connections}
-        groups = groupby(sorted(order, key=order.__getitem__), key=lambda each: order[each][:2])
-        self._groups = [_Group(list(connections)) for _, connections in groups]
+        groups = defaultdict(list)
+        for connection in sorted(replica.clients.connections, key=lambda each: each.session_id):
+            groups[_drain_order(connection, store)].append(connection)
+        self._groups = [_Group(groups[key]) for key in sorted(groups)]
         self._closing: dict[Connection, int] = {}
         """The connections that only await their last replies, each with the time to abort it."""
         self._turn_ms = float(now_ms)
@@ -164,8 +165,8 @@ class Drain:
         self._admitted_from_ms[connection.session_id] = now_ms + RETURN_MS
 
 
-def _drain_order(connection: Connection, store: Store) -> tuple[bool, bool, int]:
-    """Return the key for the drain order (rule 2)."""
+def _drain_order(connection: Connection, store: Store) -> tuple[bool, bool]:
+    """Return the key by which connections are grouped and ordered (rule 2)."""
     session_id = connection.session_id
     is_owner = next(store.rows(Table.EPHEMERALS, number_key(session_id), b""), None) is not None
-    return is_owner, connection.is_local, session_id
+    return is_owner, connection.is_local

@@ -77,7 +77,7 @@ def test_peers_that_hear_the_old_leader_and_then_the_new_one_prove_nothing():
     period = Leaderless(
         replica.settings, replica.node, replica.clients, lambda _question: None, now_ms
     )
-    for epoch, after_ms in [(7, 0), (7, 400), (8, 600), (7, 1200), (8, 1200)]:
+    for epoch, after_ms in [(7, 0), (7, 400), (8, 600), (8, 700), (7, 1200), (8, 1200)]:
         assert not client.is_cut
         reply = PreVoteReply(QUESTION_NONCE, disk_id=1, granted=False, promised=epoch)
         period.hear(reply, now_ms + after_ms)
