@@ -6,7 +6,7 @@ keeps a score, as in a CUSUM test.
 1. A lost packet adds 19 points, and a delivered one subtracts 1. The score therefore climbs above
    5% loss, and falls to 0 below that, however much the link carries.
 2. One reading never makes a link lossy. Many losses at once are an outage, or one full queue.
-3. The score is capped, so a healed link is clean again after about SCORE_MAX packets.
+3. The score is capped, so a healed link is clean again after about 100 packets.
 4. Time alone changes nothing, so a lossy link stays lossy while it is idle.
 """
 
@@ -17,7 +17,7 @@ LOST_POINTS: Final = 19
 READING_POINTS_MAX: Final = 2 * LOST_POINTS
 LOSSY_SCORE: Final = 45
 """Three losses among 15 packets reach this, or five among 55."""
-SCORE_MAX: Final = 200
+SCORE_MAX: Final = 140
 
 
 class Loss(IntEnum):
