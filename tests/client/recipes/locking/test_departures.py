@@ -144,7 +144,7 @@ async def test_steady_callers_get_a_free_lock_within_two_seconds_in_order_and_in
 
 
 @pytest.mark.parametrize("ttl", [1, 5, 15, 3600])
-async def test_a_take_at_a_blocked_free_lock_lingers_but_ends_before_the_go_and_node_clients_give_up(
+async def test_a_take_at_a_blocked_free_lock_lingers_but_ends_before_go_and_node_give_up(
     autojump_clock, ttl
 ):
     async with slow_gateways(2, 0.02) as (zk, other):
