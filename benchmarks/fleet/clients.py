@@ -227,6 +227,8 @@ class JavaLikeClient:
         self._credentials = body[8:36]
         self._is_greeted = True
         self._attempts = 0
+        if self.due_at > self._sent_at + PING_S:  # with few servers, an attempt may take that long
+            self._wake_at(self._sent_at + PING_S)
         login = f.int32(0) + f.text("digest") + f.text(self._loop.team.login)
         self.send(frame(f.AUTH_XID, f.AUTH, login) + self._watch_request())
 
