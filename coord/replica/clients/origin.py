@@ -19,8 +19,8 @@ from coord.wire.numbers import OpCode
 OPERATIONS_MAX: Final = 1000
 """Writes in one bundle, and in one entry: applying an entry must not block the loop for long."""
 BYTES_MAX: Final = 1 << 20
-"""Bytes in one bundle, and in one entry, unless a single write is longer. A heartbeat waits behind
-that many bytes for 0.4 s at 20 Mbit/s."""
+"""Bytes in one bundle, and in one entry, unless a single write is longer. The next write waits
+behind that many bytes for 0.4 s at 20 Mbit/s."""
 PENDING_BYTES_MAX: Final = 64 << 20
 """Beyond this many bytes of pending writes, `back_pressure` slows clients down. `disk_reserve`
 lowers the limit on a small volume."""

@@ -6,9 +6,9 @@ idle link can carry, so another voter must try it.
 
 1. Writes are *held up* while the voters whose links have no backlog are no replication quorum, or
    while heartbeats are answered later than the election timeout.
-2. When that has lasted WAIT_TIMEOUTS election timeouts, the leader asks one voter for a *trial*,
-   unless its links have carried so much that the load explains the backlog. With late heartbeats
-   it asks sooner, because no replica has a lease then, and holders are about to lose their locks.
+2. When that has lasted WAIT_TIMEOUTS election timeouts, the leader asks one voter for a *trial*.
+   With late heartbeats it asks sooner, because holders are then about to lose their locks. But a
+   backlog is mere load if the links carry 2 Mbit/s, or if no entry has waited long for its commit.
 3. That voter sends padding to each voter but the leader. It passes if those that receive it FASTER
    times as fast as the leader has sent form both quorums with it. So the election needs nothing
    from the leader's links (C7 in `consensus.candidate`).
@@ -31,8 +31,9 @@ from coord.replica.peers.placement_memory import PlacementMemory
 WAIT_TIMEOUTS: Final = 5
 """Longer than the largest ordinary write takes between regions at 1 % packet loss."""
 WAIT_TIMEOUTS_MAX: Final = 40
-TRICKLE_BYTES_PER_MS: Final = 500
-"""A link that carries 4 Mbit/s or more is busy, not narrow (rule 2)."""
+TRICKLE_BYTES_PER_MS: Final = 250
+COMMIT_TIMEOUTS: Final = 2
+"""An entry has waited long after this many election timeouts (rule 2)."""
 FASTER: Final = 4
 """A successor's links must be this many times faster. Equal links that lose packets differ by
 less."""
@@ -58,6 +59,9 @@ class TrickleWatch:
         self._since_ms = 0
         self._carried: dict[Link, int] = {}
         """What each link had carried at `_since_ms`, when the present measurement began."""
+        self._timed_index = self._timed_ms = 0
+        """An uncommitted entry, and since when it has been waiting."""
+        self._has_waited_long = False
         self._trials = 0
         self._asked: tuple[int, int] | None = None
         """The receiver and the send time of the last TrialRequest."""
@@ -67,7 +71,7 @@ class TrickleWatch:
         """Forget the last leadership."""
         self._carried = {}
         self._asked = None
-        self._trials = 0
+        self._trials = self._timed_index = 0
 
     def tick(self, now_ms: int, *, has_lease: bool) -> None:
         """Measure while writes are held up, and ask for a trial when it is due. Only as leader."""
@@ -81,12 +85,22 @@ class TrickleWatch:
         self._held_ms = now_ms
         first = 1 if is_late else WAIT_TIMEOUTS
         timeouts = min(first << min(self._trials, 8), WAIT_TIMEOUTS_MAX)
+        self._time_commits(now_ms)
         if self._carried and now_ms - self._since_ms >= timeouts * self._election_ms:
-            self._ask(now_ms)
+            if is_late or self._has_waited_long:
+                self._ask(now_ms)
             self._carried = {}
         if not self._carried:
             self._since_ms = now_ms
+            self._has_waited_long = False
             self._carried = {link: link.carried_bytes for link in self._voters()}
+
+    def _time_commits(self, now_ms: int) -> None:
+        if self._node.commit_index >= self._timed_index:
+            self._timed_index = self._node.last_index
+            self._timed_ms = now_ms
+        elif now_ms - self._timed_ms > COMMIT_TIMEOUTS * self._election_ms:
+            self._has_waited_long = True
 
     def _voters(self) -> list[Link]:
         """Return the links of the other voters, except silent ones."""

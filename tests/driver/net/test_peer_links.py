@@ -1,11 +1,19 @@
 """A link between replicas sends each byte once, and hands over whole frames."""
 
+import socket
+import sys
+from contextlib import closing
+
 import pytest
 
-from coord.driver.net.peer_links import HELLO_BYTES_MAX, LENGTH, PeerSocket
+from coord.driver.net.peer_links import HELLO_BYTES_MAX, KERNEL_UNSENT_BYTES, LENGTH, PeerSocket
+from coord.driver.net.poller import Poller
 from coord.driver.net.readiness import READ
-from coord.replica.messages import PeerMessageError
+from coord.driver.net.sockets import limit_unsent
+from coord.replica.messages import Forward, PeerMessageError, Ping, decode, encode
 from coord.replica.peers.links import Link
+from coord.replica.peers.pieces import Reassembly
+from coord.wire.frames import FrameBuffer
 from tests.driver.net.socket_pairs import ends, linked, read_all
 from tests.support.episodes import twice
 
@@ -29,6 +37,37 @@ def test_a_link_sends_each_byte_once_and_then_stops_waking_the_loop(ends):
         assert poller.wait(0) == []
 
     twice(transport, fall_behind)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells what the kernel has not sent")
+def test_a_control_message_passes_most_of_a_long_one_that_a_slow_peer_has_not_read():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32 << 10)
+        ours = socket.create_connection(listener.getsockname())
+        theirs, _address = listener.accept()
+    long = encode(Forward(8 * LARGE))
+    with closing(Poller()) as poller, ours, theirs:
+        ours.settimeout(0)
+        limit_unsent(ours, KERNEL_UNSENT_BYTES)
+        transport = linked(poller, ours)
+        transport.link.backlog.add(long)
+        transport.link.on_backlog()
+        poller.flush_all()
+        transport.send(encode(Ping()))
+        frames, reassembly = FrameBuffer(len(long)), Reassembly()
+        received_bytes, ping_at, whole = 0, None, None
+        while whole is None:
+            poller.serve(poller.wait(0))
+            poller.flush_all()
+            for frame in frames.feed(theirs.recv(1 << 20)):
+                received_bytes += len(frame)
+                if decode(frame) == Ping():
+                    ping_at = received_bytes
+                else:
+                    whole = reassembly.add(decode(frame))
+        assert whole == long
+        assert ping_at < len(long) // 8
+        assert poller.wait(0) == []
 
 
 def test_a_link_notes_that_part_of_a_frame_has_arrived(ends):
