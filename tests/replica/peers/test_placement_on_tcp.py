@@ -122,6 +122,16 @@ def test_a_loaded_leader_with_slow_links_hands_over_within_80_s(delay_ms, writin
     Story(story).to_the_end()
 
 
+def test_a_narrow_line_that_is_full_but_commits_promptly_is_no_trickle():
+    async def story(run):
+        run.change_lines(run.leader_site, mbit=1, delay_us=5 * MS)
+        run.write(run.leader_site, 12 << 10, at_once=4, per_second=13)
+        await trio.sleep(25)
+        assert run.moves == 0
+
+    Story(story).to_the_end()
+
+
 def test_writes_that_fill_the_leaders_links_cause_no_hand_over(monkeypatch):
     monkeypatch.setattr(tcp, "QUEUE_US", 400 * MS)
 
