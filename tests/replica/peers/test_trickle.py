@@ -23,7 +23,7 @@ pytestmark = pytest.mark.costly
 
 
 class PatientPlan(LivenessPlan):
-    bound_s = 90
+    bound_s = 30
 
 
 class NarrowRun(LivenessRun):
@@ -32,7 +32,7 @@ class NarrowRun(LivenessRun):
     def __init__(self, sites, quorums, distance, mbit, *, are_all_narrow, seed=0):
         fields = attrs.asdict(draw_liveness_plan(seed), recurse=False)
         fields |= {"sites": sites, "voters": len(sites), "quorums": quorums, "distance": distance}
-        fields |= {"fault": Fault.SLOW_LINKS, "loss": 0.0, "leader_sites": ""}
+        fields |= {"fault": Fault.LARGE_WRITES, "loss": 0.0, "leader_sites": ""}
         super().__init__(PatientPlan(**fields))
         self._mbit = mbit
         self._are_all_narrow = are_all_narrow
@@ -50,6 +50,8 @@ class NarrowRun(LivenessRun):
             nursery.start_soon(self._time_office, world.hosts[leader].life.node, began)
             await zk.put("/large", bytes(LARGE_BYTES), idempotent=True)
             self.write_s = trio.current_time() - began
+        self._is_over.set()
+        self._has_fault.set()  # the run's own large writer ends without a write
 
     async def _time_office(self, node, began):
         epoch = node.epoch
@@ -73,7 +75,7 @@ LAYOUTS = [
 IDS = ["three", "five", "any two sites"]
 
 
-@pytest.mark.parametrize(("layout", "mbit"), [*zip(LAYOUTS, (0.25, 1, 0.5), strict=True)], ids=IDS)
+@pytest.mark.parametrize(("layout", "mbit"), [*zip(LAYOUTS, (0.6, 1, 0.6), strict=True)], ids=IDS)
 def test_a_leader_whose_links_alone_trickle_hands_over(layout, mbit):
     run = NarrowRun(*layout, mbit, are_all_narrow=False)
     run.to_the_end()
@@ -81,7 +83,7 @@ def test_a_leader_whose_links_alone_trickle_hands_over(layout, mbit):
     assert run.world.counts["hand-over"] == 1
 
 
-@pytest.mark.parametrize(("layout", "mbit"), [*zip(LAYOUTS, (0.25, 0.5, 1), strict=True)], ids=IDS)
+@pytest.mark.parametrize(("layout", "mbit"), [*zip(LAYOUTS, (0.3, 0.5, 1), strict=True)], ids=IDS)
 def test_a_leader_stays_if_all_links_trickle_and_sends_the_write_once(layout, mbit):
     run = NarrowRun(*layout, mbit, are_all_narrow=True)
     run.to_the_end()
