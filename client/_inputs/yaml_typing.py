@@ -152,7 +152,8 @@ def _refuse_misread_time(node: "yaml.Node", kinds: list[Any]) -> None:
     first = next((each for each in names if each in fitting), None)
     if first not in _TIME_TYPES:
         return
-    if "timedelta" in names and tag == "str" and re.fullmatch(r"[-+]?0\d*:\d\d", text):
+    is_duration = "timedelta" in names and "time" not in names  # beside a time, 10:30 is hours too
+    if is_duration and tag == "str" and re.fullmatch(r"[-+]?0\d*:\d\d", text):
         raise Misread(
             f"the duration in line {node.start_mark.line + 1} may mean hours or minutes: write it"
             ' with units, such as 9h30m or 9m30s, or in quotes as "09:30:00"'
@@ -161,9 +162,16 @@ def _refuse_misread_time(node: "yaml.Node", kinds: list[Any]) -> None:
     if (takers - {"timedelta"}).intersection(names) or first == "timedelta":
         return
     if _DATE_TYPES.intersection(names) and re.fullmatch(_COMPACT_DATE, text.replace("_", "")):
-        raise _needs_quotes(node, 'a number, but its field needs a date such as "2026-12-28"')
+        raise _needs_separators(node, 'a date with hyphens, such as "2026-12-28"')
     if first == "time" and tag != "str":
-        raise _needs_quotes(node, 'a number, but its field needs a time such as "07:30"')
+        raise _needs_separators(node, 'a time with a colon, such as "07:30"')
+
+
+def _needs_separators(node: "yaml.Node", form: str) -> Misread:
+    """Do not advise quotes alone: pydantic reads "20261228" as a Unix time too."""
+    return Misread(
+        f"YAML reads the value in line {node.start_mark.line + 1} as a number: write {form}"
+    )
 
 
 def _best_union_members(node: "yaml.Node", kinds: list[Any]) -> list[Any]:

@@ -188,6 +188,12 @@ def test_a_number_is_not_read_as_another_time_than_it_spells(make, kind, text):
             client.YAML.decode(text.encode(), pydantic.RootModel[kind])
 
 
+def test_the_refusal_of_a_compact_date_does_not_advise_quotes_which_would_give_1970():
+    with pytest.raises(client.BadData, match="write a date with hyphens") as refused:
+        client.YAML.decode(b"at: 20261228", MAKERS["pydantic"]("at", datetime))
+    assert "quotes" not in str(refused.value)
+
+
 @pytest.mark.parametrize(
     ("kind", "text", "wanted"),
     [
@@ -203,6 +209,7 @@ def test_a_number_is_not_read_as_another_time_than_it_spells(make, kind, text):
         (timedelta, "09:30:00", timedelta(hours=9.5)),
         (timedelta, '"09:30"', timedelta(hours=9.5)),
         (str | timedelta, "09:30", "09:30"),
+        (time | timedelta, "09:30", time(9, 30)),
     ],
 )
 def test_a_pydantic_model_takes_unix_times_and_what_another_type_or_a_validator_takes(
