@@ -4,14 +4,17 @@ The object does not record which source gave a field, so this module finds out b
 
 1. A key is left out if the class gives the same value without it, unless that value is the field's
    plain default. This holds at any depth, because the sources merge into nested models and dicts.
-2. A list is never merged. A list that repeats part of a local list is refused.
-3. An update leaves each key that it does not change as the znode has it, present or absent.
+2. A list is never merged. A list that repeats part of a local list is refused. So is a field that
+   repeats a local text which the class would put into that same field.
+3. An update leaves each key that it does not change as the znode has it, present or absent. It adds
+   only defaults that differ at each read, such as a random ID.
 4. An update that changes a key to its local value is refused. Leaving the key out would hide the
-   change from other processes.
+   change from other processes. A change to a computed default removes the key.
 5. If the trials cannot be made, nothing is written.
 """
 
 import os
+import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from copy import deepcopy
@@ -27,10 +30,12 @@ from coord.client._inputs.locations import (
     steps_of,
     unwrapped,
 )
-from coord.client._inputs.settings_sources import holds_settings, is_settings
+from coord.client._inputs.settings_sources import holds_settings, is_settings, local_texts
 
 _ABSENT: Final = object()
 _QUOTED_MIN: Final = 8
+_COPIED_MIN: Final = 6
+"""A shorter local text, such as "eu", may be a word of another value by chance."""
 _STARS: Final = "**********"
 """What pydantic writes for a secret."""
 
@@ -68,8 +73,7 @@ def publishable(value: Any, whole: Any, origin: Origin, trials: Trials) -> Any:
     if not holds_settings(value):
         return whole
     if is_settings(type(value)) and isinstance(whole, dict):
-        shared = _Separation(value, whole, trials).shared(origin)
-        return _updated(value, whole, shared, origin, ()) if _is_known(origin) else shared
+        return _Separation(value, whole, trials).published(origin)
     value = unwrapped(value)
     parts = {step: _child(value, step, whole) for step in steps_of(whole)}
     reached = {id(each) for part in parts.values() for each in objects_within(part)}
@@ -104,7 +108,7 @@ def _refuse_if_reshaped(settings: Any, owner: Any, whole: Any, trials: Trials) -
     if any(each is settings for each in objects_within(excluded)):
         return
     own = trials.write(settings)
-    if not isinstance(own, dict) or own != _Separation(settings, own, trials).shared(NO_ORIGIN):
+    if not isinstance(own, dict) or own != _Separation(settings, own, trials).published(NO_ORIGIN):
         raise WouldPublish(
             f"nothing was written, because a serializer or hook turns {type(settings).__name__}"
             f" into a {type(whole).__name__} in which coord cannot find the values from this"
@@ -113,7 +117,7 @@ def _refuse_if_reshaped(settings: Any, owner: Any, whole: Any, trials: Trials) -
 
 
 class _Separation:
-    """Takes the local values out of the data of one `BaseSettings` (rules 1 and 2)."""
+    """Takes the local values out of the data of one `BaseSettings`."""
 
     def __init__(self, settings: Any, whole: dict[str, Any], trials: Trials) -> None:
         self._settings = settings
@@ -121,11 +125,13 @@ class _Separation:
         self._trials = trials
         self._data = deepcopy(whole)
 
-    def shared(self, origin: Origin) -> dict[str, Any]:
+    def published(self, origin: Origin) -> dict[str, Any]:
         if self._read(self._data) is None:
             self._drop_stars()
         self._separate((), origin)
-        return self._data
+        data = self._updated((), origin) if _is_known(origin) else self._data
+        self._refuse_copies(data, origin)
+        return data
 
     def _read(self, data: Any) -> Any:
         try:
@@ -186,6 +192,83 @@ class _Separation:
             _refuse_if_repeated(wanted, local, origin.stored, location)
         return False
 
+    def _refuse_copies(self, data: dict[str, Any], origin: Origin) -> None:
+        """Apply rule 2 to texts, such as the password in a URL that a validator has built."""
+        texts = [each for each in local_texts(type(self._settings)) if len(each) >= _COPIED_MIN]
+        for key, value in data.items():
+            stored = origin.at(key).stored
+            copied = [each for each in texts if _quotes(value, each) and not _quotes(stored, each)]
+            if not copied:
+                continue
+            made = self._read({name: each for name, each in data.items() if name != key})
+            if made is None or _has_plain_default(made, (key,)):
+                continue
+            if any(_quotes(_at(self._trials.write(made), (key,)), each) for each in copied):
+                raise WouldPublish(
+                    f"nothing was written, because {key} contains a value from this process's"
+                    " environment, .env file or secrets folder: leave that value out. If the class"
+                    f" computes {key}, build a new object instead of changing an old one"
+                )
+
+    def _updated(self, location: Location, origin: Origin) -> dict[str, Any]:
+        """Return the data that an update writes for a dict or a model (rules 3 and 4)."""
+        owner = objects_along(self._settings, location, self._whole)[-1]
+        whole = _at(self._whole, location)
+        stored = origin.stored
+        # An alias or a validator may have taken a field from another key of the znode.
+        is_literal = stored is _ABSENT or (
+            isinstance(stored, dict) and stored.keys() <= whole.keys()
+        )
+        made = {}
+        for key, new in whole.items():
+            before = origin.at(key)
+            kept = _at(self._data, (*location, key))
+            if new == before.whole and not _varies(owner, key):
+                if before.stored is not _ABSENT:
+                    kept = _with_dates_as_text(before.stored)
+                elif is_literal and not _is_chosen_default(owner, key):
+                    kept = _ABSENT
+            elif kept is _ABSENT and not self._is_from_a_source((*location, key)):
+                if _has_plain_default(self._read(self._data), (*location, key)):
+                    kept = new
+            elif isinstance(new, dict) and _is_known(before):
+                kept = self._updated((*location, key), before)
+            elif kept is _ABSENT and new != before.whole:
+                raise WouldPublish(
+                    f"nothing was written, because the new value of {_named((*location, key))} is"
+                    " the one that this process has from its environment, .env file or secrets"
+                    " folder: keep the old value, or write from a process that does not set this"
+                    " field"
+                )
+            if kept is not _ABSENT:
+                made[key] = kept
+        return made
+
+    def _is_from_a_source(self, location: Location) -> bool:
+        """Whether a source, and no default, fills in a key that was left out."""
+        made = self._read(self._data)
+        return all(_is_supplied(made, location[: end + 1]) for end in range(len(location)))
+
+
+def _quotes(data: Any, text: str) -> bool:
+    """Whether a text occurs in data, other than as part of a longer word."""
+    pattern = re.compile(rf"(?<!\w){re.escape(text)}(?!\w)")
+    return any(isinstance(each, str) and pattern.search(each) for each in objects_within(data))
+
+
+def _varies(model: Any, key: Any) -> bool:
+    """Whether a field is or holds a default that differs at each read."""
+    places = [(model, field_name(model, key))]
+    for each in objects_within(_child(model, key, None)):
+        places += [(each, name) for name in getattr(type(each), "__pydantic_fields__", ())]
+    for owner, name in places:
+        if name is not None and name not in getattr(owner, "model_fields_set", (name,)):
+            factory = type(owner).__pydantic_fields__[name].default_factory
+            with suppress(TypeError):  # it has no factory, or one that takes the other fields
+                if factory() != factory():
+                    return True
+    return False
+
 
 def _is_supplied(made: Any, location: Location) -> bool:
     """Whether a source, and no default, gave the value at `location`."""
@@ -239,33 +322,6 @@ def _pieces(items: Any) -> Iterator[Any]:
     if isinstance(items, list):
         yield from items
         yield from (each for each in objects_within(items) if isinstance(each, str) and each)
-
-
-def _updated(value: Any, whole: Any, shared: Any, origin: Origin, location: Location) -> Any:
-    """Return the data that an update writes for a dict or a model (rules 3 and 4)."""
-    stored = origin.stored
-    # An alias or a validator may have taken a field from another key of the znode.
-    is_literal = stored is _ABSENT or (isinstance(stored, dict) and stored.keys() <= whole.keys())
-    made = {}
-    for key, new in whole.items():
-        before = origin.at(key)
-        kept = _at(shared, (key,))
-        if new == before.whole:
-            if before.stored is not _ABSENT:
-                kept = _with_dates_as_text(before.stored)
-            elif is_literal and not _is_chosen_default(value, key):
-                kept = _ABSENT
-        elif isinstance(new, dict) and _is_known(before):
-            kept = _updated(_child(value, key, whole), new, kept, before, (*location, key))
-        elif kept is _ABSENT:
-            raise WouldPublish(
-                f"nothing was written, because the new value of {_named((*location, key))} is the"
-                " one that this process has from its environment, .env file or secrets folder:"
-                " keep the old value, or write from a process that does not set this field"
-            )
-        if kept is not _ABSENT:
-            made[key] = kept
-    return made
 
 
 def _is_chosen_default(model: Any, key: Any) -> bool:

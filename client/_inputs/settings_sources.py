@@ -64,17 +64,24 @@ def merged_input(cls: Any, given: dict[str, Any]) -> dict[str, Any]:
     return given
 
 
-def without_local_words(problems: Sequence[str], cls: Any) -> list[str]:
-    """Return validation errors without the words of local values, which a validator may quote."""
-    if not are_settings_in_use():
-        return list(problems)
-    secret: set[str] = set()
+def local_texts(cls: Any) -> set[str]:
+    """Return the texts and numbers that the sources give to the settings in `cls`, as texts."""
+    texts: set[str] = set()
     for kind in filter(is_settings, types_within(cls)):
         with suppress(Exception):  # if a source fails, no validator has seen its values
             for each in objects_within(merged_input(kind, {})):
                 text = each.get_secret_value() if hasattr(each, "get_secret_value") else each
                 if isinstance(text, str | bytes | int | float):
-                    secret.update(re.findall(r"\w+", f"{text!s} {text!r}".casefold()))
+                    texts.add(str(text))
+    return texts
+
+
+def without_local_words(problems: Sequence[str], cls: Any) -> list[str]:
+    """Return validation errors without the words of local values, which a validator may quote."""
+    if not are_settings_in_use():
+        return list(problems)
+    spellings = " ".join(f"{text} {text!r}" for text in local_texts(cls))
+    secret = set(re.findall(r"\w+", spellings.casefold()))
 
     def hidden(word: re.Match[str]) -> str:
         return "…" if word[0].casefold() in secret else word[0]

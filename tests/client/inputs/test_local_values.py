@@ -3,8 +3,9 @@
 import json
 import os
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import date, timedelta
 from typing import Any
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
@@ -202,6 +203,77 @@ async def test_a_field_that_a_validator_computes_from_a_local_value_stays_out(zk
     assert SECRET.encode() not in readable(client.JSON, Computed(region="us"), Computed)
     with pytest.raises(client.BadData, match="a validator computes"):
         await updated(zk, Computed, {}, changed(region="us"))
+
+
+async def test_a_copy_is_refused_if_its_computed_field_is_stale_and_has_a_local_value(zk):
+    class Computed(Shop):
+        url: str = Field(default_factory=lambda data: f"db://{data['password']}@{data['region']}")
+
+    typed = zk.typed("/shop", Computed)
+    with pytest.raises(client.BadData, match="url contains a value"):
+        await typed.put(Computed().model_copy(update={"region": "us"}))
+    await typed.put(Computed(region="us"))
+    assert await stored(zk) == {"checkout": False, "region": "us"}
+
+
+async def test_a_local_value_is_not_moved_to_another_key_or_a_longer_text_of_its_field(
+    zk, environment
+):
+    class Several(Shop):
+        dbs: dict[str, Database]
+
+    environment.setenv("SHOP_DBS", json.dumps({"old": {"password": SECRET}}))
+    with pytest.raises(client.BadData, match="dbs contains a value"):
+        await updated(zk, Several, {}, lambda old: Several(dbs={"new": old.dbs["old"]}))
+    with pytest.raises(client.BadData, match="password contains a value"):
+        await updated(zk, Shop, {}, changed(password=f"{SECRET},second"))
+
+
+async def test_a_value_may_resemble_a_local_value_of_another_field_or_a_short_one(zk, environment):
+    environment.setenv("SHOP_PASSWORD", "europe")
+    assert await updated(zk, Shop, {}, changed(region="europe")) == {"region": "europe"}
+    environment.setenv("SHOP_REGION", "eu")
+    assert await updated(zk, Shop, {}, changed(region="eu-west")) == {"region": "eu-west"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "default", "published", "wanted"),
+    [
+        (list[str], Field(default_factory=lambda: ["a"]), ["b"], ["a"]),
+        (timedelta, 30, 5, timedelta(seconds=30)),
+        (str, "info", "debug", "info"),
+        (dict[str, int], Field(default_factory=lambda: {"a": 1}), {"a": 2}, {"a": 1}),
+    ],
+)
+async def test_an_update_may_go_back_to_a_default(
+    zk, environment, kind, default, published, wanted
+):
+    environment.setenv("LEVEL_OF_ANOTHER_PROGRAM", "info")
+    cls = pydantic.create_model("Settings", __base__=Shop, value=(kind, default))
+    await updated(zk, cls, {"value": published}, changed(value=wanted))
+    assert (await zk.typed("/shop", cls).get()).value.value == wanted
+
+
+async def test_an_update_may_go_back_to_a_default_beside_a_nested_local_value(zk, environment):
+    class Nested(Shop):
+        db: Database
+
+    environment.setenv("SHOP_DB__PASSWORD", SECRET)
+    data = await updated(zk, Nested, {"db": {"port": 1}}, lambda _: Nested())
+    assert data == {"db": {"port": 5432}}
+
+
+async def test_an_update_writes_a_default_that_differs_at_each_read(zk):
+    class Job(BaseModel):
+        rate: int
+        id: UUID = Field(default_factory=uuid4)
+
+    class Random(Shop):
+        id: UUID = Field(default_factory=uuid4)
+        job: Job
+
+    data = await updated(zk, Random, {"job": {"rate": 1}}, changed(checkout=True))
+    assert (set(data), set(data["job"])) == ({"checkout", "id", "job"}, {"rate", "id"})
 
 
 def test_a_default_that_the_class_has_read_from_the_environment_stays_out():
