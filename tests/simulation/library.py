@@ -272,8 +272,8 @@ class LibraryWorld(World):
             self.renewed_at = self.clock.current_time()
 
 
-def _first_in(error: BaseException) -> BaseException:
-    return _first_in(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
+def first_in(error: BaseException) -> BaseException:
+    return first_in(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
 
 
 class LibraryRun(Run):
@@ -292,7 +292,7 @@ class LibraryRun(Run):
             try:
                 trio.run(self._main, patch, clock=world.clock)
             except BaseExceptionGroup as group:
-                world.clock.failure = world.clock.failure or _first_in(group)
+                world.clock.failure = world.clock.failure or first_in(group)
             finally:
                 world.answered = self.program.steps
             if world.clock.failure is not None:
@@ -368,7 +368,7 @@ class LibraryRun(Run):
             async with user.connect() as zk:
                 await work(user, zk)
         except Exception as error:  # noqa: BLE001 - the first failure ends the run
-            self.world.clock.fail(_first_in(error))
+            self.world.clock.fail(first_in(error))
 
     def _keep_starting(self) -> None:
         """Damage may be found, and end a replica, long after the faults."""

@@ -5,6 +5,8 @@ import pytest
 
 from tests.simulation.device import needs_device
 from tests.simulation.library import PROGRAMS, LibraryRun
+from tests.simulation.liveness.plan import Fault
+from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.plan import Faults, access_only_plan
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
@@ -118,3 +120,30 @@ def test_leadership_moves_to_a_preferred_site_and_away_from_slow_links_under_fau
     run = Run(plan)
     run.to_the_end()
     assert run.world.counts["hand-over for a site"] > 0 < run.world.counts["hand-over for links"]
+
+
+@pytest.mark.parametrize(
+    ("seed", "fault", "met"),
+    [
+        (0, Fault.LARGE_WRITES, {"fault lost segment", "drain"}),
+        (29, Fault.SITES_CUT, {"planned stop"}),
+        (2, Fault.PAIR_CUT, set()),
+        (3, Fault.DEATH, {"planned stop"}),
+        (4, Fault.STALLS, {"client moved"}),
+        (25, Fault.SLOW_LINKS, {"hand-over for links"}),
+        (16, Fault.ONE_SERVER, {"drain"}),
+    ],
+)
+def test_nobody_loses_a_lock_under_a_fault_that_never_heals(seed, fault, met):
+    """Repeat with: python -m tests.simulation --only liveness --seeds A:B"""
+    run = LivenessRun.of(seed)
+    run.to_the_end()
+    counted = {name for name, count in run.world.counts.items() if count}
+    assert {f"fault {fault.value}", "premise 90", *met} <= counted
+
+
+def test_a_run_on_simulated_tcp_replays_exactly():
+    run = LivenessRun.of(11)
+    run.to_the_end()
+    command = ("-m", "tests.simulation", "--only", "liveness", "--seeds", "11:12")
+    assert run_python(*command, PYTHONHASHSEED="1").splitlines()[0] == f"seed 11: {run}"

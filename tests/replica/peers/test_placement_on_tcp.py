@@ -91,7 +91,7 @@ class Story(LivenessRun):
         number, site = self.world.leader, self.leader_site
         self.world.hosts[number].stop()
         assert await self.within(30, lambda: self.leader_site not in (None, site))
-        self._start(number, self._nursery)
+        self.world.start(number, self._nursery)
 
 
 @pytest.fixture(params=["counted by the kernel", "inferred from probes"])

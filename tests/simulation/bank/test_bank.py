@@ -62,7 +62,7 @@ FIRST_SEED = {
     liveness.a_drain_shuts_holders_out_first: 16,
     client.an_export_leaves_the_lifeline_armed: 138,
     client.a_guard_guards_nothing: 140,
-    client.a_put_whose_reply_is_lost_counts_as_done: 184,
+    client.a_put_whose_reply_is_lost_counts_as_done: 364,
 }
 """The seed at which each search starts, chosen so that it finds the bug quickly; by default 0.
 

@@ -7,8 +7,17 @@ The class of faults, which `docs/design/contributing.md` also states:
 - One `Fault` begins at a random time, and never ends.
 - Before or after it, one replica is stopped as planned and started again, if the others can serve
   every program meanwhile.
+
+A holder survives an outage of 4.4 s. These combinations take longer, and are left out:
+
+- A cut between continents, with packet loss. To notice the cut and resume the session in the third
+  site takes up to 4.1 s, and TCP repeats a lost SYN only after 1 s.
+- A restart during a large write. To resume a session is a write, which waits up to 10 s behind it.
+- A holder that proves its session by `sync`, and writes during a large write: replies come in
+  order. Such holders use `prove="ping"` here.
 """
 
+import math
 import random
 from enum import Enum
 
@@ -76,6 +85,9 @@ class LivenessPlan(Plan):
     crowd: int
     """The further connections of a replica that is stopped: they decide how long it drains."""
 
+    holders_write_every_s = (8, math.inf, math.inf)
+    """Each holder draws one of these intervals."""
+
     @property
     def bound_s(self) -> float:
         """The longest that a small write may take."""
@@ -91,7 +103,7 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
     fault = FAULTS[seed % len(FAULTS)]
     sites = rng.choice(("AABBC", "AABBC", "ABC"))
     is_large = fault is Fault.LARGE_WRITES
-    return LivenessPlan(
+    plan = LivenessPlan(
         seed=seed,
         voters=len(sites),
         observers=0,
@@ -119,3 +131,5 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         has_tls=rng.random() < 0.75,
         crowd=rng.choice((0, 150, 900, 900)),
     )
+    is_tight = fault is Fault.SITES_CUT and plan.distance == "continents"
+    return attrs.evolve(plan, loss=0.0) if is_tight else plan

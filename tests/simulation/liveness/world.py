@@ -2,6 +2,8 @@
 
 import random
 
+import trio
+
 from coord.consensus.log import EntryKind, LogEntry
 from tests.simulation.clock import MS
 from tests.simulation.flavours import TimelineClock
@@ -57,8 +59,13 @@ class LivenessWorld(World):
         self.elections = Elections(self)
 
     def start_all(self) -> bool:
-        """Start nothing: these replicas have tasks, so the run starts them within Trio."""
+        """Start nothing: these replicas have tasks, so they need `start` and a nursery."""
         return len(self.living) == len(self.hosts)
+
+    def start(self, number: int, nursery: trio.Nursery) -> None:
+        host = self.hosts[number]
+        host.start()
+        nursery.start_soon(host.life.serve)
 
     @property
     def all_machines(self) -> list[Machine]:

@@ -1,0 +1,151 @@
+"""Injects the fault of a liveness run, and makes its planned stop."""
+
+import random
+
+import trio
+
+from tests.simulation.clock import MS
+from tests.simulation.flavours import SECOND
+from tests.simulation.liveness.plan import (
+    SILENT_SERVER_BOUND_S,
+    SLOW_LINKS_MS,
+    STALL_EVERY_S,
+    STALL_S,
+    Fault,
+)
+from tests.simulation.liveness.programs import Programs
+from tests.simulation.liveness.server import TcpConnection
+from tests.simulation.liveness.world import LivenessWorld
+from tests.simulation.tcp import Machine
+
+RESTART_S = (0.3, 1.0)
+"""From the end of a stopped process until the next one listens."""
+SETTLE_S = 2
+"""No large write begins for this long after a restart."""
+APART_S = 6
+"""The least time between the fault and the planned stop, in either order."""
+
+
+class FaultInjector:
+    def __init__(self, world: LivenessWorld, programs: Programs, rng: random.Random) -> None:
+        self.world = world
+        self.plan = world.plan
+        self._programs = programs
+        self._random = rng
+        self._hanging: set[int] = set()
+
+    async def inject(self, nursery: trio.Nursery) -> None:
+        """Return when the fault has lasted as long as the plan says."""
+        rng = self._random
+        await trio.sleep(rng.uniform(0, 4))
+        stops_first = self.plan.fault is Fault.ONE_SERVER or rng.random() < 0.5
+        if stops_first:
+            await self._restart_one(nursery)
+            await trio.sleep(APART_S - SETTLE_S + rng.uniform(0, 4))
+        self._begin_fault(nursery)
+        with trio.move_on_after(self.plan.faulty_ms / 1000) as fault:
+            await trio.sleep(APART_S + rng.uniform(0, 4))
+            if not stops_first:
+                with trio.CancelScope(shield=True):
+                    await self._restart_one(nursery)
+                fault.deadline = max(fault.deadline, trio.current_time() + APART_S - SETTLE_S)
+            await trio.sleep_forever()
+
+    def _begin_fault(self, nursery: trio.Nursery) -> None:
+        world = self.world
+        rng = self._random
+        fault = self.plan.fault
+        leader = world.leader or 1
+        follower = rng.choice([each for each in world.replicas if each != leader])
+        world.trace("fault:", fault.value, "leader", leader, "follower", follower)
+        world.counts[f"fault {fault.value}"] += 1
+        self._programs.has_fault.set()
+        match fault:
+            case Fault.SITES_CUT:
+                self._cut(world.machines_in("A"), world.machines_in("B"))
+            case Fault.PAIR_CUT:
+                self._cut([world.machines[leader]], [world.machines[follower]])
+            case Fault.DEATH:
+                self._kill(rng.choice((leader, follower)))
+            case Fault.STALLS:
+                nursery.start_soon(self._keep_stalling, rng.choice((leader, follower)))
+            case Fault.SLOW_LINKS:
+                world.machines[leader].extra_us = SLOW_LINKS_MS * MS
+
+    def _cut(self, some: list[Machine], others: list[Machine]) -> None:
+        tcp = self.world.tcp
+        ways = [(some, others), (others, some)]
+        for senders, receivers in self._random.sample(ways, self._random.choice((1, 2))):
+            self.world.trace("cut from", senders[0].name, "to", receivers[0].name)
+            tcp.cut(senders, receivers)
+        until = trio.current_time() + SILENT_SERVER_BOUND_S
+        for sock in tcp.sockets.values():
+            if not tcp.connects(sock.machine, sock.other.machine):
+                self._programs.silent_until[sock.machine] = until
+
+    def _kill(self, number: int) -> None:
+        host = self.world.hosts[number]
+        how = self._random.choice(("is killed", "falls silent", "hangs"))
+        self.world.trace("replica", number, how)
+        if how == "hangs":
+            self._hanging.add(number)
+            host.life.tasks.cancel()
+            host.pause(1 << 50)
+        else:
+            host.stop(is_silent=how == "falls silent")
+
+    async def _keep_stalling(self, number: int) -> None:
+        self._hanging.add(number)
+        while True:
+            self.world.trace("replica", number, "stalls")
+            self.world.hosts[number].pause(STALL_S * SECOND)
+            await trio.sleep(STALL_EVERY_S)
+
+    async def _restart_one(self, nursery: trio.Nursery) -> None:
+        """Make the planned stop, between two large writes: to resume a session is a write too."""
+        async with self._programs.lines_in_use:
+            await self._stop_and_start(nursery)
+            await trio.sleep(SETTLE_S)
+
+    async def _stop_and_start(self, nursery: trio.Nursery) -> None:
+        """Stop a replica as an operator does, if one can be spared, and start it again."""
+        world = self.world
+        spare = [number for number in world.living if self._can_spare(number)]
+        if not spare:
+            return
+        number = self._random.choice(spare + [world.leader] * (2 * (world.leader in spare)))
+        if self.plan.fault is Fault.ONE_SERVER:
+            number = self._programs.only_server
+        life = world.hosts[number].life
+        world.trace("planned stop", number)
+        world.counts["planned stop"] += 1
+        crowd = Machine("crowd", life.machine.site)
+        for _ in range(self.plan.crowd):
+            life.input(TcpConnection, life, world.tcp.pair(life.machine, crowd)[0])
+        await trio.sleep(0.01)
+        await life.prepare_stop()
+        world.hosts[number].stop()
+        await trio.sleep(self._random.uniform(*RESTART_S))
+        world.start(number, nursery)
+
+    def _can_spare(self, number: int) -> bool:
+        """Whether the leader, or else every successor, keeps both quorums and serves everybody.
+
+        A replica that has the fault is never stopped: that would do the ensemble's work for it.
+        """
+        world = self.world
+        if number in self._hanging or world.machines[number].extra_us or world.leader is None:
+            return False
+        rest = set(world.living) - self._hanging - {number}
+
+        def serves_all(leader: int) -> bool:
+            connects = world.tcp.connects
+            linked = {n for n in rest if connects(world.machines[n], world.machines[leader])}
+            system = world.system
+            has_quorums = system.is_election_quorum(linked) and system.is_replication_quorum(linked)
+            return has_quorums and all(
+                any(connects(program.machine, world.machines[n]) for n in linked)
+                for program in world.programs
+            )
+
+        return all(map(serves_all, rest if number == world.leader else [world.leader]))

@@ -1,0 +1,164 @@
+"""The programs of a liveness run, which check invariants 90 to 92 of `run`.
+
+In each of the sites A and B, some programs hold a leadership and seldom or never write. Another
+program keeps writing.
+"""
+
+import math
+import random
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from coord import client
+from tests.simulation.invariants import Violation, require
+from tests.simulation.library import first_in
+from tests.simulation.liveness.clients import (
+    PROGRAM,
+    ClientMachine,
+)
+from tests.simulation.liveness.plan import (
+    LARGE_BYTES,
+    LARGE_EVERY_S,
+    SILENT_SERVER_BOUND_S,
+    Fault,
+)
+from tests.simulation.liveness.world import LivenessWorld
+from tests.simulation.tcp import Machine
+
+HOLDERS = 3
+"""In each site that has programs."""
+WRITE_EVERY_S = 0.7
+LARGE_BOUND_S = 30
+START_S = 20
+"""The ensemble serves, and all programs have their sessions and holds, within this time."""
+
+Work = Callable[[ClientMachine, client.Client, trio.TaskStatus], Awaitable[None]]
+
+
+class Programs:
+    def __init__(self, world: LivenessWorld, rng: random.Random) -> None:
+        self.world = world
+        self.plan = plan = world.plan
+        self._random = rng
+        self.only_server = rng.choice([n for n in plan.replicas if n < plan.voters])
+        """The replica in A or B that some programs know alone, with `Fault.ONE_SERVER`."""
+        self.has_fault = trio.Event()
+        self.silent_until: dict[Machine, float] = {}
+        """For each machine whose connection a cut has hit: when it must have found that out."""
+        self.lines_in_use = trio.Lock()
+        """Held by a large write until all replicas have it, and by the planned stop."""
+        self.longest_s = 0.0
+        """The longest that a small write has taken."""
+        self._is_over = trio.Event()
+        self._working = 0
+
+    async def start(self, nursery: trio.Nursery) -> None:
+        """Return when all programs have their sessions and holds."""
+        world = self.world
+        everybody = world.replicas
+        wanted = [(self._write, site, everybody) for site in "AB"]
+        wanted += [(self._hold, site, everybody) for site in "AB" * HOLDERS]
+        if self.plan.fault is Fault.LARGE_WRITES:
+            wanted.append((self._write_large, self._random.choice("AB"), everybody))
+        if self.plan.fault is Fault.ONE_SERVER:
+            site = world.machines[self.only_server].site
+            wanted += [(self._hold, site, [self.only_server])] * HOLDERS
+        with trio.move_on_after(START_S) as limit:
+            while world.leader is None:  # noqa: ASYNC110 - the world has no event for it
+                await trio.sleep(0.2)
+            async with trio.open_nursery() as starting:
+                for number, (work, site, servers) in enumerate(wanted, 1):
+                    program = ClientMachine(world, f"program {site}{number}", site, servers)
+                    world.programs.append(program)
+                    starting.start_soon(nursery.start, self._use, program, work)
+        require(not limit.cancelled_caught, f"92: programs have not started after {START_S} s")
+
+    async def finish(self) -> None:
+        """Let every program write once more, and wait for that."""
+        async with self.lines_in_use:  # a holder's write must not wait behind a large one
+            self._is_over.set()
+        while self._working:  # noqa: ASYNC110 - invariant 92 bounds the wait
+            await trio.sleep(0.1)
+
+    async def _use(self, program: ClientMachine, work: Work, task_status: trio.TaskStatus) -> None:
+        name = program.machine.name
+        self._working += 1
+        await trio.sleep(self._random.uniform(0, 1.5))  # spreads their pings
+        PROGRAM.set(name)
+        async with program.connect() as zk:
+            session = zk.session
+            self.world.sessions[session.id] = name
+            try:
+                await work(program, zk, task_status)
+                require(zk.session is session, f"91: {name} has lost its session")
+                self.world.counts["premise 91"] += 1
+            except Exception as error:  # noqa: BLE001 - the first failure ends the run
+                self.world.clock.fail(first_in(error))
+            self._working -= 1
+            await trio.sleep_forever()
+
+    async def _hold(self, program: ClientMachine, zk: client.Client, task_status) -> None:
+        name = program.machine.name
+        pause_s = self._random.choice(self.plan.holders_write_every_s)
+        # A sync waits behind the holder's own write, and so behind any large one. A ping does not.
+        prove = "ping" if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf else None
+        async with zk.lead(f"/leaders/{name}", b"", prove=prove) as term:
+            task_status.started()
+            try:
+                while not self._is_over.is_set():
+                    with trio.move_on_after(pause_s * self._random.uniform(0.5, 1.5)):
+                        await self._is_over.wait()
+                    await self._put(program, zk)
+            finally:  # LockLost comes only after the release, which needs a server
+                if term.lost:
+                    self.world.clock.fail(Violation(f"90: {name} has lost its leadership"))
+        self.world.counts["premise 90"] += 1
+
+    async def _write(self, program: ClientMachine, zk: client.Client, task_status) -> None:
+        await self._put(program, zk)
+        task_status.started()
+        while not self._is_over.is_set():
+            await trio.sleep(self._random.uniform(0, 2 * WRITE_EVERY_S))
+            await self._put(program, zk)
+
+    async def _write_large(self, program: ClientMachine, zk: client.Client, task_status) -> None:
+        await self._put(program, zk)
+        task_status.started()
+        await self.has_fault.wait()
+        while not self._is_over.is_set():
+            due = trio.current_time() + LARGE_EVERY_S
+            async with self.lines_in_use:
+                if self._is_over.is_set():
+                    return
+                await self._put(program, zk, LARGE_BYTES)
+                await self._until_level()
+            with trio.move_on_at(due):
+                await self._is_over.wait()
+
+    async def _until_level(self) -> None:
+        index = len(self.world.invariants.sequence)
+        with trio.move_on_after(LARGE_BOUND_S) as limit:
+            for host in self.world.hosts.values():
+                while host.life.replica.applied.index < index:  # noqa: ASYNC110 - no event for it
+                    await trio.sleep(0.2)
+        require(not limit.cancelled_caught, f"92: a replica lags for over {LARGE_BOUND_S} s")
+
+    async def _put(self, program: ClientMachine, zk: client.Client, size: int = 10) -> None:
+        world = self.world
+        name = program.machine.name
+        is_large = size == LARGE_BYTES
+        bound_s = LARGE_BOUND_S if is_large else self.plan.bound_s
+        began = trio.current_time()
+        with trio.move_on_after(max(bound_s, SILENT_SERVER_BOUND_S) + 1):
+            await zk.put(f"/{name}", bytes(size), idempotent=True)
+        seconds = trio.current_time() - began
+        if began < self.silent_until.get(program.machine, 0):
+            bound_s = SILENT_SERVER_BOUND_S
+        require(seconds <= bound_s, f"92: a write of {name} takes {seconds:.1f} s, not {bound_s} s")
+        if seconds > 1:
+            world.trace(name, f"has written {size} bytes in {seconds:.1f} s")
+        if not is_large:
+            self.longest_s = max(self.longest_s, seconds)
+        world.answered += 1
+        world.counts["premise 92"] += 1
