@@ -90,7 +90,6 @@ class FaultInjector:
         if how == "hangs":
             self._hanging.add(number)
             host.life.tasks.cancel()
-            host.pause(1 << 50)
         else:
             host.stop(is_silent=how == "falls silent")
 

@@ -17,7 +17,6 @@ A holder survives an outage of 4.4 s. These combinations take longer, and are le
   order. Such holders use `prove="ping"` here.
 """
 
-import math
 import random
 from enum import Enum
 
@@ -84,9 +83,6 @@ class LivenessPlan(Plan):
     has_tls: bool
     crowd: int
     """The further connections of a replica that is stopped: they decide how long it drains."""
-
-    holders_write_every_s = (8, math.inf, math.inf)
-    """Each holder draws one of these intervals."""
 
     @property
     def bound_s(self) -> float:

@@ -28,6 +28,8 @@ from tests.simulation.tcp import Machine
 
 HOLDERS = 3
 """In each site that has programs."""
+HOLDERS_WRITE_EVERY_S = (8, math.inf, math.inf)
+"""Each holder draws one of these intervals."""
 WRITE_EVERY_S = 0.7
 LARGE_BOUND_S = 30
 START_S = 20
@@ -100,7 +102,7 @@ class Programs:
 
     async def _hold(self, program: ClientMachine, zk: client.Client, task_status) -> None:
         name = program.machine.name
-        pause_s = self._random.choice(self.plan.holders_write_every_s)
+        pause_s = self._random.choice(HOLDERS_WRITE_EVERY_S)
         # A sync waits behind the holder's own write, and so behind any large one. A ping does not.
         prove = "ping" if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf else None
         async with zk.lead(f"/leaders/{name}", b"", prove=prove) as term:

@@ -146,13 +146,18 @@ class ServerLife(Life):
         super().__init__(host)
 
     async def serve(self) -> None:
-        with self.tasks:
-            async with trio.open_nursery() as nursery:
-                mesh = SimulatedMesh(self, nursery)
-                self._listen(PEER_PORT, partial(self._admit_peer, mesh))
-                self._listen(CLIENT_PORT, partial(TcpConnection, self))
-                mesh.follow_members()
-                await trio.sleep_forever()
+        """Run the mesh's tasks. When they are cancelled, the process hangs for good."""
+        try:
+            with self.tasks:
+                async with trio.open_nursery() as nursery:
+                    mesh = SimulatedMesh(self, nursery)
+                    self._listen(PEER_PORT, partial(self._admit_peer, mesh))
+                    self._listen(CLIENT_PORT, partial(TcpConnection, self))
+                    mesh.follow_members()
+                    await trio.sleep_forever()
+        finally:
+            if self.host.life is self:
+                self.host.pause(1 << 50)
 
     async def prepare_stop(self) -> None:
         """Do what the server does between a SIGTERM and its end."""
