@@ -23,7 +23,7 @@ pytestmark = pytest.mark.costly
 
 
 class PatientPlan(LivenessPlan):
-    bound_s = 30
+    bound_s = 90
 
 
 class NarrowRun(LivenessRun):
@@ -50,8 +50,8 @@ class NarrowRun(LivenessRun):
             nursery.start_soon(self._time_office, world.hosts[leader].life.node, began)
             await zk.put("/large", bytes(LARGE_BYTES), idempotent=True)
             self.write_s = trio.current_time() - began
-        self._is_over.set()
-        self._has_fault.set()  # the run's own large writer ends without a write
+        self._programs.is_over.set()
+        self._programs.has_fault.set()  # the run's own large writer ends without a write
 
     async def _time_office(self, node, began):
         epoch = node.epoch

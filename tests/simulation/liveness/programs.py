@@ -52,7 +52,7 @@ class Programs:
         """Held by a large write until all replicas have it, and by the planned stop."""
         self.longest_s = 0.0
         """The longest that a small write has taken."""
-        self._is_over = trio.Event()
+        self.is_over = trio.Event()
         self._working = 0
 
     async def start(self, nursery: trio.Nursery) -> None:
@@ -79,7 +79,7 @@ class Programs:
     async def finish(self) -> None:
         """Let every program write once more, and wait for that."""
         async with self.lines_in_use:  # a holder's write must not wait behind a large one
-            self._is_over.set()
+            self.is_over.set()
         while self._working:  # noqa: ASYNC110 - invariant 92 bounds the wait
             await trio.sleep(0.1)
 
@@ -108,9 +108,9 @@ class Programs:
         async with zk.lead(f"/leaders/{name}", b"", prove=prove) as term:
             task_status.started()
             try:
-                while not self._is_over.is_set():
+                while not self.is_over.is_set():
                     with trio.move_on_after(pause_s * self._random.uniform(0.5, 1.5)):
-                        await self._is_over.wait()
+                        await self.is_over.wait()
                     await self._put(program, zk)
             finally:  # LockLost comes only after the release, which needs a server
                 if term.lost:
@@ -120,7 +120,7 @@ class Programs:
     async def _write(self, program: ClientMachine, zk: client.Client, task_status) -> None:
         await self._put(program, zk)
         task_status.started()
-        while not self._is_over.is_set():
+        while not self.is_over.is_set():
             await trio.sleep(self._random.uniform(0, 2 * WRITE_EVERY_S))
             await self._put(program, zk)
 
@@ -128,15 +128,15 @@ class Programs:
         await self._put(program, zk)
         task_status.started()
         await self.has_fault.wait()
-        while not self._is_over.is_set():
+        while not self.is_over.is_set():
             due = trio.current_time() + LARGE_EVERY_S
             async with self.lines_in_use:
-                if self._is_over.is_set():
+                if self.is_over.is_set():
                     return
                 await self._put(program, zk, LARGE_BYTES)
                 await self._until_level()
             with trio.move_on_at(due):
-                await self._is_over.wait()
+                await self.is_over.wait()
 
     async def _until_level(self) -> None:
         index = len(self.world.invariants.sequence)
