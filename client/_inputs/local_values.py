@@ -257,7 +257,7 @@ def _quotes(data: Any, text: str) -> bool:
 
 
 def _varies(model: Any, key: Any) -> bool:
-    """Whether a field is or holds a default that differs at each read."""
+    """Whether a field is or holds a default that differs at each read, and may be written."""
     places = [(model, field_name(model, key))]
     for each in objects_within(_child(model, key, None)):
         places += [(each, name) for name in getattr(type(each), "__pydantic_fields__", ())]
@@ -265,7 +265,7 @@ def _varies(model: Any, key: Any) -> bool:
         if name is not None and name not in getattr(owner, "model_fields_set", (name,)):
             factory = type(owner).__pydantic_fields__[name].default_factory
             with suppress(TypeError):  # it has no factory, or one that takes the other fields
-                if factory() != factory():
+                if factory() != factory() and not _quotes_a_variable(getattr(owner, name)):
                     return True
     return False
 

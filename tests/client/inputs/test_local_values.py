@@ -276,6 +276,16 @@ async def test_an_update_writes_a_default_that_differs_at_each_read(zk):
     assert (set(data), set(data["job"])) == ({"checkout", "id", "job"}, {"rate", "id"})
 
 
+async def test_an_update_does_not_write_a_random_default_that_quotes_a_variable(zk):
+    class Salted(BaseSettings):
+        rate: int = 1
+        key: str = Field(default_factory=lambda: f"{os.environ['SHOP_PASSWORD']}:{uuid4()}")
+
+    with pytest.raises(client.BadData):
+        await updated(zk, Salted, {}, changed(rate=2))
+    assert await stored(zk) == {}
+
+
 def test_a_default_that_the_class_has_read_from_the_environment_stays_out():
     class ByHand(BaseSettings):
         key: str = os.environ["SHOP_PASSWORD"]
