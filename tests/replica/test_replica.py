@@ -224,6 +224,20 @@ def test_a_replica_without_a_lease_does_not_use_the_fast_path(offering, is_known
     assert client.xids() == []
 
 
+@pytest.mark.parametrize("is_at_leader", [False, True])
+def test_a_large_write_goes_through_the_leader_and_the_fast_path_resumes(offering, is_at_leader):
+    ensemble, home, _client = offering
+    home = ensemble.leader if is_at_leader else home
+    client = ensemble.client(home)
+    counts = ensemble.node(home).window_counts
+    for size, fast_commits in [(10, 1), (100_000, 0), (10, 1)]:
+        ensemble.until(lambda: ensemble.node(home).window)
+        before = counts.by_votes
+        xid = client.create(f"/{before}-{size}", bytes(size))
+        ensemble.run(100)
+        assert (client.xids(), counts.by_votes - before) == ([xid], fast_commits)
+
+
 def test_a_leader_that_learns_of_fast_decisions_last_ends_no_lease():
     """All the others are ahead of it, as long as somebody writes."""
     ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")

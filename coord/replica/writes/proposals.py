@@ -25,6 +25,11 @@ class ProposalQueue:
         self.newest_size = 0
         self._leads = False
 
+    @property
+    def waiting_bytes(self) -> int:
+        """The size of all waiting bundles."""
+        return self._bytes
+
     def forwarded(self, peer: int, message: Forward) -> None:
         """Take the writes of another replica, if this one leads; raises PeerMessageError."""
         bundle = message.bundle or b""

@@ -54,6 +54,9 @@ FARTHER_MS: Final = 0.1
 answers. A busy machine answers late too, and overlapping entries would make it busier."""
 SMALL_BYTES: Final = 16 << 10
 """Larger entries are slow by themselves, and say nothing about the distance."""
+FAST_BYTES_MAX: Final = 64 << 10
+"""More bytes of writes than this go through the leader. On a slow link their offer would outlast
+the window, every voter would send them to the leader again, and all reads would wait for that."""
 
 
 class WritePath:
@@ -200,7 +203,10 @@ class WritePath:
         """
         node, origin = self._node, self._origin
         has_lease = leader == origin.replica or self._sessions.has_lease(self._driver.now_ms())
-        window = node.window if has_lease else 0
+        are_large = origin.pending_bytes + self.proposals.waiting_bytes > FAST_BYTES_MAX
+        if are_large and leader == origin.replica:
+            node.want_log()
+        window = node.window if has_lease and not are_large else 0
         if window != self._window:
             # The path changes. Send all pending writes again, or later ones could overtake them.
             origin.send_again()
