@@ -89,19 +89,23 @@ class Reassembly:
     """Joins the pieces that arrive on one link."""
 
     def __init__(self) -> None:
+        self.size = 0
+        """The bytes that have arrived of an unfinished message."""
+        self.begun = 0
+        """How many messages have begun."""
         self._parts: list[bytes] = []
-        self._size = 0
 
     def add(self, piece: Piece) -> bytes | None:
         """Return the encoded message once its last piece is there; raises PeerMessageError."""
         if piece.is_first:  # the sender may have discarded the rest of the message before
             self._parts = []
-            self._size = 0
+            self.size = 0
+            self.begun += 1
         self._parts.append(piece.content)
-        self._size += len(piece.content)
+        self.size += len(piece.content)
         has_begun = piece.is_first or len(self._parts) > 1
         is_bulk = bool(piece.content) and self._parts[0][0] in BULK
-        if not (has_begun and is_bulk and self._size <= FRAME_BYTES_MAX):
+        if not (has_begun and is_bulk and self.size <= FRAME_BYTES_MAX):
             raise PeerMessageError(
                 "a peer sent pieces that make no valid message; check that it runs a compatible"
                 " release"
@@ -109,5 +113,5 @@ class Reassembly:
         if not piece.is_last:
             return None
         parts, self._parts = self._parts, []
-        self._size = 0
+        self.size = 0
         return b"".join(parts)

@@ -4,13 +4,14 @@ A leader stays in office while its data keep arriving (F9 and L9 in `consensus`)
 all links are slow, because the next leader would be no faster. Round trips do not show how much an
 idle link can carry, so another voter must try it.
 
-1. Writes are *held up* while the voters whose links have no backlog are no replication quorum, or
+1. A link is *full* while it has a backlog, or while a forwarded write arrives on it in pieces.
+   Writes are *held up* while the voters whose links are not full are no replication quorum, or
    while heartbeats are answered later than the election timeout.
 2. When that has lasted WAIT_TIMEOUTS election timeouts, the leader asks one voter for a *trial*.
-   With late heartbeats it asks sooner, because holders are then about to lose their locks. But a
-   backlog is mere load if the links carry 2 Mbit/s, or if no entry has waited long for its commit.
+   With late heartbeats it asks sooner, because holders are then about to lose their locks. But full
+   links are mere load if they carry 2 Mbit/s, or if no write has waited long to arrive or commit.
 3. That voter sends padding to each voter but the leader. It passes if those that receive it FASTER
-   times as fast as the leader has sent form both quorums with it. So the election needs nothing
+   times as fast as the leader's links form both quorums with it. So the election needs nothing
    from the leader's links (C7 in `consensus.candidate`).
 4. The leader hands over to a voter that has passed, if writes are still held up. No setting and no
    back-off prevents that, just as none keeps a leader that has failed.
@@ -42,6 +43,28 @@ TRIAL_BYTES_MAX: Final = 2 << 20
 _PADDING: Final = frozenset({Padding.TAG})
 
 
+class _Measurement:
+    """What one link carries from now on."""
+
+    def __init__(self, link: Link) -> None:
+        self.link = link
+        self._sent_bytes = link.carried_bytes
+        self._received_bytes = link.received_bytes
+        self._begun = link.reassembly.begun
+
+    @property
+    def carried_bytes(self) -> int:
+        """The bytes in the busier direction."""
+        link = self.link
+        sent_bytes = link.carried_bytes - self._sent_bytes
+        return max(sent_bytes, link.received_bytes - self._received_bytes)
+
+    @property
+    def is_one_message(self) -> bool:
+        """Whether the same message has been arriving all the time."""
+        return self.link.reassembly.size > 0 and self.link.reassembly.begun == self._begun
+
+
 class TrickleWatch:
     """The leader's side: notices that its links hold up the writes, and asks for trials."""
 
@@ -57,8 +80,8 @@ class TrickleWatch:
         self._held_ms = 0
         """When writes were last held up."""
         self._since_ms = 0
-        self._carried: dict[Link, int] = {}
-        """What each link had carried at `_since_ms`, when the present measurement began."""
+        self._measurements: list[_Measurement] = []
+        """One for each voter's link, all begun at `_since_ms`."""
         self._timed_index = self._timed_ms = 0
         """An uncommitted entry, and since when it has been waiting."""
         self._has_waited_long = False
@@ -69,16 +92,16 @@ class TrickleWatch:
 
     def led_by(self) -> None:
         """Forget the last leadership."""
-        self._carried = {}
+        self._measurements = []
         self._asked = None
         self._trials = self._timed_index = 0
 
     def tick(self, now_ms: int, *, has_lease: bool) -> None:
         """Measure while writes are held up, and ask for a trial when it is due. Only as leader."""
         is_late = not has_lease and now_ms - self._node.contact_ms > self._election_ms
-        if not (is_late or self._has_backlog_for_quorum()):
-            if self._carried and now_ms - self._held_ms > self._election_ms:
-                self._carried = {}
+        if not (is_late or self._are_links_full(now_ms)):
+            if self._measurements and now_ms - self._held_ms > self._election_ms:
+                self._measurements = []
             return
         if now_ms - self._held_ms > WAIT_TIMEOUTS_MAX * self._election_ms:
             self._trials = 0
@@ -86,14 +109,15 @@ class TrickleWatch:
         first = 1 if is_late else WAIT_TIMEOUTS
         timeouts = min(first << min(self._trials, 8), WAIT_TIMEOUTS_MAX)
         self._time_commits(now_ms)
-        if self._carried and now_ms - self._since_ms >= timeouts * self._election_ms:
-            if is_late or self._has_waited_long:
+        if self._measurements and now_ms - self._since_ms >= timeouts * self._election_ms:
+            arrives_slowly = any(each.is_one_message for each in self._measurements)
+            if is_late or self._has_waited_long or arrives_slowly:
                 self._ask(now_ms)
-            self._carried = {}
-        if not self._carried:
+            self._measurements = []
+        if not self._measurements:
             self._since_ms = now_ms
             self._has_waited_long = False
-            self._carried = {link: link.carried_bytes for link in self._voters()}
+            self._measurements = [_Measurement(link) for link in self._voters()]
 
     def _time_commits(self, now_ms: int) -> None:
         if self._node.commit_index >= self._timed_index:
@@ -110,16 +134,23 @@ class TrickleWatch:
             if not link.is_silent and self._node.counts(link.peer, link.disk_id)
         ]
 
-    def _has_backlog_for_quorum(self) -> bool:
-        if not any(link.backlog.size for link in self._links.ready.values()):
+    def _is_full(self, link: Link, now_ms: int) -> bool:
+        # The sender may have discarded the rest of an unfinished message.
+        is_receiving = link.reassembly.size > 0 and now_ms - link.arriving_ms < self._election_ms
+        return is_receiving or link.backlog.size > 0
+
+    def _are_links_full(self, now_ms: int) -> bool:
+        """Whether the links that are not full reach no replication quorum (rule 1)."""
+        full = [link for link in self._links.ready.values() if self._is_full(link, now_ms)]
+        if not full:
             return False
-        free = {(link.peer, link.disk_id) for link in self._voters() if not link.backlog.size}
+        free = {(link.peer, link.disk_id) for link in self._voters() if link not in full}
         return not checks.keeps_leading(self._node.membership, {self._node.disk, *free})
 
     def _ask(self, now_ms: int) -> None:
         """Ask the next voter for a trial, if the links trickle (rules 2 and 5)."""
-        measured = [link for link in self._carried if link.backlog.size] or list(self._carried)
-        carried = max(link.carried_bytes - self._carried[link] for link in measured)
+        full = [each for each in self._measurements if self._is_full(each.link, now_ms)]
+        carried = max(each.carried_bytes for each in full or self._measurements)
         passed_ms = now_ms - self._since_ms
         settings = self._replica.machine.settings
         voters = sorted(
@@ -143,7 +174,7 @@ class TrickleWatch:
     def passed(self, peer: int, reply: TrialReply) -> None:
         """Hand over to a voter that has passed its trial (rule 4)."""
         node, now_ms = self._node, self._replica.now_ms
-        if self._asked != (peer, reply.sent_ms) or not self._carried or node.is_resigning:
+        if self._asked != (peer, reply.sent_ms) or not self._measurements or node.is_resigning:
             return
         self._asked = None
         self._memory.begin_term(now_ms)
