@@ -122,6 +122,19 @@ def test_a_loaded_leader_with_slow_links_hands_over_within_80_s(delay_ms, writin
     Story(story).to_the_end()
 
 
+@pytest.mark.parametrize(("narrow", "is_replaced"), [("the leader's", True), ("all", False)])
+def test_large_forwarded_writes_move_the_leader_if_its_links_alone_trickle(narrow, is_replaced):
+    async def story(run):
+        site = run.leader_site
+        for each in "ABC" if narrow == "all" else site:
+            run.change_lines(each, mbit=0.5)
+        for each in "ABC".replace(site, ""):
+            run.write(each, 900_000, per_second=1, at_once=1)
+        assert await run.within(8, lambda: run.leader_site not in (None, site)) == is_replaced
+
+    Story(story).to_the_end()
+
+
 def test_a_narrow_line_that_is_full_but_commits_promptly_is_no_trickle():
     async def story(run):
         run.change_lines(run.leader_site, mbit=1, delay_us=5 * MS)
