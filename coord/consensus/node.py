@@ -153,6 +153,11 @@ class Node:
         return self._journal.commit_index
 
     @property
+    def awaited_index(self) -> int:
+        """The first entry that a live leader has committed and this replica lacks; 0 for none."""
+        return self._journal.commit_index + 1 if self._role.is_behind else 0
+
+    @property
     def last_index(self) -> int:
         """Where the log ends, durable or not."""
         return self._log.last.index

@@ -309,6 +309,9 @@ class Replica:
             raise RemovedError(self.id)
         self.origin.compare(*self.machine.origin(self.id))
         self.clients.tick()
+        self.clients.admission.await_entry(
+            self.node.awaited_index, self.clients.connections, now_ms
+        )
         if not self._leader:
             self._tick_without_leader(now_ms)
         if self.machine.access.is_used:

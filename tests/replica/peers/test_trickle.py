@@ -29,6 +29,8 @@ class PatientPlan(LivenessPlan):
 class NarrowRun(LivenessRun):
     """The links of the leader, or all links, become narrow. Then a client of it writes 900 kB."""
 
+    linger_s = 0
+
     def __init__(self, sites, quorums, distance, mbit, *, are_all_narrow, seed=0):
         fields = attrs.asdict(draw_liveness_plan(seed), recurse=False)
         fields |= {"sites": sites, "voters": len(sites), "quorums": quorums, "distance": distance}
@@ -50,6 +52,7 @@ class NarrowRun(LivenessRun):
             nursery.start_soon(self._time_office, world.hosts[leader].life.node, began)
             await zk.put("/large", bytes(LARGE_BYTES), idempotent=True)
             self.write_s = trio.current_time() - began
+        await trio.sleep(self.linger_s)
         self._programs.is_over.set()
         self._programs.has_fault.set()  # the run's own large writer ends without a write
 
@@ -89,3 +92,24 @@ def test_a_leader_stays_if_all_links_trickle_and_sends_the_write_once(layout, mb
     run.to_the_end()
     assert run.led_s == math.inf
     assert run.write_s < 1.2 * 8 * LARGE_BYTES / (mbit * 1e6)
+
+
+class LaggingSiteRun(NarrowRun):
+    """Only the leader's links to one other site of A and B become narrow."""
+
+    linger_s = 10
+
+    def _narrow(self, leader):
+        site = "B" if leader.site == "A" else "A"
+        replicas = self.world.machines.values()
+        for sock in self.world.tcp.sockets.values():
+            remote = sock.other.machine
+            if sock.machine is leader and remote in replicas and remote.site == site:
+                sock._sender._line = Line(sock._sender._line.delay_us, self._mbit)
+
+
+def test_holders_leave_a_site_whose_replicas_wait_for_a_committed_entry():
+    run = LaggingSiteRun(*LAYOUTS[2], 0.8, are_all_narrow=False)
+    run.to_the_end()
+    assert run.led_s == math.inf
+    assert run.write_s < 3
