@@ -21,6 +21,7 @@ import trio
 
 from coord.client._runtime.spawning import spawn
 from coord.host import tcp
+from coord.wire.address import Address
 
 EQUAL_SECONDS = 0.005
 RACE_SECONDS = 0.25
@@ -41,6 +42,13 @@ class Route(NamedTuple):
     """The host and port as the user configured them. TLS verifies this name."""
     place: HostPort | None = None
     """The IP address and the port; None if the name has not been resolved."""
+
+
+def name_of(route: Route) -> str:
+    """Return how messages name a server: as it was configured, and by its IP address."""
+    if route.place is None or route.place == route.address:
+        return str(Address(*route.address))
+    return f"{Address(*route.address)} at the address {Address(*route.place)}"
 
 
 async def timed_connect(ip: str, port: int) -> tuple[trio.abc.Stream, float]:

@@ -2,10 +2,13 @@
 
 A server closes the connection at an op code that it does not know. So a client first reads
 ABILITIES_PATH, on each connection. ZooKeeper and older replicas answer NoNode.
+
+A host may have left the ensemble and stayed in the connection string. So a visit compares the
+server's zxid with those of the client's own session, before its caller reads or writes there.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
@@ -15,17 +18,22 @@ from coord import jute
 from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._requests.session_loop import SessionLoop
 from coord.client.connection import FAILURES, SessionConnection, attach, log_in
+from coord.client.errors import ReplyLost
+from coord.client.instruments import State
 from coord.frozen import frozen
+from coord.wire.address import Address
 from coord.wire.connection import Reply
 from coord.wire.errors import NoAuth, NoNode, error_for
 from coord.wire.numbers import ABILITIES_PATH, OpCode
-from coord.wire.requests import CloseSessionRequest, GetDataReply, GetDataRequest
+from coord.wire.requests import CloseSessionRequest, GetDataReply, GetDataRequest, SyncRequest
 
 ASK_ABILITIES: Final = GetDataRequest(ABILITIES_PATH, watch=False)
 WHEREABOUTS: Final = "whereabouts"
 """The ability that a server advertises if it supports the op codes INTRODUCE and WHEREABOUTS."""
 VISIT_FAILURES: Final = (ConnectionBroken, *FAILURES)
 GOODBYE_SECONDS: Final = 1.0
+LOCAL_IDS: Final = range(1 << 61, 1 << 62)
+"""The ids of sessions that began as local sessions. A client cannot tell if one became global."""
 
 
 def abilities_in(reply: Reply) -> frozenset[str]:
@@ -78,12 +86,46 @@ class ServerVisit:
             return await self._connection.ask_first(opcode, request)
 
 
-def visit(loop: SessionLoop, address: tuple[str, int]) -> AbstractAsyncContextManager[ServerVisit]:
-    """Log in at a server as the client does; raises one of VISIT_FAILURES.
+@asynccontextmanager
+async def visit(loop: SessionLoop, address: tuple[str, int]) -> AsyncIterator[ServerVisit]:
+    """Log in at a server of the client's ensemble as the client does; raises one of VISIT_FAILURES.
 
     Moving the client's own session there would cut off its requests in flight.
     """
-    return visit_by(loop, partial(loop.servers.open_stream, *address))
+    seen = loop.zxid
+    async with visit_by(loop, partial(loop.servers.open_stream, *address)) as server:
+        with suppress(NoNode):  # a server without abilities is asked nothing anyway
+            if not await _shares_log(loop, server, seen):
+                complaint = (
+                    f"{Address(*address)} belongs to another ensemble than this client's session,"
+                    " so the client does not use it: remove it from the connection string"
+                )
+                loop.servers.warn_once(complaint)
+                raise ConnectionBroken(complaint)
+        yield server
+
+
+async def _shares_log(loop: SessionLoop, server: ServerVisit, seen: int) -> bool:
+    """Whether a sync at the server falls between two syncs of the client's own session.
+
+    `seen` is a zxid from before the visit. Opening a session is a write, unless it is a local one.
+    """
+    before = await _own_zxid(loop)
+    await server.ask(OpCode.SYNC, SyncRequest("/"))
+    theirs = await server.zxid()
+    has_written = theirs > seen or server.session_id in LOCAL_IDS
+    return has_written and before <= theirs <= await _own_zxid(loop)
+
+
+async def _own_zxid(loop: SessionLoop) -> int:
+    """Return the zxid after a sync of the client's session, on whichever connection."""
+    with trio.fail_after(loop.config.session_timeout):
+        while True:
+            with suppress(ReplyLost):
+                await loop.call(OpCode.SYNC, SyncRequest("/"))
+                if loop.state is State.READ_ONLY:
+                    raise ConnectionBroken("the client's own server has no quorum")
+                return loop.zxid
 
 
 @asynccontextmanager

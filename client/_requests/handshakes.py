@@ -17,7 +17,7 @@ from typing import Final
 
 import trio
 
-from coord.client._network.distances import HostPort, Route
+from coord.client._network.distances import HostPort, Route, name_of
 from coord.client._network.pipeline import ConnectionBroken
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, takes_writes
@@ -26,7 +26,6 @@ from coord.client.config import ClientConfig
 from coord.client.connection import FAILURES, SessionConnection, attach
 from coord.client.session import Clock, Session
 from coord.frozen import define
-from coord.wire.address import Address
 
 EXPIRED: Final = "the server has expired the session"
 
@@ -133,10 +132,10 @@ class Handshakes:
         granting = [route for route, is_granted in answers.items() if is_granted]
         if granting:
             complaint = (
-                f"it does not know this client's session, which {Address(*granting[0].address)}"
-                " has, so it belongs to another ensemble: remove it from the connection string"
+                f"it does not know this client's session, which {name_of(granting[0])} has, so"
+                " it belongs to another ensemble: remove it from the connection string"
             )
-            servers.warn_once(f"{Address(*doubted.address)}: {complaint}")
+            servers.warn_once(f"{name_of(doubted)}: {complaint}")
             raise ConnectionBroken(complaint)
         if last in answers:  # the old ensemble still serves, so the next session belongs there
             servers.try_first(last)

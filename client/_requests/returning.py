@@ -24,10 +24,10 @@ from functools import partial
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._network.distances import Route
+from coord.client._network.distances import Route, name_of
 from coord.client._network.near_servers import NearServers
 from coord.client._network.pipeline import ConnectionBroken, Pending
-from coord.client._requests.abilities import ASK_ABILITIES, VISIT_FAILURES, visit_by
+from coord.client._requests.abilities import ASK_ABILITIES, LOCAL_IDS, VISIT_FAILURES, visit_by
 from coord.client._requests.session_loop import SessionLoop, new_sync
 from coord.client._requests.setbacks import Setbacks
 from coord.client.connection import SessionConnection
@@ -53,9 +53,6 @@ PAUSES_MAX = 3
 """How often one move may pause requests. It starts over if a reply in flight grants a lock."""
 POLL_SECONDS = 0.005
 """How often a move checks whether the client is idle. Polling adds no cost to requests."""
-
-LOCAL_IDS = range(1 << 61, 1 << 62)
-"""The ids of sessions that began as local sessions. A client cannot tell if one became global."""
 
 _log = LibraryLog("keeper")
 
@@ -130,8 +127,8 @@ class Returning:
             return None
         if not before < opened <= between < closed <= await _synced_zxid(connection):
             self._servers.warn_once(
-                f"{Address(*route.address)} belongs to another ensemble than this client's session,"
-                " so the client does not move there: remove it from the connection string"
+                f"{name_of(route)} belongs to another ensemble than this client's session, so the"
+                " client does not move there: remove it from the connection string"
             )
             self._setbacks.found_foreign(route)
             return None

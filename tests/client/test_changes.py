@@ -1,5 +1,6 @@
 """`zk.changes` yields every change with its data, or says why it cannot."""
 
+from contextlib import asynccontextmanager
 from functools import partial
 
 import pytest
@@ -179,6 +180,45 @@ async def test_any_replica_that_has_the_start_zxid_can_serve_a_reader(servers, z
         assert [data for [(_kind, _path, data)] in found] == [b"1", b"2", b"3"]
         assert reader.session is session
         assert machine_of(servers, keeper).session_count == 2
+
+
+@asynccontextmanager
+async def listing_a_drill(servers, drill):
+    """Yield a client whose connection string also names a server of another ensemble."""
+
+    async def open_stream(host, port):
+        if port not in answering:
+            raise ConnectionRefusedError
+        return await answering[port].open_stream(host, 1)
+
+    answering = {1: servers}
+    async with servers.connect(1, 2, open_stream=open_stream) as zk:
+        await zk.sync()
+        answering.clear()
+        answering[2] = drill
+        yield zk
+
+
+@pytest.mark.parametrize("writes", range(1, 6))
+async def test_a_reader_takes_no_changes_from_another_ensemble(servers, caplog, writes):
+    async with testing.ensemble(1) as drill, drill.connect() as stranger:
+        for _ in range(writes):
+            await stranger.put("/a", b"drill")
+        async with listing_a_drill(servers, drill) as zk:
+            for _ in range(3):
+                await zk.put("/a", b"production")
+            forget(servers, 1)
+            with pytest.raises(client.StartTooOld):
+                await anext(zk.changes("/a", since=0))
+    assert "replica:2 belongs to another ensemble" in caplog.text
+
+
+async def test_another_ensemble_is_not_asked_to_forget(servers):
+    async with testing.ensemble(1) as drill, listing_a_drill(servers, drill) as zk:
+        await zk.put("/db", b"secret")
+        with pytest.raises(client.Away):
+            await set_forget_mark(zk, "/db", is_recursive=False)
+        assert not drill.requests[OpCode.FORGET]
 
 
 async def test_a_replica_that_lags_behind_the_start_catches_up(servers):
