@@ -181,10 +181,10 @@ class NearServers(ServerList):
         return await self._open_with(lambda *_: self._distances.connect(route), *route.address)
 
     def try_first(self, route: Route) -> None:
-        """Make a server the first that `reach` dials, and try its name's other addresses later."""
+        """Make a server the first that `reach` dials, also ahead of its name's other addresses."""
         super().try_first(route)
-        others = [each for each in self._ranked() if each.address == route.address]
-        failed = dict.fromkeys([*self._failed_routes, *others])
+        # The other routes count as failed, so that none of them takes part in a race.
+        failed = dict.fromkeys([*self._ranked(), *self._failed_routes])
         self._failed_routes = [each for each in failed if each != route]
 
     def moved_to(self, route: Route) -> None:

@@ -700,6 +700,8 @@ class SessionLoop(Sender[SessionConnection]):
 
     async def _attach(self, nursery: trio.Nursery, last_server: Route | None) -> SessionConnection:
         dials = Dials(nursery)
+        if last_server is not None and self.session is not None and self.session.ended is not None:
+            self.servers.try_first(last_server)  # any other may be of another ensemble
         while True:
             await self.servers.look_up(nursery)
             connection = await self._try_next_server(nursery, dials, last_server)

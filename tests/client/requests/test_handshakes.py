@@ -11,6 +11,7 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.client import testing
 from coord.client._network.distances import Distances
 from coord.client._network.near_servers import NearServers
 from coord.wire.numbers import OpCode
@@ -18,6 +19,7 @@ from tests.client.fake import Fake, fake_ensemble
 
 PATIENCE = 1.0
 """The time limit of an attempt, with five servers and the default session timeout."""
+LISTS = ("a plain list", "near servers", "one name")
 
 
 @attrs.define
@@ -45,8 +47,9 @@ def hung(ensemble):
 class World(dict):
     """Servers by their ports."""
 
-    def __init__(self, nursery, production, drill):
+    def __init__(self, nursery, kind, production, drill):
         self._nursery = nursery
+        self.kind = kind
         self.production = production
         self.drill = drill
 
@@ -93,13 +96,7 @@ async def join(one, other):
 
 
 @pytest.fixture
-async def world(autojump_clock, nursery):
-    async with fake_ensemble() as production, fake_ensemble() as drill:
-        yield World(nursery, production, drill)
-
-
-@pytest.fixture(params=["a plain list", "near servers", "one name"])
-def any_list(request, monkeypatch, world):
+async def world(request, monkeypatch, autojump_clock, nursery):
     async def resolve(host, port):
         return [(host, each) for each in world if port in (each, 0)]
 
@@ -107,11 +104,17 @@ def any_list(request, monkeypatch, world):
         return await world.open(host, port), world[port].trip
 
     def servers_for(config, open_stream):
-        addresses = (("all", 0),) if request.param == "one name" else config.hosts.addresses
+        addresses = (("all", 0),) if kind == "one name" else config.hosts.addresses
         return NearServers(addresses, open_stream, Distances(resolve, connect))
 
-    if request.param != "a plain list":
+    if (kind := getattr(request, "param", LISTS[0])) != LISTS[0]:
         monkeypatch.setattr("coord.client.client.servers_for", servers_for)
+    async with fake_ensemble() as production, fake_ensemble() as drill:
+        world = World(nursery, kind, production, drill)
+        yield world
+
+
+any_list = pytest.mark.parametrize("world", LISTS, indirect=True)
 
 
 @asynccontextmanager
@@ -136,17 +139,18 @@ async def seconds_to_reconnect(world, zk, *servers):
 # Far servers.
 
 
-@pytest.mark.usefixtures("any_list")
+@any_list
 @pytest.mark.parametrize("trip", [0.08, 0.17, 0.24])
 async def test_a_client_reaches_a_far_server_while_near_ones_refuse_it(world, trip):
     """The far server is as far from its leader, and the leader's site is cut off."""
+    racing = 1.1 if world.kind != "one name" else 2.1  # a name's addresses get 0.5 s each
     for seed in range(12):
         random.seed(seed)
         async with connected_to_first(world) as zk:
             session = zk.session
             far = Server(world.production, trip, commit=3 * trip)
             others = (Server(None), Server(None), cut_off(), cut_off())
-            assert await seconds_to_reconnect(world, zk, *others, far) < 1.1 + 6 * trip
+            assert await seconds_to_reconnect(world, zk, *others, far) < racing + 6 * trip
             assert zk.session is session
 
 
@@ -176,7 +180,7 @@ async def test_a_refusal_does_not_advise_a_restart(world, caplog):
 # Slow handshakes.
 
 
-@pytest.mark.usefixtures("any_list")
+@any_list
 @pytest.mark.parametrize("seconds", [1.2, 2.5, 4.5])
 async def test_a_client_waits_for_a_handshake_at_a_server_that_takes_writes(world, seconds):
     async with connected_to_first(world) as zk:
@@ -208,18 +212,21 @@ async def test_a_single_address_may_be_a_proxy_and_gets_no_more_time(world):
 # Expiry.
 
 
-@pytest.mark.usefixtures("any_list")
+@any_list
 @pytest.mark.parametrize("trip", [0.01, 0.2])
 async def test_a_granted_resume_overrules_another_ensembles_expired(world, caplog, trip):
-    async with connected_to_first(world) as zk, zk.lock("/lock") as held:
-        session = zk.session
+    misled = 0
+    for seed in range(8):
+        random.seed(seed)
         drill, working = Server(world.drill, trip=0.001), Server(world.production, trip, 2 * trip)
-        zk._calls.loop.servers._order.sort()
-        await seconds_to_reconnect(world, zk, cut_off(), drill, cut_off(), working, working)
-        assert world.drill.requests[OpCode.CREATE_SESSION] > 0
-        assert (zk.session, session.ended, held.lost) == (session, None, None)
-        assert not world.drill.sessions
-    assert caplog.text.count("belongs to another ensemble") == 1
+        async with connected_to_first(world) as zk, zk.lock("/lock") as held:
+            session = zk.session
+            await seconds_to_reconnect(world, zk, cut_off(), drill, cut_off(), working, working)
+            assert (zk.session, session.ended, held.lost) == (session, None, None)
+            assert not world.drill.sessions
+        misled += drill.handshakes > 0
+    name = "all:0 at the address all:2" if world.kind == "one name" else "server:2"
+    assert caplog.text.count(f"{name}: it does not know this client's session") == misled > 0
 
 
 async def test_a_hung_server_does_not_keep_the_client_from_asking_the_others(world):
@@ -242,7 +249,7 @@ async def test_an_exported_session_is_not_given_up_at_the_first_expired(world):
         assert not world.drill.sessions
 
 
-@pytest.mark.usefixtures("any_list")
+@any_list
 @pytest.mark.parametrize("old", ["cut off", "refusing", "restored too"])
 async def test_a_client_follows_a_restore_or_a_rescue_within_one_attempt(world, old):
     """Both found a new ensemble on one host, which knows no session."""
@@ -252,7 +259,8 @@ async def test_a_client_follows_a_restore_or_a_rescue_within_one_attempt(world, 
         zk._calls.loop.servers._order.sort()
         took = await seconds_to_reconnect(world, zk, other, Server(world.drill), *[other] * 3)
         patience = zk._calls.loop.servers.patience(10)
-        assert took < (patience + 1.1 if old == "cut off" else 0.1)
+        pauses = 0.8 if world.kind == "one name" else 0  # each address of a name is a pass
+        assert took < (patience + 1.1 if old == "cut off" else 0.1 + pauses)
         assert session.ended == "the server has expired the session"
         assert zk.session.id in world.drill.sessions
 
@@ -265,6 +273,41 @@ async def test_the_last_server_is_believed_at_once(world):
         assert [each.handshakes for each in world.values()] == [2, 1, 1, 1, 1]
 
 
+@any_list
+async def test_after_a_real_expiry_a_client_stays_away_from_its_former_first_choice(world):
+    world.place(*(Server(world.production) for _ in range(3)))
+    async with world.connect() as zk:
+        await trio.sleep(2)
+        servers = zk._calls.loop.servers
+        _host, first_choice = servers.current.place or servers.reached
+        world[first_choice] = Server(None)
+        world.production.cut()
+        await trio.sleep(2)
+        world[first_choice] = Server(world.drill)
+        world.production.expire(zk.session.id)
+        await zk.sync()
+        assert not world.drill.sessions
+
+
+async def test_after_an_expiry_in_a_reply_the_new_session_is_opened_at_that_server(autojump_clock):
+    async def open_stream(host, port):
+        return await (drill if port == 2 and has_drill else production).open_stream(host, 1)
+
+    has_drill = False
+    async with (
+        testing.ensemble(1) as production,
+        testing.ensemble(1, seed=1) as drill,
+        production.connect(1, 2, open_stream=open_stream) as zk,
+    ):
+        while zk._calls.loop.servers.reached != ("replica", 1):
+            production.disconnect()
+            await trio.sleep(2)
+        has_drill = True
+        production.refuse_next(client.SessionExpired.code)
+        await zk.create("/order")
+        assert not drill.requests
+
+
 async def test_after_a_real_expiry_the_new_session_is_opened_at_the_last_server(world):
     async with connected_to_first(world, 2) as zk:
         world[2] = Server(world.drill)
@@ -272,6 +315,36 @@ async def test_after_a_real_expiry_the_new_session_is_opened_at_the_last_server(
         await zk.sync()
         assert world.drill.requests[OpCode.CREATE_SESSION] == 1
         assert not world.drill.sessions
+
+
+async def test_a_local_session_ends_when_another_replica_says_so(autojump_clock, caplog):
+    """That replica has banned the session's writes, although the last one still knows it."""
+    async with testing.ensemble() as kit:
+        for replica in kit.replicas:
+            kit._running(replica).clients.admission.local.mode = "upgrade"
+        async with kit.connect() as zk:
+            session = zk.session
+            await trio.sleep(2)
+            kit.disconnect(zk)
+            await trio.sleep(2)
+            assert session.ended == "the server has expired the session"
+            await zk.create("/order")
+    assert "another ensemble" not in caplog.text
+
+
+async def test_the_last_server_vouches_for_a_local_session_that_has_become_global(autojump_clock):
+    async def open_stream(host, port):
+        return await (drill if port == drill_port else production).open_stream(host, 1)
+
+    drill_port = None
+    async with testing.ensemble(1) as production, testing.ensemble(1, seed=1) as drill:
+        production._running(1).clients.admission.local.mode = "upgrade"
+        async with production.connect(1, 2, open_stream=open_stream) as zk, zk.lock("/x"):
+            drill_port = 3 - zk._calls.loop.servers.reached[1]
+            await trio.sleep(2)
+            production.disconnect()
+            await trio.sleep(20)
+            assert drill.requests[OpCode.CREATE_SESSION] == 1
 
 
 async def test_a_hold_ends_at_its_deadline_while_the_client_asks_the_others(world):
