@@ -69,7 +69,7 @@ def test_the_manual_states_these_bounds():
     assert f"{SURVIVED:.0%} of the session timeout" in text
     for timeout in (4, 10, 30):
         bounds = (SURVIVED * timeout, SURVIVED * timeout - RETRY_SECONDS, TRUSTED * timeout)
-        assert " | ".join(f"{seconds:.1f} s" for seconds in bounds) in text
+        assert " | ".join(f"{seconds:.3g} s" for seconds in bounds) in text
 
 
 @timeouts
