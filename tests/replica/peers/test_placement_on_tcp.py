@@ -91,7 +91,7 @@ class Story(LivenessRun):
         number, site = self.world.leader, self.leader_site
         self.world.hosts[number].stop()
         assert await self.within(30, lambda: self.leader_site not in (None, site))
-        self._start(number, self._nursery)
+        self.world.start(number, self._nursery)
 
 
 @pytest.fixture(params=["counted by the kernel", "inferred from probes"])
@@ -118,6 +118,29 @@ def test_a_loaded_leader_with_slow_links_hands_over_within_80_s(delay_ms, writin
         assert await run.within(55, lambda: run.leader_site not in (None, site))
         assert run.moves == 1
         assert run.longest_write_s < 35 * delay_ms / 1000
+
+    Story(story).to_the_end()
+
+
+@pytest.mark.parametrize(("narrow", "is_replaced"), [("the leader's", True), ("all", False)])
+def test_large_forwarded_writes_move_the_leader_if_its_links_alone_trickle(narrow, is_replaced):
+    async def story(run):
+        site = run.leader_site
+        for each in "ABC" if narrow == "all" else site:
+            run.change_lines(each, mbit=0.5)
+        for each in "ABC".replace(site, ""):
+            run.write(each, 900_000, per_second=1, at_once=1)
+        assert await run.within(8, lambda: run.leader_site not in (None, site)) == is_replaced
+
+    Story(story).to_the_end()
+
+
+def test_a_narrow_line_that_is_full_but_commits_promptly_is_no_trickle():
+    async def story(run):
+        run.change_lines(run.leader_site, mbit=1, delay_us=5 * MS)
+        run.write(run.leader_site, 12 << 10, at_once=4, per_second=13)
+        await trio.sleep(25)
+        assert run.moves == 0
 
     Story(story).to_the_end()
 

@@ -7,6 +7,14 @@ The class of faults, which `docs/design/contributing.md` also states:
 - One `Fault` begins at a random time, and never ends.
 - Before or after it, one replica is stopped as planned and started again, if the others can serve
   every program meanwhile.
+
+A holder survives an outage of 4.4 s. These combinations take longer, and are left out:
+
+- A cut between continents, with packet loss. To notice the cut and resume the session in the third
+  site takes up to 4.1 s, and TCP repeats a lost SYN only after 1 s.
+- A restart during a large write. To resume a session is a write, which waits up to 10 s behind it.
+- A holder that proves its session by `sync`, and writes during a large write: replies come in
+  order. Such holders use `prove="ping"` here.
 """
 
 import random
@@ -31,6 +39,8 @@ STALL_S = 7
 STALL_EVERY_S = 20
 SLOW_LINKS_MS = 100
 """The further delay of every packet to or from a machine whose links are slow."""
+SILENT_SERVER_BOUND_S = 10
+"""The longest write at a server that falls silent. The client leaves it after 6.7 s."""
 ANY_TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
 _DEFAULTS = attrs.fields(Config)
 
@@ -80,7 +90,7 @@ class LivenessPlan(Plan):
         if self.fault is Fault.LARGE_WRITES:
             return 15
         if self.fault in (Fault.DEATH, Fault.STALLS):
-            return 9  # a client gives a silent server two thirds of the session timeout
+            return SILENT_SERVER_BOUND_S
         return 7 if self.distance == "continents" else 5
 
 
@@ -89,7 +99,7 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
     fault = FAULTS[seed % len(FAULTS)]
     sites = rng.choice(("AABBC", "AABBC", "ABC"))
     is_large = fault is Fault.LARGE_WRITES
-    return LivenessPlan(
+    plan = LivenessPlan(
         seed=seed,
         voters=len(sites),
         observers=0,
@@ -107,6 +117,7 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         log_kept=1000,
         faults=Faults(disk_us=rng.choice((500, 2000))),
         sleeps=True,
+        flushes_inline=True,
         sites=sites,
         leader_sites=rng.choice(("", "AB", "BA")),
         fault=fault,
@@ -116,3 +127,5 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         has_tls=rng.random() < 0.75,
         crowd=rng.choice((0, 150, 900, 900)),
     )
+    is_tight = fault is Fault.SITES_CUT and plan.distance == "continents"
+    return attrs.evolve(plan, loss=0.0) if is_tight else plan
