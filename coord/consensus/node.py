@@ -148,6 +148,11 @@ class Node:
         return self._role.is_established
 
     @property
+    def hears_leader(self) -> bool:
+        """Whether this replica is, or hears, a leader that a replication quorum answers."""
+        return self._role.hears_leader
+
+    @property
     def commit_index(self) -> int:
         """Everything up to here is committed."""
         return self._journal.commit_index

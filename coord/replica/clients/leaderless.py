@@ -9,7 +9,8 @@ Such a client would otherwise wait for its own timeout, while other replicas may
 2. It does so sooner if its lease has ended, and its peers have said for half an election timeout
    that they hear the leader of one epoch. A single answer proves nothing: in an ordinary election,
    peers may lose the old leader later than this replica, and hear the new one earlier.
-3. It closes nothing while messages of a leader arrive, even if that leader is not established yet.
+3. It closes nothing while it hears a leader that has a quorum, even if that leader is not
+   established yet. A leader without a quorum counts as none, also to itself.
 4. Idle connections stay until they are overdue, or read-only service (`admission`) ends them.
 5. Closing ends no session. The replica closes the whole socket, so it never sees the client's own
    close, which `release_on_crash` would take for a crash.
@@ -21,6 +22,7 @@ leader that can commit. No real pre-vote has a negative nonce, so consensus igno
 from collections.abc import Callable
 from typing import Final
 
+from coord.consensus.epochs import owner_of
 from coord.consensus.messages import PreVote, PreVoteReply
 from coord.consensus.node import Node
 from coord.replica.clients.admission import READ_ONLY_AFTER_MS
@@ -59,6 +61,8 @@ class Leaderless:
             return
         if message.granted or message.promised < self._peers_epoch or not self._would_ask(now_ms):
             return
+        if owner_of(message.promised) == self._settings.id:
+            return  # the peer still counts on this replica, which has only just lost its quorum
         if message.promised > self._peers_epoch:
             self._peers_epoch = message.promised
             self._peers_since_ms = now_ms
@@ -67,7 +71,7 @@ class Leaderless:
 
     def tick(self, now_ms: int) -> None:
         """Ask the peers, or close the connections that wait in vain."""
-        if self._node.leader is not None:  # rule 3
+        if self._node.hears_leader:  # rule 3
             self._peers_epoch = 0
         elif now_ms >= self._deadline_ms:
             self._dismiss()

@@ -41,6 +41,29 @@ def test_a_client_that_waits_for_the_leader_is_closed_and_an_idle_one_stays(
     assert time_until_cut(ensemble, idle) < 100
 
 
+@pytest.mark.parametrize(("voters", "followers"), [(3, 0), (5, 1)])
+def test_a_leader_without_a_quorum_counts_as_none_for_itself_and_its_followers(voters, followers):
+    ensemble = ServedEnsemble.led(voters)
+    minority = [ensemble.leader, *ensemble.followers[:followers]]
+    majority = ensemble.followers[followers:]
+    clients = [ensemble.client(number) for number in minority]
+    ensemble.network.partition(
+        {pair for a in minority for b in majority for pair in [(a, b), (b, a)]}
+    )
+    for client in clients:
+        client.create("/a")
+    lost_ms, cut_ms = {}, {}
+    for _ in range(100):
+        ensemble.run(50)
+        for number, client in zip(minority, clients, strict=True):
+            if not ensemble.node(number).established:
+                lost_ms.setdefault(number, ensemble.now_ms)
+            if client.is_cut:
+                cut_ms.setdefault(number, ensemble.now_ms)
+    for number in minority:
+        assert cut_ms[number] - lost_ms[number] == pytest.approx(2000, abs=150)
+
+
 @pytest.mark.parametrize("observers", [0, 1])
 def test_a_new_client_is_turned_away_at_once_while_a_peer_serves(observers):
     ensemble = ServedEnsemble.led(3, observers=observers)
