@@ -146,7 +146,7 @@ class Replica:
         warn = self._driver.warn
         self.placement = LeaderPlacement(self, self.round_trips.between, warn)
         self._trickle = TrickleWatch(self, self.placement.memory, warn)
-        self._trial = Trial(self)
+        self._trial = Trial(self, warn)
         self._promised_epoch = self.node.epoch
         note_move = self.placement.note_manual_move
         self.changes = Changes(self.node, self.links, self.settings, warn, note_move)

@@ -31,6 +31,7 @@ MAY_DIFFER = {
     "Link.received_bytes": "a counter",
     "Link.sent_bytes": "a counter",
     "Link.arriving_ms": "a time",
+    "Link.last_arriving_bytes": "it counts only shortly after `arriving_ms`",
     "WritePath.<number>": "a time",
     "LeaderPlacement.due_ms": "a time",
     "LeaderPlacement.<number>*3": "two times and an index",

@@ -72,6 +72,10 @@ class PlacedReplica(Protocol):
     now_ms: int
 
     @property
+    def serves(self) -> bool:
+        """Whether the leader has recently renewed the replica's lease."""
+
+    @property
     def is_fit_to_lead(self) -> bool:
         """Whether the replica could serve as leader at once."""
 

@@ -136,8 +136,8 @@ class Link:
         """Sent since the last message arrived."""
         self.arriving_bytes = 0
         """The length of the frame of which the driver has received a part since the last tick."""
-        self.arriving_ms = 0
-        """The last tick at which a long message was arriving."""
+        self.arriving_ms = self.last_arriving_bytes = 0
+        """The last tick at which a long message was arriving, and `arriving_bytes` at that tick."""
         self.ponged_ms = 0
         self.quiet_since_ms = 0
         """Since when a message is expected; after a ping, since the ping."""

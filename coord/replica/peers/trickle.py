@@ -5,17 +5,21 @@ all links are slow, because the next leader would be no faster. Round trips do n
 idle link can carry, so another voter must try it.
 
 1. A link is *full* while it has a backlog, or while a forwarded write arrives on it in pieces.
-   Writes are *held up* while the voters whose links are not full are no replication quorum, or
-   while heartbeats are answered later than the election timeout.
+   Writes are *held up* while the voters whose links are not full are no replication quorum.
 2. When that has lasted WAIT_TIMEOUTS election timeouts, the leader asks one voter for a *trial*.
-   With late heartbeats it asks sooner, because holders are then about to lose their locks. But full
-   links are mere load if they carry 2 Mbit/s, or if no write has waited long to arrive or commit.
+   But full links are mere load if they carry 2 Mbit/s, or if no write has waited long to arrive or
+   commit.
 3. That voter sends padding to each voter but the leader. It passes if those that receive it FASTER
    times as fast as the leader's links form both quorums with it. So the election needs nothing
    from the leader's links (C7 in `consensus.candidate`).
 4. The leader hands over to a voter that has passed, if writes are still held up. No setting and no
    back-off prevents that, just as none keeps a leader that has failed.
 5. Each trial doubles the time before the next, which goes to the next voter.
+6. If heartbeats are so late that the leases have ended, the followers act instead. The data may
+   wait in a router or a proxy: the leader then cannot tell how fast they move, and its request
+   would wait behind them. A follower begins its own trial after one election timeout, because
+   holders are about to lose their locks. Only voters without a lease confirm that padding. A
+   follower that passes stands for election, as if the leader had asked it to.
 """
 
 from collections.abc import Callable
@@ -23,6 +27,7 @@ from hashlib import shake_128
 from typing import Any, Final
 
 from coord.consensus import checks
+from coord.consensus.messages import TimeoutNow
 from coord.replica.messages import Padding, PaddingReply, TrialReply, TrialRequest, encode
 from coord.replica.peers.leader_choice import site_rank
 from coord.replica.peers.leader_placement import PlacedReplica
@@ -50,19 +55,36 @@ class _Measurement:
         self.link = link
         self._sent_bytes = link.carried_bytes
         self._received_bytes = link.received_bytes
+        self._arriving_ms = link.arriving_ms
         self._begun = link.reassembly.begun
 
     @property
     def carried_bytes(self) -> int:
-        """The bytes in the busier direction."""
+        """The bytes in the busier direction. A frame that is still arriving counts in full."""
         link = self.link
-        sent_bytes = link.carried_bytes - self._sent_bytes
-        return max(sent_bytes, link.received_bytes - self._received_bytes)
+        received_bytes = link.received_bytes - self._received_bytes
+        if link.arriving_ms > self._arriving_ms:
+            received_bytes += link.last_arriving_bytes
+        return max(link.carried_bytes - self._sent_bytes, received_bytes)
 
     @property
     def is_one_message(self) -> bool:
         """Whether the same message has been arriving all the time."""
         return self.link.reassembly.size > 0 and self.link.reassembly.begun == self._begun
+
+
+def _wait_ms(first: int, trials: int, election_ms: int) -> int:
+    """Return how long to measure before the next trial (rule 5)."""
+    return min(first << min(trials, 8), WAIT_TIMEOUTS_MAX) * election_ms
+
+
+def _trial_for(sent_ms: int, bytes_per_ms: int, measured_ms: int, election_ms: int) -> TrialRequest:
+    """Return a trial that links pass if they are FASTER times as fast as the measured one."""
+    needed = FASTER * bytes_per_ms
+    # A long trial is fairer to a far voter, whose TCP needs many round trips to speed up.
+    limit_ms = max(measured_ms // FASTER, election_ms)
+    limit_ms = min(limit_ms, TRIAL_BYTES_MAX // needed)
+    return TrialRequest(sent_ms, max(needed * limit_ms, TRIAL_BYTES_MIN), limit_ms)
 
 
 class TrickleWatch:
@@ -98,20 +120,18 @@ class TrickleWatch:
 
     def tick(self, now_ms: int, *, has_lease: bool) -> None:
         """Measure while writes are held up, and ask for a trial when it is due. Only as leader."""
-        is_late = not has_lease and now_ms - self._node.contact_ms > self._election_ms
-        if not (is_late or self._are_links_full(now_ms)):
+        if not self._are_links_full(now_ms):
             if self._measurements and now_ms - self._held_ms > self._election_ms:
                 self._measurements = []
             return
         if now_ms - self._held_ms > WAIT_TIMEOUTS_MAX * self._election_ms:
             self._trials = 0
         self._held_ms = now_ms
-        first = 1 if is_late else WAIT_TIMEOUTS
-        timeouts = min(first << min(self._trials, 8), WAIT_TIMEOUTS_MAX)
+        wait_ms = _wait_ms(WAIT_TIMEOUTS, self._trials, self._election_ms)
         self._time_commits(now_ms)
-        if self._measurements and now_ms - self._since_ms >= timeouts * self._election_ms:
+        if self._measurements and now_ms - self._since_ms >= wait_ms:
             arrives_slowly = any(each.is_one_message for each in self._measurements)
-            if is_late or self._has_waited_long or arrives_slowly:
+            if has_lease and (self._has_waited_long or arrives_slowly):  # else rule 6
                 self._ask(now_ms)
             self._measurements = []
         if not self._measurements:
@@ -164,12 +184,8 @@ class TrickleWatch:
         self._trials += 1
         self._asked = voter, now_ms
         self._bytes_per_ms = carried // passed_ms + 1
-        # A long trial is fairer to a far voter, whose TCP needs many round trips to speed up.
-        limit_ms = max(passed_ms // FASTER, self._election_ms)
-        needed = FASTER * self._bytes_per_ms
-        limit_ms = min(limit_ms, TRIAL_BYTES_MAX // needed)
-        size = max(needed * limit_ms, TRIAL_BYTES_MIN)
-        self._links.send(voter, encode(TrialRequest(now_ms, size, limit_ms)))
+        request = _trial_for(now_ms, self._bytes_per_ms, passed_ms, self._election_ms)
+        self._links.send(voter, encode(request))
 
     def passed(self, peer: int, reply: TrialReply) -> None:
         """Hand over to a voter that has passed its trial (rule 4)."""
@@ -188,12 +204,20 @@ class TrickleWatch:
 
 
 class Trial:
-    """The other voters' side: one sends padding, and the rest confirm it (rule 3)."""
+    """The other voters' side: one sends padding, and the rest confirm it (rules 3 and 6).
 
-    def __init__(self, replica: PlacedReplica) -> None:
+    A follower's own trial has a negative `sent_ms`.
+    """
+
+    def __init__(self, replica: PlacedReplica, tell: Callable[[str], None]) -> None:
         self._replica = replica
         self._node = replica.node
         self._links = replica.links
+        self._tell = tell
+        self._election_ms = replica.settings.node.election_ms
+        self._measurement: _Measurement | None = None
+        """Of the leader's link, since `_since_ms`, while this replica has no lease."""
+        self._since_ms = self._trials = 0
         self._request: TrialRequest | None = None
         self._ends_ms = 0
         self._reached: set[tuple[int, int]] = set()
@@ -204,9 +228,38 @@ class Trial:
         }
 
     def tick(self, now_ms: int) -> None:
-        """End a trial whose time is over."""
+        """End a trial whose time is over, and begin one if rule 6 asks for it."""
         if self._request is not None and now_ms > self._ends_ms:
             self.end()
+        if self._replica.serves:
+            self._measurement = None
+        else:
+            self._watch_leader(now_ms)
+
+    def _watch_leader(self, now_ms: int) -> None:
+        link = self._links.ready.get(self._node.leader or 0)
+        if link is None or not self._is_full(link, now_ms):
+            self._measurement = None
+            return
+        passed_ms = now_ms - self._since_ms
+        # A new leader gives no leases while it sends its history, however prompt its heartbeats.
+        first = 1 if self._node.established else WAIT_TIMEOUTS
+        if self._measurement is None or self._measurement.link is not link:
+            if passed_ms > WAIT_TIMEOUTS_MAX * self._election_ms:
+                self._trials = 0
+            self._measurement = _Measurement(link)
+            self._since_ms = now_ms
+        elif passed_ms >= _wait_ms(first, self._trials, self._election_ms):
+            bytes_per_ms = self._measurement.carried_bytes // passed_ms + 1
+            if bytes_per_ms <= TRICKLE_BYTES_PER_MS:
+                self._trials += 1
+                self._measurement = None
+                self._since_ms = now_ms
+                request = _trial_for(-now_ms, bytes_per_ms, passed_ms, self._election_ms)
+                self._requested(link.peer, request)
+
+    def _is_full(self, link: Link, now_ms: int) -> bool:
+        return link.backlog.size > 0 or now_ms - link.arriving_ms < self._election_ms
 
     def end(self) -> None:
         """Stop sending padding."""
@@ -231,16 +284,27 @@ class Trial:
                 self._links.send(link.peer, frame)
 
     def _padding_arrived(self, peer: int, padding: Padding) -> None:
-        self._links.send(peer, encode(PaddingReply(padding.sent_ms)))
+        if padding.sent_ms >= 0 or not self._replica.serves:
+            self._links.send(peer, encode(PaddingReply(padding.sent_ms)))
 
     def _confirmed(self, peer: int, reply: PaddingReply) -> None:
-        self.tick(self._replica.now_ms)
         request, leader = self._request, self._node.leader
         if request is None or reply.sent_ms != request.sent_ms or leader is None:
+            return
+        if self._replica.now_ms > self._ends_ms:
             return
         self._reached.add((peer, self._links.ready[peer].disk_id))
         membership = self._node.membership
         can_elect = checks.promise_suffices(membership, self._reached)
-        if can_elect and checks.keeps_leading(membership, self._reached):
-            self.end()
+        if not (can_elect and checks.keeps_leading(membership, self._reached)):
+            return
+        self.end()
+        if request.sent_ms >= 0:
             self._links.send(leader, encode(TrialReply(request.sent_ms)))
+        elif not self._replica.serves:
+            self._tell(
+                f"this replica stands for election: the links of replica {leader} are too slow to"
+                f" renew leases, and this replica's are at least {FASTER} times as fast. Check the"
+                f" network of replica {leader}"
+            )
+            self._node.receive(leader, TimeoutNow(self._node.epoch))

@@ -135,6 +135,41 @@ def test_large_forwarded_writes_move_the_leader_if_its_links_alone_trickle(narro
     Story(story).to_the_end()
 
 
+@pytest.fixture
+def _proxies(monkeypatch):
+    """Let the network take a whole large write at once, as a proxy with a large buffer does."""
+    monkeypatch.setattr(tcp, "QUEUE_US", 60_000 * MS)
+    monkeypatch.setattr(tcp, "INITIAL_WINDOW", 1000)
+
+
+@pytest.mark.usefixtures("_proxies")
+def test_followers_replace_a_leader_whose_messages_wait_in_a_proxy():
+    async def story(run):
+        run.world.elections.observe = lambda _life: None  # invariant 93 is for wider lines
+        site = run.leader_site
+        run.change_lines(site, mbit=0.4)
+        run.write(site, 900_000, per_second=1, at_once=1)
+        assert await run.within(4, lambda: run.leader_site not in (None, site))
+
+    Story(story).to_the_end()
+
+
+@pytest.mark.usefixtures("_proxies")
+@pytest.mark.parametrize("narrow", ["all links", "one link"])
+def test_a_leader_stays_if_all_its_links_or_only_one_wait_in_a_proxy(narrow):
+    async def story(run):
+        leader, site = run.world.leader, run.leader_site
+        for (sender, receiver), line in run.world.tcp.lines.items():
+            if narrow == "all links" and sender != receiver:
+                line.mbit = 1.6
+            elif (sender, receiver) == (site, "ABC".replace(site, "")[0]):
+                line.mbit = 0.4
+        run.write(site, 900_000, per_second=1, at_once=1)
+        assert not await run.within(12, lambda: run.world.leader != leader)
+
+    Story(story).to_the_end()
+
+
 def test_a_narrow_line_that_is_full_but_commits_promptly_is_no_trickle():
     async def story(run):
         run.change_lines(run.leader_site, mbit=1, delay_us=5 * MS)
