@@ -17,8 +17,8 @@ _ROUND_TRIP: Final = slice(68, 72)
 """Where Linux's `tcp_info` has `tcpi_rtt`, in microseconds."""
 _PACKETS: Final = struct.Struct("=100xI52xI56xI")
 """`tcpi_total_retrans`, `tcpi_data_segs_out` and `tcpi_dsack_dups`; the last since Linux 4.19."""
-_SENDING: Final = struct.Struct("=16xI60xI60xI")
-"""`tcpi_snd_mss`, `tcpi_snd_cwnd` and `tcpi_notsent_bytes`; the last since Linux 4.6."""
+_SENDING: Final = struct.Struct("=16xI48xI8xI60xI")
+"""`tcpi_snd_mss`, `tcpi_rtt`, `tcpi_snd_cwnd` and `tcpi_notsent_bytes`; since Linux 4.6."""
 _TRAFFIC: Final = struct.Struct("=120xQQ4xI")
 """`tcpi_bytes_acked`, `tcpi_bytes_received` and `tcpi_segs_in`, since Linux 4.2."""
 
@@ -46,12 +46,14 @@ def packets_of(sock: socket.socket) -> tuple[int, int] | None:
 
 
 def sending_of(sock: socket.socket) -> tuple[int, int] | None:
-    """Return the congestion window and what the kernel has not sent, in bytes; None if unknown."""
+    """Return the bytes that TCP may send per ms, and those that wait for it; None if unknown."""
     info = _info_of(sock, _SENDING.size)
     if len(info) < _SENDING.size:
         return None
-    packet_bytes, window, unsent_bytes = _SENDING.unpack(info)
-    return (window * packet_bytes, unsent_bytes) if window and packet_bytes else None
+    packet_bytes, round_trip_us, window, unsent_bytes = _SENDING.unpack(info)
+    if not (packet_bytes and round_trip_us and window):
+        return None
+    return window * packet_bytes * 1000 // round_trip_us, unsent_bytes
 
 
 def traffic_of(sock: socket.socket) -> tuple[int, int]:

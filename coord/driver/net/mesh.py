@@ -21,7 +21,7 @@ import trio
 from coord.config import Config
 from coord.config.credentials import Contexts, names_host
 from coord.driver.bug_containment import Complaints
-from coord.driver.net.peer_links import KERNEL_UNSENT_BYTES, NO_FRAME, PeerSocket
+from coord.driver.net.peer_links import NO_FRAME, PeerSocket
 from coord.driver.net.poller import Poller
 from coord.driver.net.sockets import (
     DIAL_TIMEOUT_S,
@@ -29,7 +29,6 @@ from coord.driver.net.sockets import (
     connect,
     host_of,
     limit_silence,
-    limit_unsent,
 )
 from coord.driver.net.tls import HandshakeError, MuteError, shake_hands
 from coord.driver.net.tls_socket import Stream, TlsSocket
@@ -240,7 +239,6 @@ class Mesh:
             self._poller, stream, address, replica.received, self._refused, replica.unlinked
         )
         limit_silence(stream, self._silence_ms)
-        limit_unsent(stream, KERNEL_UNSENT_BYTES)
         if isinstance(stream, TlsSocket):
             made.vouches_for = partial(self._names_replica, stream)
         elif self._config.has_tls_peers:

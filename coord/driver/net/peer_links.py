@@ -11,6 +11,7 @@ from librt.strings import BytesWriter, write_i32_be
 from coord.driver.net.buffers import SEND_BYTES, receive, send_buffer_of
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import BROKEN, READ, WRITE
+from coord.driver.net.sockets import limit_unsent
 from coord.driver.net.tls_socket import Stream, TlsSocket
 from coord.host.tcp import packets_of, sending_of
 from coord.replica.messages import PeerMessageError
@@ -19,10 +20,11 @@ from coord.replica.peers.pieces import FRAME_BYTES_MAX
 from coord.wire.frames import FrameBuffer, FrameError
 
 LENGTH: Final = Struct(">I")
-KERNEL_UNSENT_BYTES: Final = 4 << 10
-"""The kernel gets the next piece of a long message when it has less than this left to send."""
+PIECE_MS: Final = 60
+"""A piece of a long message is what the link carries in this time. The kernel gets another while it
+has less than two unsent: with less in hand, a busy replica would leave the link idle."""
 PIECE_BYTES_MIN: Final = 2 << 10
-PIECE_BYTES_MAX: Final = 256 << 10
+PIECE_BYTES_MAX: Final = 64 << 10
 BLIND_PIECE_BYTES: Final = 16 << 10
 """The size of a piece on a system that does not tell what a link carries."""
 HELLO_BYTES_MAX: Final = 64 << 10
@@ -62,6 +64,8 @@ class PeerSocket(Handler):
         self._send_buffer.share_records()  # replicas of every release decrypt all that they read
         self._is_flush_due = False
         self._has_backlog = False
+        self._kernel_bytes_max = 2 * BLIND_PIECE_BYTES
+        limit_unsent(sock, self._kernel_bytes_max)
         self._closing = False
         self._is_closed = False
         """Mirrors `closed`, which is slower to read."""
@@ -173,10 +177,12 @@ class PeerSocket(Handler):
         sending = sending_of(self._plain)
         if sending is None:
             return BLIND_PIECE_BYTES
-        window_bytes, unsent_bytes = sending
-        if unsent_bytes >= KERNEL_UNSENT_BYTES:
-            return 0
-        return max(PIECE_BYTES_MIN, min(window_bytes // 2, PIECE_BYTES_MAX))
+        bytes_per_ms, unsent_bytes = sending
+        size = max(PIECE_BYTES_MIN, min(PIECE_MS * bytes_per_ms, PIECE_BYTES_MAX))
+        if 2 * size != self._kernel_bytes_max:
+            self._kernel_bytes_max = 2 * size
+            limit_unsent(self._socket, 2 * size)  # also decides when the poller reports room
+        return size if unsent_bytes < 2 * size else 0
 
     def _flush_soon(self) -> None:
         if not self._is_flush_due:

@@ -5,8 +5,8 @@ would be too late for the election timeout and for the leases of all clients.
 
 1. *Bulk* messages carry entries, writes or snapshots, or depend on coming after those. They keep
    their order. A long one, and every one behind it, waits in the link's *backlog*.
-2. The driver takes a piece from the backlog only when the kernel has sent nearly all that it had.
-   A piece is what the link carries in half a round trip, so a fast link gets whole messages.
+2. The driver takes a piece from the backlog only when the kernel has little left to send. The
+   slower the link, the shorter the pieces.
 3. All other messages go straight to the driver, and overtake the backlog. Consensus is safe in any
    order of messages, and a message means no more for having arrived early.
 4. A peer of an older release gets whole messages, in order.

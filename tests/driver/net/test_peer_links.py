@@ -6,10 +6,9 @@ from contextlib import closing
 
 import pytest
 
-from coord.driver.net.peer_links import HELLO_BYTES_MAX, KERNEL_UNSENT_BYTES, LENGTH, PeerSocket
+from coord.driver.net.peer_links import HELLO_BYTES_MAX, LENGTH, PeerSocket
 from coord.driver.net.poller import Poller
 from coord.driver.net.readiness import READ
-from coord.driver.net.sockets import limit_unsent
 from coord.replica.messages import Forward, PeerMessageError, Ping, decode, encode
 from coord.replica.peers.links import Link
 from coord.replica.peers.pieces import Reassembly
@@ -48,7 +47,6 @@ def test_a_control_message_passes_most_of_a_long_one_that_a_slow_peer_has_not_re
     long = encode(Forward(8 * LARGE))
     with closing(Poller()) as poller, ours, theirs:
         ours.settimeout(0)
-        limit_unsent(ours, KERNEL_UNSENT_BYTES)
         transport = linked(poller, ours)
         transport.link.backlog.add(long)
         transport.link.on_backlog()
