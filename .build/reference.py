@@ -48,6 +48,7 @@ TASKS = {
         .set_limit .reserve Ticket .reservation Reservation .lease Lease .fence StoredFence Fence
         .describe_lock LockDescription Contending""",
     "Elections": """.lead Term .run_leader Backoff .observe Leader""",
+    "Shards": """.run_shards Shard shard_of""",
     "Settings": """.config ConfigWatch Release BadConfig .typed Typed Found JSON TOML YAML
         Codec strict_converter""",
     "Znodes": """.get .exists .get_children .get_all_children_number .get_ephemerals .sync Znode

@@ -60,6 +60,7 @@ from coord.client.recipes.lease import Lease
 from coord.client.recipes.locks import Held, ReadHeld
 from coord.client.recipes.membership import Member
 from coord.client.recipes.reservation import Reservation, Ticket
+from coord.client.recipes.shards import Shard, shard_of
 from coord.client.recipes.values import Counter, Value
 from coord.client.recipes.work_queue import Claim, Entry, WorkQueue
 from coord.client.releases import Release
@@ -199,6 +200,7 @@ __all__ = [
     "SessionClosedRequireSaslAuth",
     "SessionExpired",
     "SessionMoved",
+    "Shard",
     "Snapshot",
     "StaleToken",
     "StartTooOld",
@@ -227,6 +229,7 @@ __all__ = [
     "Znode",
     "ZooKeeperError",
     "connect",
+    "shard_of",
     "strict_converter",
 ]
 

@@ -106,6 +106,7 @@ from coord.client import SessionChanged as SessionChanged
 from coord.client import SessionClosedRequireSaslAuth as SessionClosedRequireSaslAuth
 from coord.client import SessionExpired as SessionExpired
 from coord.client import SessionMoved as SessionMoved
+from coord.client import Shard as Shard
 from coord.client import Snapshot as Snapshot
 from coord.client import StaleToken as StaleToken
 from coord.client import StartTooOld as StartTooOld
@@ -135,6 +136,7 @@ from coord.client import WouldDeadlock as WouldDeadlock
 from coord.client import YAML as YAML
 from coord.client import Znode as Znode
 from coord.client import ZooKeeperError as ZooKeeperError
+from coord.client import shard_of as shard_of
 from coord.client import strict_converter as strict_converter
 from coord.client.config import Overrides
 from typing import Unpack

@@ -118,10 +118,12 @@ from coord.client import WouldDeadlock as WouldDeadlock
 from coord.client import YAML as YAML
 from coord.client import Znode as Znode
 from coord.client import ZooKeeperError as ZooKeeperError
+from coord.client import shard_of as shard_of
 from coord.client import strict_converter as strict_converter
 from coord.client.client import ConnectOptions
 from coord.client.config import Overrides
 from coord.client.errors import Ended as Ended
+from coord.client.recipes.shards import Flag
 from coord.client.threads import fail_after as fail_after
 from coord.wire.numbers import OpCode
 from os import PathLike
@@ -751,6 +753,31 @@ class Client(Operations):
             `restart`.
 
         See `lead` for `path`, `data`, `layout` and `prove`."""
+
+    def run_shards(self, path: str, shards: int | str, work: Callable[[Shard], object], data: bytes=b'', *, stop: Flag | None=None, grace: float=..., restart: Backoff | None=..., prove: Prove | None=None) -> None:
+        """Divide shards among the live workers at `path`; call `work(shard)` for each one owned.
+
+            zk.run_shards("/workers/orders", 64, serve)
+
+        Each shard is a lock, and its work has its own thread or task. Shares differ by at most one.
+        A shard that does not move is not interrupted. After a lost session the worker joins again.
+
+        shards: their number, or the path of a separate znode whose children are the shards. The
+            children may change. The limit is 1,024 shards with threads, and 4,096 with tasks.
+        work: should return once `shard.stopping` is true; then the lock passes on. If it returns
+            earlier, the worker keeps the shard and calls it again after 1 s. A loss ends it as it
+            ends the body of any lock.
+        data: what others see of the worker, in its locks and in the group `PATH/members`.
+        stop: an Event of `threading`, asyncio or Trio, which a signal handler or any thread may
+            set. The worker then leaves the group and hands over its shards. The call returns when
+            all work has ended. A cancellation or Ctrl-C ends the work without a grace period.
+        grace: the seconds after which work that was asked to stop is ended, as by `Term.resign`.
+        restart: the pauses between an error of a shard's work and its next try. With None, or when
+            a shard's pauses are used up, the worker stops as for `stop` and raises the error.
+        prove: as for `lock`.
+
+        The first worker stores `shards` at `path` for good. Raises ValueError if other shards are
+        stored there, or if the shards exceed the limit."""
 
     def fence(self, path: str) -> StoredFence:
         """Keep the highest fencing token seen in the znode at `path`, which is created if missing.
@@ -1682,6 +1709,30 @@ class Round(Held):
 
     count: int
     """How many members the round has."""
+
+class Shard(Held):
+    """A shard while this worker owns it: a lock that can be asked to stop.
+
+    async def work(shard):
+        while not shard.stopping:
+            process_orders(shard.name, shard.token)"""
+
+    @property
+    def name(self) -> str:
+        """The shard's number as text, counted from "0", or the name of the list's child."""
+
+    @property
+    def stopping(self) -> bool:
+        """Whether the work should return: the shard is being handed over, or its lock is lost.
+
+        During a hand-over, `check` and `client` still work."""
+
+    def wait_stopping(self, timeout: float | None=None) -> bool:
+        """Wait until `stopping` is true, or for `timeout` seconds; return `stopping`.
+
+        async def work(shard):
+            while not shard.wait_stopping(5):
+                poll(shard.name)"""
 
 class Snapshot:
     """Collects reads; `read` executes them all at one moment.

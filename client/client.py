@@ -73,6 +73,16 @@ from coord.client.recipes.locks import Held, ReadHeld, hold, hold_all
 from coord.client.recipes.membership import CHECK_SECONDS, HealthCheck, Member, Members, membership
 from coord.client.recipes.reservation import TAKEOVER_SECONDS, Reservation, Reserver, Ticket
 from coord.client.recipes.semaphore import Semaphore
+from coord.client.recipes.shards import (
+    GRACE_SECONDS,
+    RESTART,
+    Duty,
+    Flag,
+    Group,
+    Shard,
+    definition_of,
+    run_shards,
+)
 from coord.client.recipes.values import Counter, Value
 from coord.client.recipes.work_queue import ATTEMPTS, BUCKET_ENTRIES, Claims, WorkQueue
 from coord.client.session import Clock, ExportedSession, Prove, Session
@@ -570,6 +580,55 @@ class Client(Operations):
         seconds = seconds_to_wait(timeout)
         lead = partial(self.lead, path, data, layout=layout, timeout=seconds, prove=prove)
         return await run_leader(lead, work, restart)
+
+    async def run_shards(  # noqa: PLR0913
+        self,
+        path: str,
+        shards: int | str,
+        work: Callable[[Shard], Awaitable[object]],
+        data: bytes = b"",
+        *,
+        stop: Flag | None = None,
+        grace: float = GRACE_SECONDS,
+        restart: Backoff | None = RESTART,
+        prove: Prove | None = None,
+    ) -> None:
+        """Divide shards among the live workers at `path`; call `work(shard)` for each one owned.
+
+            await zk.run_shards("/workers/orders", 64, serve)
+
+        Each shard is a lock, and its work has its own thread or task. Shares differ by at most one.
+        A shard that does not move is not interrupted. After a lost session the worker joins again.
+
+        shards: their number, or the path of a separate znode whose children are the shards. The
+            children may change. The limit is 1,024 shards with threads, and 4,096 with tasks.
+        work: should return once `shard.stopping` is true; then the lock passes on. If it returns
+            earlier, the worker keeps the shard and calls it again after 1 s. A loss ends it as it
+            ends the body of any lock.
+        data: what others see of the worker, in its locks and in the group `PATH/members`.
+        stop: an Event of `threading`, asyncio or Trio, which a signal handler or any thread may
+            set. The worker then leaves the group and hands over its shards. The call returns when
+            all work has ended. A cancellation or Ctrl-C ends the work without a grace period.
+        grace: the seconds after which work that was asked to stop is ended, as by `Term.resign`.
+        restart: the pauses between an error of a shard's work and its next try. With None, or when
+            a shard's pauses are used up, the worker stops as for `stop` and raises the error.
+        prove: as for `lock`.
+
+        The first worker stores `shards` at `path` for good. Raises ValueError if other shards are
+        stored there, or if the shards exceed the limit.
+        """
+        full = self._below_root(path)
+        parent = path.rstrip("/")
+        refuse_odd_data(data)
+        self._shared(prove)  # refuses an invalid `prove` before the worker joins
+
+        def lock(name: str) -> AbstractAsyncContextManager[Shard]:
+            own = f"{parent}/locks/{name}"
+            return hold(Shard, own, self._queue(own, LOCKS["coord"], data, prove), wait=True)
+
+        join = partial(self.member, f"{parent}/members", data)
+        group = Group(self._calls, path, full, definition_of(shards, full, self._full), join, lock)
+        await run_shards(group, Duty(work, grace, restart, stop))
 
     def fence(self, path: str) -> StoredFence:
         """Keep the highest fencing token seen in the znode at `path`, which is created if missing.

@@ -1,22 +1,28 @@
 """The blocking flavour of the client: its `with` statement, its proxies and its time limit."""
 
 import re
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from contextvars import copy_context
 from functools import partial
-from inspect import currentframe
+from inspect import currentframe, iscoroutinefunction
 from types import TracebackType
 from typing import Any, ClassVar
 from weakref import ref
+
+from outcome import Error
 
 from coord.client._diagnosis.scopes import Enterable, opener_of
 from coord.client._flavours import thread_calls
 from coord.client._flavours.bridge import Abandoned, Errand, TrioThread
 from coord.client._flavours.lock_blocks import Enter
 from coord.client._flavours.proxies import Flavour, Make, Remote, Work
+from coord.client._flavours.shard_work import Launch, launching
 from coord.client._flavours.thread_calls import DEADLINES, ThreadBlock, ThreadBody, call
 from coord.client.errors import Ended as Ended
 from coord.client.recipes._locking.holding import BaseHold
+from coord.client.recipes.shards import ThreadedWork
 from coord.host.clock import monotonic
 
 
@@ -111,6 +117,15 @@ class Threads(Flavour):
         except StopAsyncIteration:
             raise StopIteration from None
 
+    def apart(self, thread: TrioThread, work: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap the work of shards, so that each call runs in a thread of its own."""
+        if iscoroutinefunction(work):
+            raise ValueError(
+                "work must not be async with client.blocking: write a plain function, or connect"
+                " with client.asyncio"
+            )
+        return ThreadedWork(launching(self._inside, thread, work, _start_thread))
+
     def check_resigned(self, hold: BaseHold) -> None:
         """Raise Ended if the leader of this hold, or of a block around the caller, has resigned."""
         thread_calls.check_resigned(hold)
@@ -118,6 +133,20 @@ class Threads(Flavour):
     def resign(self, carry: Callable[..., Any], remote: Remote, function: Make) -> None:
         """Resign, and record whether the thread of the term's body has done so."""
         thread_calls.resign(remote._target, partial(carry, remote, function))  # noqa: SLF001
+
+
+def _start_thread(launch: Launch) -> None:
+    def run() -> None:
+        if launch.may_begin():
+            launch.inside.run(launch.work, (launch.shard,))
+
+    thread = threading.Thread(target=copy_context().run, args=(run,), name=launch.name, daemon=True)
+    try:
+        thread.start()
+    except RuntimeError as error:  # it counts as an error of this shard's work
+        error.add_note("each shard needs a thread: check the limit on threads (ulimit -u)")
+        if launch.may_begin():
+            launch.body.end(Error(error))
 
 
 THREADS: Threads = Threads(ThreadScope, lambda thread: ThreadBody(thread, THREADS))

@@ -29,6 +29,7 @@ from coord.client._flavours.bridge import Abandoned, Body, Errand, TrioThread, V
 from coord.client._flavours.lock_blocks import new_block
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._flavours.proxies import Flavour, Remote, Work
+from coord.client._flavours.shard_work import Launch, launching
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed
 
@@ -422,6 +423,10 @@ class Asyncio(Flavour):
         resign_to.__qualname__ = Term.resign_to.__qualname__  # for "never awaited" warnings
         return resign_to()
 
+    def apart(self, thread: TrioThread, work: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap the work of shards, so that each call runs in a task of its own."""
+        return launching(self._inside, thread, work, _start_task)
+
     def running_loop(self) -> Any:
         """Return the event loop that runs in the calling thread, or None."""
         try:
@@ -469,6 +474,24 @@ class Asyncio(Flavour):
             return asyncio.run_coroutine_threadsafe(wait(), loop).result()
 
         return call
+
+
+async def _start_task(launch: Launch) -> None:
+    async def work(shard: Remote) -> None:
+        try:
+            if isawaitable(made := launch.work(shard)):
+                await made
+        except asyncio.CancelledError as error:
+            if _requests() or launch.body.is_over:
+                raise
+            # Nobody has cancelled this task, so it is one shard's error and must not end the rest.
+            raise RuntimeError("the work has awaited a task that was cancelled") from error
+
+    async def run() -> None:
+        if launch.may_begin():
+            await launch.inside.run(work, (launch.shard,))
+
+    asyncio.create_task(run(), name=launch.name)  # noqa: RUF006  (its `TaskBody` refers to it)
 
 
 ASYNCIO = Asyncio(TaskScope, TaskBody)

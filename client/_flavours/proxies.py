@@ -23,7 +23,7 @@ from weakref import ref
 
 import trio
 
-from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held, Term
+from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held, Shard, Term
 from coord.client._diagnosis.completion import Curated, Former, unlisted
 from coord.client._diagnosis.usage_errors import Guess, is_refusal, made_directly
 from coord.client._flavours.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
@@ -46,7 +46,7 @@ READS: dict[Callable[..., Any], Callable[..., Answer[Any]]] = {
 IN_PLACE = frozenset({vars(ConfigWatch)["current"].fget})
 """Frequent methods that read one thing atomically."""
 
-OF_DEADLINE = frozenset({Held.check, Held.seconds_left})
+OF_DEADLINE = frozenset({Held.check, Held.seconds_left, vars(Shard)["stopping"].fget})
 """What a body asks before each side effect. See `TrioThread.ask_hold`."""
 
 RESIGNING = frozenset({Term.resign, Term.resign_to})
@@ -181,7 +181,9 @@ class Flavour(ABC):
     def _carrier(self, cls: type, function: Callable[..., Any]) -> Callable[..., Any]:
         """Return what carries the calls of a method from its proxy to its object."""
         kind = inspect.unwrap(function)
-        if inspect.iscoroutinefunction(kind):
+        if function is Client.run_shards:
+            carry = self._run_shards
+        elif inspect.iscoroutinefunction(kind):
             carry = self._dial if function.__name__ == "open_stream" else self._call
         elif inspect.isasyncgenfunction(kind) or _opens_a_block(function):
             carry = self._open
@@ -226,6 +228,16 @@ class Flavour(ABC):
         options = {name: back(each) for name, each in function.keywords.items()}
         given = partial(function.func, *map(back, function.args), **options)
         return self.call(remote, given)
+
+    def _run_shards(self, remote: Remote, function: "partial[Any]") -> Any:
+        given = inspect.signature(function.func).bind(*function.args, **function.keywords)
+        if callable(work := given.arguments["work"]):
+            given.arguments["work"] = self.apart(remote._thread, work)
+        return self.call(remote, partial(function.func, *given.args, **given.kwargs))
+
+    @abstractmethod
+    def apart(self, thread: TrioThread, work: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap the work of shards, so that each call runs in a thread or task of its own."""
 
     def _dial(self, remote: Remote, function: "partial[Any]") -> Any:
         """Call the test kit's `open_stream`, which a client awaits in the Trio thread itself."""

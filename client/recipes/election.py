@@ -284,7 +284,7 @@ async def run_leader(
                 result: Any = work(term)  # a function that is not async has run already
                 return cast("Result", await result if isawaitable(result) else result)
         except Exception as error:
-            pauses = _renewed(pauses, restart, began)
+            pauses = renewed_pauses(pauses, restart, began)
             if isinstance(error, LockLost) and term is not None and error.token == term.token:
                 _log.warning("leadership lost, so run_leader joins the election again: %s", error)
                 continue
@@ -298,11 +298,11 @@ async def run_leader(
             )
             await trio.sleep(pause)
         else:
-            pauses = _renewed(pauses, restart, began)
+            pauses = renewed_pauses(pauses, restart, began)
             await trio.sleep(RESIGNED_SECONDS)  # it resigned: let others go first
 
 
-def _renewed(
+def renewed_pauses(
     pauses: Iterator[float] | None, restart: Backoff | None, began: float
 ) -> Iterator[float] | None:
     """Start the pauses over after a term that has lasted: the earlier errors are forgiven."""
