@@ -94,6 +94,7 @@ class Shard(Held):
     """
 
     _stopping: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
+    _work_ended: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
 
     @property
     def name(self) -> str:
@@ -366,17 +367,17 @@ class Worker:
                 tenure.waiting.cancel()
             elif not tenure.shard._stopping.is_set():  # noqa: SLF001
                 tenure.shard._stopping.set()  # noqa: SLF001
-                spawn(self._nursery, self._limit_hand_over, tenure, tenure.shard)
+                spawn(self._nursery, self._limit_hand_over, tenure.shard)
         for name in names:
             if name not in self._tenures:  # rule 3
                 self._tenures[name] = _Tenure()
                 spawn_unprotected(self._nursery, self._guarded, self._keep, name)
 
-    async def _limit_hand_over(self, tenure: _Tenure, shard: Shard) -> None:
+    async def _limit_hand_over(self, shard: Shard) -> None:
         """End work that outlasts the grace period (rule 5)."""
         with trio.move_on_after(self._duty.grace):
-            await shard._given_back()
-        if tenure.shard is shard and shard.lost is None:
+            await shard._work_ended.wait()  # noqa: SLF001
+        if not shard._work_ended.is_set() and shard.lost is None:  # noqa: SLF001
             shard._resign()  # noqa: SLF001
             _log.warning(
                 "the work of the shard %s has not returned %g s after it was asked to stop, and is"
@@ -426,6 +427,7 @@ class Worker:
                 await shard.wait_stopping(RETURNED_SECONDS)
         finally:
             tenure.shard = None
+            shard._work_ended.set()  # noqa: SLF001
             shard._stopping.set()  # noqa: SLF001  (for tasks and threads that outlive the work)
 
     def _pause_after(
