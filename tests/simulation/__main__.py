@@ -1,8 +1,9 @@
 """Run seeds: `python -m tests.simulation --seeds A:B` runs A to B - 1, one line for each run.
 
-A seed has four runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
+A seed has five runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
 members, and clients that check every reply. `library` is short: real storage on simulated devices,
 under the real client library and its recipes. `reservations` is like it, and longer.
+`shards` has the faults of `reservations`, and workers of `run_shards` that come and go.
 `liveness` has only faults that coord must survive, on links like TCP: nobody may lose a lock.
 """
 
@@ -20,6 +21,7 @@ from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.network import NAMES
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
+from tests.simulation.sharding import ShardingRun
 
 TRACE_LINES = 60
 LINE_LENGTH = 220
@@ -73,6 +75,7 @@ PARTS = {
     "protocol": Run,
     "library": LibraryRun,
     "reservations": ReservingRun,
+    "shards": ShardingRun,
     "liveness": LivenessRun,
 }
 EXPECTED = {
@@ -93,6 +96,11 @@ EXPECTED = {
         *("fault clock jump", "fault pause", "snapshot installed", "windows: by_votes"),
         *("a second block is refused", "a second block takes over"),
         *(f"premise {number}" for number in (*range(50, 55), 59, *range(80, 86))),
+    ),
+    "shards": (
+        *("fault power cut", "fault pause", "fault silent client", "flavour asyncio"),
+        *("a worker stops", "a last batch is written"),
+        *(f"premise {number}" for number in range(87, 90)),
     ),
     "liveness": (
         *(f"fault {fault.value}" for fault in Fault),

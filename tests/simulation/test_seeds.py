@@ -8,6 +8,7 @@ from tests.simulation.library import PROGRAMS, LibraryRun
 from tests.simulation.plan import Faults, access_only_plan
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
+from tests.simulation.sharding import ShardingRun
 from tests.support.commands import run_python
 
 pytestmark = pytest.mark.short
@@ -88,6 +89,15 @@ def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
     run = ReservingRun.of(seed)
     run.to_the_end()
     assert run.world.counts["fault clock jump"] > 0 < run.world.counts["premise 81"]
+
+
+@needs_device
+@pytest.mark.parametrize("seed", [0, 1])
+def test_no_shard_has_two_holders_and_each_gets_an_owner_after_the_faults(seed):
+    run = ShardingRun.of(seed)
+    run.to_the_end()
+    assert run.world.counts["premise 87"] > 10
+    assert run.world.counts["a worker stops"] > run.plan.clients
 
 
 @needs_device

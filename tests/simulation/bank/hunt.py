@@ -23,6 +23,7 @@ from tests.simulation.bank import (
     quorums,
     replicas,
     reservations,
+    shards,
     storage,
 )
 from tests.simulation.invariants import Violation
@@ -32,6 +33,7 @@ from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.plan import SMALL, TINY, Plan, access_only_plan, draw_plan
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
+from tests.simulation.sharding import ShardingRun
 
 Bug = Callable[[pytest.MonkeyPatch], None]
 
@@ -47,9 +49,10 @@ BANK = sum(map(_bugs_of, (quorums, changes, disks, replicas, access, storage, cl
 OF_LIBRARY_RUNS = (*_bugs_of(storage), *_bugs_of(client), access.a_removal_passes_a_lock_on_at_once)
 OF_ACCESS = _bugs_of(access)
 OF_RESERVATIONS = _bugs_of(reservations)
+OF_SHARDS = _bugs_of(shards)
 OF_LIVENESS = _bugs_of(liveness)
-BANK += OF_RESERVATIONS + OF_LIVENESS
-OF_LIBRARY_RUNS += OF_RESERVATIONS
+BANK += OF_RESERVATIONS + OF_SHARDS + OF_LIVENESS
+OF_LIBRARY_RUNS += OF_RESERVATIONS + OF_SHARDS
 
 OF_SWEEPS = (
     replicas.the_end_of_a_session_is_seen_in_slices,
@@ -168,6 +171,8 @@ class Catch:
 def _run_of(bug: Bug) -> type[Run]:
     if bug in OF_LIVENESS:
         return LivenessRun
+    if bug in OF_SHARDS:
+        return ShardingRun
     if bug in OF_RESERVATIONS:
         return ReservingRun
     return LibraryRun if bug in OF_LIBRARY_RUNS else Run
@@ -192,14 +197,14 @@ def _plan_of(seed: int, bug: Bug) -> Plan:
 def _focused_plan(seed: int, bug: Bug) -> Plan:
     """Return a plan without most features that a bug does not need.
 
-    Most bugs in access control or reservations use the seed's own plan. Other bugs run without
+    Most bugs in access control, reservations or shards use the seed's plan. Others run without
     users and sites, and hosts wake on every tick. Only bugs in the deletion of a session's
     ephemeral znodes get a tiny work budget, which spreads that deletion over several rounds.
     """
     if bug is access.pings_at_a_lagging_replica_do_not_count:
         return access_only_plan(seed)
     is_library = bug in OF_LIBRARY_RUNS
-    if bug in OF_ACCESS + OF_RESERVATIONS:
+    if bug in OF_ACCESS + OF_RESERVATIONS + OF_SHARDS:
         return _run_of(bug).draw_plan(seed)
     plan = (
         LibraryRun.draw_plan(seed)

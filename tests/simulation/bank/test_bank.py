@@ -10,6 +10,7 @@ from tests.simulation.bank import (
     liveness,
     quorums,
     replicas,
+    shards,
     storage,
 )
 from tests.simulation.bank.hunt import BANK, OF_LIBRARY_RUNS, hunt
@@ -58,6 +59,7 @@ FIRST_SEED = {
     access.a_removal_ends_sessions_at_once: 6,
     access.a_removal_passes_a_lock_on_at_once: 30,
     storage.a_received_tree_is_named_before_its_flush: 883,
+    shards.a_lost_shard_is_not_taken_again: 5,
     liveness.near_replicas_that_refuse_win_each_race: 29,
     liveness.a_drain_shuts_holders_out_first: 16,
     client.an_export_leaves_the_lifeline_armed: 138,

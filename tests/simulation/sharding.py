@@ -1,0 +1,136 @@
+"""Workers of `run_shards` that come and go, under the faults of the run of reservations.
+
+87. No shard has two holders: when its work begins, no other work of it runs that heeds its
+    cancellation, no other hold of it has time left, and the same worker has no earlier work of it.
+88. Each holder of a shard has a greater token than every holder before.
+89. Once the faults have ended, every shard gets an owner, and the shares differ by at most one.
+"""
+
+import math
+import random
+from collections import Counter, defaultdict
+from contextlib import suppress
+from functools import partial
+from types import SimpleNamespace
+
+import attrs
+
+from coord import client
+from tests.simulation.invariants import Violation
+from tests.simulation.library import LibraryRun, LibraryUser, LibraryWorld
+from tests.simulation.plan import Plan
+from tests.simulation.programs import Program
+from tests.simulation.reserving import ReservingRun
+
+NAMES = [str(number) for number in range(5)]
+GRACE_SECONDS = 0.5
+SETTLED_WITHIN_SECONDS = 20
+
+
+@attrs.define(eq=False)
+class Running:
+    """One call of the work."""
+
+    worker: int
+    shard: client.Shard
+    heeds: bool = True
+    """False while it ignores its cancellation."""
+
+
+class Sharding(Program):
+    """Each client is a worker. Its work finishes a batch, fails, hangs, or loses the network."""
+
+    def __init__(self, rng: random.Random, world: LibraryWorld) -> None:
+        super().__init__(rng, world.counts)
+        self._world = world
+        self._shards = rng.choice((len(NAMES), "/list"))
+        self._running: defaultdict[str, list[Running]] = defaultdict(list)
+        self._tokens: Counter[str] = Counter()
+        self._settled_by = math.inf
+        self._is_settled = False
+
+    def _check(self, condition: bool, rule: str) -> None:
+        """End the run directly, because `run_shards` retries work that raises."""
+        try:
+            self.require(condition, rule)
+        except Violation as violation:
+            self._world.clock.fail(violation)
+
+    async def work(self, user: LibraryUser, zk: client.Client) -> None:
+        if self._shards == "/list":
+            for name in NAMES:
+                await zk.ensure_path(f"/list/{name}")
+        while not self._is_settled:
+            leaves_at = self._world.clock.current_time() + self.rng.expovariate(1 / 4)
+            await zk.run_shards(
+                "/workers",
+                self._shards,
+                partial(self._work_on, user),
+                stop=SimpleNamespace(is_set=partial(self._must_stop, leaves_at)),
+                grace=GRACE_SECONDS,
+                restart=client.Backoff(longest=1),
+            )
+            self._counts["a worker stops"] += 1
+            await user.flavour.sleep(self.rng.uniform(0, 0.5))
+
+    def _must_stop(self, leaves_at: float) -> bool:
+        now = self._world.clock.current_time()
+        if not self.is_over:
+            return now > leaves_at
+        self._settled_by = min(self._settled_by, now + SETTLED_WITHIN_SECONDS)
+        if not self._is_settled:
+            owners = {
+                name: each.worker
+                for name in NAMES
+                for each in self._running[name]
+                if not each.shard.stopping
+            }
+            shares = [[*owners.values()].count(n + 1) for n in range(self._world.plan.clients)]
+            self._is_settled = len(owners) == len(NAMES) and max(shares) - min(shares) <= 1
+            if self._is_settled or now > self._settled_by:
+                self._check(self._is_settled, f"89: the shards have the owners {owners}")
+        return self._is_settled
+
+    async def _work_on(self, user: LibraryUser, shard: client.Shard) -> None:
+        name, token = shard.name, shard.token
+        rivals = [
+            each.shard.token
+            for each in self._running[name]
+            if each.heeds or each.shard.seconds_left() or each.worker == user.number
+        ]
+        self._check(not rivals, f"87: {token} holds the shard {name} beside {rivals}")
+        self._check(token > self._tokens[name], f"88: {token} comes after {self._tokens[name]}")
+        self._tokens[name] = token
+        self._running[name].append(running := Running(user.number, shard))
+        try:
+            await self._behave(user, running)
+        finally:
+            self._running[name].remove(running)
+            self.steps += 1
+
+    async def _behave(self, user: LibraryUser, running: Running) -> None:
+        draw = 1 if self.is_over else self.rng.random()
+        if draw < 0.05:
+            raise RuntimeError("a poisonous shard")
+        if draw < 0.12:
+            if draw < 0.08:
+                user.line.silence(2.4)
+            running.heeds = False
+            await user.flavour.stand_still(2.4)
+            running.heeds = not running.shard.stopping
+        await running.shard.wait_stopping()
+        await user.flavour.sleep(self.rng.choice((0, 0.1, 2 * GRACE_SECONDS)))
+        with suppress(client.OutcomeUnknown, client.SessionChanged):
+            await running.shard.client.create(f"/batch-{self.new_name()}", self.padding())
+            self._counts["a last batch is written"] += 1
+
+    async def audit(self, zk: client.Client) -> None:
+        self.require(self._is_settled, "89: the workers have ended before all shards had owners")
+
+
+class ShardingRun(LibraryRun):
+    draw_plan = staticmethod(ReservingRun.draw_plan)
+
+    def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        super().__init__(plan, is_traced=is_traced)
+        self.program = Sharding(self.program.rng, self.world)
