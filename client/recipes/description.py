@@ -1,7 +1,6 @@
 """Lists the holders of a lock, a semaphore or a lease, and the contenders that wait for it."""
 
 import datetime
-import json
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -17,7 +16,8 @@ from coord.client.znodes import Stat, read_znode
 from coord.frozen import frozen
 from coord.host.clock import time_of_day
 from coord.wire.errors import NoAuth, NoNode, NotReadOnly, QuotaExceeded
-from coord.wire.locks.holders import has_left, holder_count, holds_when_first, is_reserved
+from coord.wire.locks.holders import has_left, holder_count, holds_when_first, is_reserved, roles_in
+from coord.wire.locks.leases import parse_kazoo_lease, parse_term
 from coord.wire.locks.names import BARE_KAZOO, TERM, Contender, Kind
 from coord.wire.locks.semaphores import is_permit_pending
 from coord.wire.locks.strays import SHIELD, failed_among
@@ -94,9 +94,10 @@ async def describe(queue: LockQueue, path: str, most: int | None = None) -> Lock
     if library := await rivals.semaphore_at(calls, root, names, None):
         holders, waiting = await _semaphore(calls, root, SEMAPHORES[library])
     else:
-        holders, waiting = await _lock(queue, names, most)
-        if terms := await _lease_holders(calls, root, names):
-            waiting = _without_tokens(holders + waiting)
+        terms = await _lease_holders(calls, root, names)
+        holders, waiting = await _lock(queue, names, most, is_leased=bool(terms))
+        if terms:
+            waiting = _without_tokens(waiting)
             holders = terms
     return LockDescription(path, tuple(holders), tuple(waiting))
 
@@ -149,7 +150,9 @@ async def _with_reservations(
     return found
 
 
-async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _HoldersAndWaiters:
+async def _lock(
+    queue: LockQueue, names: list[str], most: int | None, *, is_leased: bool
+) -> _HoldersAndWaiters:
     calls = queue.calls
     contenders = await queue.contenders_among(names)
     found: dict[str, Contending] = {}
@@ -174,9 +177,9 @@ async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Holder
         None if shield is None else shield.data,
         lambda name: found[name].session_id if name in found else 0,
     )
-    heads = {each.name for each in contenders[: holder_count(contenders, ungranted | failed)]}
-    real = [each for each in found.values() if each.name not in failed]
-    return [e for e in real if e.name in heads], [e for e in real if e.name not in heads][:most]
+    read = [each for each in contenders if each.name in found]
+    holders, waiting, _ = roles_in(read, ungranted=ungranted, failed=failed, is_leased=is_leased)
+    return [found[each.name] for each in holders], [found[each.name] for each in waiting[:most]]
 
 
 async def _semaphore(calls: Calls, root: str, layout: SemaphoreLayout) -> _HoldersAndWaiters:
@@ -203,9 +206,9 @@ async def _lease_holders(calls: Calls, root: str, names: list[str]) -> list[Cont
             continue
         if name != kazoo_lease.NAME:
             end = znode.stat.mtime_ms / 1000 + kazoo_lease.lasts(znode, 0.0)
-            data = znode.data.partition(b"\n")[2]
-        elif end := kazoo_lease.seconds_left(znode, 0.0):
-            data = json.loads(znode.data)["holder"].encode(errors="replace")
+            data = parse_term(znode.data).holder
+        elif theirs := parse_kazoo_lease(znode.data):
+            data, end = theirs
         else:
             continue
         if await _is_unexpired(calls, root, end):

@@ -19,7 +19,7 @@ from coord.state import record as znode
 from coord.state.paths import child_of
 from coord.state.reservations import ReservationTable
 from coord.state.store import Store
-from coord.wire.locks.holders import holder_count, holds_when_first
+from coord.wire.locks.holders import holds_when_first, roles_in
 from coord.wire.locks.semaphores import ENDINGS, LIMIT_BYTES, guesses, is_permit_pending, limit_in
 from coord.wire.locks.stored_names import (
     QueuedZnode,
@@ -156,32 +156,35 @@ def queue_at(
     departures: Mapping[bytes, Sequence[Departure]],
     term: bytes = b"",
     head: QueueHead | None = None,
+    reservations: ReservationTable | None = None,
 ) -> RecipeQueue:
     """Read the queue that has znodes below a parent.
 
     departures: by parent, oldest first.
     term: the name of the child that stands for a running lease.
     head: what `head_of` has returned. Without it, a long queue is not complete.
+    reservations: without them, a reservation counts as the holder even before its grant.
     """
     if semaphore := semaphore_of(store, parent):
         return _semaphore(store, *semaphore, departures.get(semaphore[1], ()))
     names, is_complete = (head.names, True) if head else first_names(store, parent)
     queued = [each for each in _sorted(names) if each.library or _is_ephemeral(store, parent, each)]
     beyond = max(0, head.contenders - len(queued)) if head else 0
+    failed = _failed(store, parent, queued)
+    ungranted = () if reservations is None else _ungranted(store, parent, queued, reservations)
+    roles = roles_in(queued, ungranted=ungranted, failed=failed, is_leased=bool(term))
     if term:
         holders = [QueueHolder(QueuedZnode(0, term, b"", b""))]
         return RecipeQueue(
-            parent, "lease", holders, queued, parent, parent, is_complete, (0, beyond)
+            parent, "lease", holders, roles.waiting, parent, parent, is_complete, (0, beyond)
         )
-    failed = _failed(store, parent, queued)
-    count = holder_count(queued, failed)
     left = departures.get(parent, ())
     writers = [each for each in left if not each.reads]
-    holders = [_holder(each, writers if each.reads else left) for each in queued[:count]]
-    readers = max(0, head.readers - count) if head else 0
+    holders = [_holder(each, writers if each.reads else left) for each in roles.holders]
+    readers = max(0, head.readers - len(holders)) if head else 0
     what = _kind(names, queued)
     unlisted = (readers, max(0, beyond - readers))
-    waiters = queued[count:]
+    waiters = sorted([*roles.waiting, *roles.failed])
     return RecipeQueue(
         parent, what, holders, waiters, parent, parent, is_complete, unlisted, failed
     )
@@ -193,15 +196,13 @@ def awaits_grant(reservations: ReservationTable, owner: int) -> bool:
     return row is not None and not holds_when_first(row.stage)
 
 
-def as_granted(queue: RecipeQueue, store: Store, reservations: ReservationTable) -> RecipeQueue:
-    """Move the first contender to the waiters if it is a reservation that still waits."""
-    if len(queue.holders) != 1:
-        return queue
-    first = queue.holders[0].znode
-    record = store.get(child_of(queue.holders_at, first.name))
-    if record is None or not awaits_grant(reservations, znode.owner_of(record)):
-        return queue
-    return attrs.evolve(queue, holders=[], waiters=[first, *queue.waiters])
+def _ungranted(
+    store: Store, parent: bytes, queued: Sequence[QueuedZnode], reservations: ReservationTable
+) -> list[bytes]:
+    """Return a list with the first contender's name if it is a reservation that still waits."""
+    record = store.get(child_of(parent, queued[0].name)) if queued else None
+    waits = record is not None and awaits_grant(reservations, znode.owner_of(record))
+    return [queued[0].name] if waits else []
 
 
 def _sorted(names: Sequence[bytes]) -> list[QueuedZnode]:

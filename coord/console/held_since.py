@@ -14,7 +14,6 @@ from coord.console.contenders import (
     QueueHead,
     QueueHolder,
     RecipeQueue,
-    as_granted,
     queue_at,
 )
 from coord.console.leases import KnownLeases
@@ -93,8 +92,8 @@ class HoldDates:
     def queue_at(self, parent: bytes, term: bytes, head: QueueHead | None) -> RecipeQueue:
         """Read the queue that has znodes below a parent; see `contenders.queue_at`."""
         self.collect()
-        queue = queue_at(self._machine.store, parent, self._departures, term, head)
-        return as_granted(queue, self._machine.store, self._machine.reservations)
+        machine = self._machine
+        return queue_at(machine.store, parent, self._departures, term, head, machine.reservations)
 
     def began(
         self, queue: RecipeQueue, holder: QueueHolder, record: bytes

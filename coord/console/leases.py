@@ -5,9 +5,8 @@ the lease's path, and the replica sees that lock's release. A slow search of the
 the leases that began before the replica started.
 """
 
-import json
+import math
 from collections.abc import Generator
-from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from coord.console.search import LOOKED_AT_MAX, TreeSearch
@@ -16,6 +15,7 @@ from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.permissions import SUPER
 from coord.state.store import Store
+from coord.wire.locks.leases import parse_kazoo_lease, parse_term
 from coord.wire.locks.names import KAZOO_LEASE
 from coord.wire.locks.stored_names import is_term
 
@@ -43,26 +43,22 @@ def running_term(store: Store, path: bytes, now_ms: int) -> LeaseTerm | None:
     name = b"" if top is None else znode.data_of(top, 40)
     for each in (name, KAZOOS) if is_term(name) else (KAZOOS,):
         if record := store.get(child_of(path, each)):
-            try:
-                says, end_ms = _kazoos(record) if each == KAZOOS else _ours(record)
-            except (ValueError, OverflowError, LookupError, TypeError, RecursionError):
-                continue  # any client may have written the znode
+            says, end_ms = _kazoos(record) if each == KAZOOS else _ours(record)
             if end_ms > now_ms:
                 return LeaseTerm(each, says, end_ms - now_ms)
     return None
 
 
 def _ours(record: bytes) -> tuple[bytes, int]:
-    seconds, _, says = znode.data_of(record, _DATA_BYTES_MAX).partition(b"\n")
-    return says, znode.stat_of(record).mtime + round(float(seconds) * 1000)
+    seconds, says = parse_term(znode.data_of(record, _DATA_BYTES_MAX))
+    if seconds is None or not math.isfinite(seconds * 1000):
+        return b"", 0
+    return says, znode.stat_of(record).mtime + round(seconds * 1000)
 
 
 def _kazoos(record: bytes) -> tuple[bytes, int]:
-    known = json.loads(znode.data_of(record, _DATA_BYTES_MAX))
-    holder = str(known["holder"]).encode(errors="replace")
-    end = datetime.fromisoformat(known["end"]).replace(tzinfo=UTC)
-    is_copy = holder.startswith(b"coord ")  # our client shows its own term to kazoo there
-    return holder, 0 if is_copy else round(end.timestamp() * 1000)
+    theirs = parse_kazoo_lease(znode.data_of(record, _DATA_BYTES_MAX))
+    return (b"", 0) if theirs is None else (theirs.holder, round(theirs.end * 1000))
 
 
 class _TermSearch(TreeSearch):

@@ -19,6 +19,7 @@ import json
 from coord.client._requests.calls import Calls
 from coord.client.recipes._writes import multi
 from coord.client.znodes import Znode
+from coord.wire.locks.leases import KAZOO_DATE, OUR_HOLDER, parse_kazoo_lease, parse_term
 from coord.wire.locks.names import KAZOO_LEASE
 from coord.wire.multi import MultiOperation
 
@@ -29,10 +30,6 @@ SKEW_SECONDS = 1.0
 
 _VERSION = 1
 """The version of kazoo's format."""
-
-_DATE = "%Y-%m-%dT%H:%M:%S"
-
-_OURS = "coord "
 
 
 def path_below(lease: str) -> str:
@@ -45,28 +42,20 @@ def lasts(term: Znode, default: float) -> float:
 
     default: the duration to assume if the znode has foreign data.
     """
-    try:
-        return float(term.data.partition(b"\n")[0]) + SKEW_SECONDS
-    except ValueError:
-        return default + SKEW_SECONDS
+    seconds = parse_term(term.data).seconds
+    return (default if seconds is None else seconds) + SKEW_SECONDS
 
 
 def record(marker: str, end: float) -> bytes:
     """Return the data that show our term to kazoo. end: in seconds since 1970."""
-    until = datetime.datetime.fromtimestamp(end + 1, datetime.UTC).strftime(_DATE)  # rounds up
-    return json.dumps({"version": _VERSION, "holder": _OURS + marker, "end": until}).encode()
+    until = datetime.datetime.fromtimestamp(end + 1, datetime.UTC).strftime(KAZOO_DATE)  # rounds up
+    return json.dumps({"version": _VERSION, "holder": OUR_HOLDER + marker, "end": until}).encode()
 
 
 def seconds_left(znode: Znode, now: float) -> float:
     """Return how long kazoo still has the lease; 0 if the znode is ours: then the term decides."""
-    try:
-        known = json.loads(znode.data)
-        if known["holder"].startswith(_OURS):
-            return 0.0
-        end = datetime.datetime.strptime(known["end"], _DATE).replace(tzinfo=datetime.UTC)
-    except (ValueError, KeyError, TypeError, AttributeError):
-        return 0.0  # kazoo could not read it either
-    return max(0.0, end.timestamp() - now)
+    theirs = parse_kazoo_lease(znode.data)
+    return 0.0 if theirs is None else max(0.0, theirs.end - now)
 
 
 def creation(calls: Calls, lease: str, data: bytes) -> list[MultiOperation]:

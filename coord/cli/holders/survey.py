@@ -15,7 +15,8 @@ from coord.client._ensemble.admin_requests import reservations, whereabouts
 from coord.client.recipes._locking import kazoo_lease
 from coord.text.difference import visible
 from coord.text.duration import duration_text
-from coord.wire.locks.holders import has_left, holder_count, holds_when_first, is_reserved
+from coord.wire.locks.holders import has_left, holds_when_first, is_reserved, roles_in
+from coord.wire.locks.leases import parse_term
 from coord.wire.locks.names import TERM, Contender, is_doubtful, is_of_a_hold, may_be_go, sort_names
 from coord.wire.locks.semaphores import (
     ENDINGS,
@@ -271,10 +272,8 @@ class Survey:
     def _failed(self, parent: str) -> set[str]:
         shield = self._znodes.get(_child(parent, SHIELD))
         data = None if shield is None else shield.data
-        names = failed_among(
-            self._names.get(parent, ()), data, lambda name: self._owner(_child(parent, name))
-        )
-        return {_child(parent, name) for name in names}
+        names = self._names.get(parent, ())
+        return {*failed_among(names, data, lambda name: self._owner(_child(parent, name)))}
 
     def _parties(self, paths: Iterable[str]) -> list[Party]:
         """Return a Party for each path, except for znodes deleted since they were listed."""
@@ -296,24 +295,22 @@ class Survey:
             for party in self._parties([_child(path, each.name)])
             if not is_doubtful(each) or party.znode is None or party.znode.stat.ephemeral_owner
         }
-        queue = [*found]
-        parties = [*found.values()]
+        terms = self._parties(self._named(path, TERM))
+        roles = roles_in(
+            [*found],
+            ungranted={each.name for each, party in found.items() if party.awaits_grant},
+            failed=self._failed(path),
+            is_leased=bool(terms),
+        )
+        holders, waiting, failed = ([found[each] for each in role] for role in roles)
         parents = frozenset({path})
-        if terms := self._parties(self._named(path, TERM)):
-            return Lock(path, "lease", [*map(_term, terms)], _without_tokens(parties), parents)
-        strays = self._failed(path)
-        not_holding = {
-            each.name for each, party in found.items() if party.awaits_grant or party.path in strays
-        }
-        count = holder_count(queue, not_holding)
+        if terms:
+            return Lock(path, "lease", [*map(_term, terms)], _without_tokens(waiting), parents)
         names = (name.encode(errors="replace") for name in self._names.get(path, ()))
         kind = "election" if any(map(is_latch, names)) else "lock"
-        if any(each.kind != "write" for each in queue):
+        if any(each.kind != "write" for each in found):
             kind = "read/write lock"
-        holders = [each for each in parties[:count] if each.path not in strays]
-        waiting = [each for each in parties[count:] if each.path not in strays]
-        failed = _without_tokens([each for each in parties if each.path in strays])
-        return Lock(path, kind, holders, waiting, parents, failed=tuple(failed))
+        return Lock(path, kind, holders, waiting, parents, failed=tuple(_without_tokens(failed)))
 
     async def _semaphores(self, parents: Iterable[str]) -> list[SemaphorePlace]:
         """Return the semaphores whose waiters or permits are children of these paths."""
@@ -361,6 +358,4 @@ def _term(party: Party) -> Party:
     if (znode := party.znode) is None:
         return party
     until_ms = znode.stat.mtime_ms + int(min(1e9, kazoo_lease.lasts(znode, 0)) * 1000)
-    return party._replace(
-        znode=Znode(znode.data.partition(b"\n")[2], znode.stat), until_ms=until_ms
-    )
+    return party._replace(znode=Znode(parse_term(znode.data).holder, znode.stat), until_ms=until_ms)

@@ -5,7 +5,7 @@ holds only after its client has asked for the grant, and that client may have gi
 """
 
 from collections.abc import Container, Sequence
-from typing import Final, Protocol
+from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 from coord.wire.locks.names import Kind
 from coord.wire.reservations import OWNERS, SIGN, ReservationReply, Stage
@@ -17,6 +17,9 @@ A watch is not enough. Below format level 13 a grant fires no event, and at no l
 one on the extra znodes that clients with kazoo's or Curator's layout watch. The polling is brief,
 because such a reservation is granted or removed within seconds.
 """
+
+MANY_LOCKS: Final = 16
+"""`coord locks` and the console may summarise a folder that has this many held locks."""
 
 
 class Queued(Protocol):
@@ -33,6 +36,41 @@ class Queued(Protocol):
     @property
     def kind(self) -> Kind:
         """Whether the contender wants to write, to read, or to upgrade its read lock."""
+
+
+AnyQueued = TypeVar("AnyQueued", bound=Queued)
+
+
+class Roles(NamedTuple, Generic[AnyQueued]):
+    """The contenders of one queue by role, each list in the queue's order."""
+
+    holders: list[AnyQueued]
+    waiting: list[AnyQueued]
+    failed: list[AnyQueued]
+
+
+def roles_in(
+    queue: Sequence[AnyQueued],
+    *,
+    ungranted: Container[str | bytes] = (),
+    failed: Container[str | bytes] = (),
+    is_leased: bool = False,
+) -> Roles[AnyQueued]:
+    """Divide a sorted queue into its holders, its waiters, and the znodes of failed Go clients.
+
+    ungranted: the names of the reservations that still wait for their grant.
+    failed: the names that `strays.failed_among` has found.
+    is_leased: a lease has a term at this path. The queue is then only its door, and all wait.
+    """
+    if is_leased:
+        return Roles([], [*queue], [])
+    blocked = {each.name for each in queue[:1] if each.name in ungranted or each.name in failed}
+    count = holder_count(queue, blocked)
+    return Roles(
+        [each for each in queue[:count] if each.name not in failed],
+        [each for each in queue[count:] if each.name not in failed],
+        [each for each in queue if each.name in failed],
+    )
 
 
 def holder_count(queue: Sequence[Queued], not_holding: Container[str | bytes] = ()) -> int:
@@ -78,3 +116,8 @@ def has_left(reply: ReservationReply, czxid: int) -> bool:
     may never have held the lock, or describes a newer reservation with the same key.
     """
     return reply.token != czxid
+
+
+def is_worth_summary(locks: int, holders: int) -> bool:
+    """Whether a folder has many locks, and a row for each holder would at least halve its list."""
+    return locks >= MANY_LOCKS and 2 * holders <= locks
