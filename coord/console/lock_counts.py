@@ -62,6 +62,8 @@ class Census:
     tallies: list[Tally]
     is_complete: bool
     now_ms: int
+    holders: dict[bytes, tuple[int, bytes]]
+    """For each plain lock, the number and the name of its holder's znode."""
 
 
 class _Names:
@@ -71,6 +73,7 @@ class _Names:
         self._reservations = reservations
         self.with_waiting_reservation: set[bytes] = set()
         self.contenders: dict[bytes, int] = {}
+        self.first: dict[bytes, tuple[int, bytes]] = {}
         self.shared: set[bytes] = set()
         self.elections: set[bytes] = set()
         self.with_go: set[bytes] = set()
@@ -85,6 +88,8 @@ class _Names:
             elif name[-10:].isdigit():
                 if queued := contender(name):
                     self.contenders[parent] = self.contenders.get(parent, 0) + 1
+                    place = queued.number, name
+                    self.first[parent] = min(place, self.first.get(parent, place))
                     if queued.reads:
                         self.shared.add(parent)
                     elif may_be_go(name):
@@ -93,6 +98,14 @@ class _Names:
                         self.with_waiting_reservation.add(parent)
                 if is_latch(name):
                     self.elections.add(parent)
+
+    def is_plain(self, store: Store, parent: bytes) -> bool:
+        """Whether the first contender below a parent is its only holder, and all others wait."""
+        if parent in self.shared or parent in self.with_waiting_reservation:
+            return False
+        if parent in self.with_go and store.get(child_of(parent, SHIELD.encode())) is not None:
+            return False
+        return not may_be_semaphore(parent)
 
 
 def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]:
@@ -104,14 +117,11 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
     reader.dates.collect()
     yield from leases.search_on(store, reader.now_ms)
     tallies: dict[bytes, Tally] = {}
+    holders: dict[bytes, tuple[int, bytes]] = {}
     work = 0
     for parent in [*leases.paths, *names.contenders]:
         count = names.contenders.get(parent, 0)
-        has_strays = (
-            parent in names.with_go and store.get(child_of(parent, SHIELD.encode())) is not None
-        )
-        is_plain = not (has_strays or parent in names.shared or may_be_semaphore(parent))
-        if parent in leases.paths or parent in names.with_waiting_reservation or not is_plain:
+        if parent in leases.paths or not names.is_plain(store, parent):
             if parent in leases.paths:
                 leases.check(store, parent)
             semaphore = semaphore_of(store, parent)
@@ -121,13 +131,18 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
                     kind = queue.what if queue.what in KINDS else "lock"
                     counts = queue.holder_count, queue.waiter_count
                     tallies[queue.path] = (queue.path, parent, kind, *counts)
+                    if kind == "lock" and counts[0] == 1 and queue.what != "read/write lock":
+                        holder = queue.holders[0].znode
+                        holders[queue.path] = holder.number, holder.name
                 work += len(queue.holders) + len(queue.waiters)
             work += READ_WORK
         elif count:
             kind = "election" if parent in names.elections else "lock"
             tallies.setdefault(parent, (parent, parent, kind, 1, count - 1))
+            if tallies[parent][2] == "lock":
+                holders[parent] = names.first[parent]
         work += 1
         if work >= NAMES_AT_ONCE:
             work = 0
             yield
-    return Census([*tallies.values()], is_complete, reader.now_ms)
+    return Census([*tallies.values()], is_complete, reader.now_ms, holders)

@@ -23,7 +23,7 @@ export async function draw(root, rest, again) {
   const filter = { text: query.get("text") ?? "", kind: Object.hasOwn(KINDS, query.get("kind")) ? query.get("kind") : "" };
   const mine = ++asked;
   if (!root.firstChild) show(root, el("p", { class: "note" }, "Counting the locks …"));
-  const told = await ask("locks", filter, 55000);
+  const told = await ask("locks", { ...filter, summary: "1" }, 55000);
   if (mine !== asked) return;
   const [contended, free] = [true, false].map((is) => told.queues.filter((queue) => (queue.count > 1 || queue.holders !== 1) === is));
   const sum = (of) => told.queues.reduce((total, queue) => total + of(queue), 0);
@@ -37,8 +37,9 @@ export async function draw(root, rest, again) {
         told.contended > 0 && el("p", { class: "note" }, `Clients wait at ${counted(told.contended, "path")}, listed first.`,
           told.counted_ms_ago > 5000 && ` Counted ${duration(told.counted_ms_ago)} ago.`)),
       told.kinds && (holders + waiting > 0 || isFiltered) && filters(told.kinds, filter, again)),
-    told.queues.length > 0 && unlisted(told),
+    (told.queues.length > 0 || told.folders?.length > 0) && unlisted(told),
     contended.map((queue) => el("section", { class: "card", "data-key": queue.path }, drawn(queue, told))),
+    (told.folders ?? []).map((folder) => el("section", { class: "card", "data-key": `folder ${folder.path}` }, summary(folder, told))),
     free.length > 0 && el("section", { class: "card uncontended", "data-key": "uncontended" }, el("h2", {}, "Held, and nobody waits"),
       table(["Path", ...HEADS], free.map((queue) => [{ "data-key": queue.path }, named(queue), ...cells(queue.contenders[0], told)]))),
     isFiltered && told.matching === 0 && el("p", { class: "card" }, "Nothing that is held matches the filter."),
@@ -88,6 +89,22 @@ const cells = (each = {}, told) => [
   code(each.session),
   each.library || null,
 ];
+
+function summary(folder, told) {
+  const listed = `#locks?${new URLSearchParams({ text: `${folder.path.replace(/\/$/, "")}/` })}`;
+  const rest = folder.holders - folder.shares.length;
+  return [
+    el("div", { class: "heading" },
+      el("h2", {}, named({ path: folder.path, what: counted(folder.locks, "lock") })),
+      el("p", { class: "note" }, `${counted(folder.holders, "holder")}. `, el("a", { href: listed }, "List the locks"))),
+    table(["Locks", "Data", "Client", "Session"], folder.shares.map((each) => [{ "data-key": each.session || `data ${each.says}` },
+      count(each.locks),
+      each.says === undefined ? el("span", { class: "note" }, "not readable") : code(each.says),
+      each.session ? where(each, told) : each.reserved && el("span", { class: "badge note" }, "reservation"),
+      code(each.session)])),
+    rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more holder")}`),
+  ];
+}
 
 function drawn(queue, told) {
   const waiting = queue.count - queue.holders;

@@ -7,6 +7,7 @@ from coord.console.answers import NotShownError, Steps, in_hex
 from coord.console.contenders import QueueHolder, RecipeQueue, limit_of
 from coord.console.leases import KAZOOS, running_term
 from coord.console.lock_counts import KINDS, Census, QueueReader
+from coord.console.lock_folders import DATA_BYTES_MAX, LOOKUP_WORK, LockFolder, Share, lock_folders
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
 from coord.console.sessions import Whereabouts, whereabouts
 from coord.console.tree import VisibleTree, text_of
@@ -18,9 +19,8 @@ from coord.wire.locks.stored_names import QueuedZnode
 QUEUES_MAX: Final = 50
 CONTENDERS_MAX: Final = 20
 """This many holders and this many waiters of a queue are described; the others are counted."""
-DATA_BYTES_MAX: Final = 200
-LOOKUP_WORK: Final = 5
-"""Reading a znode takes as long as summing up this many queues."""
+SHARES_MAX: Final = 100
+"""This many holders of a summarised folder are described; the others are counted."""
 
 
 class LockView:
@@ -39,11 +39,19 @@ class LockView:
         self._sessions = machine.session_table
         self._reservations = machine.reservations
 
-    def queues(self, census: Census, text: str, kind: str) -> Steps:
-        """Sum up all queues, and describe the first that have this kind and this text in a path."""
+    def queues(self, census: Census, text: str, kind: str, *, summarises: bool = False) -> Steps:
+        """Sum up all queues, and describe the first that have this kind and this text in a path.
+
+        summarises: unless there is a text, describe folders of many locks by holder. Their locks
+            are then described only if a client waits for them.
+        """
         if kind and kind not in KINDS:
             raise NotShownError(400, f"kind must be one of {', '.join(KINDS)}, not {kind!r}")
-        totals, first = yield from self._select(census, text.lower(), kind)
+        folders: list[LockFolder] = []
+        if summarises and not text and kind in ("", "lock"):
+            folders = (yield from lock_folders(self._tree, census))[:QUEUES_MAX]
+        summarised = {path for each in folders for path in each.locks}
+        totals, first = yield from self._select(census, text.lower(), kind, summarised)
         described = []
         for parent in first:
             queue = yield from self._reader.read(parent)
@@ -51,20 +59,24 @@ class LockView:
             if (queue.holders or queue.waiters) and all(map(self._tree.is_granted, places)):
                 described.append(self._queue(queue))
             yield
+        summaries = []
+        for each in folders:
+            summaries.append(self._folder(each))
+            yield
         return {
             **totals,
+            **({"folders": summaries} if summarises else {}),
             "queues": described,
-            "more": totals["matching"] - len(first),
             "is_cut_off": not census.is_complete,
             "is_searching": not self._reader.dates.leases.is_searched,
             "counted_ms_ago": max(0, self._reader.now_ms - census.now_ms),
         }
 
     def _select(
-        self, census: Census, text: str, wanted: str
+        self, census: Census, text: str, wanted: str, summarised: set[bytes]
     ) -> Generator[None, None, tuple[dict[str, Any], list[bytes]]]:
         """Return the sums, and the parents of the matching queues that have the most waiters."""
-        sums = dict.fromkeys(("holders", "waiting", "contended", "matching"), 0)
+        sums = dict.fromkeys(("holders", "waiting", "contended", "matching", "more"), 0)
         kinds = dict.fromkeys(KINDS, 0)
         first: list[tuple[int, int, bytes, bytes]] = []
         work = 0
@@ -83,7 +95,10 @@ class LockView:
             kinds[kind] += 1
             if wanted in ("", kind) and (not text or text in text_of(path).lower()):
                 sums["matching"] += 1
-                first.append((-waiters, KINDS.index(kind), path, parent))
+                if waiters or path not in summarised:
+                    sums["more"] += 1
+                    first.append((-waiters, KINDS.index(kind), path, parent))
+        sums["more"] = max(0, sums["more"] - QUEUES_MAX)
         return {**sums, "kinds": kinds}, [each[-1] for each in sorted(first)[:QUEUES_MAX]]
 
     def _may_find(self, path: bytes) -> bool:
@@ -108,6 +123,27 @@ class LockView:
             "holders": queue.holder_count,
             "count": queue.holder_count + queue.waiter_count,
             "contenders": shown,
+        }
+
+    def _folder(self, folder: LockFolder) -> dict[str, Any]:
+        return {
+            "path": text_of(folder.path),
+            "locks": len(folder.locks),
+            "holders": len(folder.shares),
+            "shares": [self._share(each) for each in folder.shares[:SHARES_MAX]],
+        }
+
+    def _share(self, share: Share) -> dict[str, Any]:
+        if share.data is None:
+            return {"locks": share.locks}
+        return {
+            "locks": share.locks,
+            "says": text_of(share.data),
+            "since": share.since_ms,
+            "reserved": not share.session,
+            "session": in_hex(share.session) if share.session else "",
+            **whereabouts(self._clients, share.session),
+            **self._recorded(share.session),
         }
 
     def _recorded(self, session: int) -> dict[str, str]:

@@ -191,7 +191,8 @@ class Console:
         tree = self.tree(authorization)
         counted = yield from self._while_loaded(self._census.result(census(status, self._reader())))
         view = LockView(tree, self._reader(), self._clients(status), self._replica.machine)
-        steps = view.queues(counted, query.get("text", ""), query.get("kind", ""))
+        text, kind = query.get("text", ""), query.get("kind", "")
+        steps = view.queues(counted, text, kind, summarises=query.get("summary") == "1")
         found = yield from self._while_loaded(steps)
         return found | {"unlisted": self._others.unlisted}
 

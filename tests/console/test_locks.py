@@ -193,3 +193,20 @@ def test_a_reservation_is_shown_as_holder_once_granted_and_for_as_long_as_it_blo
     assert holders_after(b"a", Act.RELEASE, 0) == 0
     assert holders_after(b"b", Act.GRANT, 60_000) == 1
     assert holders_after(b"b", Act.RELEASE, 60_000) == 1
+
+
+def test_a_folder_of_many_locks_is_summarised_by_holder_and_listed_on_request(stage):
+    locks = [stage.create(f"/q/{number}") for number in range(16)]
+    holders = [stage.create(f"{each}/{WRITER}", b"ann", flags=3) for each in locks]
+    stage.create(f"/q/7/{WRITER}", b"waiter", flags=3)
+    stage.client.send(OpCode.SET_ACL, SetAclRequest(holders[0], BOBS, -1))
+    stage.wait(1)
+    told = stage.visitor.told("locks", summary="1")
+    [folder] = told["folders"]
+    assert (folder["path"], folder["locks"], told["more"]) == ("/q", 16, 0)
+    readable, hidden = folder["shares"]
+    assert (readable["locks"], readable["says"], hidden) == (15, "ann", {"locks": 1})
+    assert [each["path"] for each in told["queues"]] == ["/q/7"], "a client waits there"
+    for query in ({}, {"summary": "1", "text": "/q/"}):
+        listed = stage.visitor.told("locks", **query)
+        assert (len(listed["queues"]), listed.get("folders", [])) == (16, [])

@@ -1,13 +1,14 @@
 """Prints the holders and waiters for `coord locks`: once, or after each change."""
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
 import trio
 
 from coord.cli.holders.survey import Lock, Party, Survey, is_queued, kazoo_waiters_path
+from coord.cli.locks.summary import Row, summaries
 from coord.cli.output import shown_time, warn
 from coord.cli.server_errors import access_advice
 from coord.cli.shell.output import Output
@@ -28,7 +29,8 @@ CHANGED_MAX: Final = 100_000
 class LockReport:
     """Prints the locks at and below one path."""
 
-    def __init__(self, path: str, output: Output) -> None:
+    def __init__(self, path: str, output: Output, *, summarises: bool = False) -> None:
+        self._summarises = summarises
         self._path = path
         self._output = output
         self._shown: dict[str, Lock] = {}
@@ -43,7 +45,11 @@ class LockReport:
         if self._output.as_json:
             self._output.show([*map(_record, locks)], [])
         elif locks:
-            self._print(locks)
+            replaced = summaries(locks) if self._summarises else {}
+            self._print(locks, replaced)
+            if replaced:
+                note = f"{len(replaced):,} locks are summarised by holder: add --all to list them."
+                self._output.show(None, ["", note])
         else:
             warn(
                 f"no lock or election at or below {self._path} has a holder, so there is nothing"
@@ -61,7 +67,7 @@ class LockReport:
                 self._changed = set()
                 self._news = trio.Event()
                 found = await (self._read_all(zk) if changed is None else Survey(zk).at(changed))
-                self._print(self._differences(found, changed))
+                self._print(self._differences(found, changed), {})
                 await self._until_changed()
                 await trio.sleep(PAUSE_S)
 
@@ -139,10 +145,10 @@ class LockReport:
             return [Lock(self._path, "", [], [], frozenset())]
         return news
 
-    def _print(self, locks: Sequence[Lock]) -> None:
+    def _print(self, locks: Sequence[Lock], replaced: Mapping[str, list[Row]]) -> None:
         if not locks:
             return
-        rows = [row for each in locks for row in _rows(each)]
+        rows = [row for each in locks for row in replaced.get(each.path, _rows(each))]
         rows.insert(0, ("",) * len(HEADINGS) if self._widths else HEADINGS)
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         self._widths = [*map(max, widths, self._widths or widths)]
@@ -166,7 +172,7 @@ def _has_expired(party: Party) -> bool:
     return party.until_ms is not None and party.until_ms < time_of_day() * 1000
 
 
-def _rows(lock: Lock) -> Iterator[tuple[str, ...]]:
+def _rows(lock: Lock) -> Iterator[Row]:
     kind = lock.kind if lock.limit is None else f"{lock.kind} of {lock.limit}"
     for place, party in enumerate(lock.parties):
         if place >= len(lock.holders) + len(lock.waiting):

@@ -127,3 +127,38 @@ async def test_watch_shows_a_reservation_as_waiting_until_its_grant(
             nursery.cancel_scope.cancel()
     states = [json.loads(line) for line in capfd.readouterr().out.splitlines()]
     assert [(len(each["holders"]), len(each["waiting"])) for each in states] == [(0, 1), (1, 0)]
+
+
+async def test_a_folder_of_many_locks_is_summarised_by_holder_only_for_a_person(
+    servers, autojump_clock, capfd
+):
+    async def printed(*, summarises, as_json=False):
+        await LockReport("/", Output(as_json=as_json, colours=False), summarises=summarises).show(a)
+        return capfd.readouterr().out.splitlines()
+
+    async def wait():
+        async with b.lock("/many/0", b"b"):
+            pass
+
+    async with (
+        servers.connect() as a,
+        servers.connect() as b,
+        a.lock_all([f"/many/{n}" for n in range(12)], b"a"),
+        b.lock_all([f"/many/{n}" for n in range(12, 16)], b"b"),
+        a.lock_all([f"/few/{n}" for n in range(15)], b"a"),
+        a.lead("/many/leader", b"a"),
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(wait)
+        await trio.sleep(1)
+        *rows, _, note = await printed(summarises=True)
+        assert [row.split()[:4] + row.split()[8:9] for row in rows[16:19]] == [
+            ["/many/*", "12", "locks", "holds", "a"],
+            ["/many/*", "4", "locks", "holds", "b"],
+            ["/many/*", "1", "lock", "waits", "b"],
+        ]
+        assert [row.split()[0] for row in rows[19:]] == ["/many/leader"]
+        assert note == "16 locks are summarised by holder: add --all to list them."
+        assert len(await printed(summarises=False)) == 1 + 15 + 17 + 1
+        assert len(json.loads((await printed(summarises=True, as_json=True))[0])) == 32
+        nursery.cancel_scope.cancel()
