@@ -65,7 +65,7 @@ TASKS = {
         .get_config .reconfig""",
     "Sessions": """.session Session .export_session ExportedSession .state State .standing
         ClientStanding .pending PendingRequest""",
-    "Instruments": """Instrument Call LogInstrument CountingInstrument Counts Timing""",
+    "Instruments": """Instrument Call LockWait LogInstrument CountingInstrument Counts Timing""",
     "Testing": """ensemble Ensemble""",
 }
 """The sections of the page, and the names in each. A leading dot means a member of `Client`.

@@ -9,6 +9,7 @@ any wait and leave nothing on the servers. All clients of a process run in one b
 a session stays alive while the loop is busy.
 """
 
+from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager
 from functools import partial, wraps
 from typing import Any, TypeVar, Unpack, cast
@@ -17,6 +18,7 @@ from coord import client
 from coord.client._flavours.asyncio_tasks import ASYNCIO, TaskScope
 from coord.client._flavours.bridge import trio_thread
 from coord.client.config import ClientConfig, Overrides
+from coord.client.instruments import Instrument
 from coord.client.shared import EarlySharing, shared_class
 
 __all__ = ["connect", "entered", "shared"]
@@ -38,7 +40,10 @@ class SharedAsyncioClient(EarlySharing, shared_class(ASYNCIO)):  # type: ignore[
 
 
 def shared(
-    hosts: str | ClientConfig | None = None, **overrides: Unpack[Overrides]
+    hosts: str | ClientConfig | None = None,
+    *,
+    instruments: Iterable[Instrument] = (),
+    **overrides: Unpack[Overrides],
 ) -> client.Client:
     """Return the client that all event loops of this process share for these settings.
 
@@ -51,8 +56,10 @@ def shared(
     Use it in programs that run one loop after another: Django's async views under WSGI, Celery's
     tasks, notebooks. The client needs no block. It connects at its first use without blocking the
     loop, reconnects after a fork, and closes its session when the process ends.
+
+    instruments: as for `client.blocking.shared`.
     """
-    return cast("client.Client", SharedAsyncioClient.of(hosts, overrides))
+    return cast("client.Client", SharedAsyncioClient.of(hosts, overrides, instruments))
 
 
 def entered(

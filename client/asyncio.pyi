@@ -70,6 +70,7 @@ from coord.client import Leader as Leader
 from coord.client import Lease as Lease
 from coord.client import LockDescription as LockDescription
 from coord.client import LockLost as LockLost
+from coord.client import LockWait as LockWait
 from coord.client import LogInstrument as LogInstrument
 from coord.client import MarshallingError as MarshallingError
 from coord.client import Member as Member
@@ -176,7 +177,7 @@ def entered(manager: AbstractAsyncContextManager[_Result]) -> AbstractAsyncConte
     async with client.asyncio.entered(testing.ensemble()) as servers, servers.connect() as zk:
         await zk.create("/a")"""
 
-def shared(hosts: str | ClientConfig | None=None, **overrides: Unpack[Overrides]) -> Client:
+def shared(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Instrument]=..., **overrides: Unpack[Overrides]) -> Client:
     """Return the client that all event loops of this process share for these settings.
 
         zk = client.asyncio.shared("host:2181")
@@ -187,4 +188,6 @@ def shared(hosts: str | ClientConfig | None=None, **overrides: Unpack[Overrides]
 
     Use it in programs that run one loop after another: Django's async views under WSGI, Celery's
     tasks, notebooks. The client needs no block. It connects at its first use without blocking the
-    loop, reconnects after a fork, and closes its session when the process ends."""
+    loop, reconnects after a fork, and closes its session when the process ends.
+
+    instruments: as for `client.blocking.shared`."""

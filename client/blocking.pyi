@@ -64,6 +64,7 @@ from coord.client import LayoutName as LayoutName
 from coord.client import Leader as Leader
 from coord.client import LockDescription as LockDescription
 from coord.client import LockLost as LockLost
+from coord.client import LockWait as LockWait
 from coord.client import LogInstrument as LogInstrument
 from coord.client import MarshallingError as MarshallingError
 from coord.client import NewConfigNoQuorum as NewConfigNoQuorum
@@ -190,7 +191,7 @@ def entered(manager: AbstractAsyncContextManager[_T]) -> AbstractContextManager[
     with client.blocking.entered(testing.ensemble()) as servers, servers.connect() as zk:
         zk.create("/a")"""
 
-def shared(hosts: str | ClientConfig | None=None, *, wait: bool=True, **overrides: Unpack[Overrides]) -> Client:
+def shared(hosts: str | ClientConfig | None=None, *, wait: bool=True, instruments: Iterable[Instrument]=..., **overrides: Unpack[Overrides]) -> Client:
     """Return the client that all threads of this process share for these settings.
 
         zk = client.blocking.shared("host:2181")
@@ -205,7 +206,10 @@ def shared(hosts: str | ClientConfig | None=None, *, wait: bool=True, **override
     similar objects may be module globals too: they follow into a fork.
 
     hosts: as for `connect`.
-    wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`."""
+    wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`.
+    instruments: observe the client from now on, also if it is connected already. They do not select
+        the client. It keeps the first instruments of each class, so a repeated call adds nothing.
+    overrides: as for `connect`."""
 
 class Barrier:
     """A barrier.

@@ -3,8 +3,11 @@
 import enum
 import logging
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TypeVarTuple
+
+import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.frozen import frozen
@@ -74,6 +77,24 @@ class Call:
     """What was asked for."""
     path: str
     """The znode's path with the chroot; "" if there is none, or several."""
+    expected: frozenset[int] = frozenset()
+    """The error codes that are no failure of this request, such as NoNode's for `exists`."""
+
+
+@frozen(eq=False)
+class LockWait:
+    """One attempt to acquire a hold, whether it succeeds or not.
+
+    class Waits(Instrument):
+        def lock_wait_began(self, wait: LockWait) -> None:
+            print(wait.kind, wait.path)
+    """
+
+    path: str
+    """The path, as the caller gave it."""
+    kind: str
+    """Either "lease", "reservation" for `reserve`, "ticket" for the block of `reservation`, or
+    "lock" for all holds that end with their session."""
 
 
 class Instrument:
@@ -139,17 +160,98 @@ class Instrument:
             alert(f"{path} (token {token}): {reason}")
         """
 
+    def lock_wait_began(self, wait: LockWait) -> None:
+        """Observe the start of a `wait` for any hold, in the caller's context.
+
+        def lock_wait_began(self, wait: LockWait) -> None:
+            print("waiting for", wait.path)
+        """
+
+    def lock_wait_ended(self, wait: LockWait, outcome: str, seconds: float) -> None:
+        """Observe the end of a `wait`, after `seconds`.
+
+            def lock_wait_ended(self, wait: LockWait, outcome: str, seconds: float) -> None:
+                print(wait.path, outcome, seconds)
+
+        outcome: "acquired"; "given_up" after a timeout, a single try or a cancellation; "failed"
+            after any other error.
+        """
+
+    def timed_hold_ended(self, path: str, kind: str, seconds: float, lost: str | None) -> None:
+        """Observe the end of the block of a lease or a reservation at `path`, after `seconds`.
+
+            def timed_hold_ended(self, path, kind, seconds, lost) -> None:
+                print(kind, path, seconds, lost)
+
+        `lock_waited`, `lock_held` and `lock_lost` are not called for these two.
+
+        kind: "lease" or "reservation".
+        lost: why the hold was lost; None if it was not.
+        """
+
+
+_OPTIONAL = ("lock_wait_began", "lock_wait_ended", "timed_hold_ended")
+"""An instrument that is no subclass of `Instrument` may lack these methods."""
+
 
 class Instruments(list[Instrument]):
     """All instruments of one client. Each request asks whether there are any."""
+
+    def __init__(self, instruments: Iterable[Instrument] = ()) -> None:
+        super().__init__(instruments)
+        self._known = {id(each): each for each in self}
+        """Includes the instruments that were dropped."""
+
+    def adopt(self, instruments: Iterable[Instrument], state: State) -> None:
+        """Add the instruments that this client has never had, and tell them its state."""
+        new = {id(each): each for each in instruments if id(each) not in self._known}
+        self._known |= new
+        self.extend(new.values())
+        self.tell_only(new.values(), Instrument.state, state)
+
+    def waiting(
+        self, path: str, kind: str, clock: Callable[[], float]
+    ) -> AbstractContextManager[None]:
+        """Report the block as a wait for a hold."""
+        if not self:
+            return nullcontext()
+        return self._waiting(path, kind, clock)
+
+    @contextmanager
+    def _waiting(self, path: str, kind: str, clock: Callable[[], float]) -> Iterator[None]:
+        wait = LockWait(path, kind)
+        present = self.copy()
+        began = clock()
+        outcome = "acquired"
+        self.tell_only(present, Instrument.lock_wait_began, wait)
+        try:
+            yield
+        except BaseException as error:
+            has_failed = isinstance(error, Exception) and not isinstance(error, trio.WouldBlock)
+            outcome = "failed" if has_failed else "given_up"
+            raise
+        finally:
+            self.tell_only(present, Instrument.lock_wait_ended, wait, outcome, clock() - began)
 
     def tell(
         self, method: Callable[[Instrument, *Arguments], None], *arguments: *Arguments
     ) -> None:
         """Call a method of `Instrument` on each instrument, and drop those that raise."""
-        for each in self.copy():
+        self.tell_only(self.copy(), method, *arguments)
+
+    def tell_only(
+        self,
+        chosen: Iterable[Instrument],
+        method: Callable[[Instrument, *Arguments], None],
+        *arguments: *Arguments,
+    ) -> None:
+        """Tell some instruments: one that has missed the start of a request must miss its end."""
+        name = method.__name__
+        for each in chosen:
+            if each not in self or (name in _OPTIONAL and not hasattr(each, name)):
+                continue
             try:
-                getattr(each, method.__name__)(*arguments)
+                getattr(each, name)(*arguments)
             except Exception:  # noqa: BLE001  (whatever it is, the client goes on)
                 _log.exception(
                     "the instrument %r has raised an error, so the client will not call it again:"
@@ -203,6 +305,18 @@ class LogInstrument(Instrument):
         self._log.warning(
             "lost %s (token %d): %s. The work that needs it must stop", path, token, reason
         )
+
+    def lock_wait_ended(self, wait: LockWait, outcome: str, seconds: float) -> None:  # noqa: D102
+        if outcome != "acquired":
+            self._log.info("did not acquire %s after waiting %.3f s", wait.path, seconds)
+        elif wait.kind != "lock":
+            self._log.info("acquired the %s %s after waiting %.3f s", wait.kind, wait.path, seconds)
+
+    def timed_hold_ended(self, path: str, kind: str, seconds: float, lost: str | None) -> None:  # noqa: D102
+        if lost is None:
+            self._log.info("left the %s %s after holding it for %.3f s", kind, path, seconds)
+        else:
+            self._log.warning("lost the %s %s: %s. Check its work's effects", kind, path, lost)
 
 
 @frozen
@@ -258,7 +372,15 @@ class Counts:
     lock_holds: Timing
     """The holds that were released, and how long they lasted."""
     lock_losses: int
-    """The holds that were lost."""
+    """The holds that were lost. Like the two before, it omits leases and reservations."""
+    abandoned_waits: Timing = Timing()
+    """The waits for any hold that timed out, were cancelled or failed."""
+    timed_waits: Timing = Timing()
+    """The leases, reservations and tickets that were acquired, and the waits for them."""
+    timed_holds: Timing = Timing()
+    """The blocks of leases and reservations that ended without a loss, and their durations."""
+    timed_losses: int = 0
+    """The leases and reservations that were lost."""
 
 
 class CountingInstrument(Instrument):
@@ -281,6 +403,10 @@ class CountingInstrument(Instrument):
         self._lock_waits = Timing()
         self._lock_holds = Timing()
         self._lock_losses = 0
+        self._abandoned_waits = Timing()
+        self._timed_waits = Timing()
+        self._timed_holds = Timing()
+        self._timed_losses = 0
 
     def counts(self) -> Counts:
         """Return the figures as they are now; also from another thread."""
@@ -294,6 +420,10 @@ class CountingInstrument(Instrument):
             lock_waits=self._lock_waits,
             lock_holds=self._lock_holds,
             lock_losses=self._lock_losses,
+            abandoned_waits=self._abandoned_waits,
+            timed_waits=self._timed_waits,
+            timed_holds=self._timed_holds,
+            timed_losses=self._timed_losses,
         )
 
     def request(self, call: Call) -> None:  # noqa: ARG002, D102
@@ -323,3 +453,15 @@ class CountingInstrument(Instrument):
 
     def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: ARG002, D102
         self._lock_losses += 1
+
+    def lock_wait_ended(self, wait: LockWait, outcome: str, seconds: float) -> None:  # noqa: D102
+        if outcome != "acquired":
+            self._abandoned_waits = self._abandoned_waits._plus(seconds)
+        elif wait.kind != "lock":
+            self._timed_waits = self._timed_waits._plus(seconds)
+
+    def timed_hold_ended(self, path: str, kind: str, seconds: float, lost: str | None) -> None:  # noqa: ARG002, D102
+        if lost is None:
+            self._timed_holds = self._timed_holds._plus(seconds)
+        else:
+            self._timed_losses += 1

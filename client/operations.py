@@ -18,6 +18,7 @@ from coord.client._diagnosis.completion import Curated
 from coord.client._inputs.arguments import data_by_path, refuse_odd_flags
 from coord.client._requests import puts
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl, until_answered
+from coord.client._requests.expected_errors import Trying, with_missing_parent
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._requests.parallel import for_each
 from coord.client._requests.subtree_delete import delete_at_once
@@ -142,9 +143,8 @@ class Operations(Curated):
         ttl_ms = None if ttl is None else ms_of_ttl(ttl)
         while True:
             try:
-                created, stat = await self._requests.create(
-                    full, value, flag, acl=acls, ttl_ms=ttl_ms
-                )
+                creating = self._requests.create(full, value, flag, acl=acls, ttl_ms=ttl_ms)
+                created, stat = await (with_missing_parent(creating) if makepath else creating)
             except NoNode:
                 if not makepath:
                     raise
@@ -272,14 +272,15 @@ class Operations(Curated):
 
     async def _delete_one(self, refused: list[str], full: str) -> None:
         try:
-            await until_answered(partial(self._requests.delete, full))
+            with Trying():
+                await until_answered(partial(self._requests.delete, full))
         except NotEmpty:
             refused.append(full)
         except NoNode:
             pass
 
     async def _list_children(self, below: list[str], full: str) -> None:
-        with suppress(NoNode):
+        with suppress(NoNode), Trying():
             names, _ = await self._requests.children(full)
             below += [f"{full}/{name}" for name in names]
 

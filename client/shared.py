@@ -4,7 +4,7 @@ It connects at its first use, and again after a fork or after an error has ended
 """
 
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import Context
 from functools import partial, wraps
@@ -14,6 +14,7 @@ import trio
 from outcome import Value
 
 from coord.client import Away, Client, ClientConfig, connect
+from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.usage_errors import refuse_block
 from coord.client._flavours.bridge import TrioThread, trio_thread
 from coord.client._flavours.forked_config import following_config
@@ -25,7 +26,10 @@ from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
 from coord.client._runtime.spawning import spawn
 from coord.client.client import running
 from coord.client.config import Overrides
+from coord.client.instruments import Instrument
 from coord.client.threads import THREADS
+
+_log = LibraryLog("instruments")
 
 LASTING = (Client.barrier, Client.counter, Client.fence, Client.queue, Client.typed, Client.value)
 """The methods whose results may be module globals. A shared client does not connect for these."""
@@ -83,15 +87,50 @@ class Sharing:
     _hidden = "forget of"
 
     @classmethod
-    def of(cls, hosts: str | ClientConfig | None, overrides: Overrides) -> Self:
-        """Return the shared client for these settings."""
+    def of(
+        cls,
+        hosts: str | ClientConfig | None,
+        overrides: Overrides,
+        instruments: Iterable[Instrument] = (),
+    ) -> Self:
+        """Return the shared client for these settings, and give it the instruments."""
         config = config_of(hosts, overrides)
         found: Self = _clients.setdefault((cls, config), cls(config))
+        found._add_instruments(instruments)
         return found
 
     def __init__(self, config: ClientConfig) -> None:
         self._config = config
+        self._instruments: dict[type, list[Instrument]] = {}
+        self._warned_of: set[type] = set()
         self.forget()
+
+    def _add_instruments(self, instruments: Iterable[Instrument]) -> None:
+        """Keep the first instruments of each class: a handler may make new ones at every call."""
+        by_class: dict[type, list[Instrument]] = {}
+        for each in instruments:
+            by_class.setdefault(type(each), []).append(each)
+        for cls, given in by_class.items():
+            kept = self._instruments.setdefault(cls, given)
+            if kept is given:
+                self._pass_instruments_on()
+            elif cls not in self._warned_of and any(each not in kept for each in given):
+                self._warned_of.add(cls)
+                _log.warning(
+                    "the shared client already has a %s, and ignores further ones: make the"
+                    " instrument once, and pass the same object to every call of shared()",
+                    cls.__name__,
+                )
+
+    def _all_instruments(self) -> list[Instrument]:
+        return [each for kept in self._instruments.copy().values() for each in kept]
+
+    def _pass_instruments_on(self) -> None:
+        """Give a client that is already open the instruments that it lacks."""
+        notice_fork()
+        if self._instruments and (opened := self._opened) is not None:
+            loop = opened[1]._calls.loop  # noqa: SLF001
+            trio_thread().soon(lambda: loop.instruments.adopt(self._all_instruments(), loop.state))
 
     def forget(self) -> None:
         """Start without a connection. A fork calls this: the connection belongs to the parent."""
@@ -149,10 +188,11 @@ class Sharing:
         self._opened = opened = new if self._opened is old else self._opened or new
         if opened is not new:
             block.leave(None, None)
+        self._pass_instruments_on()  # another thread may have added some meanwhile
         return opened
 
     def _connect(self) -> AbstractAsyncContextManager[Client]:
-        return connect(self._config)
+        return connect(self._config, instruments=self._all_instruments())
 
     def _early(self) -> "Sharing":
         """Return the shared client for these settings that does not wait for a session."""
@@ -183,7 +223,7 @@ class EarlySharing(Sharing):
                 # Close the failed client, or it would keep reconnecting.
                 opened[0].body.end(Value(None))
 
-        async with running(self._config) as zk:
+        async with running(self._config, self._all_instruments()) as zk:
             spawn(zk._nursery, await_connection)  # noqa: SLF001
             yield zk
 
@@ -192,7 +232,7 @@ class SharedClient(Sharing, shared_class(THREADS)):  # type: ignore[misc]  # mad
     """A shared client for threads."""
 
     def _early(self) -> Sharing:
-        return EarlySharedClient.of(self._config, {})
+        return EarlySharedClient.of(self._config, {}, self._all_instruments())
 
     def __reduce__(self) -> tuple[Any, ...]:
         return shared, (self._config,)  # unpickles as the other process's own shared client
@@ -209,7 +249,11 @@ _clients: dict[tuple[type, ClientConfig], Any] = {}
 
 
 def shared(
-    hosts: str | ClientConfig | None = None, *, wait: bool = True, **overrides: Unpack[Overrides]
+    hosts: str | ClientConfig | None = None,
+    *,
+    wait: bool = True,
+    instruments: Iterable[Instrument] = (),
+    **overrides: Unpack[Overrides],
 ) -> Any:
     """Return the client that all threads of this process share for these settings.
 
@@ -226,8 +270,11 @@ def shared(
 
     hosts: as for `connect`.
     wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`.
+    instruments: observe the client from now on, also if it is connected already. They do not select
+        the client. It keeps the first instruments of each class, so a repeated call adds nothing.
+    overrides: as for `connect`.
     """
-    return (SharedClient if wait else EarlySharedClient).of(hosts, overrides)
+    return (SharedClient if wait else EarlySharedClient).of(hosts, overrides, instruments)
 
 
 def _close_all() -> None:

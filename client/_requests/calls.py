@@ -18,6 +18,7 @@ from coord.client._diagnosis.error_context import ErrorContext
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
 from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
 from coord.client._network.pipeline import Decode, Pending
+from coord.client._requests.expected_errors import Trying
 from coord.client._requests.listeners import EventListener
 from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.waiting import note_request, note_wait, waiting_for
@@ -298,7 +299,8 @@ class Calls:
     async def _ensure_one(self, path: str, acl: tuple[Acl, ...], *, container: bool) -> None:
         flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT
         try:
-            await until_answered(partial(self.create, path, b"", flag, acl=acl))
+            with Trying():
+                await until_answered(partial(self.create, path, b"", flag, acl=acl))
         except NodeExists:
             pass
         except NoAuth:

@@ -7,6 +7,7 @@ import attrs
 
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
+from coord.client._requests.expected_errors import Trying
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._requests.parallel import for_each
 from coord.client.errors import ReplyLost
@@ -47,7 +48,8 @@ async def put(  # noqa: PLR0913
                 raise calls.user_path.refusal(path, SetDataRequest(path, b"", -1)) from None
             if stat is not None:
                 return await calls.set(path, data)
-            return (await calls.create(path, data, flag, acl=acls, ttl_ms=ttl_ms))[1]
+            with Trying():
+                return (await calls.create(path, data, flag, acl=acls, ttl_ms=ttl_ms))[1]
         except NodeExists:
             continue
         except NoNode:

@@ -31,6 +31,7 @@ from coord.client._network.distances import Route
 from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
+from coord.client._requests.expected_errors import expected_errors
 from coord.client._requests.handshakes import EXPIRED, Handshakes, allowance
 from coord.client._requests.move import Move
 from coord.client._requests.sender import TOGETHER_MAX, Sender, Waiting
@@ -261,7 +262,8 @@ class SessionLoop(Sender[SessionConnection]):
             pending = Pending(opcode, request, then)
             sync = new_sync() if syncs else None
             if self.instruments:
-                with self._observed([pending] if sync is None else [sync, pending]):
+                requests = [pending] if sync is None else [sync, pending]
+                with self._observed(requests, is_handled=insists):  # recipes insist
                     await self.exchange(pending, session, waits=waits, sync=sync)
             else:
                 await self.exchange(pending, session, waits=waits, sync=sync)
@@ -308,7 +310,7 @@ class SessionLoop(Sender[SessionConnection]):
         """
         self.check_use()
         await trio.lowlevel.checkpoint_if_cancelled()
-        with self._observed(requests) if self.instruments else _UNOBSERVED:
+        with self._observed(requests, is_handled=True) if self.instruments else _UNOBSERVED:
             left = requests
             while left:
                 await self._post_all(left, session, waits=waits)
@@ -447,17 +449,20 @@ class SessionLoop(Sender[SessionConnection]):
                 return pending.reply
 
     @contextmanager
-    def _observed(self, requests: Sequence[Pending]) -> Iterator[None]:
+    def _observed(self, requests: Sequence[Pending], *, is_handled: bool) -> Iterator[None]:
         began = trio.current_time()
-        calls = [Call(next(self._numbers), each.opcode, each.path) for each in requests]
-        for call in calls:
-            self.instruments.tell(Instrument.request, call)
+        present = self.instruments.copy()
+        calls = []
+        for each in requests:
+            expected = expected_errors(each.opcode, is_handled=is_handled)
+            calls.append(Call(next(self._numbers), each.opcode, each.path, expected))
+            self.instruments.tell_only(present, Instrument.request, calls[-1])
         try:
             yield
         finally:
             for call, each in zip(calls, requests, strict=True):
                 seconds = trio.current_time() - began
-                self.instruments.tell(Instrument.reply, call, each.error, seconds)
+                self.instruments.tell_only(present, Instrument.reply, call, each.error, seconds)
 
     def _fail(self, error: Exception) -> None:
         if self._failure is None:

@@ -5,6 +5,7 @@ the highest one seen comes from a client that has lost its lock and has not noti
 """
 
 from coord.client._inputs.arguments import refuse_fraction
+from coord.client._requests.expected_errors import Trying
 from coord.client.errors import OutcomeUnknown, StaleToken
 from coord.client.operations import Operations
 from coord.client.transactions import Transaction
@@ -63,7 +64,8 @@ class StoredFence:
             if token > highest:
                 zk, data = self._operations, b"%d" % token
                 try:  # `set` would spend a request on explaining each conflict
-                    stat = await zk._set(zk._full(self._path), data, version, idempotent=False)  # noqa: SLF001
+                    with Trying():
+                        stat = await zk._set(zk._full(self._path), data, version, idempotent=False)  # noqa: SLF001
                 except (BadVersion, NoNode, OutcomeUnknown):
                     continue  # the next read shows which token is there now
                 version = stat.version
@@ -80,10 +82,14 @@ class StoredFence:
         while True:
             await self._operations.sync(self._path)
             try:
-                data, stat = await self._operations.get(self._path)
+                with Trying():
+                    data, stat = await self._operations.get(self._path)
             except NoNode:
                 try:
-                    await self._operations.create(self._path, b"0", makepath=True, idempotent=True)
+                    with Trying():
+                        await self._operations.create(
+                            self._path, b"0", makepath=True, idempotent=True
+                        )
                 except (NodeExists, OutcomeUnknown):
                     continue
             else:

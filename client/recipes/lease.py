@@ -285,7 +285,11 @@ class LeaseContender(Acquirer):
 @scope
 async def leased(source: LeaseContender, path: str, *, wait: bool) -> AsyncIterator[Lease]:
     """Take a lease, and hold it while the body runs."""
-    with source.calls.waiting_for("the lease", source.parent):
+    loop = source.calls.loop
+    with (
+        source.calls.waiting_for("the lease", source.parent),
+        loop.instruments.waiting(path, "lease", loop.clock),
+    ):
         place = await source.acquire(wait=wait)
     lease = Lease(
         path,

@@ -21,6 +21,7 @@ from coord.client.errors import DELETED, ClientClosed
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
 from coord.client.recipes._locking.holding import Acquirer, BaseHold, HoldBlock
+from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.pinned_client import PinnedCalls
 from coord.client.recipes.description import Contending, LockDescription
@@ -214,20 +215,31 @@ def hold(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) -> Scop
 
 def _entering(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) -> Steps[AnyHeld]:
     loop = source.calls.loop
-    began = loop.clock()
     try:
-        place = yield from source.acquiring(wait=wait)
+        if loop.instruments:
+            place = yield from _acquiring_observed(path, source, wait=wait)
+        else:
+            place = yield from source.acquiring(wait=wait)
     except (trio.Cancelled, BaseExceptionGroup) as cancelled:
         note_wait(cancelled, f"its turn to acquire {path}", loop)
         raise
     held = cls(path, place.token, source=source, place=place)
-    if loop.instruments:
-        try:
-            loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
-        except BaseException:  # such as SystemExit: release now, because `__exit__` will not run
-            yield from source.releasing(place)
-            raise
     return (yield from held._entering())
+
+
+def _acquiring_observed(path: str, source: Acquirer, *, wait: bool) -> Steps[Place]:
+    loop = source.calls.loop
+    began = loop.clock()
+    place: Place | None = None
+    try:
+        with loop.instruments.waiting(path, "lock", loop.clock):
+            place = yield from source.acquiring(wait=wait)
+        loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
+    except BaseException:
+        if place is not None:  # an instrument has raised SystemExit, and `__exit__` will not run
+            yield from source.releasing(place)
+        raise
+    return place
 
 
 @scope

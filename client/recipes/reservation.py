@@ -111,9 +111,14 @@ class Reserver(Acquirer):
     async def reserve(self, seconds: float, data: bytes, *, wait: bool) -> Ticket:
         """Reserve the lock and return its ticket. A failed or cancelled call leaves no znode."""
         path = self.calls.user_path(self.parent)
-        take = self.reservations.take
         ms_of(seconds)
         refuse_long_data(data)
+        loop = self.calls.loop
+        with loop.instruments.waiting(path, "reservation", loop.clock):
+            return await self._reserve(path, seconds, data, wait=wait)
+
+    async def _reserve(self, path: str, seconds: float, data: bytes, *, wait: bool) -> Ticket:
+        take = self.reservations.take
         while True:  # join again if our waiter has expired, or `resign_to` has removed it
             secret = new_marker()
             with self.calls.waiting_for("its turn to reserve", self.parent):
@@ -143,7 +148,11 @@ class Reserver(Acquirer):
     ) -> AsyncIterator["Reservation"]:
         """Renew a reservation while the body runs. If the body never starts, do not release it."""
         block = 1 + int.from_bytes(os.urandom(7))
-        with self.calls.waiting_for("the reservation of", self.parent):
+        loop = self.calls.loop
+        with (
+            self.calls.waiting_for("the reservation of", self.parent),
+            loop.instruments.waiting(self.calls.user_path(self.parent), "ticket", loop.clock),
+        ):
             key = await self.reservations.key(self.parent, secret)
             place = ReservedPlace(await self.calls.loop.attached(), key, block)
             try:

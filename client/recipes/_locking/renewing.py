@@ -6,10 +6,11 @@ import attrs
 import trio
 
 from coord.client._requests.calls import once_permitted
-from coord.client._requests.steps import TaskStep
+from coord.client._requests.steps import Steps, TaskStep
 from coord.client._runtime.proofs import DRIFT, MARGIN
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import CLOSED, ClientClosed
+from coord.client.instruments import Instrument
 from coord.client.recipes._locking.holding import BaseHold
 from coord.frozen import define
 from coord.wire.errors import NoNode, ZooKeeperError
@@ -32,6 +33,8 @@ class RenewedHold(BaseHold):
     """The TTL: how many seconds each renewal is valid."""
     _renewing: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
     _stopped: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
+    _since: float = attrs.field(default=0.0, init=False, repr=False)
+    """When the block began, by the client's clock."""
 
     async def _write(self) -> bool:
         """Renew once; return False if that is not confirmed. Raise NoNode if the hold is gone."""
@@ -51,7 +54,17 @@ class RenewedHold(BaseHold):
             else f"the {self._kind}'s last renewal is too old, so it may have expired"
         )
 
+    def _leaving(self, error: BaseException | None, *, has_begun: bool = True) -> Steps[None]:
+        try:
+            yield from super()._leaving(error, has_begun=has_begun)
+        finally:
+            loop = self._calls.loop
+            if has_begun and loop.instruments:
+                ended = (self.path, self._kind, loop.clock() - self._since, self._reason)
+                loop.instruments.tell(Instrument.timed_hold_ended, *ended)
+
     def _start_watching(self) -> None:
+        self._since = self._calls.loop.clock()
         spawn(self._source.nursery, self._renew)
         spawn(self._source.nursery, self._watch_deadline)
         self._calls.loop.leases.add(self)

@@ -58,6 +58,39 @@ def test_a_shared_client_passes_options_on_and_is_not_closed_while_it_has_a_hold
     assert zk.state is client.State.CLOSED
 
 
+def test_instruments_select_no_client_and_a_repeated_call_adds_none(caplog):
+    counting = client.CountingInstrument()
+    for make in (blocking.shared, client.asyncio.shared):
+        zk = make("measured:1")
+        assert make("measured:1", instruments=[counting]) is zk
+        for _ in range(3):
+            make("measured:1", instruments=[counting, client.LogInstrument()])
+        assert [type(each) for each in zk._all_instruments()] == [
+            client.CountingInstrument,
+            client.LogInstrument,
+        ]
+    assert caplog.text.count("already has a LogInstrument") == 2
+
+
+def test_an_instrument_that_is_added_to_a_connected_client_sees_only_whole_requests(servers):
+    class Early(client.Instrument):
+        def request(self, call):
+            zk._opened[1]._calls.loop.instruments.adopt([during], client.State.CONNECTED)
+
+    during, later = client.CountingInstrument(), client.CountingInstrument()
+    zk = shared.SharedClient(client.ClientConfig("one:1"))
+    zk._connect = partial(servers._target.connect)
+    session = zk.session.id
+    zk._add_instruments([later, Early()])
+    zk.exists("/a")
+    zk.exists("/a")
+    assert zk.session.id == session
+    assert later.counts().states == {"connected": 1}
+    assert [each.counts().requests["exists"].count for each in (later, during)] == [2, 1]
+    assert during.counts().under_way == 0
+    zk.close()
+
+
 def test_a_shared_client_tries_again_after_a_connect_that_failed():
     async def open_stream(host, port):
         raise KeyError(host)
