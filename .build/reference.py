@@ -48,6 +48,7 @@ TASKS = {
         .set_limit .reserve Ticket .reservation Reservation .lease Lease .fence StoredFence Fence
         .describe_lock LockDescription Contending""",
     "Elections": """.lead Term .run_leader Backoff .observe Leader""",
+    "Shards": """.run_shards Shard shard_of""",
     "Settings": """.config ConfigWatch Release BadConfig .typed Typed Found JSON TOML YAML
         Codec strict_converter""",
     "Znodes": """.get .exists .get_children .get_all_children_number .get_ephemerals .sync Znode
@@ -64,7 +65,7 @@ TASKS = {
         .get_config .reconfig""",
     "Sessions": """.session Session .export_session ExportedSession .state State .standing
         ClientStanding .pending PendingRequest""",
-    "Instruments": """Instrument Call LogInstrument CountingInstrument Counts Timing""",
+    "Instruments": """Instrument Call LockWait LogInstrument CountingInstrument Counts Timing""",
     "Testing": """ensemble Ensemble""",
 }
 """The sections of the page, and the names in each. A leading dot means a member of `Client`.
