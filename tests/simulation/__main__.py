@@ -59,7 +59,7 @@ ACCESS = (
     "handshake of a barred session", "write of a barred session",
     "ping at a replica without the bar",
 )  # fmt: skip
-PREMISES = (*range(1, 15), *range(20, 30), *range(31, 35), 38, *range(42, 46))
+PREMISES = (*range(1, 15), 16, *range(20, 30), *range(31, 35), 38, *range(42, 46))
 LIBRARY_FAULTS = (
     "power cut", "power cut in a flush", "page kept", "page lost", "page torn", "name lost",
     "rotten page", "full disk", "wiped disk", "client cut", "silent client", "late replies",
