@@ -26,7 +26,6 @@ from coord.client._runtime.tls_records import TlsRecords
 from coord.client._runtime.tls_stream import TlsStream
 from coord.client.errors import ReplyLost, refusal
 from coord.client.session import Clock, Session
-from coord.host.pem import reason_of
 from coord.jute import EncodeError
 from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
 from coord.wire.errors import (
@@ -461,8 +460,7 @@ class Pipeline:
         if plain := tls.decrypt(data):
             Pipeline._take_all(self, plain)
         if tls.failure is not None:
-            reason = reason_of(tls.failure, "this client")
-            raise ConnectionBroken(f"TLS has failed, so the client reconnects: {reason}")
+            raise ConnectionBroken(f"TLS has failed, so the client reconnects: {tls.failure}")
         if tls.has_ended:
             raise ConnectionBroken(_CLOSED)
         if tls.has_output:

@@ -281,7 +281,7 @@ async def test_requests_and_replies_go_on_across_a_key_update(ends, cut):
 
 ENDINGS = {
     "close_notify": (lambda server: server.record(b"\1\0", ALERT), "the server closed"),
-    "an alert": (lambda server: server.record(b"\2\x50", ALERT), "TLS has failed.*internal"),
+    "an alert": (lambda server: server.record(b"\2\x50", ALERT), "TLS has failed.*alert internal"),
     "damage": (lambda server: server.record(reply(2))[:-4] + bytes(4), "TLS has failed"),
 }
 
@@ -294,6 +294,18 @@ async def test_the_end_of_tls_drops_the_connection_after_the_replies_before_it(e
     await server.send(server.record(reply(1)), last(server))
     assert (answered.error, unanswered.is_lost) == (0, True)
     assert re.search(reason, connection.lost, re.IGNORECASE)
+    assert "certificate" not in connection.lost, "the handshake has accepted it"
+
+
+@pytest.mark.parametrize("arrived", [0, 3, 20], ids=["between records", "header", "body"])
+async def test_an_end_without_close_notify_loses_only_the_unanswered_requests(ends, arrived):
+    connection, server = ends
+    answered, unanswered = post(connection), post(connection)
+    await server.send(server.record(reply(1)), server.record(reply(2))[:arrived])
+    await server.stream.transport_stream.send_eof()
+    await until_quiet()
+    assert (answered.error, unanswered.is_lost) == (0, True)
+    assert connection.lost.startswith("the server closed the connection")
 
 
 async def test_a_request_counts_as_sent_once_it_is_encrypted(ends):
