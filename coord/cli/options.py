@@ -1,5 +1,6 @@
 """The options, arguments and parsers that several commands share."""
 
+import sys
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial, reduce
@@ -27,7 +28,22 @@ json_option = partial(flag, "--json", "as_json", help="Print the result as JSON.
 command_argument = partial(click.argument, "command", nargs=-1, type=click.UNPROCESSED)
 
 
-class DefaultGroup(click.Group):
+class Group(click.Group):
+    """A group whose `--help` wraps the descriptions of its commands. click would cut them off."""
+
+    def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        """List each command with the first sentence of its help."""
+        commands = {name: self.get_command(context, name) for name in self.list_commands(context)}
+        rows = [
+            (name, command.get_short_help_str(limit=sys.maxsize))
+            for name, command in commands.items()
+            if command is not None and not command.hidden
+        ]
+        with formatter.section("Commands"):
+            formatter.write_dl(rows)
+
+
+class DefaultGroup(Group):
     """A group whose first command needs no name: `coord backup FILE` is `backup take FILE`."""
 
     def parse_args(self, context: click.Context, args: list[str]) -> list[str]:

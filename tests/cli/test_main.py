@@ -1,7 +1,9 @@
 """The command `coord` loads each of its subcommands, and passes their arguments on."""
 
+import re
 from contextlib import nullcontext
 
+import click
 import pytest
 from click.testing import CliRunner
 
@@ -23,6 +25,19 @@ def test_the_shell_takes_only_the_options_before_its_command(monkeypatch, tmp_pa
     for words in (["--json", "--history", str(file)], ["set", "--json", "/a", "1"]):
         CliRunner().invoke(shell, ["--hosts", "a:1", *words], catch_exceptions=False)
     assert runs == [("a:1", file, (), True), ("a:1", None, ("set", "--json", "/a", "1"), False)]
+
+
+def test_no_group_cuts_off_the_descriptions_of_its_commands(monkeypatch):
+    monkeypatch.setattr("coord.cli.main.lasting_imports", nullcontext)
+    commands = [main.get_command(None, name) for name in COMMANDS]
+    groups = [each for each in commands if isinstance(each, click.Group)]
+    assert len(groups) >= 7
+    for group in groups:
+        shown = CliRunner().invoke(group, "--help", terminal_width=60).stdout
+        listed = "".join(shown.partition("Commands:")[2].split())
+        for name in group.list_commands(None):
+            sentence = re.split(r"(?<=\.)\s", group.get_command(None, name).help)[0]
+            assert "".join(sentence.split()) in listed, f"{group.name} {name}"
 
 
 def test_help_shows_each_command_whole_and_the_daily_ones_first():

@@ -30,6 +30,7 @@ from coord.cli.ensemble.reconfiguration import (
 from coord.cli.options import (
     REPLICA_ID,
     Decorator,
+    Group,
     combined,
     flag,
     json_option,
@@ -110,7 +111,7 @@ _quorums = click.option(
 )
 
 
-@click.group()
+@click.group(cls=Group)
 def member() -> None:
     """List or change the ensemble's members while it serves.
 

@@ -18,6 +18,7 @@ from coord.cli.ensemble.registers import outcome, print_scene, read_scene, table
 from coord.cli.options import (
     EXISTING_FILE,
     REPLICA_ID,
+    Group,
     combined,
     duration_option,
     flag,
@@ -45,7 +46,7 @@ ROWS = 12
 """How many quorum systems `plan` prints without --all, in addition to the baselines."""
 
 
-class _Commands(click.Group):
+class _Commands(Group):
     """Imports `set` only when it is called: the others need no client."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:

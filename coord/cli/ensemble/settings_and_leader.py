@@ -20,6 +20,7 @@ from coord.cli.ensemble.reconfiguration import (
 )
 from coord.cli.options import (
     REPLICA_ID,
+    Group,
     algorithm_option,
     flag,
     json_option,
@@ -163,7 +164,7 @@ TAKEN_OVER_WITHIN_S: Final = 10.0
 """A hand-over takes milliseconds, an election a second or two."""
 
 
-@click.group()
+@click.group(cls=Group)
 def leader() -> None:
     """Change which replica leads the ensemble. For your own programs, see `coord elect`."""
 

@@ -26,7 +26,7 @@ from coord.cli.ensemble.user_sessions import (
     use_as_json,
     use_lines,
 )
-from coord.cli.options import combined, flag, json_option, parsed
+from coord.cli.options import Group, combined, flag, json_option, parsed
 from coord.cli.output import REFUSED, WRONG, explained, warn
 from coord.client.errors import fault_of_path
 from coord.state.access import EVERYBODY
@@ -89,7 +89,7 @@ _paths_options = combined(
 )
 
 
-@click.group()
+@click.group(cls=Group)
 def user() -> None:
     """Manage users, and the subtrees that they may read or write. Only the super user may.
 

@@ -15,6 +15,7 @@ from coord.cli.connecting import client_config, hosts_option, say_if_guessed
 from coord.cli.options import (
     EXISTING_FOLDER,
     FOLDER,
+    Group,
     combined,
     duration_option,
     flag,
@@ -73,7 +74,7 @@ ENDS: Final[Ends] = {
 }
 
 
-@click.group()
+@click.group(cls=Group)
 def config() -> None:
     """Keep the znodes below a path as files in a folder, for example in git.
 
