@@ -22,8 +22,9 @@ from documentation import is_example, is_shared, names, paragraphs
 from stub import find
 
 from coord import client
-from coord.client import testing
+from coord.client import asyncio, blocking, testing
 from coord.client._diagnosis.completion import unlisted
+from coord.client._flavours.thread_calls import ThreadBody
 
 PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "client.md"
 
@@ -73,6 +74,16 @@ TASKS = {
 Members of other classes and the exceptions are added automatically.
 """
 
+FLAVOURED = {
+    "Connecting": {
+        "blocking.shared": blocking.shared,
+        "asyncio.shared": asyncio.shared,
+        "blocking.fail_after": blocking.fail_after,
+    },
+    "Locks": {"Held.on_lost": ThreadBody.on_lost},
+}
+"""The functions that Trio's client lacks, by the section that they end."""
+
 _LOCKS = r"(`\w+`|TimedOut|LockLost|RuntimeError|for the errors|and|[, ])+"
 REPEATED_SENTENCES = (
     rf"See (there|`lock`|`Client.lock`) for {_LOCKS}\.",
@@ -112,6 +123,8 @@ class Page:
             parts.append(f"## {task}")
             for name in listed.split():
                 parts += self._section(re.sub(r"^\.", "Client.", name))
+            for name, function in FLAVOURED.get(task, {}).items():
+                parts += _flavoured_section(name, function)
         self.text = "\n\n".join([*parts, *self._errors()]) + "\n"
 
     def _errors(self) -> Iterator[str]:
@@ -154,6 +167,14 @@ class Page:
                 yield textwrap.indent(shown, "    ")
         if inspect.isclass(_value(name)):
             yield from attributes(_value(name))
+
+
+def _flavoured_section(name: str, function: object) -> Iterator[str]:
+    """Yield an entry whose examples are already written for their flavour."""
+    yield f"### {name}"
+    yield f"`{name.rpartition('.')[2]}{signature(function)}`"
+    for each in paragraphs(function.__doc__ or ""):
+        yield each if is_example(each) else _prose(name, each)
 
 
 def _shows_example(name: str) -> bool:

@@ -286,7 +286,15 @@ class BaseHold:
         After a loss the block raises LockLost."""
 
     def on_lost(self, function: Callable[[], object]) -> None:
-        """Call a function in a new thread as soon as the body has to end."""
+        """Call `function` in a new thread as soon as the hold is lost, or its leader resigns.
+
+            with zk.lead("/leaders/web") as term:
+                term.on_lost(server.shutdown)
+                server.serve_forever()
+
+        Use it to stop a body that makes no call of this library. If the body has to end already,
+        the function is called at once. Only holds of `client.blocking` have this method, because
+        asyncio and Trio cancel the body."""
 
 class Batch:
     """Collects requests until `send`. `async with` sends at the end, unless the body raises.

@@ -132,7 +132,16 @@ class ThreadBody:
             raise self.loss.with_traceback(None)  # else the traceback grows with each raise
 
     def on_lost(self, function: Callable[[], object]) -> None:
-        """Call a function in a new thread as soon as the body has to end."""
+        """Call `function` in a new thread as soon as the hold is lost, or its leader resigns.
+
+            with zk.lead("/leaders/web") as term:
+                term.on_lost(server.shutdown)
+                server.serve_forever()
+
+        Use it to stop a body that makes no call of this library. If the body has to end already,
+        the function is called at once. Only holds of `client.blocking` have this method, because
+        asyncio and Trio cancel the body.
+        """
         self.thread.ask(partial(self._tell, function))
 
     def _tell(self, function: Callable[[], object]) -> None:
