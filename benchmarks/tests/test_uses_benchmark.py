@@ -56,6 +56,16 @@ def test_a_peer_is_measured_beside_coord(tmp_path, library):
     assert all(each["value"] > 0 for row in rows.values() for each in row["figures"].values())
 
 
+def test_a_join_interrupts_all_shards_of_kazoo_and_only_the_moved_ones_of_coord(tmp_path):
+    if reason := uses.MISSING["zookeeper"]():
+        pytest.skip(reason)
+    change = 'uses.ROWS["shards"] = attrs.evolve(uses.ROWS["shards"], count=1)'
+    change += "; uses.shards.SHARDS = 8"
+    rows, _ = run(tmp_path, "--peers", "zookeeper", "--rows", "shards", change=change)
+    figures = rows["shards"]["figures"].values()
+    assert [each["details"]["shards interrupted"] for each in figures] == [4, 8]
+
+
 def test_locks_with_a_timeout_are_measured_and_zookeepers_version_is_printed(tmp_path):
     if reason := uses.MISSING["zookeeper"]():
         pytest.skip(reason)

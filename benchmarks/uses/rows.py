@@ -7,7 +7,7 @@ from functools import partial
 
 import attrs
 
-from benchmarks.uses import costs, over_http, rates, releases, trips, waits
+from benchmarks.uses import costs, over_http, rates, releases, shards, trips, waits
 from benchmarks.uses.libraries import (
     LIBRARIES,
     Coord,
@@ -120,6 +120,14 @@ ROWS = {
         300,
         beside=None,
         libraries=(CoordReleasingOnCrash, *LIBRARIES),
+    ),
+    "shards": UseRow(
+        f"{shards.SHARDS} shards without an owner, when a worker joins {{}} others",
+        shards.without_owner,
+        "shard-seconds",
+        10,
+        count=8,
+        libraries=(Coord, Kazoo),
     ),
     "enter": _trips("entering a free lock", trips.entering(lambda zk, path: zk.lock(path)), 1),
     "enter-new": _trips(

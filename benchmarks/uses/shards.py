@@ -1,0 +1,111 @@
+"""How long shards are without an owner when one more worker joins."""
+
+import threading
+import time
+from collections.abc import Callable
+from functools import partial
+from statistics import median
+from typing import Any
+
+from benchmarks.uses.crew import Crew, Failed, Report, crew_of
+from benchmarks.uses.libraries import Address, Kazoo
+from benchmarks.uses.stage import Figure, UseStage
+from tests.support.processes import PATIENCE_S
+
+SHARDS = 256
+TIME_BOUNDARY_S = 1
+"""How long kazoo's workers wait for the group to stay the same. Its default is 30."""
+POLL_S = 0.005
+ASK_S = 0.25
+
+Change = tuple[float, str, bool]
+"""When a worker began (True) or ended (False) its work on a shard, by the monotonic clock."""
+Note = Callable[[str, bool], None]
+
+
+def _run_shards(zk: Any, path: str, note: Note, stop: threading.Event) -> None:
+    def work(shard: Any) -> None:
+        note(shard.name, True)  # noqa: FBT003
+        try:
+            shard.wait_stopping()
+        finally:
+            note(shard.name, False)  # noqa: FBT003
+
+    zk.run_shards(path, SHARDS, work, stop=stop)
+
+
+def _partition(zk: Any, path: str, note: Note, stop: threading.Event) -> None:
+    """Follow the loop of kazoo's manual, with work that stops at once."""
+    names = [str(number) for number in range(SHARDS)]
+    partitioner = zk.SetPartitioner(path, set=names, time_boundary=TIME_BOUNDARY_S)
+    while not (stop.wait(POLL_S) or partitioner.failed):
+        if partitioner.release:
+            partitioner.release_set()
+        elif partitioner.acquired:
+            owned = list(partitioner)
+            for name in owned:
+                note(name, True)  # noqa: FBT003
+            while partitioner.acquired and not stop.wait(POLL_S):
+                pass
+            for name in owned:
+                note(name, False)  # noqa: FBT003
+
+
+def _worker(stage: UseStage, address: Address, path: str, number: int, report: Report) -> None:
+    """Report the changes so far whenever asked. Join once the order is a count above `number`."""
+    changes: list[Change] = []
+    stop = threading.Event()
+
+    def note(name: str, begins: bool) -> None:  # noqa: FBT001
+        changes.append((time.monotonic(), name, begins))
+
+    with stage.connect(address) as library:
+        run = _partition if isinstance(library, Kazoo) else _run_shards
+        thread = threading.Thread(target=run, args=(library.handle, path, note, stop), daemon=True)
+        while (wanted := report(list(changes))) is not None:
+            if number < wanted and thread.ident is None:
+                thread.start()
+        stop.set()
+        thread.join(PATIENCE_S)
+
+
+def _settled(crew: Crew, workers: int) -> list[Change]:
+    """Have so many workers take part, and wait for equal shares. Return all changes in order."""
+    deadline = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline:
+        crew.tell(workers)
+        reports = crew.hear()[:workers]
+        shares = [sum(1 if begins else -1 for *_, begins in each) for each in reports]
+        if sum(shares) == SHARDS and max(shares) - min(shares) <= 1:
+            return sorted(change for each in reports for change in each)
+        time.sleep(ASK_S)
+    raise Failed(f"{workers} workers have no equal shares after {PATIENCE_S:.0f} s")
+
+
+def gaps(changes: list[Change]) -> list[float]:
+    """Return the seconds from each end of a shard's work to its next beginning."""
+    ended: dict[str, float] = {}
+    found = []
+    for at, name, begins in changes:
+        if not begins:
+            ended[name] = at
+        elif name in ended:
+            found.append(at - ended.pop(name))
+        else:
+            raise Failed(f"the shard {name} had two owners")
+    return found
+
+
+def _one_join(stage: UseStage, workers: int, path: str) -> list[float]:
+    places = enumerate(stage.addresses(workers + 1))
+    with crew_of([partial(_worker, stage, at, path, number) for number, at in places]) as crew:
+        crew.hear()
+        _settled(crew, workers)
+        joined_at = time.monotonic()
+        return gaps([each for each in _settled(crew, workers + 1) if each[0] > joined_at])
+
+
+def without_owner(stage: UseStage, workers: int) -> Figure:
+    """Add up the time for which each shard has no owner, when one more worker joins."""
+    joins = [_one_join(stage, workers, f"{stage.name}/{each}") for each in range(stage.samples)]
+    return Figure(median(map(sum, joins)), {"shards interrupted": median(map(len, joins))})
