@@ -73,7 +73,9 @@ def test_an_import_against_the_layers_of_the_client_fails(tmp_path):
 @pytest.mark.lint
 def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
     checked = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["mypy"]["files"]
-    programs = blocks(page("guide/programs") + page("guide/flavours"), "python")
+    programs = blocks(
+        page("guide/programs") + page("guide/flavours") + page("guide/shards"), "python"
+    )
     for number, program in enumerate(programs):
         if "celery" not in program:  # it has no types
             (tmp_path / f"program_{number}.py").write_text(program)

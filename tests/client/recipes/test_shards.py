@@ -1,5 +1,6 @@
 """Shards are divided among the live workers, and each is worked on under its lock."""
 
+import re
 from collections import Counter
 from contextlib import asynccontextmanager
 
@@ -10,6 +11,7 @@ from coord import client
 from coord.client import testing
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
+from tests.support.pages import page
 
 
 class Crew:
@@ -315,6 +317,14 @@ async def test_an_invalid_argument_is_refused_before_anything_is_stored(zk, give
     with pytest.raises(ValueError, match=message):
         await zk.run_shards("/w", **{"shards": 2, "work": print, **given})
     assert await zk.exists("/w") is None
+
+
+def test_the_manuals_test_vectors_give_the_shard_of_a_key():
+    rows = re.findall(r'\| `"(.*)"` \| `(\w+)` \| (\d+) \| (\d+) \|', page("guide/shards"))
+    assert len(rows) == 4
+    for key, first_bytes, *names in rows:
+        assert [client.shard_of(key, count) for count in (64, 1000)] == names
+        assert client.shard_of(key, 2**32) == str(int(first_bytes, 16))
 
 
 def test_a_key_has_the_same_shard_as_text_bytes_or_number():

@@ -2,14 +2,18 @@
 
 import re
 import runpy
+import subprocess
+import sys
+from contextlib import ExitStack
 
 import psycopg
 import pytest
 
-from coord.client import blocking
+from coord.client import blocking, shard_of
 from tests.support.commands import coord_here
 from tests.support.pages import blocks, examples, page
 from tests.support.postgres import PostgresServer, postgres_missing
+from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.servers import CoordEnsemble
 
 RECIPE = page("guide/locks").partition("### Fencing in PostgreSQL")[2].partition("\n## ")[0]
@@ -22,7 +26,7 @@ FENCE = "SELECT fence('nightly', %s)"
 def postgres(tmp_path_factory):
     if reason := postgres_missing():
         pytest.skip(reason)
-    with PostgresServer(tmp_path_factory.mktemp("postgres"), 10) as server:
+    with PostgresServer(tmp_path_factory.mktemp("postgres"), 30) as server:
         yield server
 
 
@@ -31,6 +35,7 @@ def database(postgres, monkeypatch):
     """A connection to an empty database with the recipe's table and function."""
     for name, value in postgres.variables.items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setenv("PGCLIENTENCODING", "UTF8")
     with psycopg.connect(autocommit=True) as connection:
         connection.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
         connection.execute(SCHEMA)
@@ -90,3 +95,52 @@ def test_the_statements_of_the_nightly_job_work_on_postgresql_with_large_tokens(
     save = re.search(r'SAVE = """(.*?)"""', program, re.DOTALL)[1].replace("?", "%s")
     tokens = [5, 2**62, 2**41]
     assert [database.execute(save, ("day", 1, each)).rowcount for each in tokens] == [1, 1, 0]
+
+
+def test_the_sharded_workers_ship_each_order_once_fence_each_shard_and_stop_at_sigterm(
+    database, tmp_path, monkeypatch
+):
+    guide = page("guide/shards")
+    database.execute(blocks(guide, "sql")[0])
+    (program := tmp_path / "shipping.py").write_text(blocks(guide, "python")[1])
+    customers = [f"customer-{number}" for number in range(200)]
+
+    def ship_orders():
+        subprocess.run([sys.executable, program, *customers], check=True)
+        waiting = "SELECT 1 FROM orders WHERE shipped = 0"
+        wait_for(lambda: not database.execute(waiting).fetchall(), "all orders are shipped")
+
+    def fences():
+        return dict(database.execute("SELECT name, token FROM fences").fetchall())
+
+    with CoordEnsemble(tmp_path / "servers", 1) as servers, ExitStack() as stack:
+        monkeypatch.setenv("COORD_HOSTS", servers.hosts)
+
+        def start_worker():
+            worker = stack.enter_context(subprocess.Popen([sys.executable, program]))
+            stack.callback(worker.kill)
+            return worker
+
+        first = start_worker()
+        ship_orders()
+        wait_for(lambda: len(fences()) == 64, "a fence for each shard")
+        earlier = fences()
+        second = start_worker()
+        wait_for(lambda: len(fences().items() - earlier.items()) == 32, "half of the shards move")
+        first.terminate()
+        ship_orders()
+        assert first.wait(PATIENCE_S) == 0
+        wait_for(lambda: not fences().items() & earlier.items(), "all shards move")
+        second.terminate()
+        assert second.wait(PATIENCE_S) == 0
+    counts = database.execute("SELECT shipped, count(*) FROM orders GROUP BY 1").fetchall()
+    assert counts == [(1, 400)]
+    with pytest.raises(psycopg.errors.RaiseException, match="stale"):
+        database.execute("SELECT fence(%s, %s)", earlier.popitem())
+
+
+def test_postgresql_computes_the_same_shard_for_a_key(database):
+    query = blocks(page("guide/shards"), "sql")[1]
+    for key in ("", "customer-7", "zoë"):
+        [number] = database.execute(query.replace("customer-7", key)).fetchone()
+        assert str(number) == shard_of(key, 64)
