@@ -268,7 +268,7 @@ def test_late_waiters_are_counted_and_come_first_and_the_filter_finds_any_hold(e
         other.create(f"/many/59/{'0' * 32}__lock__", b"second", ephemeral=True, sequence=True)
         tab.open(ensemble.console(1, "locks"))
         tab.shows(".verdict", "61 holders, 1 waiting")
-        assert tab.texts(".card a.path")[:3] == ["/many/59", "/many/lease", "/many/00"]
+        assert tab.texts(".card a.path") == ["/many/59", "/many", "/many/lease"]
         assert tab.rows(".uncontended")[0][2:4] == ["tenant", str(lease.token)]
         tab.check_layout("locks-many")
         tab.fill("[type=search]", "Y/58")
@@ -600,3 +600,20 @@ def test_a_reservation_shows_its_time_left(ensemble, tab):
             tab.check_layout("reservation")
         finally:
             own.delete("/reserved", recursive=True)
+
+
+def test_a_folder_of_many_locks_is_summarised_by_holder_and_listed_on_request(ensemble, tab):
+    paths = [f"/sharded/locks/{number}" for number in range(20)]
+    with (
+        blocking.connect(ensemble.hosts) as blue,
+        blocking.connect(ensemble.hosts) as green,
+        blue.lock_all(paths[:12], b"blue"),
+        green.lock_all(paths[12:], b"green"),
+    ):
+        tab.open(ensemble.console(1, "locks"))
+        card = '[data-key="folder /sharded/locks"]'
+        tab.shows(card, "20 locks")
+        assert [row[:2] for row in tab.rows(card)] == [["12", "blue"], ["8", "green"]]
+        tab.check_layout("lock-folder")
+        tab.run(f"document.querySelector('{card} .note a').click()")
+        tab.shows(".uncontended", paths[-1])
