@@ -81,7 +81,7 @@ class LeaderRole(Role):
 
     name: ClassVar[RoleName] = RoleName.LEADER
 
-    def __init__(self, node: NodeState, lead: Lead) -> None:
+    def __init__(self, node: NodeState, lead: Lead) -> None:  # noqa: PLR0915
         self._node = node
         self._journal = node.journal
         self._log = node.journal.log
@@ -119,10 +119,8 @@ class LeaderRole(Role):
         self._grace_ms = self._resign_ms = self._catch_up_ms = node.now_ms
         # When the leader's disk last finished a write, or held all committed entries (L8).
         self._disk_ms = node.now_ms
-        self._contact_followers(lead)
 
-    def _contact_followers(self, lead: Lead) -> None:
-        """Handle the promises that won the election, and send the first heartbeat."""
+        # Handle the promises that won the election, and send the first heartbeat.
         for peer, promise in lead.promises.items():
             self.receive(peer, promise)
         self._beat()

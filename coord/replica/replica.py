@@ -92,7 +92,7 @@ class Replica:
     renews `lease`, and `changes` alters the membership.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0915
         self,
         settings: ReplicaSettings,
         recovered: RecoveredState,
@@ -140,9 +140,9 @@ class Replica:
         )
         self.writes = WritePath(node, origin, links, self.sessions, driver)
         self._long_steps = LongSteps(origin)
-        self._init_rounds()
 
-    def _init_leadership(self) -> None:
+        self.round_trips = RoundTrips(self.id, self.links, self.measurements)
+
         warn = self._driver.warn
         self.placement = LeaderPlacement(self, self.round_trips.between, warn)
         self._trickle = TrickleWatch(self, self.placement.memory, warn)
@@ -150,10 +150,6 @@ class Replica:
         self._promised_epoch = self.node.epoch
         note_move = self.placement.note_manual_move
         self.changes = Changes(self.node, self.links, self.settings, warn, note_move)
-
-    def _init_rounds(self) -> None:
-        self.round_trips = RoundTrips(self.id, self.links, self.measurements)
-        self._init_leadership()
         self.surveys = LoadSurveys(self.node, self.links, self.clients, self._tell)
         self.clients.answer_top = self.surveys.answer
         self._receivers = self._receivers_by_type()

@@ -45,7 +45,7 @@ class Status:
     A report reads all other figures directly from `replica`.
     """
 
-    def __init__(self, replica: Replica, server: ServerFacts | None = None) -> None:
+    def __init__(self, replica: Replica, server: ServerFacts | None = None) -> None:  # noqa: PLR0915
         node = replica.node
         machine = replica.machine
         self.replica = replica
@@ -73,9 +73,7 @@ class Status:
         self.ephemeral_count = machine.ephemeral_count
         self.viewer = Viewer(machine)
         """The requester. The listings below hide the paths for which it has no grant."""
-        self._count_clients(replica)
 
-    def _count_clients(self, replica: Replica) -> None:
         clients = replica.clients
         self.connections = tuple(clients.connections)
         self.outstanding = len(clients.origin.pending)

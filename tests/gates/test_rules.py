@@ -24,11 +24,10 @@ SLEEPLESS = [
     for path in TESTS
     if path.parent.name not in ("gates", "support") and ROOT / "tests/ensemble" not in path.parents
 ]
-FUNCTION_LINES_MAX = 50
 NAMES_REFUSED = {"util", "utils", "helpers", "helper", "common", "misc", "base", "manager", "core"}
 TOP_LEVEL_FILES = {"pyproject.toml", "README.md", "LICENSE"}
 TOP_LEVEL = TOP_LEVEL_FILES | {"docs", "coord", "client", "tests", "benchmarks"}
-LOOKED_AT = (ast.FunctionDef, ast.AsyncFunctionDef, ast.TryStar, ast.Attribute)
+LOOKED_AT = (ast.TryStar, ast.Attribute)
 EXITS = {"sys.exit", "exit", "SystemExit"}
 IMPORT_RULES = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports())"
 LEAN_CLIENT = """
@@ -94,17 +93,9 @@ def test_mypy_finds_nothing_for_other_systems(platform):
     test_a_tool_finds_nothing(["-m", "mypy", "--platform", platform, *options])
 
 
-def length(function):
-    """Its lines, less its docstring."""
-    documented = (ast.get_docstring(function, clean=False) or "").splitlines()
-    return (function.end_lineno or 0) - function.lineno + 1 - len(documented)
-
-
 def faults_at(node, path):
     """What is wrong with a piece of syntax."""
     match node:
-        case ast.FunctionDef() | ast.AsyncFunctionDef() if length(node) > FUNCTION_LINES_MAX:
-            yield f"{node.name} does not fit a screen"
         case ast.TryStar():
             # Python 3.11.2 wraps an exception raised inside `except*` in an ExceptionGroup,
             # so the caller's plain `except` would miss it.

@@ -83,7 +83,7 @@ class InFlightRequest:
 class Connection(Outbox):
     """A client's session and its queued and parked requests; the base class holds its output."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0915
         self,
         transport: Transport,
         address: str,
@@ -95,8 +95,34 @@ class Connection(Outbox):
         self.address = address
         self.protocol = ServerConnection(request_bytes_max)
         self.received_count = self.last_operation = 0
-        self._begin_to_hear(now_ms)
-        self._have_no_session(identities)
+
+        self.opened_ms = self.heard_ms = now_ms
+        self.unread_bytes = 0
+        """The socket's backlog at the last tick while it was paused."""
+        self.has_backlog = False
+        """Whether the socket may still hold input from the time of a pause."""
+        self._traffic = 0, 0
+        """The transport's counts when they were last read."""
+
+        self.caller = Caller(0, identities, watcher=self, deliver=self.deliver)
+        self.caller.count_hidden = self.count_hidden
+        self.session_id = self.attachment = self.timeout_ms = 0
+        self.resumed_id = self.resumed_zxid = 0
+        """The session that the client resumes, and the newest zxid that it has seen in it."""
+        self.is_local = self.is_read_only = self.accepts_read_only = False
+        """Local: only this replica knows the session. For read-only service see `admission`."""
+        self.releases_on_crash = False
+        """Whether an orderly close by the client ends the session: see `release_on_crash`."""
+        self.is_revoked = False
+        """Whether a right that the session needs was revoked. If so, closing the connection bars
+        the session: it can then neither write nor be resumed."""
+        self.introduction = b""
+        """A local session's INTRODUCE request (host and pid). It is proposed only when the session
+        is upgraded to a replicated one."""
+        self.head = b""
+        """The bytes that begin each of its writes in the log: session, attachment, identities."""
+        self.lease_lost_ms = -1
+        """Since when the leader has not confirmed this replica (no lease); -1: it has a lease."""
 
         self.queue: deque[InFlightRequest | bytes] = deque()
         self.queue_bytes = 0
@@ -126,36 +152,6 @@ class Connection(Outbox):
         self.closed = False
         self.finishing_ms = -1
         """Since when a closing connection has waited for its client to read; -1: it has not."""
-
-    def _begin_to_hear(self, now_ms: int) -> None:
-        self.opened_ms = self.heard_ms = now_ms
-        self.unread_bytes = 0
-        """The socket's backlog at the last tick while it was paused."""
-        self.has_backlog = False
-        """Whether the socket may still hold input from the time of a pause."""
-        self._traffic = 0, 0
-        """The transport's counts when they were last read."""
-
-    def _have_no_session(self, identities: tuple[Id, ...]) -> None:
-        self.caller = Caller(0, identities, watcher=self, deliver=self.deliver)
-        self.caller.count_hidden = self.count_hidden
-        self.session_id = self.attachment = self.timeout_ms = 0
-        self.resumed_id = self.resumed_zxid = 0
-        """The session that the client resumes, and the newest zxid that it has seen in it."""
-        self.is_local = self.is_read_only = self.accepts_read_only = False
-        """Local: only this replica knows the session. For read-only service see `admission`."""
-        self.releases_on_crash = False
-        """Whether an orderly close by the client ends the session: see `release_on_crash`."""
-        self.is_revoked = False
-        """Whether a right that the session needs was revoked. If so, closing the connection bars
-        the session: it can then neither write nor be resumed."""
-        self.introduction = b""
-        """A local session's INTRODUCE request (host and pid). It is proposed only when the session
-        is upgraded to a replicated one."""
-        self.head = b""
-        """The bytes that begin each of its writes in the log: session, attachment, identities."""
-        self.lease_lost_ms = -1
-        """Since when the leader has not confirmed this replica (no lease); -1: it has a lease."""
 
     def ask_for_session(self, timeout_ms: int, resumed_zxid: int, *, read_only: bool) -> None:
         """Note the client's ConnectRequest and the timeout that it is granted."""

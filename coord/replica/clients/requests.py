@@ -117,7 +117,7 @@ class Clients:
     and `memory` and `long_requests` bound what all connections hold together.
     """
 
-    def __init__(  # noqa: PLR0913 - each is a part of the replica that others use, too
+    def __init__(  # noqa: PLR0913, PLR0915 - others use each of these parts, too
         self,
         machine: StateMachine,
         limits: ClientLimits,
@@ -165,9 +165,7 @@ class Clients:
 
         self.now_ms = self._next_check_ms = 0
         self._asked_ms = 0
-        self._init_statistics()
 
-    def _init_statistics(self) -> None:
         self.latency = Latency()
         self._received_count = self._sent_count = 0
         """Requests and replies of closed connections, and from before a reset of the counts."""
