@@ -31,6 +31,7 @@ async def hot_standby(zk: client.Client) -> None:
 
     token = await zk.run_leader("/services/greeter", serve, restart=client.Backoff(longest=60))
     assert_type(token, int)
+    assert issubclass(client.ClientClosed, Exception)  # it ends a standby's wait
 
 
 async def feature_flags(zk: client.Client) -> None:

@@ -25,7 +25,7 @@ with client.blocking.connect() as zk:
 {}
 """
 """The guide tells readers to put an example without imports into this program."""
-FRAMEWORKS = ("celery", "fastapi", "flask")
+FRAMEWORKS = ("apscheduler", "celery", "fastapi", "flask")
 """Optional packages that some examples import; `.[dev]` installs them."""
 EXAMPLES = [
     pytest.param(example, output, id=f"{name} {place}")
@@ -64,7 +64,7 @@ def test_a_python_example_prints_exactly_the_output_on_its_page(
     program = tmp_path / "example.py"
     is_whole = example.startswith(("import ", "from "))
     program.write_text(example if is_whole else FRAME.format(textwrap.indent(example, " " * 4)))
-    if ".shared(" in example:  # that client lives as long as its process
+    if ".shared(" in example or "signal." in example:  # both last as long as the process
         printed = subprocess.check_output([sys.executable, program], text=True)
     else:
         runpy.run_path(str(program), run_name="__main__")

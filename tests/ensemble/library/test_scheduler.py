@@ -1,0 +1,84 @@
+"""The guide's scheduler in real web servers, and its SIGTERM handler, in real processes."""
+
+import os
+import re
+import signal
+import sys
+from itertools import groupby
+
+import pytest
+
+from coord.client import blocking
+from tests.support.pages import blocks, page
+from tests.support.processes import ServerProcess, reserve_ports, wait_for
+
+SHOP = "from flask import Flask\napp = Flask(__name__)\n"
+SERVERS = {
+    "uvicorn": "uvicorn jobs:app --workers 2 --port {}",
+    "gunicorn": "gunicorn --config python:jobs --workers 2 --bind 127.0.0.1:{} shop:app",
+}
+
+
+def example(name, word):
+    [found] = [each for each in blocks(page(name), "python") if word in each]
+    return found
+
+
+def contenders(zk, path):
+    lock = zk.describe_lock(path)
+    return len(lock.holders) + len(lock.waiting)
+
+
+@pytest.fixture
+def zk(coord, monkeypatch):
+    # No hand-over in these tests can wait for this timeout and still pass.
+    monkeypatch.setenv("COORD_SESSION_TIMEOUT", "40")
+    monkeypatch.setenv("COORD_HOSTS", coord.hosts)
+    with blocking.connect() as client:
+        yield client
+
+
+@pytest.mark.parametrize("name", SERVERS)
+def test_one_worker_runs_the_jobs_and_another_takes_over_after_sigterm(zk, tmp_path, name):
+    pytest.importorskip("apscheduler")
+    pytest.importorskip(name)
+    program = example("guide/programs", "apscheduler").replace("minutes=1", "seconds=0.1")
+    program = "import os\n" + program.replace("term.token,", 'f"{term.token} in {os.getpid()}",')
+    (tmp_path / "jobs.py").write_text(program)
+    (tmp_path / "shop.py").write_text(SHOP)
+    arguments = SERVERS[name].format(*reserve_ports(1)).split()
+    server = ServerProcess([sys.executable, "-m", *arguments], tmp_path)
+
+    def terms():
+        assert server.running, server.output
+        runs = re.findall(r"token (\d+) in (\d+)\n", server.output)
+        return [(int(token), int(pid)) for (token, pid), _ in groupby(runs)]
+
+    server.start()
+    try:
+        wait_for(lambda: contenders(zk, "/leaders/scheduler") == 2, "both workers stand")
+        wait_for(lambda: terms() and server.output.count("reporting") > 3, "the job has run")
+        [(token, leader)] = terms()
+        os.kill(leader, signal.SIGTERM)
+        wait_for(lambda: len(terms()) > 1, "another worker runs the job", seconds=20)
+        wait_for(lambda: contenders(zk, "/leaders/scheduler") == 2, "a new worker stands by")
+        [_, (next_token, successor)] = terms()
+        assert next_token > token
+        assert successor != leader
+    finally:
+        server.terminate()
+    zk.sync()
+    assert contenders(zk, "/leaders/scheduler") == 0, "the standby has left too"
+    assert "Traceback" not in server.output
+
+
+def test_the_guides_handler_resigns_at_sigterm(zk, tmp_path):
+    program = example("guide/locks", "signal.SIGTERM, lambda") + "    signal.pause()\n"
+    leader = ServerProcess([sys.executable, "-c", program], tmp_path)
+    leader.start()
+    try:
+        wait_for(lambda: "leading" in leader.output, "it leads")
+    finally:
+        status = leader.terminate()
+    zk.sync()
+    assert (status, contenders(zk, "/leaders/web")) == (0, 0)
