@@ -71,6 +71,8 @@ class OpenTelemetryInstrument(Instrument):
         """
         refuse_fraction("paths_max", paths_max)
         self._labels = _PathLabels(paths_max)
+        self._timed_labels = _PathLabels(paths_max)
+        """Separate, so that a reservation for each customer does not use up the locks' series."""
         self._tracer = tracer if tracer is not None else trace.get_tracer("coord.client")
         meter = meter if meter is not None else metrics.get_meter("coord.client")
         histogram, counter = partial(_histogram, meter), meter.create_counter
@@ -145,14 +147,15 @@ class OpenTelemetryInstrument(Instrument):
         if outcome == "failed":
             span.set_status(Status(StatusCode.ERROR))
         span.end()
-        attributes = {"coord.path": self._labels.label(wait.path), "coord.kind": wait.kind}
+        labels = self._labels if wait.kind == "lock" else self._timed_labels
+        attributes = {"coord.path": labels.label(wait.path), "coord.kind": wait.kind}
         if outcome != "acquired":
             self._abandoned_waits.record(seconds, {**attributes, "coord.outcome": outcome})
         elif wait.kind != "lock":  # `lock_waited` records those
             self._timed_waits.record(seconds, attributes)
 
     def timed_hold_ended(self, path: str, kind: str, seconds: float, lost: str | None) -> None:  # noqa: D102
-        attributes = {"coord.path": self._labels.label(path), "coord.kind": kind}
+        attributes = {"coord.path": self._timed_labels.label(path), "coord.kind": kind}
         if lost is None:
             self._timed_holds.record(seconds, attributes)
         else:

@@ -222,6 +222,17 @@ def test_many_paths_make_a_bounded_number_of_series_and_every_wait_is_counted(sd
     assert sum(counts.values()) == 1200
 
 
+def test_many_reservations_do_not_take_the_series_of_a_few_locks(sdk):
+    for number in range(300):
+        wait = client.LockWait(f"/customers/{number}", "reservation")
+        sdk.instrument.lock_wait_began(wait)
+        sdk.instrument.lock_wait_ended(wait, "acquired", 0.1)
+        sdk.instrument.timed_hold_ended(wait.path, wait.kind, 0.1, None)
+    sdk.instrument.lock_waited("/locks/nightly", 1, 0.1)
+    assert sdk.labels("lock_wait") == [("/locks/nightly",)]
+    assert len(sdk.points("timed_lock_wait")) == len(sdk.points("timed_lock_hold")) == PATHS_MAX + 1
+
+
 def test_the_buckets_tell_short_waits_from_long_ones(sdk):
     for seconds in (0.002, 0.019, 0.2, 1.2, 20, 200):
         sdk.instrument.lock_waited("/a", 1, seconds)
