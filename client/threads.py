@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from functools import partial
-from inspect import currentframe, iscoroutinefunction
+from inspect import currentframe, iscoroutine, iscoroutinefunction
 from types import TracebackType
 from typing import Any, ClassVar
 from weakref import ref
@@ -24,6 +24,11 @@ from coord.client.errors import Ended as Ended
 from coord.client.recipes._locking.holding import BaseHold
 from coord.client.recipes.shards import ThreadedWork
 from coord.host.clock import monotonic
+
+_ASYNC_WORK = (
+    "work must not be async with client.blocking: write a plain function, or connect with"
+    " client.asyncio"
+)
 
 
 @contextmanager
@@ -120,10 +125,7 @@ class Threads(Flavour):
     def apart(self, thread: TrioThread, work: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap the work of shards, so that each call runs in a thread of its own."""
         if iscoroutinefunction(work):
-            raise ValueError(
-                "work must not be async with client.blocking: write a plain function, or connect"
-                " with client.asyncio"
-            )
+            raise ValueError(_ASYNC_WORK)
         return ThreadedWork(launching(self._inside, thread, work, _start_thread))
 
     def check_resigned(self, hold: BaseHold) -> None:
@@ -136,9 +138,14 @@ class Threads(Flavour):
 
 
 def _start_thread(launch: Launch) -> None:
+    def work(shard: Remote) -> None:
+        if iscoroutine(made := launch.work(shard)):  # a lambda has hidden an async function
+            made.close()
+            raise ValueError(_ASYNC_WORK)
+
     def run() -> None:
         if launch.may_begin():
-            launch.inside.run(launch.work, (launch.shard,))
+            launch.inside.run(work, (launch.shard,))
 
     thread = threading.Thread(target=copy_context().run, args=(run,), name=launch.name, daemon=True)
     try:

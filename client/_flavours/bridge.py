@@ -31,7 +31,7 @@ import trio
 from mypy_extensions import mypyc_attr
 from outcome import Error, Outcome, Value, capture
 
-from coord.client import Answer, Client, Reservation
+from coord.client import Answer, Client, Reservation, Shard
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import run_inside
@@ -375,7 +375,14 @@ class Body:
         return self._end.unwrap()
 
     def _warn_of(self, line: str) -> None:
-        if self.has_resigned and self.holds[0].lost is None:
+        if self.holds and isinstance(self.holds[0], Shard):
+            _log.warning(
+                "the work of the shard %s has to end, but goes on, at %s: let it return when"
+                " shard.stopping is true, and call shard.check() before each side effect",
+                self.holds[0].path,
+                line,
+            )
+        elif self.has_resigned and self.holds[0].lost is None:
             _log.warning(
                 "the leader of %s has resigned, but the code in its block goes on, at %s: no other"
                 " contender can lead until that code ends",

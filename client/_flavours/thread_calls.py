@@ -36,7 +36,8 @@ LOOK_SECONDS = 1.0
 """How often a waiting thread wakes to check for an interrupt."""
 
 _ENDING: Final = (
-    "the block around this call is ending, as after term.resign(): let this error leave the block"
+    "the block around this call is ending, as after term.resign() or a shard's grace period: let"
+    " this error leave the block"
 )
 
 Answers = SimpleQueue[Outcome[Any] | Visit]

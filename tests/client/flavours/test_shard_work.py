@@ -71,6 +71,31 @@ def test_a_loss_stops_a_thread_and_the_work_begins_again_with_a_higher_token(zk)
     worker.result()
 
 
+@pytest.mark.parametrize("ending", ["grace", "loss"])
+def test_the_log_names_the_shard_and_the_line_of_a_thread_that_goes_on(zk, caplog, ending):  # noqa: F811
+    stop, logged = threading.Event(), threading.Event()
+
+    def notice(record):
+        if "goes on" in record.getMessage():
+            logged.set()
+        return True
+
+    def work(shard):
+        if ending == "loss":
+            with ThreadPoolExecutor() as outside:
+                outside.submit(zk.delete, shard.path, recursive=True).result()
+        else:
+            stop.set()
+        logged.wait(PATIENCE_S)
+        stop.set()
+
+    with caplog.filtering(notice):
+        zk.run_shards("/w", 1, work, stop=stop, grace=0, restart=None)
+    line = next(each for each in caplog.messages if "goes on" in each)
+    assert "/w/locks/0" in line
+    assert "leader" not in line
+
+
 def test_ctrl_c_stops_all_threads_and_waits_for_them(zk):  # noqa: F811
     main = threading.get_ident()
     all_run = threading.Barrier(4, lambda: signal.pthread_kill(main, signal.SIGINT), PATIENCE_S)
@@ -101,6 +126,12 @@ def test_threads_refuse_too_many_shards_and_async_work(zk):  # noqa: F811
         zk.run_shards("/w", 1025, print)
     with pytest.raises(ValueError, match="must not be async"):
         zk.run_shards("/w", 1, asyncio.sleep)
+
+
+def test_threads_report_async_work_behind_a_lambda(zk):  # noqa: F811
+    stop = threading.Event()
+    with pytest.raises(ValueError, match="must not be async"):
+        zk.run_shards("/w", 1, lambda _: stop.set() or asyncio.sleep(1), stop=stop, restart=None)
 
 
 @pytest.mark.parametrize("ending", ["stop", "grace", "cancel"])
