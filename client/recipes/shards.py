@@ -168,7 +168,8 @@ class Duty:
             raise ValueError(  # noqa: TRY004
                 f"restart must be a client.Backoff() or None, not {self.restart!r:.40}"
             )
-        if self.stop is not None and not callable(getattr(self.stop, "is_set", None)):
+        is_event = callable(getattr(self.stop, "is_set", None)) and not isinstance(self.stop, type)
+        if self.stop is not None and not is_event:
             raise ValueError(
                 f"stop must be an Event of threading, asyncio or Trio, not {self.stop!r:.40}"
             )
@@ -441,11 +442,16 @@ class Worker:
         if pause is None or (shard is None and isinstance(error, ClientClosed)):
             error.add_note(f"in the shard {name} of {self._group.path}")
             return None
+        sequel = (
+            f", so run_shards tries it again in {pause:.1f} s"
+            if name in self._assigned
+            else " during its hand-over, so check its last batch"
+        )
         _log.warning(
-            "the shard %s of %s has failed, so run_shards tries it again in %.1f s: %r",
+            "the shard %s of %s has failed%s: %r",
             name,
             self._group.path,
-            pause,
+            sequel,
             error,
             exc_info=error,
         )

@@ -264,6 +264,19 @@ async def test_an_error_without_a_pause_left_is_raised_after_the_other_shards_fi
     assert await zk.get_ephemerals() == []
 
 
+async def test_the_log_promises_no_retry_after_an_error_in_a_hand_over(zk, caplog):
+    stop = trio.Event()
+
+    async def work(shard):
+        stop.set()
+        await shard.wait_stopping()
+        raise ZeroDivisionError
+
+    await zk.run_shards("/w", 1, work, stop=stop)
+    [line] = [each for each in caplog.messages if "ZeroDivisionError" in each]
+    assert "the shard 0 of /w has failed during its hand-over" in line
+
+
 async def test_work_that_returns_keeps_its_shard_and_is_called_again_each_second(zk):
     tokens = []
     with trio.move_on_after(3.5):
@@ -309,7 +322,7 @@ async def test_a_worker_ends_with_its_client(fake):
         ({"work": None}, "work must be a function"),
         ({"grace": -1}, "grace must be"),
         ({"restart": 3}, "restart must be"),
-        ({"stop": True}, "stop must be an Event"),
+        *(({"stop": each}, "stop must be an Event") for each in (True, trio.Event)),
         ({"prove": "hope"}, "prove must be"),
     ],
 )
