@@ -322,6 +322,11 @@ class Connection(Outbox):
 
     def pause(self) -> None:
         """Stop reading from the socket."""
+        if not self.has_backlog:
+            # Events may pause a client whose host died long ago. What was read is no news then.
+            size, packets = self.transport.traffic()
+            if size:
+                self._traffic = size - self.transport.unread_bytes(), packets
         self.has_backlog = True
         self.paused = True
         self.unread_bytes = 0

@@ -316,6 +316,13 @@ def test_replies_are_a_sign_of_life_only_once_the_clients_tcp_acknowledges_them(
     assert touched_by_tick(served) == {client.connection.session_id}
 
 
+def test_what_was_read_before_a_pause_is_no_new_sign_of_life(served, client):
+    client.tcp_bytes = 5000
+    served.clients.back_pressure.park(client.connection)
+    client.connection.pause()
+    assert touched_by_tick(served) == set()
+
+
 @pytest.mark.parametrize("cause", ["writes", "stop", "disk", "sweep"])
 def test_a_paused_client_that_waits_for_us_lives_as_long_as_its_host_answers(served, client, cause):
     pressure, connection = served.clients.back_pressure, client.connection
