@@ -91,13 +91,15 @@ async def test_opentelemetry_gets_spans_and_metrics(fake):
 class Sdk:
     """An instrument that writes to OpenTelemetry's SDK, and what the SDK exports."""
 
-    def __init__(self):
+    def __init__(self, **options):
         self._exporter, self._reader = InMemorySpanExporter(), InMemoryMetricReader()
         traces = TracerProvider(shutdown_on_exit=False)
         traces.add_span_processor(SimpleSpanProcessor(self._exporter))
         self.tracer = traces.get_tracer("test")
         self._meters = MeterProvider([self._reader], shutdown_on_exit=False)
-        self.instrument = OpenTelemetryInstrument(self.tracer, self._meters.get_meter("test"))
+        self.instrument = OpenTelemetryInstrument(
+            self.tracer, self._meters.get_meter("test"), **options
+        )
 
     def spans(self, name=None):
         return [each for each in self._exporter.get_finished_spans() if name in (None, each.name)]
@@ -220,6 +222,13 @@ def test_many_paths_make_a_bounded_number_of_series_and_every_wait_is_counted(sd
     assert len(counts) == PATHS_MAX + FOLDERS_MAX + 1
     assert (counts["/customers/0"], counts["/customers/*"]) == (2, 2 * (300 - PATHS_MAX))
     assert sum(counts.values()) == 1200
+
+
+def test_a_program_chooses_how_many_paths_get_a_series_of_their_own():
+    sdk = Sdk(paths_max=1)
+    for path in ("/locks/a", "/locks/b", "/locks/c"):
+        sdk.instrument.lock_waited(path, 1, 0.1)
+    assert sdk.labels("lock_wait") == [("/locks/*",), ("/locks/a",)]
 
 
 def test_many_reservations_do_not_take_the_series_of_a_few_locks(sdk):
