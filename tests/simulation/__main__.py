@@ -78,10 +78,12 @@ PARTS = {
     "shards": ShardingRun,
     "liveness": LivenessRun,
 }
+ON_SLOW_LINKS = {"Piece", "Padding", "PaddingReply", "TrialRequest", "TrialReply"}
+"""Messages that only links with a bandwidth provoke; the protocol's seeds have none."""
 EXPECTED = {
     "protocol": (
         *(f"fault {name}" for name in FAULTS),
-        *sorted(NAMES.values()),
+        *sorted(set(NAMES.values()) - ON_SLOW_LINKS),
         *OTHERS,
         *(f"change: {name}" for name in CHANGES),
         *(f"access: {name}" for name in ACCESS),
