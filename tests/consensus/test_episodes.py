@@ -21,7 +21,7 @@ MAY_GROW = {
 }
 MAY_DIFFER = {
     **because("clocks, counters and indexes", "<running>"),
-    **because("a clock", "now_ms deadline_ms contact_ms"),
+    **because("a clock", "now_ms deadline_ms contact_ms excused_ms"),
     **because("the leader's last word", "FollowerRole.<Heartbeat>"),
     **because("a counter", "number stored_number counts answered_beat window_counts"),
     **because("an index", "commit_index durable_index last reach"),

@@ -40,7 +40,7 @@ def test_an_ordinary_seed_overloads_the_real_checkpointer_which_works_in_slices(
 
 
 def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
-    run = Run(access_only_plan(0))
+    run = Run(access_only_plan(1))
     run.to_the_end()
     met = {name for name, count in run.world.counts.items() if count}
     assert {"access: barred for a password", "access: barred for a grant", "premise 44"} <= met
