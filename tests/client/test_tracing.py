@@ -1,7 +1,9 @@
 """Spans and metrics for OpenTelemetry."""
 
 import asyncio  # noqa: TID251
+from collections import defaultdict
 from contextlib import suppress
+from importlib.metadata import version
 
 import attrs
 import pytest
@@ -18,6 +20,7 @@ from coord.client.tracing import FOLDERS_MAX, PATHS_MAX, OpenTelemetryInstrument
 from coord.wire.numbers import EventType, OpCode
 
 NO_NODE, LOST = client.NoNode.code, client.ConnectionLoss.code
+SDK_VERSION = [int(part) for part in version("opentelemetry-sdk").split(".")[:2]]
 
 
 async def test_tracing_keeps_no_span_of_a_finished_request(fake):
@@ -93,6 +96,7 @@ class Sdk:
 
     def __init__(self, **options):
         self._exporter, self._reader = InMemorySpanExporter(), InMemoryMetricReader()
+        self._points = defaultdict(list)
         traces = TracerProvider(shutdown_on_exit=False)
         traces.add_span_processor(SimpleSpanProcessor(self._exporter))
         self.tracer = traces.get_tracer("test")
@@ -109,9 +113,13 @@ class Sdk:
         return [(each.name, each.attributes["coord.path"]) for each in failed]
 
     def points(self, name):
-        [resource] = self._reader.get_metrics_data().resource_metrics
-        found = [e for e in resource.scope_metrics[0].metrics if e.name == f"coord.client.{name}"]
-        return [point for each in found for point in each.data.data_points]
+        # Old SDKs export a histogram only if it has changed, so keep what they have exported.
+        exported = self._reader.get_metrics_data()
+        for resource in exported.resource_metrics if exported else ():
+            for scope in resource.scope_metrics:
+                for each in scope.metrics:
+                    self._points[each.name] = each.data.data_points or self._points[each.name]
+        return list(self._points[f"coord.client.{name}"])
 
     def labels(self, name):
         return sorted(tuple(sorted(each.attributes.values())) for each in self.points(name))
@@ -242,6 +250,7 @@ def test_many_reservations_do_not_take_the_series_of_a_few_locks(sdk):
     assert len(sdk.points("timed_lock_wait")) == len(sdk.points("timed_lock_hold")) == PATHS_MAX + 1
 
 
+@pytest.mark.skipif(SDK_VERSION < [1, 30], reason="older SDKs take buckets only from a view")
 def test_the_buckets_tell_short_waits_from_long_ones(sdk):
     for seconds in (0.002, 0.019, 0.2, 1.2, 20, 200):
         sdk.instrument.lock_waited("/a", 1, seconds)
