@@ -9,6 +9,7 @@ from pathlib import Path
 
 from coord.operations.slices import BUDGET
 from coord.server import COMMIT
+from coord.state.genesis import FORMAT_LEVEL
 from coord.state.tree import COUNTED_DEPTH
 from tests.ensemble.storm import BASE, Storm
 from tests.support import frames
@@ -102,6 +103,12 @@ def _is_upgraded(ensemble: CoordEnsemble, replica: int) -> bool:
     return "the rules of a newer release, which are in force" in ensemble.processes[replica].output
 
 
+def _has_newest_level(release: Path) -> bool:
+    """Whether an unpacked release has today's format level, so that an upgrade announces none."""
+    declaration = f"FORMAT_LEVEL: Final = {FORMAT_LEVEL}\n"
+    return any(declaration in source.read_text() for source in release.glob("coord/state/*.py"))
+
+
 def _limit(ensemble: CoordEnsemble) -> None:
     """Set a quota, which an ensemble of the first release does not count."""
     with Probe(ensemble.address(1)) as probe:
@@ -182,8 +189,9 @@ def upgraded(
                 partial(_has_window, ensemble, replica),
                 "a window",
             )
+        level_rises = not _has_newest_level(release)
         wait_for(
-            lambda: any(_is_upgraded(ensemble, each) for each in ensemble.ids),
+            lambda: any(_is_upgraded(ensemble, each) for each in ensemble.ids) == level_rises,
             "the newest format level",
         )
         _end_a_large_session(ensemble, leader)
