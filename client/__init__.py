@@ -8,7 +8,7 @@ After `from coord import client`, plain Python begins with `client.blocking.conn
             await work(held.token)
 
 Each layer imports only the layers before it: `session` (how long the session is known to live),
-`connection` (one connection), `_requests` (one session over many connections), `transactions`,
+`connection` (one connection), `_session` (one session over many connections), `transactions`,
 `operations` (kazoo's names), `watches`, `recipes`, and `client`, which joins them in one object.
 `blocking` and `asyncio` run that object in a thread (`_flavours`).
 """

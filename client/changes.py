@@ -23,10 +23,10 @@ import trio
 
 from coord import jute
 from coord.client._network.pipeline import NotSent, Pending
-from coord.client._requests.abilities import ASK_ABILITIES, VISIT_FAILURES, abilities_in, visit
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
-from coord.client._requests.listeners import Change, EventListener
 from coord.client._requests.unchanged import is_unchanged
+from coord.client._session.abilities import ASK_ABILITIES, VISIT_FAILURES, abilities_in, visit
+from coord.client._session.listeners import Change, EventListener
 from coord.client.connection import SessionConnection
 from coord.client.errors import PicklableError, ReplyLost
 from coord.client.instruments import State

@@ -26,10 +26,10 @@ from coord.client._network.near_servers import NearServers, servers_for
 from coord.client._network.server_choice import open_any
 from coord.client._process.exit_and_fork import PROCESS
 from coord.client._requests.calls import Calls
-from coord.client._requests.returning import Returning
-from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for, with_wait_limit
 from coord.client._runtime.spawning import spawn, supervised, without
+from coord.client._session.returning import Returning
+from coord.client._session.session_loop import SessionLoop
 from coord.client.cache import Cache, open_cache
 from coord.client.changes import ChangeStream
 from coord.client.config import ClientConfig, OpenStream, Overrides

@@ -26,8 +26,8 @@ from coord.client import conversion
 from coord.client._configuration.cache_file import CacheFile
 from coord.client._configuration.file_fields import FileFields, fields_among
 from coord.client._configuration.readers import ReleaseReporter
+from coord.client._conversion.settings_sources import without_local_words
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._inputs.settings_sources import without_local_words
 from coord.client._process.worker_threads import run_blocking, run_users_code
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit

@@ -22,16 +22,22 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args, get_origin
 
 import attrs
 
-from coord.client._inputs.field_types import is_many as is_many
-from coord.client._inputs.field_types import is_mapping as is_mapping
-from coord.client._inputs.field_types import is_model as is_model
-from coord.client._inputs.field_types import is_record as is_record
-from coord.client._inputs.formats import from_json, from_toml, to_json, to_toml
-from coord.client._inputs.local_values import NO_ORIGIN, Origin, Trials, WouldPublish, publishable
-from coord.client._inputs.settings_sources import are_settings_in_use, holds_settings
-from coord.client._inputs.unknown_keys import settle_omissible_items, validated
-from coord.client._inputs.yaml_format import NoYaml, from_yaml, to_yaml
-from coord.client._inputs.yaml_typing import Misread
+from coord.client._conversion.field_types import is_many as is_many
+from coord.client._conversion.field_types import is_mapping as is_mapping
+from coord.client._conversion.field_types import is_model as is_model
+from coord.client._conversion.field_types import is_record as is_record
+from coord.client._conversion.formats import from_json, from_toml, to_json, to_toml
+from coord.client._conversion.local_values import (
+    NO_ORIGIN,
+    Origin,
+    Trials,
+    WouldPublish,
+    publishable,
+)
+from coord.client._conversion.settings_sources import are_settings_in_use, holds_settings
+from coord.client._conversion.unknown_keys import settle_omissible_items, validated
+from coord.client._conversion.yaml_format import NoYaml, from_yaml, to_yaml
+from coord.client._conversion.yaml_typing import Misread
 from coord.client.errors import PicklableError
 from coord.frozen import frozen
 from coord.lazy import LazyModule

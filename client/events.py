@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from coord.client._mirror.feed import Feed, add_watch
 from coord.client._requests.calls import Calls
-from coord.client._requests.listeners import Change, EventQueue
+from coord.client._session.listeners import Change, EventQueue
 from coord.client.watches import Iteration
 from coord.client.znodes import Stat, is_mark, parent_of
 from coord.frozen import frozen

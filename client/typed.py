@@ -29,8 +29,8 @@ from typing import Any, Generic, TypeVar, overload
 import attrs
 import trio
 
-from coord.client._inputs.formats import from_json as from_json
-from coord.client._inputs.local_values import Origin
+from coord.client._conversion.formats import from_json as from_json
+from coord.client._conversion.local_values import Origin
 from coord.client._network.pipeline import Pending
 from coord.client._process.worker_threads import run_users_code
 from coord.client._requests.calls import PAUSE_SECONDS, Calls

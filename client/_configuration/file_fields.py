@@ -8,9 +8,9 @@ from types import GenericAlias, NoneType, UnionType
 from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 from coord.client import conversion
+from coord.client._conversion.field_types import Preprocessed, alternatives, has_fields
+from coord.client._conversion.yaml_typing import has_times
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._inputs.field_types import Preprocessed, alternatives, has_fields
-from coord.client._inputs.yaml_typing import has_times
 from coord.client.conversion import JSON, TOML, YAML, BadData, Codec, is_many, is_mapping, is_model
 from coord.client.znodes import child_of, parent_of
 from coord.text.textfile import UnknownEncoding, decoded

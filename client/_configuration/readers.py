@@ -22,8 +22,8 @@ from coord.client._configuration.redaction import redacted
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
-from coord.client._requests.introduction import this_process
 from coord.client._runtime.spawning import spawn
+from coord.client._session.introduction import this_process
 from coord.client.errors import ClientClosed, ReplyLost, SessionChanged
 from coord.client.operations import Operations
 from coord.client.releases import REPORTS, Release, files_of, release_in, release_of

@@ -1,1 +1,1 @@
-"""Deals with the ensemble itself instead of znodes: its list of servers, and its administration."""
+"""Deals with the ensemble itself instead of znodes: follows its list of servers."""

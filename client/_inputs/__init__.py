@@ -1,1 +1,1 @@
-"""Checks and parses what users pass in: arguments, ACLs, JSON and TOML."""
+"""Checks what users pass in: arguments and ACLs."""

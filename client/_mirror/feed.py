@@ -19,7 +19,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._mirror.mirror import USUAL, Mirror, Need, Sight, ZnodeRead
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
-from coord.client._requests.listeners import Change, EventListener
+from coord.client._session.listeners import Change, EventListener
 from coord.client.errors import ReplyLost
 from coord.client.znodes import read_stat, read_znode, stat_of
 from coord.wire.connection import Reply

@@ -1,1 +1,1 @@
-"""Sends requests over one session and many connections: reconnects, retries and time limits."""
+"""Makes requests over a session: retries, lost replies, time limits, and many at once."""

@@ -18,11 +18,11 @@ from coord.client._diagnosis.error_context import ErrorContext
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
 from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
 from coord.client._network.pipeline import Decode, Pending
-from coord.client._requests.expected_errors import Trying
-from coord.client._requests.listeners import EventListener
-from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.waiting import note_request, note_wait, waiting_for
-from coord.client._requests.watch_registry import WatchRegistry
+from coord.client._session.expected_errors import Trying
+from coord.client._session.listeners import EventListener
+from coord.client._session.session_loop import SessionLoop
+from coord.client._session.watch_registry import WatchRegistry
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_of

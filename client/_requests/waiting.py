@@ -16,7 +16,7 @@ import trio
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._inputs.arguments import numbers, refuse_odd_flags
-from coord.client._requests.session_loop import SessionLoop
+from coord.client._session.session_loop import SessionLoop
 from coord.client.errors import TimedOut, WouldBlock
 from coord.client.instruments import State
 from coord.text.duration import seconds_of

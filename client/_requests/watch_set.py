@@ -4,8 +4,8 @@ from typing import Self
 
 import trio
 
-from coord.client._requests.watch_registry import Waiter, WatchRegistry
 from coord.client._runtime.spawning import spawn
+from coord.client._session.watch_registry import Waiter, WatchRegistry
 from coord.wire.numbers import WatcherType
 
 

@@ -5,7 +5,7 @@ the highest one seen comes from a client that has lost its lock and has not noti
 """
 
 from coord.client._inputs.arguments import refuse_fraction
-from coord.client._requests.expected_errors import Trying
+from coord.client._session.expected_errors import Trying
 from coord.client.errors import OutcomeUnknown, StaleToken
 from coord.client.operations import Operations
 from coord.client.transactions import Transaction

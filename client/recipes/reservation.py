@@ -15,7 +15,7 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
-from coord.client._requests.watch_registry import Waiter
+from coord.client._session.watch_registry import Waiter
 from coord.client.errors import LockLost, WouldBlock
 from coord.client.operations import Operations
 from coord.client.recipes._locking.holding import Acquirer

@@ -13,7 +13,7 @@ from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._mirror.feed import RESERVED, Feed
 from coord.client._mirror.mirror import Sight, ZnodeRead, is_sequential
 from coord.client._requests.calls import Calls
-from coord.client._requests.listeners import Change
+from coord.client._session.listeners import Change
 from coord.client.events import Events
 from coord.client.recipes._locking.departures import Holder as LockHolder
 from coord.client.recipes._locking.departures import Refused

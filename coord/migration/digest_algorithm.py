@@ -11,8 +11,8 @@ from typing import Final
 
 import trio
 
+from coord.admin_requests import alter
 from coord.client import Acl, Client, ClientConfig, Id, Permission, ZooKeeperError, connect
-from coord.client._ensemble.admin_requests import alter
 from coord.state.passwords import ALGORITHMS, Algorithms, algorithms_of, guessed
 from coord.wire.requests import ReconfigRequest
 

@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.admin_requests import set_forget_mark
 from coord.client import Acl, EventType, Id, Permission, testing
-from coord.client._ensemble.admin_requests import set_forget_mark
 from coord.operations import queries
 from coord.state.permissions import digest_id
 from coord.wire.numbers import OpCode

@@ -5,7 +5,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._requests.listeners import EVENTS_MAX, Change
+from coord.client._session.listeners import EVENTS_MAX, Change
 from coord.wire.numbers import EventType, OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.fake import FakeConnection

@@ -15,7 +15,7 @@ import attrs
 import trio
 
 from coord import client
-from coord.client._requests.listeners import EVENTS_MAX
+from coord.client._session.listeners import EVENTS_MAX
 from coord.client.watches import Iteration
 from coord.operations.sessions import AttachRequest
 from coord.wire.numbers import AddWatchMode, EventType, OpCode

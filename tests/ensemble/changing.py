@@ -9,7 +9,7 @@ from typing import Any
 import trio
 
 from coord import client
-from coord.client._ensemble.admin_requests import alter
+from coord.admin_requests import alter
 from coord.state.passwords import digest_id
 from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
 from tests.support.processes import PATIENCE_S, wait_for

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from coord.admin_requests import alter
 from coord.client import testing
-from coord.client._ensemble.admin_requests import alter
 from coord.migration import digest_algorithm
 from coord.migration.digest_algorithm import hash_alike, probed_algorithms
 from coord.state.genesis import Settings

@@ -20,7 +20,7 @@ import trio
 from coord.client import Client
 from coord.client._flavours import bridge
 from coord.client._flavours.mailbox import Mailbox
-from coord.client._requests import introduction
+from coord.client._session import introduction
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import ClientStream
 from coord.consensus.log import EntryKind, LogEntry

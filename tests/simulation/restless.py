@@ -7,7 +7,7 @@ import pytest
 
 from coord.client._network.distances import Distances, Route
 from coord.client._network.near_servers import NearServers
-from coord.client._requests import returning
+from coord.client._session import returning
 
 
 class RestlessServers(NearServers):

@@ -31,9 +31,9 @@ import trio
 
 from coord import jute
 from coord.client._network.pipeline import Pending
-from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Flag, Steps
-from coord.client._requests.watch_registry import WatchRegistry
+from coord.client._session.sender import AnySender
+from coord.client._session.watch_registry import WatchRegistry
 from coord.client.errors import WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.contender_requests import created

@@ -45,7 +45,7 @@ import trio
 
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
-from coord.client._requests.watch_registry import Waiter
+from coord.client._session.watch_registry import Waiter
 from coord.client.errors import ClientClosed
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.order import Listing

@@ -19,9 +19,9 @@ from mypy_extensions import mypyc_attr
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls, once_permitted
-from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Flag, Run, Steps, Timers
 from coord.client._runtime.spawning import spawn
+from coord.client._session.sender import AnySender
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking.contender_requests import is_applied
 from coord.client.recipes._locking.local_waiters import Position

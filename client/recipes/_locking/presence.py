@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from coord.client._network.pipeline import Pending
-from coord.client._requests.watch_registry import Waiter, WatchRegistry
+from coord.client._session.watch_registry import Waiter, WatchRegistry
 from coord.client.znodes import read_stat
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode

@@ -6,7 +6,7 @@ from contextlib import suppress
 import trio
 
 from coord.client._requests.calls import Calls
-from coord.client._requests.watch_registry import Waiter
+from coord.client._session.watch_registry import Waiter
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.reserving import read_reservation
 from coord.client.znodes import Stat, parent_of

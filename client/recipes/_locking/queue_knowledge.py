@@ -19,7 +19,7 @@ from typing import Final
 import trio
 
 from coord.client._network.pipeline import Pending
-from coord.client._requests.watch_registry import WatchRegistry
+from coord.client._session.watch_registry import WatchRegistry
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import read_children
 from coord.client.recipes._locking.leftovers import Place

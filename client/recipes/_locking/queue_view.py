@@ -15,12 +15,12 @@ import trio
 
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import ANSWERS, Calls
-from coord.client._requests.introduction import Introduction
-from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_wait
 from coord.client._requests.watch_set import WatchSet
 from coord.client._runtime.spawning import spawn
+from coord.client._session.introduction import Introduction
+from coord.client._session.sender import AnySender
 from coord.client.errors import ClientClosed
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied

@@ -20,9 +20,9 @@ from typing import Final
 import trio
 
 from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.watch_registry import Waiter
 from coord.client._runtime.proofs import DRIFT, MARGIN
 from coord.client._runtime.spawning import spawn
+from coord.client._session.watch_registry import Waiter
 from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.departures import Departed, Departures, OpenTake, Refused

@@ -6,10 +6,10 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from coord.admin_requests import backup_piece, backup_pieces
 from coord.backups.backup_file import BackupReader, BackupSummary
 from coord.cli.output import Advance, shown_time
 from coord.client import Client
-from coord.client._ensemble.admin_requests import backup_piece, backup_pieces
 from coord.storage.lmdb_environment import whole_file
 from coord.wire.errors import BadArguments
 

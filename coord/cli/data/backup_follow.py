@@ -10,6 +10,7 @@ from typing import Final
 
 import trio
 
+from coord.admin_requests import log_entries
 from coord.backups.followed_backup import FollowedWriter, GapError, Stretch, stretches_in
 from coord.backups.followed_files import Damage
 from coord.backups.followed_scrub import FollowedScrub
@@ -17,7 +18,6 @@ from coord.backups.rehearsal import rehearsed_s
 from coord.cli.data.backup_file import copy, described
 from coord.cli.output import shown_time, warn
 from coord.client import Client
-from coord.client._ensemble.admin_requests import log_entries
 from coord.client._requests.parallel import for_each
 from coord.wire.errors import BadArguments
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import trio
 
+from coord.admin_requests import alter
 from coord.cli.connecting import client_config, hosts_option, run_connected, say_if_guessed, shown
 from coord.cli.options import combined, flag
 from coord.cli.output import (
@@ -21,7 +22,6 @@ from coord.cli.output import (
     with_reasons,
 )
 from coord.client import AuthFailed, Client, ConnectionLoss, NoAuth, NoNode, ZooKeeperError
-from coord.client._ensemble.admin_requests import alter
 from coord.frozen import define
 from coord.operations.reconfiguration import NO_SITES_YET
 from coord.quorums import parse

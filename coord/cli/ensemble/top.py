@@ -14,6 +14,7 @@ from rich.console import Console, Group
 from rich.live import Live
 from rich.table import Table
 
+from coord import admin_requests
 from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected
 from coord.cli.ensemble.status_queries import ask_all
 from coord.cli.options import flag, json_option
@@ -29,7 +30,6 @@ from coord.cli.output import (
     warn,
 )
 from coord.client import Client, ClientConfig, ZooKeeperError
-from coord.client._ensemble import admin_requests
 from coord.status.diagnosis import members_of
 
 TABLES: Final = {"users": "user", "hosts": "host", "subtrees": "subtree"}

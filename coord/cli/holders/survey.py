@@ -9,9 +9,9 @@ import re
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, NamedTuple
 
+from coord.admin_requests import reservations, whereabouts
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
-from coord.client._ensemble.admin_requests import reservations, whereabouts
 from coord.client.recipes._locking import kazoo_lease
 from coord.text.difference import visible
 from coord.text.duration import duration_text

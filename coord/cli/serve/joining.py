@@ -7,8 +7,8 @@ import attrs
 import trio
 
 from coord import client
+from coord.admin_requests import alter
 from coord.cli.connecting import said_by, shown, tls_of_file
-from coord.client._ensemble.admin_requests import alter
 from coord.config import Config, ReplicaConfig
 from coord.server import StartError
 from coord.wire.address import Address

@@ -6,12 +6,12 @@ from typing import Any, Final
 import attrs
 import click
 
+from coord.admin_requests import history_answers, set_forget_mark
 from coord.cli.connecting import client_config, hosts_option
 from coord.cli.options import flag
 from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
 from coord.cli.znodes.reviewing import confirm, in_session, show
 from coord.client import Client, NoAuth, NoNode
-from coord.client._ensemble.admin_requests import history_answers, set_forget_mark
 from coord.client.releases import is_report
 from coord.client.znodes import child_of, is_mark
 from coord.frozen import define

@@ -14,6 +14,7 @@ import attrs
 import click
 import trio
 
+from coord.admin_requests import kept_history
 from coord.backups.replay import WantedState
 from coord.cli.connecting import client_config, hosts_option, say_if_guessed
 from coord.cli.options import (
@@ -41,7 +42,6 @@ from coord.cli.znodes.reviewing import (
     show,
 )
 from coord.client import Client, ClientConfig, NoAuth, Znode
-from coord.client._ensemble.admin_requests import kept_history
 from coord.history.audit_log import with_audit
 from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
 from coord.history.queries import decoded, request_for

@@ -5,8 +5,8 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._requests.watch_registry import WatchRegistry
 from coord.client._requests.watch_set import WatchSet
+from coord.client._session.watch_registry import WatchRegistry
 from coord.wire.numbers import WatcherType
 
 

@@ -15,7 +15,7 @@ import trio
 from kazoo.security import ACL, Id, make_digest_acl
 
 from coord import client
-from coord.client._ensemble.admin_requests import alter
+from coord.admin_requests import alter
 from coord.console.pages import FILES
 from coord.driver.admin.console_edits import ConsoleEdits
 from coord.state.passwords import digest_id

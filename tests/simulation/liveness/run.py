@@ -17,7 +17,7 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from coord.client._requests import introduction
+from coord.client._session import introduction
 from coord.client.testing.chance import decided_by
 from coord.wire.requests import IntroduceRequest
 from tests.simulation.library import first_in

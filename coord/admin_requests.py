@@ -11,7 +11,7 @@ import attrs
 import trio
 
 from coord.client._network.pipeline import Pending
-from coord.client._requests.abilities import (
+from coord.client._session.abilities import (
     ASK_ABILITIES,
     VISIT_FAILURES,
     WHEREABOUTS,

@@ -13,7 +13,7 @@ import trio
 from coord.client._network.dials import DIAL_SECONDS
 from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._network.server_choice import ServerList
-from coord.client._requests.handshakes import EXPIRED, Handshakes
+from coord.client._session.handshakes import EXPIRED, Handshakes
 from coord.client.connection import FAILURES, SessionConnection
 from coord.client.session import Session
 from coord.frozen import define

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 
 import trio
 
-from coord.client._requests.listeners import Change, EventListener, asking
+from coord.client._session.listeners import Change, EventListener, asking
 from coord.client.znodes import parent_of
 from coord.wire.connection import Notification, Reply
 from coord.wire.numbers import EventType, WatcherType

@@ -31,11 +31,11 @@ from coord.client._network.distances import Route
 from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
-from coord.client._requests.expected_errors import expected_errors
-from coord.client._requests.handshakes import EXPIRED, Handshakes, allowance
-from coord.client._requests.move import Move
-from coord.client._requests.sender import TOGETHER_MAX, Sender, Waiting
 from coord.client._runtime.spawning import spawn
+from coord.client._session.expected_errors import expected_errors
+from coord.client._session.handshakes import EXPIRED, Handshakes, allowance
+from coord.client._session.move import Move
+from coord.client._session.sender import TOGETHER_MAX, Sender, Waiting
 from coord.client.config import Auth, ClientConfig
 from coord.client.connection import (
     ANONYMOUS,

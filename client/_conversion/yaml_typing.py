@@ -21,7 +21,7 @@ from enum import Enum, EnumType
 from types import NoneType, UnionType
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Union, get_args, get_origin
 
-from coord.client._inputs.field_types import (
+from coord.client._conversion.field_types import (
     AliasStep,
     Preprocessed,
     alternatives,

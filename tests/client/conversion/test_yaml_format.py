@@ -51,7 +51,7 @@ def test_the_error_names_unknown_keys_that_are_not_strings():
 
 async def test_a_yaml_file_is_rejected_with_advice_if_pyyaml_is_missing(zk, monkeypatch):
     monkeypatch.setitem(sys.modules, "yaml", None)
-    monkeypatch.setattr("coord.client._inputs.yaml_format.yaml", LazyModule("yaml"))
+    monkeypatch.setattr("coord.client._conversion.yaml_format.yaml", LazyModule("yaml"))
     await zk.put("/app/a.yaml", b"rate: 1")
     (problem,) = (await anext(zk.config("/app", dict[str, Limits]))).problems
     assert problem.startswith("a.yaml: YAML needs the package PyYAML")

@@ -5,8 +5,8 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._requests.listeners import EventQueue
-from coord.client._requests.watch_registry import WatchRegistry
+from coord.client._session.listeners import EventQueue
+from coord.client._session.watch_registry import WatchRegistry
 from coord.wire.connection import Reply
 from coord.wire.numbers import OpCode, WatcherType
 from tests.client.waiting import says_nothing, until_quiet

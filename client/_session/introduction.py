@@ -12,8 +12,8 @@ from typing import Final
 import trio
 
 from coord.client._network.pipeline import Pending
-from coord.client._requests.abilities import ASK_ABILITIES, WHEREABOUTS, abilities_in
-from coord.client._requests.session_loop import SessionLoop
+from coord.client._session.abilities import ASK_ABILITIES, WHEREABOUTS, abilities_in
+from coord.client._session.session_loop import SessionLoop
 from coord.client.session import Session
 from coord.wire.connection import Reply
 from coord.wire.numbers import OpCode

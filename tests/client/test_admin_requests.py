@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import trio
 
 from coord import jute
-from coord.client._ensemble.admin_requests import backup_pieces
+from coord.admin_requests import backup_pieces
 from coord.client.errors import ReplyLost
 from coord.wire.connection import Reply
 from coord.wire.numbers import OpCode

@@ -10,8 +10,8 @@ from mypy_extensions import mypyc_attr
 from trio.lowlevel import current_trio_token
 
 from coord.client._network.pipeline import Pending, Pipeline
-from coord.client._requests.watch_registry import WatchRegistry
 from coord.client._runtime.proofs import Proofs
+from coord.client._session.watch_registry import WatchRegistry
 from coord.client.errors import FORKED, ForeignUse
 from coord.client.instruments import Instrument, Instruments
 from coord.client.session import Clock, Prove, Session

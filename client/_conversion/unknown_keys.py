@@ -28,7 +28,7 @@ from inspect import signature
 from types import NoneType
 from typing import Annotated, Any, get_args, get_origin
 
-from coord.client._inputs.field_types import (
+from coord.client._conversion.field_types import (
     alternatives,
     declared_fields,
     has_fields,
@@ -38,14 +38,14 @@ from coord.client._inputs.field_types import (
     typed_parts,
     types_within,
 )
-from coord.client._inputs.locations import (
+from coord.client._conversion.locations import (
     matched_parts,
     objects_along,
     objects_within,
     steps_of,
     unwrapped,
 )
-from coord.client._inputs.settings_sources import merged_input, source_options
+from coord.client._conversion.settings_sources import merged_input, source_options
 
 Validate = Callable[[Any, Any, dict[str, Any]], Any]
 """Builds a model from the data, its class and the options for pydantic."""

@@ -5,8 +5,8 @@ import trio
 import trio.testing
 
 from coord import client, jute
-from coord.client._requests.listeners import EventQueue
-from coord.client._requests.watch_registry import WatchRegistry
+from coord.client._session.listeners import EventQueue
+from coord.client._session.watch_registry import WatchRegistry
 from coord.client.watches import Iteration
 from coord.wire.connection import ClientConnection, Notification
 from coord.wire.frames import encode_frame, encode_notification

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.client._inputs.formats import from_json, from_toml, to_json, to_toml
+from coord.client._conversion.formats import from_json, from_toml, to_json, to_toml
 
 VALUES = st.recursive(
     st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),

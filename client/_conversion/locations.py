@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from coord.client._inputs.field_types import alias_paths, declared_fields, has_fields, is_model
+from coord.client._conversion.field_types import alias_paths, declared_fields, has_fields, is_model
 
 Location = tuple[Any, ...]
 

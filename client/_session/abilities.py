@@ -16,7 +16,7 @@ import trio
 
 from coord import jute
 from coord.client._network.pipeline import ConnectionBroken, Pending
-from coord.client._requests.session_loop import SessionLoop
+from coord.client._session.session_loop import SessionLoop
 from coord.client.connection import FAILURES, SessionConnection, attach, log_in
 from coord.client.errors import ReplyLost
 from coord.client.instruments import State

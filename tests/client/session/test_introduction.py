@@ -5,7 +5,7 @@ import socket
 
 import trio
 
-from coord.client._ensemble.admin_requests import whereabouts
+from coord.admin_requests import whereabouts
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.waiting import until_quiet

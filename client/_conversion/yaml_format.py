@@ -7,8 +7,8 @@ as `!!binary`, whose values the conversion to classes would misread.
 import json
 from typing import TYPE_CHECKING, Any
 
-from coord.client._inputs.formats import to_json
-from coord.client._inputs.yaml_typing import PREFIX, Convert, Misread, retagged
+from coord.client._conversion.formats import to_json
+from coord.client._conversion.yaml_typing import PREFIX, Convert, Misread, retagged
 from coord.lazy import LazyModule
 from coord.text.textfile import decoded
 

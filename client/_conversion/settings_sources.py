@@ -13,8 +13,8 @@ from functools import lru_cache
 from inspect import signature
 from typing import Any, NoReturn
 
-from coord.client._inputs.field_types import is_model, types_within
-from coord.client._inputs.locations import objects_within
+from coord.client._conversion.field_types import is_model, types_within
+from coord.client._conversion.locations import objects_within
 
 
 def is_settings(cls: Any) -> bool:

@@ -21,7 +21,7 @@ from copy import deepcopy
 from datetime import date, time
 from typing import Any, Final, NamedTuple
 
-from coord.client._inputs.locations import (
+from coord.client._conversion.locations import (
     Location,
     child_at,
     field_name,
@@ -30,7 +30,7 @@ from coord.client._inputs.locations import (
     steps_of,
     unwrapped,
 )
-from coord.client._inputs.settings_sources import holds_settings, is_settings, local_texts
+from coord.client._conversion.settings_sources import holds_settings, is_settings, local_texts
 
 _ABSENT: Final = object()
 _QUOTED_MIN: Final = 8

@@ -1,0 +1,1 @@
+"""Converts between users' objects and JSON, TOML or YAML, for `client.conversion`."""

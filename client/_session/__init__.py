@@ -1,0 +1,1 @@
+"""Keeps one session alive over many connections, together with its watches."""
