@@ -38,7 +38,8 @@ def test_retries_keep_the_reservation_and_hide_its_ticket_and_the_last_attempt_r
 ):
     pytest.importorskip("celery")
     monkeypatch.setenv("COORD_HOSTS", coord.hosts)
-    [example] = [each for each in blocks(page("guide/locks"), "python") if "celery" in each]
+    examples = blocks(page("reference/client-details"), "python")
+    [example] = [each for each in examples if "celery" in each]
     (tmp_path / "exports.py").write_text(example + BROKER)
     (tmp_path / "queue").mkdir()
     request = "from exports import start_export; start_export(2); start_export(9)"
