@@ -1,6 +1,6 @@
 """Draws the ensemble and the faults of a liveness run. All timeouts are coord's defaults.
 
-The class of faults, which `docs/design/contributing.md` also states:
+The class of faults, which `docs/operating/sites.md` also states:
 
 - The sites are zones, regions or continents (`DELAYS_MS`). The lines between them carry 50 to 1,000
   Mbit/s, and lose up to 1% of their packets.
