@@ -62,14 +62,14 @@ from coord.replica.messages import (
     encode,
 )
 from coord.replica.peers.divergence import Reload
-from coord.replica.peers.leader_placement import LeaderPlacement
 from coord.replica.peers.links import Link, Links, RemovedError
 from coord.replica.peers.pieces import OF_ONE_EPOCH
+from coord.replica.peers.placement.leader_placement import LeaderPlacement
+from coord.replica.peers.placement.round_trips import RoundTrips
+from coord.replica.peers.placement.trickle import Trial, TrickleWatch
 from coord.replica.peers.reconfiguration import Changes
-from coord.replica.peers.round_trips import RoundTrips
 from coord.replica.peers.silent_links import SilenceWatch
 from coord.replica.peers.snapshot_transfers import SnapshotStore, Transfers
-from coord.replica.peers.trickle import Trial, TrickleWatch
 from coord.replica.session_reports import SessionTracker
 from coord.replica.writes.forwarding import decode_forward
 from coord.replica.writes.long_steps import LongSteps

@@ -7,7 +7,7 @@ from typing import Final
 
 from coord.quorums import QuorumError, QuorumSystem
 from coord.quorums.site_loss import site_verdicts, voters_by_site
-from coord.replica.peers.leader_choice import LARGE_MS, commit_times
+from coord.replica.peers.placement.leader_choice import LARGE_MS, commit_times
 from coord.status.diagnosis import (
     Row,
     comparable_to,

@@ -7,14 +7,14 @@ import pytest
 from coord.quorums import parse
 from coord.quorums.site_loss import site_verdicts
 from coord.quorums.tolerance import LiveVoters, tolerance
-from coord.replica.peers.round_trips import UNHEARD_MS, RoundTrips
+from coord.replica.peers.placement.round_trips import UNHEARD_MS, RoundTrips
 from coord.state.genesis import SITES_LEVEL
 from coord.status.diagnosis import WELL, diagnose, unlinked
 from coord.status.metrics import metrics
 from coord.status.sites import leader_notes, loss_verdicts
 from coord.status.status import Status
 from tests.console.test_ensemble import row, shown_at
-from tests.replica.peers.test_leader_placement import TWO_SITES, Sites
+from tests.replica.peers.placement.test_leader_placement import TWO_SITES, Sites
 from tests.status.test_diagnosis import replica
 
 B_TO_C = frozenset({(3, 5), (4, 5)})

@@ -31,7 +31,9 @@ from coord.replica.messages import (
     UsualRoundTrip,
     encode,
 )
-from coord.replica.peers.leader_choice import (
+from coord.replica.peers.links import Links
+from coord.replica.peers.pieces import DIRECT_BYTES
+from coord.replica.peers.placement.leader_choice import (
     LARGE_MS,
     RoundTrip,
     Successor,
@@ -41,11 +43,9 @@ from coord.replica.peers.leader_choice import (
     successors,
     with_lossy_links,
 )
-from coord.replica.peers.links import Links
-from coord.replica.peers.pieces import DIRECT_BYTES
-from coord.replica.peers.placement_memory import STEADY_S, PlacementMemory
-from coord.replica.peers.quiet_probes import QuietProbes
-from coord.replica.peers.round_trips import RoundTrips
+from coord.replica.peers.placement.placement_memory import STEADY_S, PlacementMemory
+from coord.replica.peers.placement.quiet_probes import QuietProbes
+from coord.replica.peers.placement.round_trips import RoundTrips
 from coord.state.genesis import SITES_LEVEL
 
 EVALUATE_EVERY_S: Final = 2

@@ -29,10 +29,10 @@ from typing import Any, Final
 from coord.consensus import checks
 from coord.consensus.messages import TimeoutNow
 from coord.replica.messages import Padding, PaddingReply, TrialReply, TrialRequest, encode
-from coord.replica.peers.leader_choice import site_rank
-from coord.replica.peers.leader_placement import PlacedReplica
 from coord.replica.peers.links import Link
-from coord.replica.peers.placement_memory import PlacementMemory
+from coord.replica.peers.placement.leader_choice import site_rank
+from coord.replica.peers.placement.leader_placement import PlacedReplica
+from coord.replica.peers.placement.placement_memory import PlacementMemory
 
 WAIT_TIMEOUTS: Final = 5
 """Longer than the largest ordinary write takes between regions at 1 % packet loss."""

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from coord.quorums import parse
-from coord.replica.peers.leader_choice import (
+from coord.replica.peers.placement.leader_choice import (
     can_risk_election,
     commit_times,
     successors,

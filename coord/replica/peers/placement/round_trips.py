@@ -18,7 +18,7 @@ from typing import Final
 from coord.replica.measurements import Measurements
 from coord.replica.messages import Probe, ProbeReply, RoundTrip, encode
 from coord.replica.peers.links import Link, Links
-from coord.replica.peers.packet_loss import Loss, LossMeter
+from coord.replica.peers.placement.packet_loss import Loss, LossMeter
 from coord.state.genesis import SITES_LEVEL
 
 PROBE_MS: Final = 1000

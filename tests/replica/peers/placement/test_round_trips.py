@@ -7,7 +7,7 @@ import pytest
 from coord.replica.measurements import Measurements
 from coord.replica.messages import Probe, RoundTrip, decode, encode
 from coord.replica.peers.links import BUSY_BYTES, Links
-from coord.replica.peers.round_trips import WINDOW_MS, RoundTrips
+from coord.replica.peers.placement.round_trips import WINDOW_MS, RoundTrips
 from coord.state.genesis import SITES_LEVEL
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.peers.test_links import FakeTransport, known

@@ -1,0 +1,1 @@
+"""Where the leader runs. A replica uses all of this through `leader_placement.LeaderPlacement`."""
