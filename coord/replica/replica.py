@@ -57,7 +57,6 @@ from coord.replica.messages import (
     Ping,
     Report,
     Stopping,
-    TrialReply,
     decode,
     encode,
 )
@@ -65,8 +64,6 @@ from coord.replica.peers.divergence import Reload
 from coord.replica.peers.links import Link, Links, RemovedError
 from coord.replica.peers.pieces import OF_ONE_EPOCH
 from coord.replica.peers.placement.leader_placement import LeaderPlacement
-from coord.replica.peers.placement.round_trips import RoundTrips
-from coord.replica.peers.placement.trickle import Trial, TrickleWatch
 from coord.replica.peers.reconfiguration import Changes
 from coord.replica.peers.silent_links import SilenceWatch
 from coord.replica.peers.snapshot_transfers import SnapshotStore, Transfers
@@ -140,16 +137,10 @@ class Replica:
         )
         self.writes = WritePath(node, origin, links, self.sessions, driver)
         self._long_steps = LongSteps(origin)
-
-        self.round_trips = RoundTrips(self.id, self.links, self.measurements)
-
-        warn = self._driver.warn
-        self.placement = LeaderPlacement(self, self.round_trips.between, warn)
-        self._trickle = TrickleWatch(self, self.placement.memory, warn)
-        self._trial = Trial(self, warn)
+        self.placement = LeaderPlacement(self, driver.warn)
         self._promised_epoch = self.node.epoch
         note_move = self.placement.note_manual_move
-        self.changes = Changes(self.node, self.links, self.settings, warn, note_move)
+        self.changes = Changes(self.node, self.links, self.settings, driver.warn, note_move)
         self.surveys = LoadSurveys(self.node, self.links, self.clients, self._tell)
         self.clients.answer_top = self.surveys.answer
         self._receivers = self._receivers_by_type()
@@ -186,8 +177,6 @@ class Replica:
             LoadReport: self.surveys.reported,
             Ping: self._silence.pinged,
             Piece: self._piece_arrived,
-            TrialReply: self._trickle.passed,
-            **self._trial.receivers,
             **self.placement.receivers,
             Stopping: lambda peer, _stopping: self.node.note_stopping(peer),
             **self.transfers.receivers,
@@ -320,8 +309,7 @@ class Replica:
         level = self.machine.settings.format_level if self.applied.index else 0
         self.links.tick(now_ms, level)
         self._silence.tick(now_ms)
-        self._trial.tick(now_ms)
-        self.round_trips.tick(now_ms, is_idle=self.idleness.is_idle)
+        self.placement.tick(now_ms, is_idle=self.idleness.is_idle)
         if self._leader == self.id:
             self._tick_as_leader(now_ms, level)
         lost_ms = 2 * self._election_ms  # a message can be lost without any sign
@@ -345,9 +333,7 @@ class Replica:
         self._long_steps.count(self.machine)
         self.changes.tick(now_ms, level)
         self._answer_asked()
-        self._trickle.tick(now_ms, has_lease=self.serves)
-        if now_ms >= self.placement.due_ms:
-            self.placement.evaluate(now_ms)
+        self.placement.tick_as_leader(now_ms)
 
     def _advance(self) -> None:
         """Send writes and requests to the leader, and carry out the node's effects, until done."""
@@ -424,7 +410,7 @@ class Replica:
     def _peer_lost(self, peer: int) -> None:
         self.idleness.link_changed(peer, self.now_ms)
         self.node.disconnected(peer)
-        self.round_trips.peer_lost(peer)
+        self.placement.round_trips.peer_lost(peer)
         self.transfers.peer_lost(peer)
         if peer == self._leader:
             # Messages may be lost. Make `_advance` resend them, even if the link is back by then.
@@ -577,8 +563,6 @@ class Replica:
         self._long_steps.stop()
         self.changes.forget()
         self.placement.led_by(leader)
-        self._trickle.led_by()
-        self._trial.end()
         self.clients.revocation.leader_changed()
         self.clients.lose_changes()
         self.sessions.led_by(leader, self.machine, self.now_ms)

@@ -140,7 +140,7 @@ def _sites(status: Status) -> Iterator[Metric]:
 def _links(status: Status) -> Iterator[Metric]:
     own = status.replica_id
     voters = status.replica.node.membership.voters
-    known = status.replica.round_trips
+    known = status.replica.placement.round_trips
     peers = [voter for voter in voters if voter != own] if own in voters else []
     yield (
         "coord_peer_linked",

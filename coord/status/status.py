@@ -94,18 +94,18 @@ class Status:
     def round_trips(self) -> Iterator[tuple[int, int, float]]:
         """Yield each pair of members whose round trip is known, the lower id first, and its ms."""
         for a, b in combinations(sorted(each.id for each in self.members), 2):
-            if (ms := self.replica.round_trips.between(a, b)) is not None:
+            if (ms := self.replica.placement.round_trips.between(a, b)) is not None:
                 yield a, b, ms
 
     def unlinked(self) -> list[tuple[int, int]]:
         """Return the pairs of voters known to have no link, also if one of the two is stopped."""
         pairs = combinations(sorted(self.replica.node.membership.voters), 2)
-        return [pair for pair in pairs if self.replica.round_trips.is_unlinked(*pair)]
+        return [pair for pair in pairs if self.replica.placement.round_trips.is_unlinked(*pair)]
 
     def lossy(self) -> list[tuple[int, int]]:
         """Return the pairs of members whose link is known to lose packets."""
         pairs = combinations(sorted(each.id for each in self.members), 2)
-        return [pair for pair in pairs if self.replica.round_trips.is_lossy(*pair)]
+        return [pair for pair in pairs if self.replica.placement.round_trips.is_lossy(*pair)]
 
     def sessions(self) -> Iterator[tuple[int, int]]:
         """Yield each session's id and timeout in ms, unless it ends during the listing."""

@@ -1,4 +1,6 @@
-"""Decides when to transfer leadership automatically to a voter that `leader_choice` prefers.
+"""Decides every automatic hand-over of the leadership.
+
+A voter that passes a trial (`trickle`) takes over at once. For one that `leader_choice` prefers:
 
 1. The voter must have been caught up, responsive and the better leader for STEADY_S. If the
    leader's links are slow, the voter must also be better while no writes fill them
@@ -13,13 +15,10 @@
 
 from collections.abc import Callable, Mapping
 from itertools import combinations
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from coord.consensus.configuration import MemberRole
-from coord.consensus.node import Node
 from coord.consensus.role import Flow
-from coord.operations.machine import StateMachine
-from coord.replica.driver_interface import ReplicaSettings
 from coord.replica.messages import (
     Ping,
     PlacementRecord,
@@ -28,14 +27,13 @@ from coord.replica.messages import (
     ProbeReply,
     TakeOverReply,
     TakeOverRequest,
+    TrialReply,
     UsualRoundTrip,
     encode,
 )
-from coord.replica.peers.links import Links
 from coord.replica.peers.pieces import DIRECT_BYTES
 from coord.replica.peers.placement.leader_choice import (
     LARGE_MS,
-    RoundTrip,
     Successor,
     can_risk_election,
     commit_times,
@@ -46,6 +44,7 @@ from coord.replica.peers.placement.leader_choice import (
 from coord.replica.peers.placement.placement_memory import STEADY_S, PlacementMemory
 from coord.replica.peers.placement.quiet_probes import QuietProbes
 from coord.replica.peers.placement.round_trips import RoundTrips
+from coord.replica.peers.placement.trickle import PlacedReplica, Trial, TrickleWatch
 from coord.state.genesis import SITES_LEVEL
 
 EVALUATE_EVERY_S: Final = 2
@@ -61,47 +60,25 @@ PAUSE_EVERY_S: Final = 20
 """The leader pauses the writes for `quiet_probes` at most this often."""
 
 
-class PlacedReplica(Protocol):
-    """The part of `Replica` that `LeaderPlacement` uses."""
-
-    settings: ReplicaSettings
-    node: Node
-    links: Links
-    machine: StateMachine
-    round_trips: RoundTrips
-    now_ms: int
-
-    @property
-    def serves(self) -> bool:
-        """Whether the leader has recently renewed the replica's lease."""
-
-    @property
-    def is_fit_to_lead(self) -> bool:
-        """Whether the replica could serve as leader at once."""
-
-
 class LeaderPlacement:
-    """Both sides of an automatic hand-over: the leader's and the successor's."""
+    """A replica's part in leader placement: as the leader, as a successor, and in measuring."""
 
-    def __init__(
-        self, replica: PlacedReplica, round_trip: RoundTrip, tell: Callable[[str], None]
-    ) -> None:
+    def __init__(self, replica: PlacedReplica, tell: Callable[[str], None]) -> None:
         self._replica = replica
         self._node = replica.node
         self._links = replica.links
         self._own_id = replica.settings.node.id
-        self._round_trip = round_trip
+        self.round_trips = RoundTrips(self._own_id, self._links, replica.measurements)
+        self._round_trip = self.round_trips.between
         self._tell = tell
         self._second_ms = replica.settings.placement_second_ms
         self._patience_ms = 2 * replica.settings.node.election_ms
         self._frequent_check_ms = max(self._second_ms, replica.settings.node.election_ms) // 2
         self.memory = PlacementMemory(self._node, self._links, self._second_ms)
-        self._quiet_probes = QuietProbes(
-            self._links, replica.round_trips.busy_ms, self._patience_ms
-        )
-        self.due_ms = 0
-        """When the leader must next call `evaluate`."""
-        self._evaluated_ms = self._learn_ms = self._next_pause_ms = 0
+        self._quiet_probes = QuietProbes(self._links, self.round_trips.busy_ms, self._patience_ms)
+        self._trickle = TrickleWatch(replica)
+        self._trial = Trial(replica, tell)
+        self._due_ms = self._evaluated_ms = self._learn_ms = self._next_pause_ms = 0
         self._committed = 0
         """The commit index at the last evaluation. A voter that has stored it is caught up."""
         self._better_ms: dict[int, int] = {}
@@ -118,6 +95,8 @@ class LeaderPlacement:
             TakeOverRequest: self._requested,
             Pong: self._ponged,
             TakeOverReply: self._confirmed,
+            TrialReply: self._trial_passed,
+            **self._trial.receivers,
         }
 
     @property
@@ -135,7 +114,9 @@ class LeaderPlacement:
         self._better_ms.clear()
         self._asked = self._request = None
         self._quiet_probes.cancel()
-        self.due_ms = now_ms + self._second_ms  # leave time for the followers' PlacementRecords
+        self._trickle.led_by()
+        self._trial.end()
+        self._due_ms = now_ms + self._second_ms  # leave time for the followers' PlacementRecords
         if leader not in (0, self._own_id):
             self.memory.follow(leader, now_ms)
 
@@ -155,12 +136,23 @@ class LeaderPlacement:
         if self._leads:
             self.memory.note_stop(self._replica.now_ms)
 
-    def evaluate(self, now_ms: int) -> None:
+    def tick(self, now_ms: int, *, is_idle: bool) -> None:
+        """Measure the links."""
+        self._trial.tick(now_ms)
+        self.round_trips.tick(now_ms, is_idle=is_idle)
+
+    def tick_as_leader(self, now_ms: int) -> None:
+        """Look for a successor."""
+        self._trickle.tick(now_ms)
+        if now_ms >= self._due_ms:
+            self._evaluate(now_ms)
+
+    def _evaluate(self, now_ms: int) -> None:
         """Ask a voter whether it can take over, if it has long been the better leader."""
         interval_ms = EVALUATE_EVERY_S * self._second_ms
         passed_ms = min(now_ms - self._evaluated_ms, 2 * interval_ms)  # limit the effect of a stall
         self._evaluated_ms = now_ms
-        self.due_ms = now_ms + interval_ms
+        self._due_ms = now_ms + interval_ms
         is_supported = self._replica.machine.settings.format_level >= SITES_LEVEL
         if not is_supported or not self._leads or self._node.is_resigning:
             return
@@ -174,7 +166,7 @@ class LeaderPlacement:
             for each in better
         }
         if max(self._better_ms.values(), default=0) >= FREQUENT_CHECKS_AFTER_S * self._second_ms:
-            self.due_ms = min(self.due_ms, now_ms + self._lag_ms_max(better))
+            self._due_ms = min(self._due_ms, now_ms + self._lag_ms_max(better))
         self._ask_successor(better, now_ms)
         if self._asked is None:
             self._committed = self._node.commit_index
@@ -215,12 +207,12 @@ class LeaderPlacement:
 
     def _probed(self, peer: int, probe: Probe) -> None:
         if not probe.pause_ms:
-            self._replica.round_trips.probed(peer, probe, self._replica.now_ms)
+            self.round_trips.probed(peer, probe, self._replica.now_ms)
         elif peer == self._node.leader:
             self._quiet_probes.probed(peer, probe, self._replica.now_ms)
 
     def _probe_answered(self, peer: int, reply: ProbeReply) -> None:
-        self._replica.round_trips.answered(peer, reply, self._replica.now_ms)
+        self.round_trips.answered(peer, reply, self._replica.now_ms)
         self._quiet_probes.answered(peer, reply, self._replica.now_ms)
 
     def _update_memory(self, now_ms: int) -> None:
@@ -278,7 +270,7 @@ class LeaderPlacement:
 
         times = commit_times(membership.system, present, present_ms)
         usual = commit_times(membership.system, present, usual_ms)
-        barred = with_lossy_links(membership.system, present, self._replica.round_trips.is_lossy)
+        barred = with_lossy_links(membership.system, present, self.round_trips.is_lossy)
         better = successors(self._own_id, settings, times, usual)
         return [each for each in better if each.id not in barred]
 
@@ -338,9 +330,16 @@ class LeaderPlacement:
             return
         self._asked = None
         successor = next((each for each in self._successors({}) if each.id == peer), None)
-        if successor is None or not self._is_steady(peer) or not self._may_start(successor):
-            return
+        if successor is not None and self._is_steady(peer) and self._may_start(successor):
+            self._hand_over(successor, now_ms)
+
+    def _trial_passed(self, peer: int, reply: TrialReply) -> None:
+        if (successor := self._trickle.passed(peer, reply)) is not None:
+            self.memory.begin_term(self._replica.now_ms)
+            self._hand_over(successor, self._replica.now_ms)
+
+    def _hand_over(self, successor: Successor, now_ms: int) -> None:
         is_on_trial = self.memory.record.is_on_trial and successor.is_for_links
-        self.memory.change(now_ms, successor=peer, is_manual=False, is_on_trial=is_on_trial)
-        self._tell(f"replica {peer} will take over as leader: {successor.reason}")
-        self._node.resign(peer)
+        self.memory.change(now_ms, successor=successor.id, is_manual=False, is_on_trial=is_on_trial)
+        self._tell(f"replica {successor.id} will take over as leader: {successor.reason}")
+        self._node.resign(successor.id)

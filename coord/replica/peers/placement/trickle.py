@@ -24,15 +24,17 @@ idle link can carry, so another voter must try it.
 
 from collections.abc import Callable
 from hashlib import shake_128
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from coord.consensus import checks
 from coord.consensus.messages import TimeoutNow
+from coord.consensus.node import Node
+from coord.operations.machine import StateMachine
+from coord.replica.driver_interface import ReplicaSettings
+from coord.replica.measurements import Measurements
 from coord.replica.messages import Padding, PaddingReply, TrialReply, TrialRequest, encode
-from coord.replica.peers.links import Link
-from coord.replica.peers.placement.leader_choice import site_rank
-from coord.replica.peers.placement.leader_placement import PlacedReplica
-from coord.replica.peers.placement.placement_memory import PlacementMemory
+from coord.replica.peers.links import Link, Links
+from coord.replica.peers.placement.leader_choice import Successor, site_rank
 
 WAIT_TIMEOUTS: Final = 5
 """Longer than the largest ordinary write takes between regions at 1 % packet loss."""
@@ -46,6 +48,25 @@ less."""
 TRIAL_BYTES_MIN: Final = 64 << 10
 TRIAL_BYTES_MAX: Final = 2 << 20
 _PADDING: Final = frozenset({Padding.TAG})
+
+
+class PlacedReplica(Protocol):
+    """The part of `Replica` that leader placement uses."""
+
+    settings: ReplicaSettings
+    node: Node
+    links: Links
+    machine: StateMachine
+    measurements: Measurements
+    now_ms: int
+
+    @property
+    def serves(self) -> bool:
+        """Whether the leader has recently renewed the replica's lease."""
+
+    @property
+    def is_fit_to_lead(self) -> bool:
+        """Whether the replica could serve as leader at once."""
 
 
 class _Measurement:
@@ -90,14 +111,10 @@ def _trial_for(sent_ms: int, bytes_per_ms: int, measured_ms: int, election_ms: i
 class TrickleWatch:
     """The leader's side: notices that its links hold up the writes, and asks for trials."""
 
-    def __init__(
-        self, replica: PlacedReplica, memory: PlacementMemory, tell: Callable[[str], None]
-    ) -> None:
+    def __init__(self, replica: PlacedReplica) -> None:
         self._replica = replica
         self._node = replica.node
         self._links = replica.links
-        self._memory = memory
-        self._tell = tell
         self._election_ms = replica.settings.node.election_ms
         self._held_ms = 0
         """When writes were last held up."""
@@ -118,7 +135,7 @@ class TrickleWatch:
         self._asked = None
         self._trials = self._timed_index = 0
 
-    def tick(self, now_ms: int, *, has_lease: bool) -> None:
+    def tick(self, now_ms: int) -> None:
         """Measure while writes are held up, and ask for a trial when it is due. Only as leader."""
         if not self._are_links_full(now_ms):
             if self._measurements and now_ms - self._held_ms > self._election_ms:
@@ -131,7 +148,7 @@ class TrickleWatch:
         self._time_commits(now_ms)
         if self._measurements and now_ms - self._since_ms >= wait_ms:
             arrives_slowly = any(each.is_one_message for each in self._measurements)
-            if has_lease and (self._has_waited_long or arrives_slowly):  # else rule 6
+            if self._replica.serves and (self._has_waited_long or arrives_slowly):  # else rule 6
                 self._ask(now_ms)
             self._measurements = []
         if not self._measurements:
@@ -187,20 +204,18 @@ class TrickleWatch:
         request = _trial_for(now_ms, self._bytes_per_ms, passed_ms, self._election_ms)
         self._links.send(voter, encode(request))
 
-    def passed(self, peer: int, reply: TrialReply) -> None:
-        """Hand over to a voter that has passed its trial (rule 4)."""
-        node, now_ms = self._node, self._replica.now_ms
-        if self._asked != (peer, reply.sent_ms) or not self._measurements or node.is_resigning:
-            return
+    def passed(self, peer: int, reply: TrialReply) -> Successor | None:
+        """Return a voter that has passed its trial, if writes are still held up (rule 4)."""
+        is_awaited = self._asked == (peer, reply.sent_ms)
+        if not is_awaited or not self._measurements or self._node.is_resigning:
+            return None
         self._asked = None
-        self._memory.begin_term(now_ms)
-        self._memory.change(now_ms, successor=peer, is_manual=False)
-        self._tell(
-            f"replica {peer} will take over as leader: writes wait for this leader's links, which"
-            f" carry less than {self._bytes_per_ms} kB/s, and those of replica {peer} are at least"
-            f" {FASTER} times as fast. Check the network of this host"
+        reason = (
+            f"writes wait for this leader's links, which carry less than {self._bytes_per_ms} kB/s,"
+            f" and those of replica {peer} are at least {FASTER} times as fast. Check the network"
+            " of this host"
         )
-        node.resign(peer)
+        return Successor(peer, reason, is_for_links=True, may_be_load=False)
 
 
 class Trial:

@@ -112,7 +112,7 @@ def test_a_loaded_leader_with_slow_links_hands_over_within_80_s(delay_ms, writin
         await trio.sleep(3)
         run.change_lines(site, delay_us=delay_ms * MS)
         await trio.sleep(25)
-        shown_ms = run.replica(leader).round_trips.between(leader, leader % 3 + 1)
+        shown_ms = run.replica(leader).placement.round_trips.between(leader, leader % 3 + 1)
         assert 2 * delay_ms - 10 <= shown_ms <= 3 * delay_ms
         run.longest_write_s = 0.0
         assert await run.within(55, lambda: run.leader_site not in (None, site))

@@ -123,7 +123,7 @@ def test_every_replica_knows_the_round_trips_between_all_running_replicas():
 
     def assert_known(running):
         for number in running:
-            between = ensemble[number].replica.round_trips.between
+            between = ensemble[number].replica.placement.round_trips.between
             pairs = {pair for pair in permutations(range(1, 6), 2) if between(*pair) is not None}
             assert pairs == set(permutations(running, 2))
 
