@@ -62,7 +62,7 @@ from coord.replica.messages import (
 )
 from coord.replica.peers.divergence import Reload
 from coord.replica.peers.links import Link, Links, RemovedError
-from coord.replica.peers.pieces import OF_ONE_EPOCH
+from coord.replica.peers.pieces import BULK, OF_ONE_EPOCH
 from coord.replica.peers.placement.leader_placement import LeaderPlacement
 from coord.replica.peers.reconfiguration import Changes
 from coord.replica.peers.silent_links import SilenceWatch
@@ -421,6 +421,8 @@ class Replica:
         message: Any = decode_steady(frame) or decode_forward(frame) or decode(frame)
         link.hear(self.now_ms)
         link.received_bytes += len(frame)
+        if frame[0] in BULK:
+            link.bulk_bytes += len(frame)
         if not link.ready:
             if self.links.greeted(link, message):
                 self.linked(link)
@@ -444,8 +446,10 @@ class Replica:
     def _piece_arrived(self, peer: int, piece: Piece) -> None:
         link = self.links.ready[peer]
         link.arriving_bytes = len(piece.content)
+        link.bulk_bytes += len(piece.content)
         if (frame := link.reassembly.add(piece)) is not None:
             link.received_bytes -= len(frame)  # its pieces are counted
+            link.bulk_bytes -= len(frame)
             self.received(link, frame)
 
     def stored(self, number: int) -> None:

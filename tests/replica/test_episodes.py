@@ -29,6 +29,7 @@ MAY_DIFFER = {
     "BackPressure.<number>": "each turn adds up the unsent bytes anew",
     "unanswered_bytes": "it depends on the moment",
     "Link.received_bytes": "a counter",
+    "Link.bulk_bytes": "a counter",
     "Link.sent_bytes": "a counter",
     "Link.arriving_ms": "a time",
     "Link.last_arriving_bytes": "it counts only shortly after `arriving_ms`",

@@ -130,6 +130,8 @@ class Link:
         """Whether the peer has the data of an ensemble."""
         self.heard_ms = 0
         self.received_bytes = 0
+        self.bulk_bytes = 0
+        """The part of `received_bytes` that came in bulk messages and their pieces."""
         self.level = 1
         """The newest format level that the peer knows."""
         self.unanswered_bytes = 0

@@ -56,8 +56,6 @@ because writes wait during a transfer until the successor has stored the whole l
 """
 LEARN_EVERY_S: Final = 10
 """How often the leader updates the baseline round trips, once every pair of voters is measured."""
-PAUSE_EVERY_S: Final = 20
-"""The leader pauses the writes for `quiet_probes` at most this often."""
 
 
 class LeaderPlacement:
@@ -75,10 +73,12 @@ class LeaderPlacement:
         self._patience_ms = 2 * replica.settings.node.election_ms
         self._frequent_check_ms = max(self._second_ms, replica.settings.node.election_ms) // 2
         self.memory = PlacementMemory(self._node, self._links, self._second_ms)
-        self._quiet_probes = QuietProbes(self._links, self.round_trips.busy_ms, self._patience_ms)
+        self._quiet_probes = QuietProbes(
+            self._links, self.round_trips.busy_ms, self._patience_ms, self._second_ms
+        )
         self._trickle = TrickleWatch(replica)
         self._trial = Trial(replica, tell)
-        self._due_ms = self._evaluated_ms = self._learn_ms = self._next_pause_ms = 0
+        self._due_ms = self._evaluated_ms = self._learn_ms = 0
         self._committed = 0
         """The commit index at the last evaluation. A voter that has stored it is caught up."""
         self._better_ms: dict[int, int] = {}
@@ -113,7 +113,7 @@ class LeaderPlacement:
         now_ms = self._replica.now_ms
         self._better_ms.clear()
         self._asked = self._request = None
-        self._quiet_probes.cancel()
+        self._quiet_probes.led_by()
         self._trickle.led_by()
         self._trial.end()
         self._due_ms = now_ms + self._second_ms  # leave time for the followers' PlacementRecords
@@ -187,13 +187,13 @@ class LeaderPlacement:
         if best is None or self._asked is not None or not self._may_start(best):
             return
         if best.may_be_load and quiet_ms is None:
-            self._probe_quietly(now_ms)
+            self._probe_quietly(best.id, now_ms)
             return
         self._asked = best.id, now_ms
         request = TakeOverRequest(now_ms, tuple(sorted(self._present())))
         self._links.send(best.id, encode(request))
 
-    def _probe_quietly(self, now_ms: int) -> None:
+    def _probe_quietly(self, successor: int, now_ms: int) -> None:
         """Pause the writes and measure, unless a replica that catches up keeps a link full."""
         heard = [each for each in self._node.peers if now_ms - each.contact_ms <= self._patience_ms]
         is_filled = any(
@@ -201,9 +201,15 @@ class LeaderPlacement:
             or (each.stored < self._committed and self._links.is_busy(each.peer))
             for each in heard
         )
-        if now_ms >= self._next_pause_ms and not is_filled:
-            self._next_pause_ms = now_ms + self._patience_ms + PAUSE_EVERY_S * self._second_ms
-            self._quiet_probes.start([each.peer for each in heard], now_ms)
+        probes = self._quiet_probes
+        if now_ms >= probes.wait_until_ms and not is_filled:
+            probes.start([each.peer for each in heard], now_ms)
+            self._tell(
+                f"writes pause for up to {self._patience_ms / 1000:g} s: replica {successor} seems"
+                " to be a better leader, and this one measures its links without load. If it stays"
+                f" the leader, it makes no such pause for {probes.wait_s} s. If this recurs, check"
+                " the delay and the bandwidth of this host's network"
+            )
 
     def _probed(self, peer: int, probe: Probe) -> None:
         if not probe.pause_ms:

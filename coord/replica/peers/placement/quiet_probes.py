@@ -5,12 +5,15 @@ route. Only an empty queue shows the difference, so the leader lets the queues d
 does in its ProbeRTT phase.
 
 1. The leader holds back its writes, and its probes ask the peers to hold back theirs.
-2. It probes all peers in rounds. A round is *quiet* if hardly anything has arrived on any link, in
-   either direction, since the previous round. All links count, because they may share one line.
+2. It probes all peers in rounds. A round is *quiet* if hardly any bulk data (`pieces`) have arrived
+   on any link, in either direction, since the previous round. All links count, because they may
+   share one line. Session reports do not count: they never pause, and any leader would get them.
 3. The result is each peer's shortest round trip in QUIET_ROUNDS quiet rounds, less the time that
    busy loops can explain.
 4. Every replica ends its pause by its own clock, even if the leader is gone. If no round was quiet
    by then, there is no result.
+5. Each pause after which the leader stays doubles its wait before the next, up to WAIT_S_MAX. The
+   wait is WAIT_S again once the leader has needed no pause for WAIT_S_MAX beyond its end.
 
 A replica of an older release does not pause, and calls its link quiet below 4 Mbit/s.
 """
@@ -25,19 +28,28 @@ QUIET_ROUNDS: Final = 2
 """A single round may be late by chance."""
 QUIET_BYTES: Final = 2048
 QUIET_BYTES_PER_MS: Final = 64
-"""Heartbeats and session reports go on during the pause. They stay below this rate."""
+"""Writes below this rate fill no queue. They may come from a replica that does not pause."""
+WAIT_S: Final = 20
+WAIT_S_MAX: Final = 320
+"""If load has caused the earlier pauses, a leader whose links then turn slow stays this long."""
 
 
 class QuietProbes:
     """Both sides of the measurement. Its probes carry a negative `sent_ms`, unlike regular ones."""
 
-    def __init__(self, links: Links, busy_ms: Callable[[], int], pause_ms: int) -> None:
+    def __init__(
+        self, links: Links, busy_ms: Callable[[], int], pause_ms: int, second_ms: int
+    ) -> None:
         """`busy_ms` estimates the delay that this replica's event loop adds to a round trip."""
         self._links = links
         self._busy_ms = busy_ms
         self._pause_ms = pause_ms
+        self._second_ms = second_ms
+        self.wait_s = 0
+        """The wait that follows this leader's last pause; 0: it has made none."""
+        self.wait_until_ms = 0
         self._marks: dict[int, tuple[int, int]] = {}
-        """By peer: the time of its last probe or reply, and the bytes received from it by then."""
+        """By peer: the time of its last probe or reply, and its link's `bulk_bytes` then."""
         self._peers: tuple[int, ...] = ()
         """The peers that this replica is measuring."""
         self._probed_ms = 0
@@ -48,6 +60,10 @@ class QuietProbes:
 
     def start(self, peers: Iterable[int], now_ms: int) -> None:
         """Pause the writes, and begin to measure the round trips to these peers."""
+        if now_ms - self.wait_until_ms > WAIT_S_MAX * self._second_ms:
+            self.wait_s = 0
+        self.wait_s = min(2 * self.wait_s or WAIT_S, WAIT_S_MAX)
+        self.wait_until_ms = now_ms + self._pause_ms + self.wait_s * self._second_ms
         self._peers = tuple(peers)
         self._quiet_rounds = []
         self._links.paused_until_ms = now_ms + self._pause_ms
@@ -59,10 +75,15 @@ class QuietProbes:
         if now_ms < self._links.paused_until_ms:
             return None
         rounds = self._quiet_rounds
-        self.cancel()
+        self._end()
         return {peer: min(each[peer] for each in rounds) for peer in rounds[0]} if rounds else None
 
-    def cancel(self) -> None:
+    def led_by(self) -> None:
+        """Forget the last leadership."""
+        self._end()
+        self.wait_s = self.wait_until_ms = 0
+
+    def _end(self) -> None:
         """Resume the writes, and forget the measurement."""
         self._links.paused_until_ms = 0
         self._peers = ()
@@ -97,7 +118,7 @@ class QuietProbes:
     def _begin_round(self, now_ms: int) -> None:
         self._probed_ms = now_ms
         self._round = {}
-        self._is_quiet = not any(self._links.is_busy(peer, QUIET_BYTES) for peer in self._peers)
+        self._is_quiet = not any(map(self._has_backlog, self._peers))
         self._probe(now_ms, self._links.paused_until_ms - now_ms)
 
     def _probe(self, now_ms: int, pause_ms: int) -> None:
@@ -106,9 +127,14 @@ class QuietProbes:
             self._links.send(peer, frame)
 
     def _was_loaded(self, peer: int, now_ms: int) -> bool:
-        """Return whether data have arrived since the last call for this peer, or wait to leave."""
-        total = self._links.ready[peer].received_bytes
+        """Return whether bulk data have arrived from a peer since the last call, or wait for it."""
+        total = self._links.ready[peer].bulk_bytes
         since_ms, before = self._marks.get(peer, (now_ms, total))
         self._marks[peer] = now_ms, total
         allowed = QUIET_BYTES + QUIET_BYTES_PER_MS * (now_ms - since_ms)
-        return not 0 <= total - before <= allowed or self._links.is_busy(peer, QUIET_BYTES)
+        return not 0 <= total - before <= allowed or self._has_backlog(peer)
+
+    def _has_backlog(self, peer: int) -> bool:
+        # Bulk data that have left the backlog travel ahead of a probe, so the peer counts them.
+        link = self._links.ready.get(peer)
+        return link is not None and link.backlog.size > 0

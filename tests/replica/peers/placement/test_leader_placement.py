@@ -1,10 +1,12 @@
 """Automatic leader transfer, tested with complete in-memory replicas in up to three sites."""
 
 from itertools import permutations
+from types import SimpleNamespace
 
 import pytest
 
 from coord.consensus.settings import Limits
+from coord.replica.peers.placement.quiet_probes import QuietProbes
 from coord.state.genesis import SITES_LEVEL
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import AlterRequest, ReconfigRequest
@@ -139,17 +141,57 @@ def test_latency_caused_by_a_busy_processor_triggers_no_leader_transfer():
     assert ensemble.stays()
 
 
-def test_a_leader_whose_links_never_fall_quiet_stays_and_pauses_writes_only_briefly():
+def log_of(ensemble, number):
+    """Return a list that gets the time in seconds and the text of each line of placement."""
+    lines = []
+    replica = ensemble[number].replica
+    replica.placement._tell = lambda line: lines.append((replica.now_ms / 1000, line))
+    return lines
+
+
+def test_a_leader_whose_links_never_fall_quiet_stays_logs_its_pauses_and_backs_off():
     ensemble = Sites("AAA", "", limits=Limits())
     ensemble.network.slow_us[3] = 100_000
+    lines = log_of(ensemble, 3)
+    replica = ensemble[3].replica
     paused_ms = 0
-    for _ in range(300):
+    for _ in range(550):
         ensemble.propose(3, 20_000)  # this ignores the pause
         ensemble.run(200)
-        replica = ensemble[3].replica
         paused_ms += 200 * (replica.links.paused_until_ms > replica.now_ms)
     assert (ensemble.leader, ensemble.moves) == (3, 0)
-    assert 0 < paused_ms <= 4400
+    assert 0 < paused_ms <= 6600
+    assert all(line.startswith("writes pause for up to 2 s") for _at, line in lines)
+    (first, _), (second, _), (third, last) = lines
+    assert 22 <= second - first < 24
+    assert 42 <= third - second < 44
+    assert "no such pause for 80 s" in last
+
+
+def test_the_wait_between_pauses_has_a_limit_and_is_forgotten_after_a_calm_time():
+    probes = QuietProbes(SimpleNamespace(paused_until_ms=0), int, pause_ms=2000, second_ms=1000)
+    waits_s = []
+    for calm_s in (0, 0, 300, 0, 0, 0, 321, 0):
+        probes.start([], probes.wait_until_ms + 1000 * calm_s)
+        waits_s.append(probes.wait_s)
+    assert waits_s == [20, 40, 80, 160, 320, 320, 20, 40]
+
+
+@pytest.mark.parametrize(("sessions", "delay_ms"), [(1500, 120), (6000, 60)])
+def test_the_session_reports_of_many_readers_do_not_keep_a_leader_with_slow_links(
+    sessions, delay_ms
+):
+    ensemble = Sites("AAA", "")
+    ensemble.network.slow_us[3] = 1000 * delay_ms
+    lines = log_of(ensemble, 3)
+    for _ in range(600):
+        ensemble[1].clients.activity.heard.update(range(1, sessions))
+        ensemble.run(100)
+        if len(lines) == 2:
+            break
+    (_, pause), (_, hand_over) = lines
+    assert pause.startswith("writes pause")
+    assert "will take over as leader: this leader's links are slow" in hand_over
 
 
 def test_no_leader_transfer_starts_if_one_more_failure_would_block_elections_but_not_writes():

@@ -191,7 +191,7 @@ def test_writes_that_fill_the_leaders_links_cause_no_hand_over(monkeypatch):
         for each in "ABC":
             run.write(each, 32 << 10, per_second=7.7, at_once=40)
         assert not await run.within(50, lambda: run.world.leader != leader)
-        assert run.replica(leader).placement._next_pause_ms, "the links never seemed slow"
+        assert run.replica(leader).placement._quiet_probes.wait_s, "the links never seemed slow"
 
     Story(story).to_the_end()
 
