@@ -425,7 +425,7 @@ def _go_on_alone(config: Config) -> None:
     Either condition alone may be a mistake: a file that was generated while names did not resolve,
     or volumes that are not mounted.
     """
-    kept = rescue_last_disk(config.data_dir)
+    kept = rescue_last_disk(config.data_dir, lambda sentence: _warn(config.id, sentence))
     if kept is not None:
         _warn(
             config.id,

@@ -255,7 +255,7 @@ async def test_a_folder_that_cannot_be_opened_is_explained(starts, tmp_path, fau
 async def test_only_a_replica_that_is_alone_in_its_file_may_found_a_new_ensemble(
     starts, tmp_path, monkeypatch, caplog, count
 ):
-    monkeypatch.setattr(server, "rescue_last_disk", lambda _folder: "/kept")
+    monkeypatch.setattr(server, "rescue_last_disk", lambda _folder, _warn: "/kept")
     await starts.run(loopback(tmp_path, count))
     assert ("the old data are kept in /kept" in caplog.text) == (count == 1)
 

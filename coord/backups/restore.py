@@ -100,8 +100,9 @@ def restore(
     """Found an ensemble from a backup, in an empty data folder.
 
     `progress` gets the number of records read. `later` may apply more entries and write a
-    checkpoint. `warn` gets a sentence if passwords may no longer match their ACLs, or if the
-    super password changes. After a StorageError the folder is still empty.
+    checkpoint. `warn` gets a sentence if passwords may no longer match their ACLs, if the
+    super password changes, or if the clock looks wrong. After a StorageError the folder is still
+    empty.
     """
     replica = founding.replica
     storage = Storage.open(path, replica)
@@ -127,7 +128,7 @@ def restore(
             target.abort()
             storage.discard(name)
             raise
-        before = _found(storage, name, founding)
+        before = _found(storage, name, founding, warn)
         if before.super_digest and founding.super_digest not in (None, before.super_digest):
             warn(SUPER_REPLACED)
         stored = before.digest_algorithms
@@ -211,8 +212,11 @@ class Rescue:
             let_go(storage)
             raise
 
-    def carry_out(self) -> Path:
-        """Found a new ensemble with this state; return the folder that keeps the old one."""
+    def carry_out(self, warn: Callable[[str], None] = lambda _sentence: None) -> Path:
+        """Found a new ensemble with this state; return the folder that keeps the old one.
+
+        `warn` gets a sentence if the clock looks wrong.
+        """
         storage = self._storage
         old = self.survivor.configuration
         folder = storage.folder
@@ -237,7 +241,7 @@ class Rescue:
                 f"cannot copy the data in {folder.path}: {error.strerror}; check the disk and its"
                 " free space"
             ) from None
-        _found(storage, name, NewEnsemble(folder.replica_id, old.members, None))
+        _found(storage, name, NewEnsemble(folder.replica_id, old.members, None), warn)
         return kept
 
     def close(self) -> None:
@@ -245,14 +249,16 @@ class Rescue:
         let_go(self._storage)
 
 
-def rescue_last_disk(path: Path) -> Path | None:
+def rescue_last_disk(
+    path: Path, warn: Callable[[str], None] = lambda _sentence: None
+) -> Path | None:
     """Rescue a folder if all other voters have lost their disks; return the kept subfolder."""
     lost = lost_disks(path)
     if not lost:
         return None
     with closing(Rescue(path)) as found:
         is_last = _is_last(found.survivor.configuration, found.survivor.replica, lost)
-        return found.carry_out() if is_last else None
+        return found.carry_out(warn) if is_last else None
 
 
 def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
@@ -261,7 +267,9 @@ def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
     return bool(others) and others != voters and others <= lost
 
 
-def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
+def _found(
+    storage: Storage, name: str, founding: NewEnsemble, warn: Callable[[str], None]
+) -> Settings:
     """Make a tree the state of a new ensemble; return the settings that the tree had before."""
     log = storage.log
     replica = storage.folder.replica_id
@@ -278,9 +286,9 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
         ).with_digest_algorithms(founding.digest_algorithms or settings.digest_algorithms)
         settings = settings.with_access(max(founding.access, before.access, key=ACCESS_MODES.index))
         epoch = epoch_above(max(log.hard.promised, tree.point.epoch), replica)
-        time_ms = time.time_ns() // 1_000_000
+        time_us = time.time_ns() // 1000
         configuration = Configuration(
-            ensemble=ensemble_number(time_ms, secrets.randbits(CHANCE_BITS), old.ensemble),
+            ensemble=ensemble_number(time_us // 1000, secrets.randbits(CHANCE_BITS), old.ensemble),
             settings=jute.encode(_with_sites(settings, old, founding)),
             quorums="majority",
             members=tuple(
@@ -290,7 +298,7 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
         encoded = configuration.encode()
         # The new log begins after an imaginary entry, so its chain checksums match no old log's.
         point = position_after(make_entry(tree.point, epoch, EntryKind.CONFIGURATION, encoded))
-        refound(tree, configuration, time_ms)
+        refound(tree, configuration, time_us, warn)
         write_checkpoint(tree, point, encoded)
     snapshot = InstalledSnapshot(point.index, point.epoch, point.chain, name, configuration)
     log.write([Persist(1, HardState(epoch, epoch, point.index, 0, point), None, (), snapshot)])

@@ -146,6 +146,8 @@ def ensemble_number(founded_ms: int, chance: int, before: int | None = None) -> 
     number then has a later time than `before`, whatever the clocks say. Numbers are negative; the
     positive ones of older releases hold no time.
     """
+    if founded_ms >= 1 << 62 - CHANCE_BITS:  # a clock beyond the year 2109 does not fit
+        founded_ms = 0
     if before is not None and before < 0:
         before_ms = before + (1 << 63) >> CHANCE_BITS + 1
         founded_ms = max(founded_ms, before_ms + 1)

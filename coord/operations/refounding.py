@@ -4,14 +4,17 @@ Clients, and the systems that they talked to, may have seen later changes than t
 
 1. All sessions end as if they had expired, so clients learn that their locks are lost. The key that
    derives session passwords changes, because session ids are used again.
-2. The zxid jumps above any that the old ensemble can have given. Clients that saw newer zxids can
-   connect, and fencing tokens never fall.
+2. The zxid jumps to the time of day in microseconds. No ensemble makes a million writes a second,
+   so that exceeds every zxid given before, even by an ensemble that this state knows nothing of,
+   such as an earlier restore of the same backup. Clients that saw newer zxids can connect, and
+   fencing tokens never fall. If the time is unusable, the zxid jumps to the next multiple of 2^40.
 3. The record of each replica's last applied write, which filters duplicates, is cleared. No replica
    resends a write of the old ensemble.
 4. Each held reservation keeps its lock taken for its full TTL. Its holder cannot renew it, and
    writes that are conditional on it fail.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from coord import jute
@@ -29,17 +32,29 @@ from coord.state.store import Store, Table
 from coord.state.tree import DataTree
 
 ZXIDS_APART: Final = 1 << 40
-"""The size of the jump: a year of 30,000 writes a second."""
+"""The size of a jump without the clock: a year of 30,000 writes a second."""
+TIME_US_MAX: Final = 1 << 53
+"""The year 2255. A greater zxid would be rounded by programs that read JSON numbers as floats."""
+_REMEDY: Final = (
+    "New fencing tokens may repeat those given since an earlier restore or rescue. If there was"
+    " one and this host's clock is wrong, set the clock and restore or rescue again before clients"
+    " take locks"
+)
 
 
-def refound(store: Store, configuration: Configuration, time_ms: int) -> int:
-    """Convert the state for the new configuration; return the last zxid."""
+def refound(
+    store: Store, configuration: Configuration, time_us: int, warn: Callable[[str], None]
+) -> int:
+    """Convert the state for the new configuration; return the last zxid.
+
+    `warn` gets a sentence if the time of day `time_us` looks wrong.
+    """
     tree = DataTree(store)
     sessions = SessionTable(tree)
     settings = jute.decode_all(Settings, configuration.settings)
     context = Context(tree, sessions, settings, UNBOUNDED, RecentChanges(tree.zxid, 0))
-    tree.zxid = (tree.zxid // ZXIDS_APART + 1) * ZXIDS_APART
-    tree.time_ms = time_ms
+    tree.zxid = _first_zxid(tree, time_us, warn)
+    tree.time_ms = time_us // 1000
     for session in sorted(sessions.attachments):
         tree.zxid += 1
         end(context, session)
@@ -56,3 +71,19 @@ def refound(store: Store, configuration: Configuration, time_ms: int) -> int:
     quotas.count_all(context)
     tree.save()
     return tree.zxid
+
+
+def _first_zxid(tree: DataTree, time_us: int, warn: Callable[[str], None]) -> int:
+    """Apply rule 2."""
+    early_ms = tree.time_ms - time_us // 1000
+    doubts = []
+    if early_ms > 0:
+        doubts.append(f"is {early_ms / 1000:,.3f} s before the last write of this state")
+    zxid = time_us
+    if not tree.zxid < time_us <= TIME_US_MAX:
+        zxid = (tree.zxid // ZXIDS_APART + 1) * ZXIDS_APART
+        flaw = "exceeds 2^53" if time_us > TIME_US_MAX else "is not above the state's last zxid"
+        doubts.append(f"in microseconds {flaw}, so zxids jump from 0x{tree.zxid:x} to 0x{zxid:x}")
+    if doubts:
+        warn(f"the time on this host's clock {', and '.join(doubts)}. {_REMEDY}")
+    return zxid

@@ -1,6 +1,7 @@
 """Founding a new ensemble from the folder of the last survivor, or from a backup."""
 
 import io
+import itertools
 import os
 from contextlib import closing
 
@@ -268,6 +269,48 @@ def test_a_rescue_forgets_the_other_disks_and_outnumbers_the_old_ensemble(
     found, _ = rescue(survivor)
     assert before == {(2, 0), (3, 0)}
     assert Configuration.decode(start().configuration()).ensemble > found.configuration.ensemble
+
+
+def restored_zxid(path, backup, warn=print):
+    """Restore a backup into a new folder; return the zxid that all new tokens will exceed."""
+    founding = NewEnsemble(1, config(path).members, None)
+    restore(path, io.BytesIO(backup), founding, print, warn=warn)
+    return zxid_in(path)
+
+
+def zxid_in(path):
+    with closing(Storage.open(path, 1)) as storage:
+        return StateMachine(storage.tree).zxid
+
+
+def test_tokens_rise_over_any_series_of_restores_and_rescues(backup, tmp_path, monkeypatch):
+    seconds = itertools.count(TIME_MS // 1000 + 60)
+    monkeypatch.setattr("time.time_ns", lambda: next(seconds) * 10**9)
+    warnings = []
+    zxids = [restored_zxid(tmp_path / "first", backup, warnings.append)]
+    with closing(Storage.open(tmp_path / "first", 1)) as storage:
+        newer = b"".join(Backup.begin(storage.tree, TIME_MS))
+    for name, file in {"newer": newer, "again": newer, "older": backup}.items():
+        zxids.append(restored_zxid(tmp_path / name, file, warnings.append))
+    rescue(tmp_path / "first")
+    zxids.append(zxid_in(tmp_path / "first"))
+    room_for_writes = [later - earlier for earlier, later in itertools.pairwise(zxids)]
+    assert min(room_for_writes) > 900_000
+    assert warnings == []
+
+
+@pytest.mark.parametrize("year", [1970, 2020, 2256])
+def test_a_wrong_clock_gets_a_warning_but_stops_no_restore_or_rescue(
+    backup, survivor, tmp_path, monkeypatch, year
+):
+    before = zxid_in(survivor)
+    monkeypatch.setattr("time.time_ns", lambda: (year - 1970) * 31_557_600 * 10**9)
+    warnings = []
+    assert restored_zxid(tmp_path / "new", backup, warnings.append) >= 2**40
+    with closing(Rescue(survivor)) as found:
+        found.carry_out(warnings.append)
+    assert zxid_in(survivor) - before >= 2**39
+    assert ["set the clock" in each for each in warnings] == [True, True]
 
 
 def test_a_lost_disk_is_forgotten_when_its_member_has_another_or_is_removed(tmp_path):

@@ -187,7 +187,7 @@ def test_a_restored_reservation_blocks_the_lock_for_its_full_ttl_and_cannot_be_r
     server.elapse(50_000)
     guarded = server.names
     store = server.machine.store
-    refound(store, Configuration.decode(configuration()), TIME_MS)
+    refound(store, Configuration.decode(configuration()), TIME_MS * 1000, print)
     server.machine = StateMachine(store)
     server.n = 0
     server.client = server.connect()

@@ -10,7 +10,7 @@ from coord.backups.restore import OF_RESERVATIONS, Rescue, Survivor
 from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment
 from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
-from coord.cli.output import REFUSED, WRONG, give_up, shown_time
+from coord.cli.output import REFUSED, WRONG, give_up, shown_time, warn
 from coord.consensus.configuration import EnsembleMember, MemberRole, predecessor, shown_number
 from coord.storage.errors import DamagedLog
 from coord.storage.recovery import way_out
@@ -56,7 +56,7 @@ def rescue(folder: Path, *, yes: bool) -> None:
             print(line, flush=True)
         if not yes:
             click.confirm("Create a new ensemble from this replica's data?", abort=True)
-        kept = found.carry_out()
+        kept = found.carry_out(warn)
     others = [str(m.id) for m in survivor.configuration.members if m.id != survivor.replica]
     print(f"done; the old data are kept in {kept}")
     print(f"start replica {survivor.replica} now")

@@ -63,7 +63,7 @@ def test_the_recipe_admits_each_new_holder_and_refuses_earlier_ones_across_a_res
     assert coord_here("restore", backup, str(tmp_path / "new/1/coord.toml")).returncode == 0
     with new:
         restored = token_of_a_run(new)
-        assert first < forgotten < 2**40 < restored
+        assert first < forgotten < 2**50 < restored
         database.execute(FENCE, [restored])  # a holder may make several transactions
         with pytest.raises(psycopg.errors.RaiseException, match="stale"):
             database.execute(FENCE, [forgotten])
