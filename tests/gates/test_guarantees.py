@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from tests.support.pages import ROOT, page
 
 PAGE = page("guarantees")
@@ -27,3 +29,12 @@ def test_each_cited_invariant_is_stated_in_the_linked_file():
     cited = re.findall(r"\[invariant (\d+)\]\((.*?)\)", PAGE)
     assert cited
     assert [number for number, path in cited if f"\n{number:>2}. " not in source(path)] == []
+
+
+@pytest.mark.parametrize(
+    ("holder", "setting"),
+    [("mixed_holders.py", r"extra_lock_patterns=\[.*\]"), ("CuratorHolder.java", "return super.*")],
+)
+def test_the_manual_shows_the_settings_with_which_kazoo_and_curator_are_tested(holder, setting):
+    [used] = re.findall(setting, source(f"../tests/ensemble/{holder}"))
+    assert used in page("moving/from-kazoo")
