@@ -5,8 +5,6 @@ from typing import TypeVar
 
 import trio
 
-from coord.client._runtime.spawning import spawn
-
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
@@ -19,6 +17,7 @@ async def for_each(work: Callable[[Item], Awaitable[object]], items: Collection[
     left = iter(items)
     errors: list[Exception] = []
 
+    @trio.lowlevel.enable_ki_protection  # Ctrl-C then interrupts the main task
     async def take() -> None:
         try:
             for item in left:
@@ -29,7 +28,7 @@ async def for_each(work: Callable[[Item], Awaitable[object]], items: Collection[
 
     async with trio.open_nursery() as nursery:
         for _ in range(min(AT_ONCE, len(items))):
-            spawn(nursery, take)
+            nursery.start_soon(take)
     if errors:
         raise errors[0]
 
