@@ -19,7 +19,6 @@ from coord.client._inputs.arguments import data_by_path, refuse_odd_flags
 from coord.client._requests import puts
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl, until_answered
 from coord.client._requests.lost_replies import LostWrite
-from coord.client._requests.parallel import for_each
 from coord.client._requests.subtree_delete import delete_at_once
 from coord.client._requests.versions import CONFIG, explain_version, mismatch
 from coord.client._requests.waiting import waiting_for
@@ -28,6 +27,7 @@ from coord.client.config import refuse_odd_path
 from coord.client.errors import NotAllPut, OutcomeUnknown, ReplyLost
 from coord.client.transactions import Batch, Snapshot, Transaction
 from coord.client.znodes import Stat, Znode, new_marker, read_stat, read_znode, stat_of
+from coord.parallel import for_each
 from coord.wire.errors import BadVersion, NoNode, NotEmpty, NoWatcher
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
 from coord.wire.records import Acl

@@ -13,10 +13,9 @@ from coord import jute
 from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import Forgettable
-from coord.client._network.pipeline import Decode, Pending
+from coord.client._network.pipeline import Decode, Pending, new_sync
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
 from coord.client._requests.versions import explain_version, version_reasons
-from coord.client._session.session_loop import new_sync
 from coord.client.connection import PendingRequest, seen
 from coord.client.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
 from coord.client.session import Session

@@ -15,8 +15,8 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
 from coord.client._requests.calls import Calls
-from coord.client._requests.parallel import results_of
 from coord.client.znodes import Znode
+from coord.parallel import results_of
 from coord.wire.errors import NoAuth, NoNode
 from coord.wire.numbers import OpCode, Permission
 from coord.wire.records import Id

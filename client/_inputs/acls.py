@@ -1,36 +1,15 @@
 """ACLs as users write them: a list of `Acl`, or a text in the form of zkCli.sh."""
 
-import re
 from collections.abc import Sequence
-from typing import Final
 
-from coord.wire.numbers import PERMISSION_OF, Permission
-from coord.wire.records import Acl, Id
+from coord.wire.numbers import Permission
+from coord.wire.records import Acl, Id, acl_of_text
 
 OPEN_ACL = (Acl(Permission.ALL, Id("world", "anyone")),)
 """The ACL of a new znode unless `connect` has a `default_acl`: everybody may do everything.
 
     await zk.create("/jobs/8", b"resize 8", acl=OPEN_ACL)
 """
-
-_ENTRY: Final = re.compile(r"\s*([^:,]+):(.*?):([^:,]*?)\s*(?:,|$)")
-"""An id may hold colons and commas, as a digest and a certificate's name do."""
-
-
-def acl_of_text(text: str) -> tuple[Acl, ...]:
-    """Parse "scheme:id:cdrwa,…". Raises ValueError, without the text: it may hold a secret."""
-    entries, end = [], 0
-    while end < len(text):
-        found = _ENTRY.match(text, end)
-        if found is None or not found[3] or set(found[3]) - set(PERMISSION_OF):
-            raise ValueError(
-                "an ACL must be entries of the form scheme:id:permissions, with permissions from"
-                ' "cdrwa", such as "auth::cdrwa,world:anyone:r"'
-            )
-        permissions = Permission(sum(PERMISSION_OF[letter] for letter in set(found[3])))
-        entries.append(Acl(permissions, Id(found[1], found[2])))
-        end = found.end()
-    return tuple(entries)
 
 
 def default_acl_of(value: Sequence[Acl | str] | str | None) -> tuple[Acl, ...]:

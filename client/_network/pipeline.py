@@ -49,6 +49,7 @@ from coord.wire.requests import (
     CreateRequest,
     GetDataRequest,
     PingRequest,
+    SyncRequest,
 )
 
 Decode = Callable[[bytes], Any]
@@ -221,6 +222,11 @@ class Pending:
             self.path,
         )
         return trio.lowlevel.Abort.SUCCEEDED
+
+
+def new_sync() -> Pending:
+    """Return a sync. Later reads of its connection see every write that was done before it."""
+    return Pending(OpCode.SYNC, SyncRequest("/"))
 
 
 def _layers_of(

@@ -1,1 +1,1 @@
-"""Makes requests over a session: retries, lost replies, time limits, and many at once."""
+"""Makes requests over a session: retries, lost replies and time limits."""

@@ -8,11 +8,11 @@ import attrs
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._requests.lost_replies import LostWrite
-from coord.client._requests.parallel import for_each
 from coord.client._session.expected_errors import Trying
 from coord.client.errors import ReplyLost
 from coord.client.znodes import Stat, parent_of, read_stat
 from coord.frozen import define
+from coord.parallel import for_each
 from coord.wire.errors import NoAuth, NodeExists, NoNode, ZooKeeperError
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.records import Acl

@@ -4,9 +4,9 @@ from contextlib import suppress
 from typing import Final
 
 from coord.client._requests.calls import Calls
-from coord.client._requests.parallel import results_of
 from coord.client.errors import ReplyLost, refusal
 from coord.client.znodes import child_of, parent_of
+from coord.parallel import results_of
 from coord.wire.errors import BadVersion, NoAuth, NoNode, NotEmpty, RuntimeInconsistency
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.multi import MultiOperation, MultiRequest

@@ -8,8 +8,8 @@ exists.
 from typing import Final
 
 from coord.client._requests.calls import Calls
-from coord.client._requests.parallel import results_of
 from coord.client.znodes import child_of
+from coord.parallel import results_of
 from coord.wire.errors import NoAuth, NoNode
 
 RESTORED: Final = 1 << 39

@@ -26,9 +26,9 @@ import trio
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.distances import Route, name_of
 from coord.client._network.near_servers import NearServers
-from coord.client._network.pipeline import ConnectionBroken, Pending
+from coord.client._network.pipeline import ConnectionBroken, Pending, new_sync
 from coord.client._session.abilities import ASK_ABILITIES, LOCAL_IDS, VISIT_FAILURES, visit_by
-from coord.client._session.session_loop import SessionLoop, new_sync
+from coord.client._session.session_loop import SessionLoop
 from coord.client._session.setbacks import Setbacks
 from coord.client.connection import SessionConnection
 from coord.client.instruments import State

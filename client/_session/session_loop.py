@@ -28,7 +28,7 @@ from coord.client._diagnosis.error_context import ErrorContext
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.dials import Dials
 from coord.client._network.distances import Route
-from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending
+from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending, new_sync
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
 from coord.client._runtime.spawning import spawn
@@ -82,11 +82,6 @@ _PASSING = (NotReadOnly.code, ThrottledOp.code)
 LOGGED = 10
 _UNOBSERVED = nullcontext()
 _log = LibraryLog("keeper")
-
-
-def new_sync() -> Pending:
-    """Return a sync. Later reads of its connection see every write that was done before it."""
-    return Pending(OpCode.SYNC, SyncRequest("/"))
 
 
 def _unless_throttled(then: Callable[[Reply], None], reply: Reply) -> None:

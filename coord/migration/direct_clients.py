@@ -14,9 +14,9 @@ import trio
 
 from coord.client import Client
 from coord.client._network.server_choice import open_any
-from coord.client._requests.parallel import results_of
 from coord.host import dns
 from coord.migration.relay import ClientRelay, Place
+from coord.parallel import results_of
 from coord.text.difference import first_few
 
 ANSWERED_S: Final = 3.0

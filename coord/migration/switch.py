@@ -23,9 +23,9 @@ import attrs
 import trio
 
 from coord.client import Client, NodeExists, NoNode, State, ZooKeeperError
-from coord.client._requests.parallel import for_each, results_of
 from coord.migration.copy import Copy
 from coord.migration.relay import ClientRelay, NobodyAnswers
+from coord.parallel import for_each, results_of
 from coord.text.difference import first_few
 from coord.wire.locks.holders import is_reserved
 

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from coord.client import Acl, BadVersion, Client, NodeExists, NoNode, NotEmpty, Stat, Znode
-from coord.client._requests.parallel import for_each
 from coord.client.znodes import writing
 from coord.frozen import frozen
+from coord.parallel import for_each
 from coord.wire.frames import FRAME_BYTES_MAX
 
 TRANSACTION_EDITS_MAX: Final = 1000

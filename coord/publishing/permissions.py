@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from coord.client import Acl, Client, NoAuth, NoNode, Permission
-from coord.client._requests.parallel import results_of
 from coord.client._session.abilities import ASK_ABILITIES
+from coord.parallel import results_of
 from coord.state.genesis import CLOSED, OPEN
 from coord.wire.numbers import ACCESS, OpCode
 

@@ -11,10 +11,10 @@ from typing import Self
 import trio
 
 from coord.client import Client, NoAuth, NoNode, Tree, Znode
-from coord.client._requests.parallel import for_each
 from coord.client.releases import Releases, files_of, is_report, watch_releases
 from coord.client.znodes import child_of, is_mark, parent_of
 from coord.frozen import frozen
+from coord.parallel import for_each
 
 EPHEMERAL = "ephemeral"
 RESERVED = "reserved for the servers"

@@ -5,11 +5,15 @@ a resolver, which would raise a codec error or find another host.
 """
 
 import ipaddress
+import re
 import unicodedata
+from collections.abc import Iterator
 from typing import Final
 
 from coord.frozen import frozen
 
+SERVER = re.compile(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
+"""Captures a member's peer host, its client host if given, and its client port."""
 HOST_LENGTH_MAX: Final = 253
 """The DNS's limit."""
 PORT_LENGTH_MAX: Final = 9
@@ -158,3 +162,10 @@ def _not_an_address(text: str, why: str) -> ValueError:
 
 def _shown(text: str) -> str:
     return repr(text if len(text) <= SHOWN_MAX else text[: SHOWN_MAX - 3] + "...")
+
+
+def members(text: str) -> Iterator[Address]:
+    """Yield the client addresses in /zookeeper/config. A wildcard gives way to the peer host."""
+    for own, host, port in SERVER.findall(text):
+        address = Address.parse(f"{host or own}:{port}")
+        yield Address.parse(f"{own}:{port}") if address.is_wildcard else address

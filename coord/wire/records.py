@@ -3,8 +3,12 @@
 Source: zookeeper.jute. `coord.wire.numbers` names the values of the numeric fields.
 """
 
+import re
+from typing import Final
+
 from coord.frozen import frozen, record
 from coord.jute import Bool, Buffer, Int, Long, Text, TrailingBool
+from coord.wire.numbers import PERMISSION_OF, Permission
 
 
 @record
@@ -48,6 +52,26 @@ class Acl:
 
     perms: Int
     id: Id
+
+
+_ENTRY: Final = re.compile(r"\s*([^:,]+):(.*?):([^:,]*?)\s*(?:,|$)")
+"""An id may hold colons and commas, as a digest and a certificate's name do."""
+
+
+def acl_of_text(text: str) -> tuple[Acl, ...]:
+    """Parse "scheme:id:cdrwa,…". Raises ValueError, without the text: it may hold a secret."""
+    entries, end = [], 0
+    while end < len(text):
+        found = _ENTRY.match(text, end)
+        if found is None or not found[3] or set(found[3]) - set(PERMISSION_OF):
+            raise ValueError(
+                "an ACL must be entries of the form scheme:id:permissions, with permissions from"
+                ' "cdrwa", such as "auth::cdrwa,world:anyone:r"'
+            )
+        permissions = Permission(sum(PERMISSION_OF[letter] for letter in set(found[3])))
+        entries.append(Acl(permissions, Id(found[1], found[2])))
+        end = found.end()
+    return tuple(entries)
 
 
 @frozen

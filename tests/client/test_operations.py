@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._requests.parallel import for_each
+from coord.parallel import for_each
 from coord.wire.numbers import OpCode, WatcherType
 from tests.client.conftest import at_real_servers
 

@@ -18,7 +18,7 @@ from coord.backups.rehearsal import rehearsed_s
 from coord.cli.data.backup_file import copy, described
 from coord.cli.output import shown_time, warn
 from coord.client import Client
-from coord.client._requests.parallel import for_each
+from coord.parallel import for_each
 from coord.wire.errors import BadArguments
 
 POLL_S: Final = 0.5

@@ -8,9 +8,9 @@ from typing import Final
 import trio
 
 from coord.cli.connecting import TIMEOUT_S, monitor
-from coord.client._requests.parallel import for_each, results_of
 from coord.host import dns
 from coord.host.pem import reason_of
+from coord.parallel import for_each, results_of
 from coord.status.diagnosis import ensemble_of, members_of
 from coord.wire.address import Address
 

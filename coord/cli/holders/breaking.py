@@ -14,10 +14,10 @@ from typing import Final
 from coord.cli.holders.survey import Lock, Party, Survey
 from coord.cli.output import warn
 from coord.client import BadVersion, Client, NoNode, NotEmpty, Transaction
-from coord.client._requests.parallel import for_each
 from coord.client._requests.subtree_delete import delete_at_once
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.znodes import parent_of
+from coord.parallel import for_each
 from coord.text.difference import visible
 from coord.wire.locks.deletion_order import in_order_of_deletion
 from coord.wire.locks.names import BARE_KAZOO, OURS

@@ -10,12 +10,12 @@ from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command
 from coord.cli.znode_format import data_record, record, stat_record, stat_text
 from coord.client import Acl, BadVersion, NodeExists, NoNode
-from coord.client._inputs.acls import acl_of_text
 from coord.client.typed import from_json
 from coord.client.znodes import parent_of
 from coord.text.difference import difference
 from coord.text.duration import seconds_of
 from coord.wire.numbers import letters_of
+from coord.wire.records import acl_of_text
 
 BATCH: Final = 1000
 """Deletes per transaction, as in zkCli.sh."""

@@ -11,8 +11,8 @@ from coord.cli.shell.syntax import Arguments, UsageError, command, split, whole
 from coord.cli.shell.watches import KINDS
 from coord.cli.znode_format import data_record
 from coord.client import NoWatcher
-from coord.client._ensemble.server_list_watch import members
 from coord.text.textfile import read_text
+from coord.wire.address import members
 
 MODES: Final = {"PERSISTENT": False, "PERSISTENT_RECURSIVE": True}
 """Maps each mode of addWatch to whether it is recursive."""

@@ -10,7 +10,7 @@ from coord.cli.holders.breaking import delete_with_locks
 from coord.cli.holders.survey import is_queued
 from coord.cli.shell.output import Output, ProgressBar
 from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
-from coord.client._requests.parallel import for_each
+from coord.parallel import for_each
 
 AT_ONCE: Final = 500
 AHEAD_MAX: Final = 10 * AT_ONCE

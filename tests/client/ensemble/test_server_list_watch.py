@@ -4,7 +4,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._ensemble.server_list_watch import members
+from coord.wire.address import members
 from coord.wire.numbers import OpCode
 from tests.client.waiting import leave, until_quiet
 from tests.operations.server import TIME_MS, Fan, configuration

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from coord.client import blocking
-from coord.client._inputs.acls import acl_of_text
+from coord.wire.records import acl_of_text
 from tests.support.commands import coord_here, start_coord
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from coord.client._requests.parallel import AT_ONCE, for_each, results_of
+from coord.parallel import AT_ONCE, for_each, results_of
 
 
 async def test_only_so_many_run_at_once(autojump_clock):
