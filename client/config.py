@@ -29,7 +29,7 @@ from coord.client.errors import PicklableError
 from coord.client.session import Prove
 from coord.frozen import frozen
 from coord.host.pem import Renewed, client_context, pem_faults
-from coord.lazy import LazyModule
+from coord.lazy import LazyModule, lazy_pattern
 from coord.text.duration import seconds_of
 from coord.text.location import located
 from coord.text.textfile import read_toml
@@ -113,11 +113,11 @@ def structure(cls: type[Record], raw: Mapping[str, Any]) -> Record:
 
 
 PORT: Final = 2181
-_BETWEEN: Final = re.compile(r"[\s,;]+")
+_BETWEEN: Final = lazy_pattern(r"[\s,;]+")
 _AROUND: Final = "\"'`\ufeff"
 """Stray quotes and the byte order mark, which pasted text may have."""
-_SCHEME: Final = re.compile(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
-_ANY_SCHEME: Final = re.compile(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
+_SCHEME: Final = lazy_pattern(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
+_ANY_SCHEME: Final = lazy_pattern(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
 _SETTING: Final = (
     r"(?i:(\w+[_.-]?)?timeout|auth|tls\w*|ssl|when_away|read_?only|follow_members|in_flight|prove"
     r"|default_acl|release_on_crash|prefer_near)="
@@ -132,9 +132,9 @@ _SLIPS: Final = {
     ),
 }
 """Likely mistakes in a chroot. A znode's name may contain them, but they must then be escaped."""
-_UNSEEN: Final = re.compile("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
+_UNSEEN: Final = lazy_pattern("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
 """Characters that Python calls printable, but that are invisible or replace undecodable bytes."""
-_SERVICE: Final = re.compile(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
+_SERVICE: Final = lazy_pattern(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
 
 
 @frozen
@@ -378,7 +378,7 @@ PREFIX: Final = "COORD_"
 _NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_", "SCRATCH_", "HTTP")
 """After the prefix, these begin variables that are not client settings: those of builds, tests and
 replicas, and those that `coord lock` and similar commands pass to their child."""
-_OF_A_SERVICE: Final = re.compile(
+_OF_A_SERVICE: Final = lazy_pattern(
     r"(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_.+)?|ENV_.+)"
 )
 """The variables of a Kubernetes or Docker service. `_ours` tells *_PORT and *_NAME by value."""

@@ -5,7 +5,6 @@ for a number, and NaN, which JSON does not have.
 """
 
 import binascii
-import json
 import math
 import operator
 import sys
@@ -40,7 +39,7 @@ from coord.client._conversion.yaml_format import NoYaml, from_yaml, to_yaml
 from coord.client._conversion.yaml_typing import Misread
 from coord.client.errors import PicklableError
 from coord.frozen import frozen
-from coord.lazy import LazyModule
+from coord.lazy import LazyModule, json
 from coord.text.duration import seconds_of
 
 if TYPE_CHECKING:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TypeVarTuple
 
+import attrs
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
@@ -373,11 +374,11 @@ class Counts:
     """The holds that were released, and how long they lasted."""
     lock_losses: int
     """The holds that were lost. Like the two before, it omits leases and reservations."""
-    abandoned_waits: Timing = Timing()
+    abandoned_waits: Timing = attrs.Factory(Timing)
     """The waits for any hold that timed out, were cancelled or failed."""
-    timed_waits: Timing = Timing()
+    timed_waits: Timing = attrs.Factory(Timing)
     """The leases, reservations and tickets that were acquired, and the waits for them."""
-    timed_holds: Timing = Timing()
+    timed_holds: Timing = attrs.Factory(Timing)
     """The blocks of leases and reservations that ended without a loss, and their durations."""
     timed_losses: int = 0
     """The leases and reservations that were lost."""

@@ -7,7 +7,6 @@
 3. A reader gets each release whole, if one transaction has written it (see `mirror`).
 """
 
-import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +17,7 @@ from coord.client.operations import Operations
 from coord.client.watches import TreeWatch
 from coord.client.znodes import Tree, Znode, is_mark
 from coord.frozen import frozen
-from coord.lazy import LazyModule
+from coord.lazy import LazyModule, lazy_pattern
 
 if TYPE_CHECKING:
     import hashlib
@@ -28,7 +27,7 @@ else:
 REPORTS = ".coord-readers"
 """The readers of PATH report below PATH + REPORTS."""
 
-_OLDER_MARK = re.compile(r"/op-[0-9a-f]{32}$")
+_OLDER_MARK = lazy_pattern(r"/op-[0-9a-f]{32}$")
 """A mark of an older client. A user's znode may have such a name, but hardly a number as data."""
 
 

@@ -2,13 +2,13 @@
 
 import datetime
 import os
-import re
 import struct
 from collections.abc import Iterator, Mapping
 from operator import attrgetter
 from typing import NamedTuple, Self
 
 from coord.jute import DecodeError
+from coord.lazy import lazy_pattern
 from coord.wire import records
 
 _STAT = struct.Struct(">qqqqiiiqiiq")
@@ -16,7 +16,7 @@ _STAT_BYTES = _STAT.size
 _unpack_stat = _STAT.unpack_from
 _unpack_length = struct.Struct(">i").unpack_from
 
-_MARK_NAME = re.compile("op-once-[0-9a-f]{32}")
+_MARK_NAME = lazy_pattern("op-once-[0-9a-f]{32}")
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 

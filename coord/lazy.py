@@ -1,13 +1,16 @@
-"""Defers the import of modules that few programs use."""
+"""Defers the import of modules, and the compiling of patterns, that few programs use."""
 
 import gc
 import os
+import re
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+
+__all__ = ["LazyModule", "json", "lasting_imports", "lazy_pattern"]
 
 _IMPORTING: Final = threading.RLock()
 """A fork waits for this lock. Otherwise it could copy another thread's unfinished import, for which
@@ -35,6 +38,26 @@ class LazyModule:
         found = getattr(module, attribute)
         setattr(self, attribute, found)
         return found
+
+
+class _LazyPattern:
+    """Like `re.compile`, but compiles at the first access to an attribute."""
+
+    def __init__(self, *arguments: Any) -> None:
+        self._arguments = arguments
+
+    def __getattr__(self, attribute: str) -> Any:
+        found = getattr(re.compile(*self._arguments), attribute)
+        setattr(self, attribute, found)
+        return found
+
+
+if TYPE_CHECKING:
+    import json
+    from re import compile as lazy_pattern
+else:
+    json = LazyModule("json")
+    lazy_pattern = _LazyPattern
 
 
 @contextmanager

@@ -1,7 +1,11 @@
 """What is loaded at its first use works in threads, after a fork and after an upgrade."""
 
+import re
 import shutil
 
+import pytest
+
+from coord.lazy import lazy_pattern
 from tests.support.commands import ROOT, run_python
 
 THREADS = """
@@ -60,3 +64,10 @@ def test_a_client_needs_no_file_of_coord_after_its_import(tmp_path):
     caches = shutil.ignore_patterns("__pycache__", "*.pyi*")  # other processes rename files there
     package = shutil.copytree(ROOT / "coord", tmp_path / "coord", ignore=caches)
     run_python("-c", UPGRADE.format(package=str(package)), folder=tmp_path)
+
+
+def test_a_lazy_pattern_is_compiled_at_its_first_use_with_its_flags():
+    assert lazy_pattern("a+", re.IGNORECASE).findall("aAb") == ["aA"]
+    unbalanced = lazy_pattern("(")
+    with pytest.raises(re.error):
+        unbalanced.match("(")

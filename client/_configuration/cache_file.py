@@ -3,7 +3,6 @@
 The file has the znodes' data, not the object, so a newer program validates it by its own class.
 """
 
-import json
 import os
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,6 +13,7 @@ import attrs
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client.releases import Release, release_in
 from coord.client.znodes import new_marker
+from coord.lazy import json
 
 _log = LibraryLog("readers")
 

@@ -9,7 +9,6 @@ A report of PATH is the ephemeral znode `PATH.coord-readers/NAME@MARKER`, with J
 4. Other users may read a report, so it omits data that an ACL protects: see `redaction`.
 """
 
-import json
 import math
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
@@ -31,6 +30,7 @@ from coord.client.session import Session
 from coord.client.watches import Iteration, TreeWatch
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import frozen
+from coord.lazy import json
 from coord.wire.errors import NodeExists, NoNode, QuotaExceeded, SessionExpired, ZooKeeperError
 from coord.wire.numbers import CreateFlag, WatcherType
 

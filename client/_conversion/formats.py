@@ -1,12 +1,12 @@
 """JSON and TOML: between bytes and dicts, lists and the like."""
 
-import json
 import math
 import re
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
+from coord.lazy import json
 from coord.text.textfile import decoded, toml_of
 
 

@@ -4,12 +4,11 @@ Parsing also rejects duplicate keys, aliases that expand too much ("billion laug
 as `!!binary`, whose values the conversion to classes would misread.
 """
 
-import json
 from typing import TYPE_CHECKING, Any
 
 from coord.client._conversion.formats import to_json
 from coord.client._conversion.yaml_typing import PREFIX, Convert, Misread, retagged
-from coord.lazy import LazyModule
+from coord.lazy import LazyModule, json
 from coord.text.textfile import decoded
 
 if TYPE_CHECKING:

@@ -30,7 +30,6 @@ reads a znode's data again only if the Stat shows that they have changed.
 """
 
 import enum
-import re
 import weakref
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
@@ -38,6 +37,7 @@ from typing import NamedTuple
 from coord.client._mirror.census import Census
 from coord.client.znodes import Nodes, Stat, Tree, Znode, child_of, is_mark, parent_of, writing
 from coord.frozen import define
+from coord.lazy import lazy_pattern
 from coord.wire.numbers import EventType
 
 NEEDS_MAX = 10_000
@@ -50,7 +50,7 @@ FEW_FOLDERS = 32
 """With at most this many folders, the mirror lists them all after a change to find unreadable
 znodes. With more, it first compares the server's count of znodes with its own."""
 
-_SEQUENTIAL = re.compile(r"0\d{9}$")
+_SEQUENTIAL = lazy_pattern(r"0\d{9}$")
 
 
 def is_sequential(path: str) -> bool:

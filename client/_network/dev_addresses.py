@@ -5,7 +5,6 @@ lock at the machine's ZooKeeper, without the chroot of the other contenders.
 """
 
 import os
-import re
 from contextlib import suppress
 from typing import Final
 
@@ -16,13 +15,14 @@ from coord.client._runtime.spawning import spawn
 from coord.client.config import ClientConfig, Hosts, Overrides, hosts_variable, overridden
 from coord.client.errors import Away
 from coord.frozen import frozen
+from coord.lazy import lazy_pattern
 
 DEV_ADDRESSES: Final = tuple(("127.0.0.1", port) for port in (2181, 2182, 2183))
 ANSWER_SECONDS: Final = 5.0
 MEMBER_SECONDS: Final = 0.5
 """How long to wait for the other members, once a replica of `coord dev` has named them."""
 _DEV_LINE: Final = b"\nzk_coord_dev\t1\n"
-_MEMBER: Final = re.compile(rb"\nzk_coord_client_\d+\t([\d.]+):(\d{1,5})\b")
+_MEMBER: Final = lazy_pattern(rb"\nzk_coord_client_\d+\t([\d.]+):(\d{1,5})\b")
 _ANSWER_MAX: Final = 1 << 16
 
 Addresses = tuple[tuple[str, int], ...]

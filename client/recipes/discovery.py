@@ -17,7 +17,6 @@ its own failures.
 """
 
 import hashlib
-import json
 import math
 import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -33,6 +32,7 @@ from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_
 from coord.client.cache import Cache, open_cache
 from coord.client.errors import WouldBlock
 from coord.frozen import define, frozen
+from coord.lazy import json
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]
 """How an instance is picked: in turn, at random, the least busy, or always the same for a key.

@@ -15,7 +15,6 @@ are, `members` has a znode for each worker, and `locks` has a lock for each shar
 6. A worker that stops leaves the group, and then hands over all its shards.
 """
 
-import json
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import AbstractAsyncContextManager
@@ -39,6 +38,7 @@ from coord.client.recipes.locks import Held
 from coord.client.recipes.membership import Member
 from coord.client.watches import ChildrenWatch
 from coord.frozen import define, frozen
+from coord.lazy import json
 from coord.wire.errors import NodeExists, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag
 

@@ -4,9 +4,11 @@ import math
 import re
 from typing import Final
 
+from coord.lazy import lazy_pattern
+
 SECONDS_OF: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
 _NUMBER: Final = r"(?:\d+(?:\.\d*)?|\.\d+)(?:e\d+)?"
-_PART: Final = re.compile(rf"({_NUMBER})\s*(ms|s|min|m|h|d)\s*")
+_PART: Final = lazy_pattern(rf"({_NUMBER})\s*(ms|s|min|m|h|d)\s*")
 
 
 def seconds_of(text: str, unit: str = "s") -> float:

@@ -9,7 +9,9 @@ import re
 from pathlib import Path
 from typing import Final
 
-_VARIABLE: Final = re.compile(r"\$(\$|\w+|\{[^}]*\})")
+from coord.lazy import lazy_pattern
+
+_VARIABLE: Final = lazy_pattern(r"\$(\$|\w+|\{[^}]*\})")
 
 
 def located(text: str) -> Path:

@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from coord.frozen import frozen
+from coord.lazy import lazy_pattern
 
-SERVER = re.compile(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
+SERVER = lazy_pattern(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
 """Captures a member's peer host, its client host if given, and its client port."""
 HOST_LENGTH_MAX: Final = 253
 """The DNS's limit."""

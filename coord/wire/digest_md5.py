@@ -13,12 +13,14 @@ from collections.abc import Mapping
 from hashlib import md5
 from typing import Final
 
+from coord.lazy import lazy_pattern
+
 REALM: Final = b"zk-sasl-md5"
 SERVICE: Final = b"zookeeper/" + REALM
 BY_CLIENT: Final = b"AUTHENTICATE:"
 """This prefix and the next make the client's proof differ from the server's."""
 BY_SERVER: Final = b":"
-_DIRECTIVE: Final = re.compile(rb'\s*([\w-]+)\s*=\s*(?:"((?:\\.|[^"\\])*)"|([^",\s]*))\s*(?:,|$)')
+_DIRECTIVE: Final = lazy_pattern(rb'\s*([\w-]+)\s*=\s*(?:"((?:\\.|[^"\\])*)"|([^",\s]*))\s*(?:,|$)')
 
 
 def directives(token: bytes) -> dict[bytes, bytes]:

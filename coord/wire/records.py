@@ -3,11 +3,11 @@
 Source: zookeeper.jute. `coord.wire.numbers` names the values of the numeric fields.
 """
 
-import re
 from typing import Final
 
 from coord.frozen import frozen, record
 from coord.jute import Bool, Buffer, Int, Long, Text, TrailingBool
+from coord.lazy import lazy_pattern
 from coord.wire.numbers import PERMISSION_OF, Permission
 
 
@@ -54,7 +54,7 @@ class Acl:
     id: Id
 
 
-_ENTRY: Final = re.compile(r"\s*([^:,]+):(.*?):([^:,]*?)\s*(?:,|$)")
+_ENTRY: Final = lazy_pattern(r"\s*([^:,]+):(.*?):([^:,]*?)\s*(?:,|$)")
 """An id may hold colons and commas, as a digest and a certificate's name do."""
 
 

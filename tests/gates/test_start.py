@@ -37,7 +37,7 @@ def loaded(program, *arguments, **environment):
 @pytest.mark.parametrize(
     ("program", "classes_max", "unwanted"),
     [
-        ("import coord.client", 15, {*NOT_FOR_A_CLIENT, "click"}),
+        ("import coord.client", 8, {*NOT_FOR_A_CLIENT, "click", "json"}),
         ("import coord.client.blocking", 20, {*NOT_FOR_A_CLIENT, "click"}),
         ("import coord.cli.locks.lock, coord.cli.locks.hold", 15, NOT_FOR_A_CLIENT),
         ("import coord.cli.shell.running", 20, NOT_FOR_A_CLIENT),

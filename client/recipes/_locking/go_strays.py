@@ -14,8 +14,6 @@ A Go program whose znode was deleted may still wait for an earlier znode, and th
 again. The shield is deleted `QUIET_MS` after the last moment at which such a wait could end.
 """
 
-import json
-
 import attrs
 
 from coord.client._diagnosis.logs import LibraryLog
@@ -26,6 +24,7 @@ from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._writes import multi
 from coord.frozen import frozen
+from coord.lazy import json
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.locks.names import Contender, is_surely_go, may_be_go
 from coord.wire.locks.strays import SHIELD, GoShield, shield_in

@@ -14,11 +14,11 @@ takes a lease that is still held. The holder finds out at its next renewal.
 """
 
 import datetime
-import json
 
 from coord.client._requests.calls import Calls
 from coord.client.recipes._writes import multi
 from coord.client.znodes import Znode
+from coord.lazy import json
 from coord.wire.locks.leases import KAZOO_DATE, OUR_HOLDER, parse_kazoo_lease, parse_term
 from coord.wire.locks.names import KAZOO_LEASE
 from coord.wire.multi import MultiOperation

@@ -39,6 +39,7 @@ from types import MappingProxyType
 from typing import Final, Literal, NamedTuple, TypeVar
 
 from coord.client.znodes import new_marker
+from coord.lazy import lazy_pattern
 from coord.wire.locks.names import (
     CURATOR_TAGS,
     NUMBER,
@@ -115,7 +116,7 @@ class Layout(NamedTuple):
 _SORTED_BY = {"lock-": ("lock-",), "latch-": ("latch-",), "__WRIT__": ("__WRIT__", "__READ__")}
 """A tag in a twin -> the tags of Curator's contenders that sort the twin by it."""
 
-_LEAVES_NOTHING = re.compile(f"{OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
+_LEAVES_NOTHING = lazy_pattern(f"{OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
 
 
 def leaves_nothing(contender: Contender) -> bool:
@@ -129,7 +130,7 @@ _COORD = Layout(
         "read": "{marker}-{session}-read-",
         "upgrade": "{marker}-{session}-upgrade-",
     },
-    re.compile(f"^{OURS}-(|read-|upgrade-)" + NUMBER),
+    lazy_pattern(f"^{OURS}-(|read-|upgrade-)" + NUMBER),
     {"": "write", "read-": "read", "upgrade-": "upgrade"},
     dashes=False,
     container=True,
@@ -151,7 +152,7 @@ def _theirs(prefix: str, tags: Mapping[str, Kind], *, is_curator: bool = False) 
     creates the parent once and then relies on it.
     """
     prefixes = {kind: prefix + tag for tag, kind in reversed([*tags.items()])}
-    pattern = re.compile(f"({'|'.join(tags)}){NUMBER}")
+    pattern = lazy_pattern(f"({'|'.join(tags)}){NUMBER}")
     return Layout(prefixes, pattern, tags, dashes=is_curator, container=is_curator, sign=_PLAIN)
 
 

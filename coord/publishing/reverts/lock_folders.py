@@ -18,7 +18,6 @@ from typing import Final
 import attrs
 
 from coord.client import Znode
-from coord.client.recipes._locking.layouts import SEMAPHORES
 from coord.client.znodes import parent_of
 from coord.history.changes import Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import ZnodeHistory
@@ -29,6 +28,7 @@ from coord.publishing.reverts.releases import changes_of, writes_in
 from coord.publishing.reverts.subtree_revert import ChangedZnode
 from coord.state.record import NodeKind
 from coord.wire.locks.names import KAZOO_LEASE, TERM
+from coord.wire.locks.semaphores import ENDINGS
 
 _is_term: Final = re.compile(f".*/{TERM.pattern}").fullmatch
 _lease_part: Final = re.compile(f"(.*)/(?:{TERM.pattern}|clock|{KAZOO_LEASE})").fullmatch
@@ -126,7 +126,7 @@ def _is_by_semaphore(change: ZnodeChange, folders: Folders) -> bool:
 
     It is a limit if the writer's session has also used the semaphore's internal lock.
     """
-    doors = {e.door.format(path=change.path) for e in SEMAPHORES.values() if e.stores_limit}
+    doors = {change.path + ENDINGS[library][0] for library in ("coord", "kazoo")}  # not Curator
     session = change.author and change.author.session
     return any(path in doors and session in users for (path, _czxid), users in folders.items())
 

@@ -3,9 +3,10 @@
 Any client may have written these znodes, so no data raise an error.
 """
 
-import json
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
+
+from coord.lazy import json
 
 KAZOO_DATE: Final = "%Y-%m-%dT%H:%M:%S"
 """The format of the end of kazoo's lease, in UTC."""

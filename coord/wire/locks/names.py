@@ -6,11 +6,12 @@ that make its contender visible to kazoo and Curator. `coord.client.recipes._loc
 these names.
 """
 
-import re
 from collections.abc import Iterable
 from typing import Any, Final, Literal, NamedTuple
 
 from mypy_extensions import i64
+
+from coord.lazy import lazy_pattern
 
 Kind = Literal["write", "read", "upgrade"]
 """What a contender wants: the lock alone, shared with readers, or an upgrade of its read lock."""
@@ -21,7 +22,7 @@ SWEEPS: Final = "c002d000"
 """The prefix of the random ids in the contender names that coord's client creates with the layouts
 "coord" and "zk". It tells them from the names of go-zookeeper and of older coord clients."""
 
-BARE_KAZOO = re.compile("[0-9a-f]{32}")
+BARE_KAZOO = lazy_pattern("[0-9a-f]{32}")
 """kazoo's name for a permit, and for a member of a double barrier: the marker alone."""
 
 OURS = "[0-9a-f]{32}-[0-9a-f]{16}"
@@ -45,23 +46,23 @@ KINDS: Final[dict[str, Kind]] = {
     "upgrade-": "upgrade",
 }
 
-_OUR_NAME: Final = re.compile(rf"{OURS}(?:-(|read-|upgrade-)(-?\d{{10,}})\Z)?")
+_OUR_NAME: Final = lazy_pattern(rf"{OURS}(?:-(|read-|upgrade-)(-?\d{{10,}})\Z)?")
 _OURS_LETTERS: Final = 49
 """The length of the marker and the session."""
 _WRITER_LETTERS: Final = _OURS_LETTERS + 11
 FOREIGN_TAGS: Final = "up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-"
-_THEIRS = re.compile(f"({FOREIGN_TAGS}){NUMBER}")
-_DOUBTFUL = re.compile(r"(?!_c_).*(lock|latch)-\d+")
-GO_NAME = re.compile(rf"_c_(?!{SWEEPS})[0-9a-f]{{32}}-lock-\d{{10,}}")
-_UUID4 = re.compile("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
+_THEIRS = lazy_pattern(f"({FOREIGN_TAGS}){NUMBER}")
+_DOUBTFUL = lazy_pattern(r"(?!_c_).*(lock|latch)-\d+")
+GO_NAME = lazy_pattern(rf"_c_(?!{SWEEPS})[0-9a-f]{{32}}-lock-\d{{10,}}")
+_UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
 
 
-TERM = re.compile("term-[0-9a-f]{32}")
+TERM = lazy_pattern("term-[0-9a-f]{32}")
 """The name of the znode that stands for the current holder of a lease."""
 KAZOO_LEASE = "lease_holder"
 """The name of the znode in which kazoo's NonBlockingLease records its holder."""
 
-_OF_A_HOLD = re.compile(
+_OF_A_HOLD = lazy_pattern(
     f"/{OURS}(-|__)"  # contenders and permits
     "|/[0-9a-f]{32}(-permit|__party__)$"
     r"|/[0-9a-f]{32}(-up)?__r?lock__\d{10}$"
@@ -69,9 +70,9 @@ _OF_A_HOLD = re.compile(
 )
 
 _BESIDE = {
-    re.compile(r"(.*)/taken/[0-9a-f]{32}-\d{10}"): r"\1/entries",  # claims of a queue
-    re.compile(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # members of a double barrier
-    re.compile(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
+    lazy_pattern(r"(.*)/taken/[0-9a-f]{32}-\d{10}"): r"\1/entries",  # claims of a queue
+    lazy_pattern(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # members of a double barrier
+    lazy_pattern(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
 }
 """Names that an application might use too -> a nearby znode that only the recipe creates."""
 

@@ -5,7 +5,6 @@ can parse neither coord's contenders nor the *shield*, a persistent znode that c
 creates to keep Go out. `coord.client.recipes._locking.go_strays` deletes strays.
 """
 
-import json
 import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -14,6 +13,7 @@ from typing import Final, Self
 import attrs
 
 from coord.frozen import frozen
+from coord.lazy import json
 from coord.wire.locks.names import is_surely_go, may_be_go, sort_names
 
 SHIELD: Final = "go_is_kept_out.to_take_turns_give_coord_clients_layout_zk_and_delete_this"
