@@ -32,7 +32,7 @@ EXITS = {"sys.exit", "exit", "SystemExit"}
 IMPORT_RULES = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports())"
 LEAN_CLIENT = """
 import sys, coord.client
-lean = "client frozen host jute lazy text wire".split()
+lean = "client frozen host jute lazy parallel text wire".split()
 lean.append("shared__mypyc")  # the library of the compiled modules
 ours = {name.split(".")[1] for name in sys.modules if name.startswith("coord.")}
 others = {*"lmdb click rich structlog kazoo hypothesis pytest".split()} & {*sys.modules}
