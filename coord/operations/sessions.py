@@ -38,6 +38,7 @@ from coord.state.genesis import (
     ACCESS_LEVEL,
     ATOMIC_SESSION_END_LEVEL,
     BOUNDED_ENTRIES_LEVEL,
+    LASTING_TIMEOUTS_LEVEL,
     LOCAL_SESSIONS_LEVEL,
 )
 from coord.state.permissions import (
@@ -172,6 +173,10 @@ def attach(context: Context, _needs: int, fields: Fields) -> bytes:
         if session_id in LOCAL_IDS and session_id not in sessions.attachments:
             _bar(context, session_id, timeout_ms)
         _bar_if_stale(context, session_id)
+        known = sessions.get(session_id)
+        if known is not None and context.settings.format_level >= LASTING_TIMEOUTS_LEVEL:
+            # The client may never get the answer, and would go on trusting the longer timeout.
+            timeout_ms = max(timeout_ms, known.timeout_ms)
         attachment = sessions.resume(session_id, timeout_ms)
     _record_address(context, session_id)
     context.audience.session_attached(session_id, attachment)

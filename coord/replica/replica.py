@@ -254,7 +254,8 @@ class Replica:
         if now_ms != self.now_ms:
             if self.now_ms and now_ms - self.now_ms >= self._election_ms:
                 self.paused_ms += now_ms - self.now_ms
-            self.now_ms = self.clients.now_ms = now_ms
+            self.now_ms = now_ms
+            self.clients.take_time(now_ms)
             self.node.tick(now_ms)
 
     def round(self) -> tuple[Persist, ...]:
@@ -377,7 +378,7 @@ class Replica:
         if before is not None:
             before.transport.close()
             self._peer_lost(link.peer)
-        self.sessions.link_renewed(link.peer)
+        self.sessions.link_renewed(link.peer, self.now_ms)
         self.idleness.link_changed(link.peer, self.now_ms)
         counts = link.level >= COUNTED_COMMITS_LEVEL
         self.node.connected(link.peer, link.disk_id, counts=counts, belongs=link.belongs)

@@ -1,30 +1,48 @@
 """Decides when a session is overdue, and how old a container or TTL node is.
 
-Each replica regularly reports to the leader which sessions it has heard from. T is a session's
-timeout, L is half a tick. A session's *home* is the replica that reported it last. A session
-*attaches*, by a logged write, whenever its client connects.
+T is a session's timeout, and L is the duration of a lease, half a tick (`leases`). A session
+*attaches*, by a logged write, whenever its client connects. Each replica regularly *reports* to the
+leader which sessions it has heard. `tests/models/sessions.pml` checks rules 1 to 9.
 
-1. A session is overdue when its home sends a report without it, T or more after the last report
-   with it. Both times are of the home's clock, so no two clocks are compared. T must have passed on
-   the leader's clock, too.
-2. When a home has been silent for T + L, its sessions are overdue.
-3. A session has no home until a replica that has applied its newest attachment reports it. Replicas
-   report a session when it attaches, and all their sessions to each new leader. A session without a
-   home is overdue T + 2L after it attached or the epoch began. But a replica that has not applied
-   the attachment may still turn out to be the home. So the time counts from the last report of such
-   a replica. That adds T at most, because no client waits longer than T to connect.
-4. Silence counts only while a client could have been heard. If the leader was paused or had no
-   quorum for a time P > L, no client could resume its session anywhere. The leader then shortens
-   every silence by 2P: once for the pause, and once more because clients that failed meanwhile have
-   backed off. After a long pause, every session has all of T again.
-5. Rule 4 also applies to the sessions of a home that was paused: its reports then have a gap.
-6. A session that is barred gets all of T again. Reports of its connection still count, because a
-   replica that lags goes on answering its pings.
-7. Reports of an upgraded local session count even before their replica has applied the upgrade,
-   because that replica answers the session's pings meanwhile.
+The promise: if a handshake, ping, sync or write that was sent at t succeeds, the session does not
+time out before t + T. The leader finds a session overdue only when every connection of that session
+is certain to be cut before it gets another reply. So the expiry may be committed and applied
+arbitrarily late, and even a deposed leader may still forward it.
 
-Rule 4 does not simply restart all timeouts: on a machine that often pauses briefly, the sessions of
-dead clients would live for ever.
+A replica
+
+1. answers pings only while it has a lease.
+2. lists a session that attaches there, or that it hears, until the leader has echoed a later
+   report. Its first report to a leader, or on a new link, lists all its living connections.
+3. cuts a connection that was silent for T, or has waited T for its ATTACH.
+4. cuts a connection after 2T/3 without a lease, before it handles any input.
+
+The leader finds a session overdue when no replica has a *claim* on it:
+
+5. A report that lists the session gives its replica a claim. The claim ends when the replica has
+   reported for T without the session (see rule 3), or has been silent for T + L (see rule 4).
+6. A replica that has not applied the newest attachment has a claim too, because a client may be
+   about to get its session there. By rule 3, that claim can end 2T + 2L after the attachment.
+7. A new leader expires nothing for T + 2L. Its predecessor may echo for L, and such a lease holds
+   for another L. Likewise, the claims from a replica's old link last until T after its lease ended.
+8. Rules 5 to 7 count a replica's silence only up to the last moment at which no newer leader can
+   have existed. That leader might renew the replica's lease.
+9. Resuming a session never shortens its timeout, because the client may not get the answer. This
+   rule is in `coord.operations.sessions`.
+
+The remaining rules only delay an expiry, so that a client has time to resume its session:
+
+10. A session lasts for T after its last report or attachment. Barring it counts as an attachment.
+11. Silence counts only while a client could have been heard. If the leader was paused or had no
+    quorum for a time P > L, it shortens every silence by 2P: once for the pause, and once more
+    because clients that failed meanwhile have backed off. A gap in a replica's reports does the
+    same for its claims. Restarting all timeouts instead would let the sessions of dead clients live
+    for ever on a machine that often pauses briefly.
+
+Clocks may drift by 1%. That must never let a connection outlive its claim, since the client could
+then go on for as long as its replica lags. Rule 3 and the first end of a claim use the same clock,
+the replica's. Rule 4 acts T/3 before the second end. What remains is that the leader measures the T
+of the promise on its own clock, and the client allows for that.
 """
 
 import heapq
@@ -43,51 +61,54 @@ NOTES_MAX: Final = 4096
 @define
 class _Watched:
     timeout_ms: int
-    home: int
-    """0: none yet."""
-    touched_ms: int
-    """The home's time in the last report that listed it; -1: there was none since it attached."""
-    heard_ms: int
-    """The leader's time when that report arrived."""
     attached_index: int
-    """The entry of its newest attachment; 0 if that was before this epoch."""
+    """An entry at or after its newest attachment."""
+    attached_ms: int
+    heard_ms: int
+    """The leader's time from which rule 10 counts."""
     look_ms: int
 
 
 @define
-class _Home:
+class _Reporter:
+    """What one replica has reported on its present link."""
+
     sent_ms: int
     """The replica's time in its newest report."""
     received_ms: int
     """The leader's time when that report arrived."""
     index: int
     """The last entry that the replica had applied."""
+    claims: dict[int, int]
+    """By session: the replica's time in the last report that listed it."""
+    unknown: set[int]
+    """Sessions of the newest report that the leader does not know: the replica may be ahead."""
+    is_link_replaced: bool = False
 
 
 class SessionExpiry:
     """The timeouts of all sessions, as one leader sees them in one epoch."""
 
-    def __init__(self, lease_ms: int) -> None:
+    def __init__(self, lease_ms: int, now_ms: int) -> None:
         """The leader then calls `attached` for every existing session."""
         self._lease_ms = lease_ms
-        self._homes: dict[int, _Home] = {}
+        self._begun_ms = now_ms
+        self._reporters: dict[int, _Reporter] = {}
         self._sessions: dict[int, _Watched] = {}
         self._due: list[tuple[int, int]] = []
 
-    def attached(self, session: int, timeout_ms: int, now_ms: int, index: int = 0) -> None:
-        """Restart the timeout of a session that entry `index` attached; 0: an earlier epoch did."""
+    def attached(self, session: int, timeout_ms: int, now_ms: int, index: int) -> None:
+        """Restart the timeout of a session whose newest attachment is at or before `index`."""
         known = self._sessions.get(session)
         look_ms = now_ms + timeout_ms
         if known is not None and known.look_ms <= look_ms:
             look_ms = known.look_ms
         else:
             heapq.heappush(self._due, (look_ms, session))
-        self._sessions[session] = _Watched(timeout_ms, 0, -1, now_ms, index, look_ms)
-
-    def barred(self, session: int, timeout_ms: int, now_ms: int, index: int) -> None:
-        """Restart the timeout of a session whose access was revoked by log entry `index`."""
-        known = self._sessions.get(session)
-        self.attached(session, timeout_ms, now_ms, index if known is None else known.attached_index)
+        self._sessions[session] = _Watched(timeout_ms, index, now_ms, now_ms, look_ms)
+        for reporter in self._reporters.values():
+            if session in reporter.unknown:
+                reporter.claims[session] = reporter.sent_ms
 
     def __contains__(self, session: int) -> bool:
         return session in self._sessions
@@ -98,95 +119,98 @@ class SessionExpiry:
     def ended(self, session: int) -> None:
         """Forget a session."""
         self._sessions.pop(session, None)
+        for reporter in self._reporters.values():
+            reporter.claims.pop(session, None)
 
     def reported(
-        self, home: int, sent_ms: int, sessions: Iterable[int], now_ms: int, index: int = 0
+        self, replica: int, sent_ms: int, sessions: Iterable[int], now_ms: int, index: int
     ) -> None:
-        """Take a report that `home` sent at its time `sent_ms`, with `index` applied."""
-        known = self._homes.get(home)
-        if known is not None and sent_ms - known.sent_ms > self._lease_ms:
-            self._home_was_away(home, sent_ms, sent_ms - known.sent_ms)
-        self._homes[home] = _Home(sent_ms, now_ms, index)
+        """Take a report that `replica` sent at its time `sent_ms`, with `index` applied."""
+        reporter = self._reporters.get(replica)
+        if reporter is not None and reporter.is_link_replaced:
+            self._wait_out(reporter, now_ms)
+            reporter = None
+        if reporter is None:
+            reporter = self._reporters[replica] = _Reporter(sent_ms, now_ms, index, {}, set())
+        if sent_ms - reporter.sent_ms > self._lease_ms:
+            self._replica_was_away(reporter, sent_ms)
+        reporter.sent_ms, reporter.received_ms, reporter.index = sent_ms, now_ms, index
+        reporter.unknown.clear()
         for session in sessions:
-            watched = self._sessions.get(session)
-            if watched is not None and index >= watched.attached_index:
-                watched.home = home
-                watched.touched_ms = sent_ms
+            if (watched := self._sessions.get(session)) is None:
+                reporter.unknown.add(session)
+            else:
+                reporter.claims[session] = sent_ms
                 watched.heard_ms = now_ms
 
-    def caught_up(
-        self, home: int, sent_ms: int, sessions: Iterable[int], now_ms: int, index: int
-    ) -> None:
-        """Give a home to the sessions that the leader did not know when this report arrived."""
-        for session in sessions:
-            watched = self._sessions.get(session)
-            if watched is not None and not watched.home and index >= watched.attached_index:
-                watched.home = home
-                watched.touched_ms = sent_ms
-                watched.heard_ms = now_ms
+    def link_replaced(self, replica: int) -> None:
+        """Note that a replica may have restarted, so that its next report may have a new clock."""
+        if (reporter := self._reporters.get(replica)) is not None:
+            reporter.is_link_replaced = True
 
-    def _home_was_away(self, home: int, back_ms: int, away_ms: int) -> None:
-        """Apply rule 5; `back_ms` is of the home's clock."""
-        for watched in self._sessions.values():
-            if watched.home == home and watched.touched_ms >= 0:
-                watched.touched_ms = min(watched.touched_ms + 2 * away_ms, back_ms)
+    def _wait_out(self, reporter: _Reporter, now_ms: int) -> None:
+        """Apply rule 7 to an old link: its replica may have died with pings unreported."""
+        answered_ms = min(reporter.received_ms + self._lease_ms, now_ms)
+        for session, watched in self._sessions.items():
+            if self._claim_left_ms(reporter, session, watched, reporter.received_ms) > 0:
+                watched.heard_ms = max(watched.heard_ms, answered_ms)
 
-    def restarted(self, home: int) -> None:
-        """Forget a home's clock, because its link is new: only rule 2 applies until it reports.
-
-        The home may have answered its sessions up to its last report, so they count as heard then.
-        """
-        known = self._homes.get(home)
-        for watched in self._sessions.values():
-            if watched.home == home:
-                watched.touched_ms = -1
-                if known is not None:
-                    watched.heard_ms = max(watched.heard_ms, known.received_ms)
+    def _replica_was_away(self, reporter: _Reporter, back_ms: int) -> None:
+        """Apply rule 11 to the claims that have not ended; `back_ms` is of the replica's clock."""
+        credit_ms = 2 * (back_ms - reporter.sent_ms)
+        reporter.claims = {
+            session: min(listed_ms + credit_ms, back_ms)
+            for session, listed_ms in reporter.claims.items()
+            if reporter.sent_ms - listed_ms < self._sessions[session].timeout_ms
+        }
 
     def was_away(self, now_ms: int, away_ms: int) -> None:
-        """Apply rule 4: the leader is back from a pause, or has a quorum again."""
-        for home in self._homes.values():
-            home.received_ms = min(home.received_ms + 2 * away_ms, now_ms)
+        """Apply rule 11: the leader is back from a pause, or has a quorum again."""
+        for reporter in self._reporters.values():
+            reporter.received_ms = min(reporter.received_ms + 2 * away_ms, now_ms)
         for watched in self._sessions.values():
             watched.heard_ms = min(watched.heard_ms + 2 * away_ms, now_ms)
 
-    def overdue(self, now_ms: int) -> Iterator[int]:
-        """Return the sessions to expire now; each at most once per timeout."""
+    def overdue(self, now_ms: int, contact_ms: int) -> Iterator[int]:
+        """Return the sessions to expire now; each at most once per timeout.
+
+        `contact_ms` is the last time at which certainly no newer leader existed.
+        """
         while self._due and self._due[0][0] <= now_ms:
             look_ms, session = heapq.heappop(self._due)
             watched = self._sessions.get(session)
             if watched is None or watched.look_ms != look_ms:
                 continue
-            deadline_ms = self._deadline(watched, now_ms)
-            is_overdue = deadline_ms <= now_ms
-            if is_overdue:
-                # Keep watching: the expiry fails if the session attaches again first.
-                deadline_ms = now_ms + watched.timeout_ms
-            watched.look_ms = max(deadline_ms, now_ms + 1)
+            left_ms = self._left_ms(session, watched, now_ms, contact_ms)
+            # Keep watching an overdue session: the expiry fails if it attaches again first.
+            watched.look_ms = now_ms + (left_ms if left_ms > 0 else watched.timeout_ms)
             heapq.heappush(self._due, (watched.look_ms, session))
-            if is_overdue:  # last, because the caller may stop iterating here
+            if left_ms <= 0:  # last, because the caller may stop iterating here
                 yield session
 
-    def _deadline(self, watched: _Watched, now_ms: int) -> int:
-        """Return the leader's earliest time at which a session can be overdue."""
-        timeout_ms = watched.timeout_ms
-        if watched.home == 0:
-            attached = watched.attached_index
-            behind = [home.received_ms for home in self._homes.values() if home.index < attached]
-            since_ms = max([watched.heard_ms, *behind])
-            since_ms = min(since_ms, watched.heard_ms + timeout_ms)
-            return since_ms + timeout_ms + 2 * self._lease_ms
-        home = self._homes.get(watched.home)
-        if home is None or (watched.touched_ms < 0 and home.received_ms <= watched.heard_ms):
-            return watched.heard_ms + timeout_ms + 2 * self._lease_ms
-        if watched.touched_ms < 0:
-            # Start the timeout on the home's clock, at its first report since the session attached.
-            watched.touched_ms = home.sent_ms
-            return now_ms + timeout_ms
-        left_ms = timeout_ms - (home.sent_ms - watched.touched_ms)
-        if left_ms <= 0:
-            return watched.heard_ms + timeout_ms
-        return min(home.received_ms + timeout_ms + self._lease_ms, now_ms + left_ms)
+    def _left_ms(self, session: int, watched: _Watched, now_ms: int, contact_ms: int) -> int:
+        """Return how soon to look at a session again; 0 or less: it is overdue."""
+        timeout_ms, lease_ms = watched.timeout_ms, self._lease_ms
+        left_ms = max(
+            self._begun_ms + timeout_ms + 2 * lease_ms - contact_ms,  # rules 7 and 8
+            watched.heard_ms + timeout_ms - now_ms,  # rule 10
+        )
+        for reporter in self._reporters.values():
+            if_reporting_ms = self._claim_left_ms(reporter, session, watched, contact_ms)
+            if_silent_ms = reporter.received_ms + timeout_ms + lease_ms - contact_ms
+            left_ms = max(left_ms, min(if_reporting_ms, if_silent_ms))
+        return left_ms
+
+    def _claim_left_ms(
+        self, reporter: _Reporter, session: int, watched: _Watched, at_ms: int
+    ) -> int:
+        """Return how long a claim lasts if its replica goes on reporting; 0 or less: no claim."""
+        listed_ms = reporter.claims.get(session)
+        left_ms = 0 if listed_ms is None else listed_ms + watched.timeout_ms - reporter.sent_ms
+        if left_ms <= 0 and reporter.index < watched.attached_index:  # rule 6
+            ends_ms = watched.attached_ms + 2 * watched.timeout_ms + 2 * self._lease_ms
+            return min(ends_ms - at_ms, self._lease_ms)  # the replica may catch up sooner
+        return left_ms
 
 
 class WriteAges:

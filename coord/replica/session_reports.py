@@ -22,7 +22,6 @@ from coord.replica.messages import Echo, Report
 from coord.replica.peers.divergence import DivergenceCheck, StateDiffersError
 from coord.replica.session_expiry import SessionExpiry, WriteAges
 from coord.replica.timekeeper import Timekeeper
-from coord.state.sessions import BARRED, LOCAL_IDS
 
 REAP_EVERY_MS: Final = 1000
 REAPED_AT_ONCE: Final = 1000
@@ -41,8 +40,8 @@ DIGESTS_KEPT: Final = 4096
 class Leadership:
     """What a leader has learnt from the reports of its epoch."""
 
-    def __init__(self, lease_ms: int) -> None:
-        self.expiry = SessionExpiry(lease_ms)
+    def __init__(self, lease_ms: int, now_ms: int) -> None:
+        self.expiry = SessionExpiry(lease_ms, now_ms)
         self.divergence = DivergenceCheck()
         self.reports: dict[int, tuple[int, Report]] = {}
         """The newest report of each replica, and when it arrived."""
@@ -77,7 +76,7 @@ class SessionTracker:
         self._applied_index = 0
         self._digests: dict[int, int] = {}
         self._unechoed: dict[int, int] = {}
-        """By session: when the first report that lists it was sent, until that report is echoed."""
+        """By session: when the first report after its last request was sent, until its echo."""
 
     def applied(self, index: int, machine: StateMachine, now_ms: int) -> None:
         """Keep the digest after an entry, and restart the timeouts of the sessions it attached."""
@@ -87,17 +86,10 @@ class SessionTracker:
         self._reaper.applied(machine.time_ms)
         if not self._activity.attached:
             return
-        for session in self._activity.attached:
-            known = machine.session(session)
-            is_barred = known is not None and known.attachment == BARRED
-            if not is_barred:
-                self._unechoed.pop(session, None)
-            if self._leadership is not None and known is not None:
-                expiry = self._leadership.expiry
-                restart = expiry.barred if is_barred else expiry.attached
-                # Rule 7 of `session_expiry`: with index 0, a report from any index counts.
-                is_upgrade = session not in expiry and session in LOCAL_IDS
-                restart(session, known.timeout_ms, now_ms, 0 if is_upgrade else index)
+        if self._leadership is not None:
+            for session in self._activity.attached:
+                if (known := machine.session(session)) is not None:
+                    self._leadership.expiry.attached(session, known.timeout_ms, now_ms, index)
         self._activity.attached.clear()
 
     def installed(self, index: int) -> None:
@@ -110,17 +102,19 @@ class SessionTracker:
         """Take a new leader, or 0. The next report lists all sessions that are connected here."""
         self._leadership = None
         if leader == self._origin.replica:
-            self._leadership = Leadership(self._lease.duration_ms)
+            self._leadership = Leadership(self._lease.duration_ms, now_ms)
             self._watch_all(self._leadership.expiry, machine, now_ms)
-        self._activity.heard.update(self._activity.connections)
+        self._activity.hear_all(now_ms)
         self._led_since_ms = now_ms
 
-    def link_renewed(self, peer: int) -> None:
-        """Forget a peer's clock and state: it may have restarted."""
+    def link_renewed(self, peer: int, now_ms: int) -> None:
+        """Forget a peer's clock and state: it may have restarted. A leader forgets ours, too."""
+        if peer == self._node.leader:
+            self._activity.hear_all(now_ms)
         if self._leadership is not None:
             self._leadership.divergence.forget(peer)
             self._leadership.early.pop(peer, None)
-            self._leadership.expiry.restarted(peer)
+            self._leadership.expiry.link_replaced(peer)
 
     def tick(self, machine: StateMachine, now_ms: int) -> None:
         """Note the ages of recent writes; a leader also reaps znodes and expires sessions."""
@@ -148,7 +142,7 @@ class SessionTracker:
         such a report may be lost, and its sessions would expire too early.
         """
         for session in self._activity.heard:
-            self._unechoed.setdefault(session, now_ms)
+            self._unechoed[session] = now_ms
         self._activity.heard.clear()
         return Report(
             now_ms,
@@ -201,9 +195,9 @@ class SessionTracker:
         leadership.expiry.reported(peer, report.sent_ms, sessions, now_ms, report.index)
         leadership.reports[peer] = now_ms, report
         if report.index > self._applied_index:
-            # The report may list sessions that the leader does not know yet. It is echoed later,
-            # not dropped: on the fast path, followers can be ahead all the time and still need
-            # leases.
+            # The report may list sessions that the leader does not know yet, so the replica must
+            # go on listing them. It is echoed later, not dropped: on the fast path, followers can
+            # be ahead all the time and still need leases.
             leadership.early.setdefault(peer, report)
             return None
         return self._echo(leadership, peer, report, now_ms)
@@ -218,8 +212,6 @@ class SessionTracker:
             if report.index > self._applied_index:
                 continue
             del leadership.early[peer]
-            sessions = report.sessions or ()
-            leadership.expiry.caught_up(peer, report.sent_ms, sessions, now_ms, report.index)
             if (echo := self._echo(leadership, peer, report, now_ms)) is not None:
                 echoes.append((peer, echo))
         return echoes
@@ -295,7 +287,7 @@ class SessionTracker:
 
     def _expire(self, expiry: SessionExpiry, machine: StateMachine, now_ms: int) -> None:
         room = max(EXPIRED_AT_LEAST, EXPIRED_AT_ONCE - len(self._origin.pending))
-        for session in islice(expiry.overdue(now_ms), room):
+        for session in islice(expiry.overdue(now_ms, self._node.contact_ms), room):
             known = machine.session(session)
             if known is None:
                 expiry.ended(session)
@@ -311,7 +303,7 @@ class SessionTracker:
             for session in machine.expirable:
                 known = machine.session(session)
                 if session not in expiry and known is not None:
-                    expiry.attached(session, known.timeout_ms, now_ms)
+                    expiry.attached(session, known.timeout_ms, now_ms, self._applied_index)
 
 
 class Reaper:

@@ -24,8 +24,8 @@ from coord.state.record import (
 from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
-FORMAT_LEVEL: Final = 13
-"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 13.
+FORMAT_LEVEL: Final = 14
+"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 14.
 
 Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
 leader appends that entry when all members know the new level: see
@@ -99,6 +99,9 @@ GRANT_EVENTS_LEVEL: Final = 13
 """When a waiting reservation acquires its lock, the data watches on its first znode fire."""
 SITES_LEVEL: Final = 13
 """Adds sites to the settings, round-trip probes between replicas, and automatic leader transfer."""
+
+LASTING_TIMEOUTS_LEVEL: Final = 14
+"""Resuming a session never shortens its timeout: see `coord.replica.session_expiry`."""
 
 OPEN: Final = "open"
 WARN: Final = "warn"

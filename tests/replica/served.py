@@ -184,10 +184,11 @@ class Served:
         return client
 
     def pass_time(self, duration_ms: int, *, is_led: bool = False) -> None:
-        """Let time pass; `is_led`: the leader has answered in the end."""
-        self.clients.now_ms += duration_ms
+        """Let time pass; `is_led`: the leader has renewed the lease all along."""
+        now_ms = self.clients.now_ms + duration_ms
         if is_led:
-            self.clients.lease.echo(self.clients.now_ms)
+            self.clients.lease.echo(now_ms)
+        self.clients.take_time(now_ms)
         self.clients.tick()
 
     def commit(self, more: Sequence[bytes] = ()) -> None:

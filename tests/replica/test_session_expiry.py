@@ -18,91 +18,168 @@ from tests.replica.served import OPEN, ServedClient
 LEASE_MS = 1000
 TIMEOUT_MS = 4000
 HOME = 2
+LONG_AGO_MS = -100_000
 
 
-def new_leader() -> SessionExpiry:
-    """A leader that began at 0 and has heard of session 7 from nobody."""
-    expiry = SessionExpiry(LEASE_MS)
-    expiry.attached(7, TIMEOUT_MS, 0)
+def leader_of_a_session() -> SessionExpiry:
+    """A leader of long standing, at which entry 20 has attached session 7 at time 0."""
+    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS)
+    expiry.attached(7, TIMEOUT_MS, 0, 20)
     return expiry
 
 
-def expiry_with_home() -> SessionExpiry:
-    """A leader that has heard session 7 in a report which replica 2 sent at its own 50,000."""
-    expiry = new_leader()
-    expiry.reported(HOME, 50_000, [7], 1)
+def expiry_with_claim() -> SessionExpiry:
+    """That leader has heard of the session in a report which replica 2 sent at its own 50,000."""
+    expiry = leader_of_a_session()
+    expiry.reported(HOME, 50_000, [7], 0, 20)
     return expiry
 
 
-def first_overdue_ms(expiry: SessionExpiry, until_ms: int, reports: bool = False) -> int | None:
-    for now_ms in range(0, until_ms, 10):
-        if reports and now_ms % 100 == 0:
-            expiry.reported(HOME, 50_000 + now_ms, [], now_ms + 1)
-        if list(expiry.overdue(now_ms + 2)):
+def is_overdue(expiry: SessionExpiry, now_ms: int) -> bool:
+    return list(expiry.overdue(now_ms, contact_ms=now_ms)) == [7]
+
+
+def first_overdue_ms(expiry, *, from_ms=0, reports_until_ms=-1, clock_ms=50_000, index=20):
+    """Let time pass, while replica 2 sends reports without the session for a while."""
+    for now_ms in range(from_ms, from_ms + 60_000, 100):
+        if now_ms <= reports_until_ms:
+            expiry.reported(HOME, clock_ms + now_ms, [], now_ms, index)
+        if is_overdue(expiry, now_ms):
             return now_ms
     return None
 
 
-def test_a_session_that_its_home_reports_no_more_is_overdue_after_its_timeout():
-    assert first_overdue_ms(expiry_with_home(), 20_000, reports=True) == TIMEOUT_MS
+def test_a_claim_ends_when_its_replica_has_reported_for_a_timeout_without_the_session():
+    assert first_overdue_ms(expiry_with_claim(), reports_until_ms=99_000) == TIMEOUT_MS
 
 
-@pytest.mark.parametrize(("begun", "leases"), [(expiry_with_home, 1), (new_leader, 2)])
-def test_a_session_lives_one_more_lease_if_its_home_is_silent_and_two_without_a_home(begun, leases):
-    assert 0 <= first_overdue_ms(begun(), 20_000) - TIMEOUT_MS - leases * LEASE_MS <= 20
+@pytest.mark.parametrize("last_ms", [0, 1000, TIMEOUT_MS - 100])
+def test_a_claim_ends_when_its_replica_has_been_silent_for_a_timeout_and_a_lease(last_ms):
+    overdue_ms = first_overdue_ms(expiry_with_claim(), reports_until_ms=last_ms)
+    assert overdue_ms == last_ms + TIMEOUT_MS + LEASE_MS
 
 
-def test_the_sessions_of_a_home_that_is_gone_when_the_leader_is_back_live_one_lease_longer():
-    expiry = expiry_with_home()
-    expiry.was_away(30_000, away_ms=29_000)
-    assert list(expiry.overdue(30_000 + TIMEOUT_MS)) == []
-    assert list(expiry.overdue(30_000 + TIMEOUT_MS + LEASE_MS + 10)) == [7]
+def test_a_session_that_nobody_claims_is_overdue_a_timeout_after_its_attachment():
+    assert first_overdue_ms(leader_of_a_session(), reports_until_ms=99_000) == TIMEOUT_MS
+
+
+def test_a_new_leader_waits_for_a_timeout_and_two_leases():
+    expiry = SessionExpiry(LEASE_MS, 0)
+    expiry.attached(7, TIMEOUT_MS, 0, 20)
+    assert first_overdue_ms(expiry, reports_until_ms=99_000) == TIMEOUT_MS + 2 * LEASE_MS
+
+
+def test_silence_counts_only_while_no_newer_leader_can_exist():
+    expiry, end_ms = expiry_with_claim(), TIMEOUT_MS + LEASE_MS
+    assert list(expiry.overdue(end_ms + 1500, contact_ms=end_ms - 1)) == []
+    assert list(expiry.overdue(end_ms + 1600, contact_ms=end_ms)) == [7]
+
+
+def test_a_report_of_one_replica_does_not_end_the_claim_of_another():
+    expiry = expiry_with_claim()
+    for now_ms in range(0, TIMEOUT_MS + LEASE_MS, 100):
+        expiry.reported(3, now_ms, [] if now_ms else [7], now_ms, 20)
+        assert not is_overdue(expiry, now_ms)
+    assert is_overdue(expiry, TIMEOUT_MS + LEASE_MS)
+
+
+def test_a_claim_outlasts_a_new_attachment():
+    expiry = expiry_with_claim()
+    expiry.attached(7, TIMEOUT_MS, 0, 20)
+    assert first_overdue_ms(expiry) == TIMEOUT_MS + LEASE_MS
+
+
+def test_the_reports_of_a_lagging_replica_keep_a_session_alive():
+    expiry = leader_of_a_session()
+    for now_ms in range(0, 9 * TIMEOUT_MS, 100):
+        expiry.reported(HOME, 50_000 + now_ms, [7], now_ms, 19)
+        assert not is_overdue(expiry, now_ms)
+
+
+@pytest.mark.parametrize(
+    ("last_ms", "overdue_ms"),
+    [(2000, 2000 + TIMEOUT_MS + LEASE_MS), (99_000, 2 * TIMEOUT_MS + 2 * LEASE_MS)],
+)
+def test_a_replica_that_lacks_the_attachment_has_a_claim_for_a_bounded_time(last_ms, overdue_ms):
+    expiry = leader_of_a_session()
+    assert first_overdue_ms(expiry, reports_until_ms=last_ms, index=19) == overdue_ms
+
+
+def test_a_report_ahead_of_the_leader_claims_a_session_that_the_leader_learns_of_later():
+    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS)
+    expiry.reported(HOME, 50_000, [7], 0, 20)
+    expiry.attached(7, TIMEOUT_MS, 0, 20)
+    assert first_overdue_ms(expiry) == TIMEOUT_MS + LEASE_MS
+
+
+def test_a_leader_keeps_no_claims_on_ended_sessions():
+    expiry = expiry_with_claim()
+    expiry.ended(7)
+    for sessions in ([7, 8], []):
+        expiry.reported(HOME, 50_100, sessions, 100, 20)
+    reporter = expiry._reporters[HOME]
+    assert (reporter.claims, reporter.unknown) == ({}, set())
+
+
+@pytest.mark.parametrize("clock_ms", [0, 900_000])
+def test_the_claims_of_an_old_link_end_a_timeout_after_its_lease(clock_ms):
+    """The replica answered a ping under that lease, and died before it could report that."""
+    expiry = expiry_with_claim()
+    expiry.reported(HOME, 51_000, [], 1000, 20)
+    expiry.link_replaced(HOME)
+    overdue_ms = first_overdue_ms(expiry, from_ms=3000, reports_until_ms=99_000, clock_ms=clock_ms)
+    assert overdue_ms == 1000 + LEASE_MS + TIMEOUT_MS
+
+
+def test_a_link_that_breaks_again_and_again_keeps_no_dead_session_alive():
+    expiry = expiry_with_claim()
+    for now_ms in range(500, TIMEOUT_MS + 500, 500):
+        expiry.link_replaced(HOME)
+        expiry.reported(HOME, 50_000 + now_ms, [], now_ms, 20)
+    assert is_overdue(expiry, TIMEOUT_MS + 500)
+
+
+def test_a_timeout_must_pass_on_the_leaders_clock_too():
+    expiry = leader_of_a_session()
+    expiry.reported(HOME, 50_000, [7], 3000, 20)
+    for later_ms in range(LEASE_MS, TIMEOUT_MS + 1, LEASE_MS):  # they arrive together
+        expiry.reported(HOME, 50_000 + later_ms, [], 3500, 20)
+    assert [is_overdue(expiry, now_ms) for now_ms in (4000, 6999, 7000)] == [False, False, True]
+
+
+@pytest.mark.parametrize(("begun", "leases"), [(leader_of_a_session, 0), (expiry_with_claim, 1)])
+def test_after_a_long_pause_of_the_leader_a_session_has_its_timeout_and_no_more(begun, leases):
+    expiry = begun()
+    expiry.was_away(60_000, 60_000)
+    assert first_overdue_ms(expiry, from_ms=60_000) == 60_000 + TIMEOUT_MS + leases * LEASE_MS
 
 
 def test_a_leader_that_stands_still_now_and_then_ends_the_sessions_of_the_dead_all_the_same():
-    expiry = expiry_with_home()
+    expiry = expiry_with_claim()
     now_ms = 0
     while now_ms < 5 * TIMEOUT_MS:
         now_ms += 1_200  # a pause
         expiry.was_away(now_ms, away_ms=1_200)
         for _ in range(28):
             now_ms += 100
-            expiry.reported(HOME, 50_000 + now_ms, [], now_ms)
-            if list(expiry.overdue(now_ms)):
+            expiry.reported(HOME, 50_000 + now_ms, [], now_ms, 20)
+            if is_overdue(expiry, now_ms):
                 return
     raise AssertionError("a dead client's session lives for ever")
 
 
-def test_a_home_that_stood_still_has_time_to_hear_its_clients():
-    expiry = expiry_with_home()
-    back_ms = TIMEOUT_MS + LEASE_MS - 100
-    for now_ms in range(back_ms, back_ms + TIMEOUT_MS, 100):
-        expiry.reported(HOME, 50_000 + now_ms, [], now_ms)
-        assert list(expiry.overdue(now_ms)) == []
-    expiry.reported(HOME, 50_000 + back_ms + TIMEOUT_MS, [], back_ms + TIMEOUT_MS)
-    assert list(expiry.overdue(back_ms + TIMEOUT_MS)) == [7]
+@pytest.mark.parametrize(("away_ms", "overdue_ms"), [(1000, 4000), (1100, 5100), (4900, 8900)])
+def test_a_replica_that_was_away_for_over_a_lease_has_time_to_hear_its_clients(away_ms, overdue_ms):
+    expiry = expiry_with_claim()
+    assert first_overdue_ms(expiry, from_ms=away_ms, reports_until_ms=99_000) == overdue_ms
 
 
-def test_a_late_report_of_the_old_home_does_not_count_for_a_moved_session():
-    expiry = expiry_with_home()
-    expiry.attached(7, TIMEOUT_MS, 3_900, 20)
-    expiry.reported(3, 1_000, [7], 3_950, 20)
-    expiry.reported(HOME, 54_000, [7], 4_000, 19)
-    for later_ms in range(0, TIMEOUT_MS + 100, 100):
-        expiry.reported(3, 1_000 + later_ms, [], 3_950 + later_ms, 20)
-    assert list(expiry.overdue(3_950 + TIMEOUT_MS)) == [7]
-
-
-@pytest.mark.parametrize("until_ms", [2_000, 99_000])
-def test_a_lagging_replica_keeps_newer_sessions_alive_only_for_a_bounded_time(until_ms):
-    expiry = new_leader()
-    expiry.attached(7, TIMEOUT_MS, 0, 20)
-    end_ms = min(until_ms, TIMEOUT_MS) + TIMEOUT_MS + 2 * LEASE_MS
-    for now_ms in range(0, end_ms, 100):
-        if now_ms <= until_ms:
-            expiry.reported(HOME, 50_000 + now_ms, [], now_ms, 19)
-        assert list(expiry.overdue(now_ms)) == []
-    assert list(expiry.overdue(end_ms)) == [7]
+def test_a_gap_in_the_reports_revives_no_claim_that_has_ended():
+    expiry = expiry_with_claim()
+    expiry.attached(7, TIMEOUT_MS, 2000, 20)  # it has moved to another replica
+    for now_ms in range(0, TIMEOUT_MS + 1, 500):
+        expiry.reported(HOME, 50_000 + now_ms, [], now_ms, 20)
+    assert first_overdue_ms(expiry, from_ms=5900, reports_until_ms=99_000) == 2000 + TIMEOUT_MS
 
 
 def test_a_report_ahead_of_the_leader_is_not_echoed_so_its_sessions_are_shown_again(ensemble):
@@ -113,28 +190,30 @@ def test_a_report_ahead_of_the_leader_is_not_echoed_so_its_sessions_are_shown_ag
     assert leader.sessions.reported(HOME, level, leader.now_ms) is not None
 
 
-def test_a_session_that_is_resumed_with_a_shorter_timeout_gets_that_timeout():
-    expiry = SessionExpiry(LEASE_MS)
-    expiry.attached(7, 10 * TIMEOUT_MS, 0)
-    expiry.attached(7, TIMEOUT_MS, 0)
-    assert first_overdue_ms(expiry, 20_000) == TIMEOUT_MS + 2 * LEASE_MS
+def test_below_level_14_a_session_that_is_resumed_with_a_shorter_timeout_gets_that_timeout():
+    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS)
+    expiry.attached(7, 10 * TIMEOUT_MS, 0, 19)
+    expiry.attached(7, TIMEOUT_MS, 0, 20)
+    assert first_overdue_ms(expiry) == TIMEOUT_MS
 
 
 def test_an_overdue_session_is_named_again_only_after_another_timeout():
-    expiry = new_leader()
-    named = [now_ms for now_ms in range(0, 20_000, 10) for _ in expiry.overdue(now_ms)]
+    expiry = leader_of_a_session()
+    named = [now_ms for now_ms in range(0, 20_000, 10) if is_overdue(expiry, now_ms)]
     assert [later - earlier for earlier, later in pairwise(named)] == [TIMEOUT_MS] * 3
 
 
-def test_a_home_that_comes_back_may_have_heard_its_sessions_until_its_last_report():
-    """It answered a ping at 39 s and died before it could report that."""
-    expiry = SessionExpiry(1000)
-    expiry.attached(7, 40_000, 0)
-    expiry.reported(1, 500, [7], 100)
-    expiry.reported(1, 39_400, [], 39_000)
-    expiry.restarted(1)
-    assert list(expiry.overdue(79_000)) == []
-    assert list(expiry.overdue(82_000)) == [7]
+def test_a_leader_expires_sessions_only_while_it_has_a_lease(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    ensemble.run(TIMEOUT_MS + 2 * LEASE_MS)
+    session_id = ensemble.client(leader.id).connection.session_id
+    ensemble.run(500)
+    leader.sessions._leadership.expiry.attached(session_id, 100, leader.now_ms, 0)
+    late_ms = leader.now_ms + 60_000
+    for pending in (0, 1):
+        leader.sessions.tick(leader.machine, late_ms)
+        assert len(leader.origin.pending) == pending
+        leader.lease.echo(late_ms)
 
 
 @pytest.mark.parametrize("leader_changes", [False, True])
@@ -294,41 +373,6 @@ def test_a_container_outlives_its_last_child_by_up_to_a_minute():
     assert ask(ensemble, "/c") == NO_NODE
 
 
-@pytest.mark.parametrize("clock_ms", [0, 900_000])
-def test_the_clock_of_a_restarted_home_is_not_compared_with_its_old_one(clock_ms):
-    """The timeout begins anew, by the new clock, when the session is next checked."""
-    expiry = expiry_with_home()
-    expiry.restarted(HOME)
-    overdue_ms = []
-    for now_ms in range(100, 3 * TIMEOUT_MS, 100):
-        expiry.reported(HOME, clock_ms + now_ms, [], now_ms)
-        overdue_ms += [now_ms for _ in expiry.overdue(now_ms)]
-    assert overdue_ms[0] == 2 * TIMEOUT_MS
-
-
-def test_an_early_report_that_is_taken_up_late_moves_no_session_from_its_home():
-    expiry = expiry_with_home()
-    expiry.caught_up(3, 70_000, [7], 3000, 0)
-    assert first_overdue_ms(expiry, 9000) == first_overdue_ms(expiry_with_home(), 9000)
-
-
-def test_after_a_long_pause_of_the_leader_a_session_has_its_timeout_and_no_more():
-    expiry = new_leader()
-    expiry.was_away(60_000, 60_000)
-    end_ms = 60_000 + TIMEOUT_MS + 2 * LEASE_MS
-    assert [list(expiry.overdue(now_ms)) for now_ms in (end_ms - 1, end_ms)] == [[], [7]]
-
-
-def test_a_leader_expires_sessions_only_while_it_has_a_lease(ensemble):
-    leader = ensemble[ensemble.leader].replica
-    ensemble.client(leader.id)
-    late_ms = leader.now_ms + 60_000
-    for pending in (0, 1):
-        leader.sessions.tick(leader.machine, late_ms)
-        assert len(leader.origin.pending) == pending
-        leader.lease.echo(late_ms)
-
-
 def test_more_empty_containers_than_one_batch_go_in_the_same_minute(monkeypatch):
     monkeypatch.setattr(session_reports, "REAPED_AT_ONCE", 1)
     ensemble = ServedEnsemble.led(1)
@@ -339,37 +383,3 @@ def test_more_empty_containers_than_one_batch_go_in_the_same_minute(monkeypatch)
         client.send(OpCode.DELETE, DeleteRequest(f"{path}/a", -1))
     ensemble.run(65_000)
     assert (ask(ensemble, "/c"), ask(ensemble, "/d")) == (NO_NODE, NO_NODE)
-
-
-def test_an_early_report_gives_a_home_to_the_session_that_it_was_early_for():
-    expiry = SessionExpiry(LEASE_MS)
-    expiry.reported(HOME, 50_000, [7], 1, 20)
-    expiry.attached(7, TIMEOUT_MS, 1, 20)
-    expiry.caught_up(HOME, 50_000, [7], 1, 20)
-    assert first_overdue_ms(expiry, 9000) == first_overdue_ms(expiry_with_home(), 9000)
-
-
-def test_a_pause_of_a_home_begins_beyond_one_lease():
-    for away_ms, overdue_ms in (LEASE_MS, 4000), (LEASE_MS + 100, 5100):
-        expiry = expiry_with_home()
-        for now_ms in range(away_ms, 10_000, 100):
-            expiry.reported(HOME, 50_000 + now_ms, [], now_ms + 1)
-            if list(expiry.overdue(now_ms + 1)):
-                break
-        assert now_ms == overdue_ms
-
-
-def test_a_timeout_must_pass_on_the_leaders_clock_too():
-    expiry = new_leader()
-    expiry.reported(HOME, 50_000, [7], 3000)
-    for later_ms in range(LEASE_MS, TIMEOUT_MS + 1, LEASE_MS):  # they arrive together
-        expiry.reported(HOME, 50_000 + later_ms, [], 3500)
-    assert [list(expiry.overdue(now_ms)) for now_ms in (4000, 6999, 7000)] == [[], [], [7]]
-
-
-def test_a_revoked_session_does_not_expire_while_a_lagging_replica_reports_its_pings():
-    expiry = expiry_with_home()
-    expiry.barred(7, TIMEOUT_MS, 100, index=5)
-    for now_ms in range(200, 5 * TIMEOUT_MS, 100):
-        expiry.reported(HOME, 50_000 + now_ms, [7], now_ms, index=4)
-        assert not list(expiry.overdue(now_ms))

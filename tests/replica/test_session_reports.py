@@ -56,7 +56,7 @@ def test_an_early_report_is_echoed_once_unless_its_link_was_replaced(ensemble, i
         sessions.reported(peer, attrs.evolve(own, sent_ms=sent_ms, index=index), now_ms)
     assert sessions.caught_up(now_ms) == []
     if is_link_renewed:
-        sessions.link_renewed(peer)
+        sessions.link_renewed(peer, now_ms)
     sessions.applied(index, leader.machine, now_ms)
     echoed = [(to, echo.sent_ms) for _ in range(2) for to, echo in sessions.caught_up(now_ms)]
     assert echoed == ([] if is_link_renewed else [(peer, 11)])
@@ -75,7 +75,8 @@ def test_only_recent_digests_are_kept_and_nothing_of_a_replaced_state(follower):
 def test_a_leader_stops_watching_an_overdue_session_that_its_state_lacks(ensemble):
     leader = ensemble[ensemble.leader].replica
     expiry, number = leader.sessions._leadership.expiry, leader.origin.next_number
-    expiry.attached(99, 100, leader.now_ms - 10_000)
+    ensemble.run(3000)
+    expiry.attached(99, 100, leader.now_ms - 10_000, 0)
     leader.sessions.tick(leader.machine, leader.now_ms)
     assert (99 in expiry, leader.origin.next_number) == (False, number)
 
@@ -87,12 +88,28 @@ def test_a_follower_goes_by_the_leaders_time_or_by_its_own_if_it_is_told_none(fo
     assert follower.sessions.leaders_time_ms(now_ms + 7) == (told_ms or own_ms) + 7
 
 
-def test_a_session_that_has_attached_anew_is_not_reported_for_its_old_connection(follower):
+def test_a_session_that_has_attached_anew_is_still_reported_for_its_old_connection(follower):
     follower.clients.activity.heard.add(7)
     assert listed(follower, 10) == (7,)
     follower.clients.activity.attach(7, 2)
     follower.sessions.applied(follower.applied.index + 1, follower.machine, follower.now_ms)
-    assert listed(follower, 20) == ()
+    assert listed(follower, 20) == (7,)
+
+
+def test_a_session_that_is_heard_again_is_reported_until_that_report_is_echoed(follower):
+    for after_ms in (10, 20):
+        follower.clients.activity.heard.add(7)
+        listed(follower, after_ms)
+    follower.sessions.echoed(Echo(follower.now_ms + 10, 0, is_short=False), follower.now_ms + 30)
+    assert listed(follower, 30) == (7,)
+
+
+def test_the_first_report_on_a_new_link_lists_the_living_connections(ensemble, follower):
+    connection = ensemble.client(follower.id).connection
+    ensemble.run(500)
+    for silent_ms, sessions in ((4000, ()), (3999, (connection.session_id,))):
+        follower.sessions.link_renewed(ensemble.leader, connection.heard_ms + silent_ms)
+        assert listed(follower, 0) == sessions
 
 
 def test_an_upgraded_session_lives_while_a_replica_that_lacks_the_upgrade_answers_its_pings():

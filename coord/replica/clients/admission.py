@@ -89,6 +89,10 @@ LEFT_MANY: Final = (
     "its host has left too many sessions behind that have not expired yet; programs there should"
     " close their sessions"
 )
+TOO_LATE: Final = (
+    "clients have to connect again, because they waited a whole session timeout for their sessions."
+    " Check the links between the replicas, and whether they are overloaded"
+)
 LOST_WRITES: Final = (
     "it has seen writes that this ensemble no longer has, as after a restore; it must start a new"
     " session"
@@ -237,14 +241,18 @@ class Admission:
         self._origin.add(for_connection(connection, request.session_id, ATTACH, body), attach)
 
     def attach_applied(
-        self, connection: Connection, zxid: int, error: int, body: bytes, now_ms: int
+        self, attach: InFlightRequest, zxid: int, error: int, body: bytes, now_ms: int
     ) -> bool:
         """Tell a client the outcome of its ATTACH."""
+        connection = attach.connection
         if error:
             _refuse_as_expired(connection)
             return False
         if zxid < connection.resumed_zxid:
             self._refusals.cut_off(connection, LOST_WRITES)  # rule 4
+            return False
+        if now_ms - attach.since_ms >= connection.timeout_ms:
+            self._refusals.turn_away(connection, TOO_LATE)  # rule 3 of `session_expiry`
             return False
         session = jute.decode(Attached, body)[0]
         self._activity.heard.add(session.session_id)
@@ -252,7 +260,7 @@ class Admission:
         return True
 
     def _welcome(self, connection: Connection, session: Attached, now_ms: int) -> None:
-        connection.attach(session.session_id, session.attachment, now_ms)
+        connection.attach(session.session_id, session.attachment, session.timeout_ms, now_ms)
         self._activity.connections[session.session_id] = connection
         response = ConnectResponse(
             0, session.timeout_ms, session.session_id, session.password, read_only=False

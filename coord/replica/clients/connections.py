@@ -30,7 +30,6 @@ from coord.replica.clients.outbox import (
     SlicedReply,
     Transport,
 )
-from coord.state.sessions import BARRED
 from coord.wire.connection import ServerConnection, ServerEvent
 from coord.wire.frames import FRAME_BYTES_MAX, encode_reply
 from coord.wire.numbers import OpCode
@@ -121,8 +120,6 @@ class Connection(Outbox):
         is upgraded to a replicated one."""
         self.head = b""
         """The bytes that begin each of its writes in the log: session, attachment, identities."""
-        self.lease_lost_ms = -1
-        """Since when the leader has not confirmed this replica (no lease); -1: it has a lease."""
 
         self.queue: deque[InFlightRequest | bytes] = deque()
         self.queue_bytes = 0
@@ -154,7 +151,7 @@ class Connection(Outbox):
         """Since when a closing connection has waited for its client to read; -1: it has not."""
 
     def ask_for_session(self, timeout_ms: int, resumed_zxid: int, *, read_only: bool) -> None:
-        """Note the client's ConnectRequest and the timeout that it is granted."""
+        """Note the client's ConnectRequest, and the timeout that this replica would grant."""
         self.timeout_ms = timeout_ms
         self.resumed_zxid = resumed_zxid
         self.accepts_read_only = read_only
@@ -163,13 +160,14 @@ class Connection(Outbox):
         """Note which session the client asks for; 0: a new one."""
         self.resumed_id = session_id
 
-    def attach(self, session_id: int, attachment: int, now_ms: int) -> None:
+    def attach(self, session_id: int, attachment: int, timeout_ms: int, now_ms: int) -> None:
         """Give the connection its session. `attachment` numbers its connections; 0: it is local."""
         self.is_local = not attachment
         if attachment:
             self.queue.popleft()  # the request for the session
         self.session_id = self.caller.session_id = session_id
         self.attachment = attachment
+        self.timeout_ms = timeout_ms
         self.heard_ms = now_ms
         self.identify()
 
@@ -223,11 +221,15 @@ class Connection(Outbox):
         """Count the client as heard, though nothing was read from it."""
         self.heard_ms = now_ms
 
+    def has_timed_out(self, now_ms: int) -> bool:
+        """Whether the client was silent for its whole timeout."""
+        return now_ms - self.heard_ms >= self.timeout_ms
+
     def receive(self, data: bytes, now_ms: int) -> list[ServerEvent]:
         """Return the requests that these bytes complete; raises FrameError."""
         if self.ending:
             return []
-        if self.session_id and now_ms - self.heard_ms >= self.timeout_ms:
+        if self.session_id and self.has_timed_out(now_ms):
             self.abort()  # its session may be about to expire (rule 5 of `requests`)
             return []
         if not self.has_backlog or self._is_input_new():
@@ -426,22 +428,19 @@ class Connection(Outbox):
         self.drop_parked()
         super().abort(fault)
 
-    def is_overdue(self, now_ms: int, *, has_lease: bool) -> bool:
-        """Whether the client has taken too long to connect or read, or the lease is long lost."""
+    def is_overdue(self, now_ms: int) -> bool:
+        """Whether the client has taken too long to ask for a session, or to read its last reply."""
         if self.close_when_sent:
             if self.finishing_ms < 0:
                 self.finishing_ms = now_ms
             return now_ms - self.finishing_ms > FINISH_MS
-        if not self.timeout_ms:
-            return now_ms - self.opened_ms > GREETING_MS
-        if has_lease:
-            self.lease_lost_ms = -1
+        return not self.timeout_ms and now_ms - self.opened_ms > GREETING_MS
+
+    def has_outlived(self, lease_ends_ms: int, now_ms: int) -> bool:
+        """Whether the connection needs a lease, and has lacked one for 2/3 of its timeout."""
+        if not self.timeout_ms or self.is_read_only or self.close_when_sent:
             return False
-        if self.is_read_only:
-            return False
-        if self.lease_lost_ms < 0:
-            self.lease_lost_ms = now_ms
-        return now_ms - self.lease_lost_ms > self.timeout_ms * 2 // 3
+        return now_ms - max(lease_ends_ms, self.opened_ms) > self.timeout_ms * 2 // 3
 
     def is_heard(self, *, is_kept_waiting: bool = False) -> bool:
         """Whether the client has shown a new sign of life, though nothing is read from it.
@@ -501,10 +500,6 @@ class SessionActivity:
     def attach(self, session_id: int, attachment: int) -> None:
         """Note a session's new attachment, and cut its older connection."""
         self.attached.add(session_id)
-        # If the session's access was revoked, its last ping must still be reported to the leader,
-        # so that it does not expire early.
-        if attachment != BARRED:
-            self.heard.discard(session_id)
         connection = self.connections.get(session_id)
         if connection is None:
             return
@@ -516,9 +511,18 @@ class SessionActivity:
 
     def keep_alive(self, session_id: int, now_ms: int) -> None:
         """Count a session as heard, though nothing was read from its client."""
-        self.heard.add(session_id)
         if (connection := self.connections.get(session_id)) is not None:
+            if connection.has_timed_out(now_ms):
+                connection.abort()  # rule 5 of `requests`
+                return
             connection.keep_alive(now_ms)
+        self.heard.add(session_id)
+
+    def hear_all(self, now_ms: int) -> None:
+        """List every connection that can still get a reply, for a leader that knows of none."""
+        for session_id, connection in self.connections.items():
+            if not connection.has_timed_out(now_ms):
+                self.heard.add(session_id)
 
 
 def host_of(address: str) -> str:

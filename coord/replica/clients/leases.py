@@ -5,16 +5,14 @@ leader *echoes* h, that is, sends it back, only if voters that intersect every e
 recently answered its heartbeats. The replica has a *lease*, and answers its clients' pings, while
 now - h <= L, where L is half a tick.
 
-The leader expires the sessions of a silent replica no earlier than T + L after that replica's last
-report, where T is the session timeout. So a client whose ping, sent at t, was answered holds its
-session until t + T at least. The same is true of an answered write: either it went through the
-leader, after a report, or the replica sent it on the fast path while it had a lease.
+A ping that arrives without a lease waits for the next one. `coord.replica.session_expiry` shows why
+the reply then proves that the session lives, however far the replica's log lags.
 """
 
 from typing import Final
 
 from coord.consensus.read_pacing import next_confirmation_ms
-from coord.replica.clients.connections import Connection, InFlightRequest
+from coord.replica.clients.connections import InFlightRequest
 
 NEVER: Final = -(1 << 62)
 Sync = tuple[InFlightRequest, bytes]
@@ -47,7 +45,7 @@ class _BarrierInFlight:
 
 
 class ReadBarriers:
-    """The syncs and late pings that wait until this replica has applied all earlier commits.
+    """The syncs that wait until this replica has applied all earlier commits.
 
     A *barrier* is the leader's commit index, as in Raft's ReadIndex. It covers only what was
     committed before it was asked for, so a sync that arrives later needs another one. The replica
@@ -55,19 +53,10 @@ class ReadBarriers:
 
     A sync that is parked behind other requests of its connection *reserves* a barrier on arrival.
     Otherwise the syncs of threads that share a client would take one round trip after another.
-
-    A ping is late if it arrives while the replica has no lease. Its reply must wait for proof that
-    the session has survived:
-
-    1. The leader echoes a report that was sent after the ping arrived, and so listed its session.
-       From then on the leader counts the session as heard.
-    2. A barrier passes after that echo. An earlier expiry would have been applied by then, and
-       would have cut the connection.
     """
 
     def __init__(self, start: int) -> None:
         """`start` numbers the replica's process; with it, barrier tokens differ across restarts."""
-        self._pings: dict[Connection, InFlightRequest] = {}
         self.waiting: list[Sync] = []
         self._asked: list[_BarrierInFlight] = []
         self._confirmed: list[tuple[int, _BarrierInFlight]] = []
@@ -95,23 +84,6 @@ class ReadBarriers:
                     question.syncs.append((request, body))
                     return
         self.waiting.append((request, body))
-
-    def add_ping(self, request: InFlightRequest) -> None:
-        """Take a late ping. One reply serves all late pings of a connection."""
-        self._pings.setdefault(request.connection, request)
-
-    def forget(self, connection: Connection) -> None:
-        """Drop the late ping of a closed connection."""
-        self._pings.pop(connection, None)
-
-    def tick(self, lease: ReplicaLease, now_ms: int) -> None:
-        """Let the late pings that the leader has heard of wait for a barrier."""
-        if not self._pings or not lease.holds(now_ms):
-            return
-        for connection, request in list(self._pings.items()):
-            if request.since_ms < lease.echoed_ms:
-                del self._pings[connection]
-                self.add(request, b"")
 
     def ask_due_ms(self, now_ms: int) -> int:
         """Return the earliest time at which to request another read barrier from the leader."""

@@ -93,7 +93,7 @@ class Replies(Audience):
         clients.back_pressure.swept()
         for request, error in clients.endings.swept(session_id):
             if request.opcode == ATTACH:
-                self._admission.attach_applied(request.connection, 0, error, b"", clients.now_ms)
+                self._admission.attach_applied(request, 0, error, b"", clients.now_ms)
             else:
                 clients.answer(request, error)
 
@@ -121,7 +121,7 @@ class Replies(Audience):
         elif (error or request.opcode == CLOSE_SESSION) and self._holds_back(request, error):
             return
         elif request.opcode == ATTACH:
-            if self._admission.attach_applied(connection, zxid, error, body, clients.now_ms):
+            if self._admission.attach_applied(request, zxid, error, body, clients.now_ms):
                 clients.begin(connection)
         elif error == SESSION_MOVED:
             connection.abort()

@@ -15,8 +15,8 @@ Rules (the code refers to their numbers):
 3. Connecting is a logged write (ATTACH), and the connection's requests wait until this replica has
    applied it. So a client never sees an older state than it saw at another replica.
 4. Every queue is bounded: see `connections`, `back_pressure` and `memory_budget`.
-5. A client that was silent for its whole timeout is cut off, not answered: its session may be about
-   to expire, and a reply would claim that it lives. The session survives if the client resumes it
+5. A client whose session may be about to expire is cut off, because a reply would claim that the
+   session lives (rules 3 and 4 of `session_expiry`). The session survives if the client resumes it
    before the expiry is applied, because an expiry names the *attachment*, the number of the
    session's connection, and resuming raises that number.
 6. No client sees a part of an ended session's ephemeral znodes: see `session_endings`.
@@ -39,7 +39,7 @@ from coord.replica.audit import Audit, AuditedRequest, entries
 from coord.replica.clients.admission import Admission
 from coord.replica.clients.back_pressure import PORTION_BYTES, BackPressure
 from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of
-from coord.replica.clients.leases import ReadBarriers, ReplicaLease
+from coord.replica.clients.leases import NEVER, ReadBarriers, ReplicaLease
 from coord.replica.clients.load_sample import LoadSample
 from coord.replica.clients.logins import Logins
 from coord.replica.clients.memory_budget import (
@@ -108,6 +108,9 @@ UNAUTHENTICATED: Final = (
 )
 CHECKS_PER_MS: Final = 20
 """Connections checked for timeouts per ms: with very many of them, not every tick checks."""
+CUTS_PER_TICK: Final = 20
+"""How often in `tick_ms` a replica without a lease looks for connections to cut. Rule 4 of
+`session_expiry` leaves it two thirds of a tick, less the drift of clocks."""
 
 
 class Clients:
@@ -165,6 +168,12 @@ class Clients:
 
         self.now_ms = self._next_check_ms = 0
         self._asked_ms = 0
+        self._late_pings: dict[Connection, int] = {}
+        """The xids of pings that wait for a lease. One reply serves all pings of a connection."""
+        self._lease_ends_ms = NEVER
+        """The end of the last lease whose echo arrived in time."""
+        self._next_cut_ms = 0
+        self._cut_every_ms = max(1, tick_ms // CUTS_PER_TICK)
 
         self.latency = Latency()
         self._received_count = self._sent_count = 0
@@ -216,7 +225,7 @@ class Clients:
         self.ungranted.forget(connection)
         self.watches.drop(connection)
         self.long_requests.take_back(connection)
-        self.barriers.forget(connection)
+        self._late_pings.pop(connection, None)
         self.commands.closed(connection)
 
     def closed_in_order(self, connection: Connection) -> None:
@@ -310,11 +319,10 @@ class Clients:
             connection.note_reserved_barrier(frame, self.barriers.reserve())
 
     def _ping(self, connection: Connection, xid: int) -> None:
-        now_ms = self._clock()
-        if self.lease.holds(now_ms):
+        if self.lease.holds(self._clock()):
             connection.answer_ping(xid, self.machine.zxid)
         else:
-            self.barriers.add_ping(InFlightRequest(connection, xid, PING, now_ms, 0))
+            self._late_pings[connection] = xid
 
     def _read(self, connection: Connection, xid: int, opcode: int, frame: bytes, zxid: int) -> None:
         """Answer a read from the present state, whose zxid is `zxid`."""
@@ -571,11 +579,8 @@ class Clients:
         self.back_pressure.served(connection, begun, connection.outbox_bytes - unsent_bytes)
 
     def barrier_passed(self, request: InFlightRequest, body: bytes) -> None:
-        """Answer a sync, or a ping that came without a lease: all earlier commits are applied."""
-        if request.opcode == PING:
-            request.connection.answer_ping(request.xid, self.machine.zxid)
-        else:
-            self._answer_sync(request, 0, body)
+        """Answer a sync: all earlier commits are applied."""
+        self._answer_sync(request, 0, body)
 
     def change_answered(self, request: InFlightRequest, error: int, body: bytes) -> None:
         """Answer a change of the ensemble, whose configuration this replica has applied."""
@@ -625,6 +630,22 @@ class Clients:
             return True  # keep ticking, so that the load sample ends on time
         return self._asked_ms == self.now_ms or bool(self.origin.pending) or self.are_waiting
 
+    def take_time(self, now_ms: int) -> None:
+        """Begin a round, and apply rule 4 of `session_expiry` before its input.
+
+        That input may renew the lease, although this replica was paused or cut off for so long that
+        the leader has expired its sessions.
+        """
+        lease = self.lease
+        if lease.holds(self.now_ms):
+            self._lease_ends_ms = lease.echoed_ms + lease.duration_ms
+        self.now_ms = now_ms
+        if now_ms > self._lease_ends_ms and now_ms >= self._next_cut_ms:
+            self._next_cut_ms = now_ms + self._cut_every_ms
+            for connection in list(self.connections):
+                if connection.has_outlived(self._lease_ends_ms, now_ms):
+                    self.refusal_log.turn_away(connection)
+
     def tick(self) -> None:
         """Admit waiting clients, send delayed replies, and close overdue connections."""
         now_ms = self.now_ms
@@ -648,22 +669,23 @@ class Clients:
         self.memory.grown(0)  # check the memory budget: parked requests may have set watches
         for session_id in self.back_pressure.tick(now_ms, self.disk_reserve.under_way_bytes_max):
             self.activity.keep_alive(session_id, now_ms)
-        self.barriers.tick(self.lease, now_ms)
+        if self._late_pings and self.lease.holds(now_ms):
+            self._answer_late_pings()
         self._close_overdue(now_ms)
 
+    def _answer_late_pings(self) -> None:
+        late_pings = self._late_pings
+        self._late_pings = {}
+        for connection, xid in late_pings.items():
+            self._ping(connection, xid)
+
     def _close_overdue(self, now_ms: int) -> None:
-        has_lease = self.lease.holds(now_ms)
-        if has_lease and now_ms < self._next_check_ms:
+        if now_ms < self._next_check_ms:
             return
-        # A connection counts its time without a lease from the first check, so skip none then.
-        self._next_check_ms = now_ms + len(self.connections) // CHECKS_PER_MS if has_lease else 0
+        self._next_check_ms = now_ms + len(self.connections) // CHECKS_PER_MS
         for connection in list(self.connections):
-            if not connection.is_overdue(now_ms, has_lease=has_lease):
-                continue
-            if has_lease or connection.lease_lost_ms < 0:
+            if connection.is_overdue(now_ms):
                 connection.abort()
-            else:
-                self.refusal_log.turn_away(connection)
 
     def request_counts(self) -> RequestCounts:
         """Return the counts since the replica started."""

@@ -31,7 +31,7 @@ MAY_DIFFER = {
     **dict.fromkeys(CLOCKS.split(), "a time"),
     **dict.fromkeys(COUNTERS.split(), "a counter"),
     "<running>": "clocks, counters and estimates",
-    "Clients.<number>*3": "a time and two counters",
+    "Clients.<number>*5": "three times and two counters",
     "LongRequests.<bool>": "it alternates",
     "longest_write": "it is set anew when a write joins an empty queue",
     "unread_bytes": "it is set anew when a pause begins",
@@ -80,7 +80,8 @@ class Stage(Served):
             self.commit()
             xids += self.resident.take()
         self.wait(2 * TIMEOUT_MS)
-        clients.now_ms += SAID_AGAIN_MS + 1
+        self.resident.connection.keep_alive(clients.now_ms + SAID_AGAIN_MS + 1)
+        self.pass_time(SAID_AGAIN_MS + 1, is_led=True)
         clients.refusal_log.note("a line that displaces the old ones")
         self.wait(2000)
         self.resident.last_xid = 0
@@ -160,8 +161,7 @@ def the_lease_is_lost_for_a_moment_and_pings_wait(stage: Stage):
         client.send(OpCode.PING, xid=-2)
     stage.leave(leaving)
     stage.wait(1000)
-    assert len(stage.clients.barriers.waiting) == 1
-    stage.pass_barrier()
+    assert stage.resident.take() == [-2]
 
 
 def the_replica_is_read_only_for_a_while(stage: Stage):

@@ -35,12 +35,25 @@ def test_a_client_that_was_silent_for_its_timeout_is_cut_and_may_resume_its_sess
     assert served.client().attach(session.session_id, session.password or b"").timeout_ms == 4000
 
 
-def test_a_session_that_has_moved_is_cut_here_and_no_longer_reported(served, client):
+def test_a_session_that_has_moved_is_cut_here_and_its_last_request_is_still_reported(
+    served, client
+):
+    served.clients.activity.heard.clear()
     client.create("/late")
     served.commit([resume_elsewhere(client)])
     assert (client.is_cut, client.xids()) == (True, [])
-    assert served.clients.activity.heard == set()
+    assert served.clients.activity.heard == {client.session.session_id}
     assert served.machine.store.get(b"/late") is None
+
+
+def test_a_sign_of_life_comes_too_late_for_a_client_that_was_silent_for_its_timeout(served):
+    early, late = served.attached(), served.attached()
+    activity = served.clients.activity
+    activity.heard.clear()
+    for client, now_ms in ((early, 3999), (late, 4000)):
+        activity.keep_alive(client.session.session_id, now_ms)
+    assert (early.is_cut, late.is_cut) == (False, True)
+    assert activity.heard == {early.session.session_id}
 
 
 def test_a_client_is_not_read_from_when_it_sends_much_before_it_has_a_session(served):
@@ -57,18 +70,20 @@ def test_a_client_is_not_read_from_when_it_sends_much_before_it_has_a_session(se
 def test_the_wait_for_its_session_does_not_count_as_a_clients_silence(served):
     client = served.client()
     client.connect()
-    served.pass_time(5000, is_led=True)
+    served.pass_time(3999, is_led=True)
     served.commit()
     assert client.welcome().timeout_ms == 4000
+    served.pass_time(1000, is_led=True)
     assert [client.exists("/")] == client.xids()
 
 
-def test_each_loss_of_the_lease_is_timed_by_itself(connection):
-    for lost_ms in (1000, 60_000):
-        times_ms = (lost_ms, lost_ms + 2000, lost_ms + 2001)
-        overdue = [connection.is_overdue(at, has_lease=False) for at in times_ms]
-        assert overdue == [False, False, True]
-        assert not connection.is_overdue(lost_ms + 2002, has_lease=True)
+def test_a_client_that_has_waited_its_whole_timeout_for_its_session_is_cut(served):
+    client = served.client()
+    client.connect()
+    served.pass_time(4000, is_led=True)
+    served.commit()
+    assert (client.is_cut, client.received_frames()) == (True, [])
+    assert "waited a whole session timeout" in served.warnings[-1]
 
 
 def test_the_longest_write_is_that_of_the_present_queue(connection):

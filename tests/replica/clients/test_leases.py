@@ -111,16 +111,6 @@ def test_only_the_leader_renews_a_lease_or_confirms_a_barrier(ensemble, follower
     assert (follower.lease.echoed_ms, client.xids()) == (echoed_ms, [])
 
 
-def test_a_late_ping_waits_for_the_echo_of_a_report_that_left_after_it(client):
-    barriers = ReadBarriers(1)
-    lease = ReplicaLease(1000)
-    barriers.add_ping(InFlightRequest(client.connection, -2, 11, 500, 0))
-    for sent_ms, now_ms, waiting in (500, 600, 0), (501, 1502, 0), (501, 1501, 1):
-        lease.echo(sent_ms)
-        barriers.tick(lease, now_ms)
-        assert len(barriers.waiting) == waiting
-
-
 @pytest.mark.rule("effects 6")
 def test_a_sync_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemble):
     leader = ensemble.leader
@@ -149,16 +139,6 @@ def test_a_sync_is_answered_when_the_entries_that_waited_before_it_are_applied(e
     fan_out.is_behind = False
     ensemble[follower.id].round([])
     assert reader.xids() == [xid]
-
-
-def test_further_late_pings_do_not_postpone_the_reply(client):
-    barriers = ReadBarriers(1)
-    lease = ReplicaLease(1000)
-    for since_ms in 500, 600:
-        barriers.add_ping(InFlightRequest(client.connection, -2, 11, since_ms, 0))
-    lease.echo(501)
-    barriers.tick(lease, 600)
-    assert len(barriers.waiting) == 1
 
 
 def delay_heartbeats(ensemble):

@@ -279,5 +279,7 @@ def test_a_local_session_does_not_end_while_its_replica_has_no_lease(local):
 def test_the_connection_of_a_local_session_outlives_a_pause_of_its_replica(local):
     client = local.client()
     greeted(client)
-    local.pass_time(2 * client.session.timeout_ms, is_led=True)
+    local.pass_time(client.session.timeout_ms // 2, is_led=True)
+    local.clients.take_time(local.clients.now_ms + client.session.timeout_ms * 3 // 4)
+    local.pass_time(0, is_led=True)
     assert [client.exists("/")] == client.xids()

@@ -258,7 +258,8 @@ def test_a_long_request_has_its_time_anew_once_its_client_is_read_again(served, 
         client.connection.stop()
         served.clients.back_pressure.check(client.connection)
     served.clients.received(late.connection, LONG[:100])
-    pass_time(served, ARRIVAL_MS + 1)
+    for duration_ms in (ARRIVAL_MS // 2, ARRIVAL_MS // 2 + 1):  # each below the session's timeout
+        pass_time(served, duration_ms)
     clients[0].connection.lift_stop()
     served.clients.go_on()
     pass_time(served, silent_ms)

@@ -66,7 +66,7 @@ def test_a_client_has_ten_seconds_to_read_its_last_reply(connection):
     connection.write(b"last")
     connection.finish()
     times_ms = (500, 500 + FINISH_MS, 501 + FINISH_MS)
-    assert [connection.is_overdue(at, has_lease=True) for at in times_ms] == [False, False, True]
+    assert [connection.is_overdue(at) for at in times_ms] == [False, False, True]
 
 
 def test_a_long_reply_waits_for_the_one_before_it(connection):

@@ -10,7 +10,7 @@ from coord.operations.sessions import Internal, SweepRequest
 from coord.operations.slices import BUDGET
 from coord.replica.clients.connections import GREETING_MS
 from coord.replica.clients.outbox import NOWHERE
-from coord.replica.clients.requests import CHECKS_PER_MS, Clients
+from coord.replica.clients.requests import Clients
 from coord.state.permissions import SUPER
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Id
@@ -19,36 +19,41 @@ from tests.operations.server import grant
 from tests.replica.served import OPEN, Served, ServedClient, limited
 
 
-def test_a_ping_without_a_lease_is_answered_when_the_leader_knows_and_a_barrier_passed(
-    served, client, other
-):
+def test_a_ping_without_a_lease_is_answered_when_the_lease_is_back(served, client, other):
     """Unless its session has ended meanwhile."""
-    served.clients.now_ms = 2000
-    for each in (client, other):
+    served.pass_time(2000)
+    for each in (client, client, other):
         each.send(OpCode.PING, xid=-2)
-    served.clients.lease.echo(2000)  # sent in the same millisecond, perhaps before the ping came
-    served.clients.tick()
-    barriers = served.clients.barriers
-    assert barriers.ask(2000) is None
-    served.clients.lease.echo(2001)
-    served.clients.tick()
-    barriers.confirmed(barriers.ask(2001), 7)
-    assert barriers.passed(6) == []
+    served.clients.lease.echo(999)
+    served.pass_time(0)
     assert client.xids() == []
     served.replies.ended(other.session.session_id)
-    for slot, body in barriers.passed(7):
-        served.clients.barrier_passed(slot, body)
+    served.pass_time(0, is_led=True)
     assert (client.xids(), other.xids()) == ([-2], [])
     assert (client.is_cut, other.is_cut) == (False, True)
 
 
 def test_a_connection_without_a_lease_is_cut_after_two_thirds_of_its_timeout(served, client):
-    served.pass_time(1001)
-    for duration_ms in (0, 1000, 1000, 4000 * 2 // 3 - 2000):
-        served.pass_time(duration_ms)
-        client.exists("/")
-        assert not client.is_cut
-    served.pass_time(1)
+    """Each loss of the lease is timed by itself."""
+    for _ in range(2):
+        served.pass_time(0, is_led=True)
+        for duration_ms in (1000, 1000, 1000, 4000 * 2 // 3 - 2000):
+            served.pass_time(duration_ms)
+            client.exists("/")
+            assert not client.is_cut
+    served.pass_time(100)
+    assert client.is_cut
+
+
+def test_a_replica_that_was_paused_cuts_its_connections_before_it_takes_input(served, client):
+    served.clients.take_time(1000 + 4000 * 2 // 3 + 1)
+    assert client.is_cut
+
+
+def test_an_echo_that_comes_too_late_for_a_lease_does_not_spare_a_connection(served, client):
+    for _ in range(8):
+        served.pass_time(500)
+        served.clients.lease.echo(served.clients.now_ms - 1001)
     assert client.is_cut
 
 
@@ -302,14 +307,6 @@ def test_requests_that_were_parked_behind_a_close_are_dropped(served, client):
     client.create("/late")
     served.pass_barrier()
     assert len(served.clients.origin.pending) == 1
-
-
-def test_with_many_connections_a_lost_lease_is_still_noticed_in_the_next_tick(served, client):
-    for _ in range(20 * CHECKS_PER_MS):
-        served.client()
-    served.pass_time(1000)
-    served.pass_time(1)
-    assert client.connection.lease_lost_ms == 1001
 
 
 def test_requests_and_replies_stay_counted_after_a_reset_and_a_close(served, client):

@@ -223,7 +223,7 @@ def test_a_replica_with_another_state_is_not_blamed_for_its_last_one(ensemble, h
     sessions.reported(right, own, now_ms)
     assert sessions.reported(wrong, attrs.evolve(own, digest=1), now_ms).differs_at == own.index
     if has_restarted:
-        sessions.link_renewed(wrong)
+        sessions.link_renewed(wrong, 0)
     else:
         sessions.reported(wrong, attrs.evolve(own, index=0), now_ms)
     sessions.installed(own.index)  # the leader has no digests now

@@ -61,4 +61,11 @@ def a_removal_passes_a_lock_on_at_once(patch: pytest.MonkeyPatch) -> None:
 
 def pings_at_a_lagging_replica_do_not_count(patch: pytest.MonkeyPatch) -> None:
     """Make the leader ignore a session's pings at a replica that has not applied its eviction."""
-    patch.setattr(SessionExpiry, "barred", SessionExpiry.attached)
+    kept = SessionExpiry.reported
+
+    def reported(expiry, replica, sent_ms, sessions, now_ms, index):
+        watched = expiry._sessions
+        counted = [s for s in sessions if s not in watched or index >= watched[s].attached_index]
+        kept(expiry, replica, sent_ms, counted, now_ms, index)
+
+    patch.setattr(SessionExpiry, "reported", reported)

@@ -121,7 +121,7 @@ def who_comes_back_gets_no_new_time(patch: pytest.MonkeyPatch) -> None:
     kept = SessionExpiry.attached
 
     def attached(
-        expiry: SessionExpiry, session: int, timeout_ms: int, now_ms: int, index: int = 0
+        expiry: SessionExpiry, session: int, timeout_ms: int, now_ms: int, index: int
     ) -> None:
         if session not in expiry:
             kept(expiry, session, timeout_ms, now_ms, index)
