@@ -103,6 +103,11 @@ class FollowerRole(Role):
         return self.leader is not None and silence_ms < self._election_ms
 
     @property
+    def leaders_commit(self) -> int:
+        """The highest commit index that the leader has told."""
+        return self._leader_commit
+
+    @property
     def is_behind(self) -> bool:
         """Whether a live leader has committed more than this replica knows."""
         return self.hears_leader and self._leader_commit > self._journal.commit_index

@@ -66,8 +66,6 @@ from coord.consensus.settings import IDLE_HEARTBEATS
 
 ENSEMBLE_MAX: Final = (1 << 62) - 1
 """If the settings name no ensemble number, the founder draws one up to this."""
-BEHIND_MAX: Final = 1000
-"""A member counts as caught up if it lacks at most this many entries."""
 ANNOUNCED_BYTES_MAX: Final = 64 << 10
 """With more bytes uncommitted, the leader does not announce its flushes (L6)."""
 
@@ -225,16 +223,16 @@ class LeaderRole(Role):
     def why_not(self, configuration: Configuration) -> str:
         """Say why the configuration could not commit entries now; "" if it could.
 
-        It needs a replication quorum of voters that answer and have caught up. A change cannot be
-        taken back, and once it has begun nothing is committed without that quorum.
+        It needs a replication quorum of voters that answer and are nearly current. A change cannot
+        be taken back, and once it has begun nothing is committed without that quorum.
         """
         voters = Electorate(configuration.members, configuration.quorums, is_founding=False)
-        least = self._log.last.index - BEHIND_MAX
         caught_up = {
             disk
             for disk in self._in_contact()
-            if self._stored.get(disk, -1) >= max(least, self._initial)
+            if self._stored.get(disk, -1) >= self._initial
             if disk[0] in self.progress and self.progress[disk[0]].flow is Flow.ENTRIES
+            if max(self._stored[disk], self.progress[disk[0]].voted) >= self._node.overdue_index
         }
         missing = voters.system.missing_for_replication(voters.among({self._node.disk, *caught_up}))
         return (

@@ -158,9 +158,14 @@ class Node:
         return self._journal.commit_index
 
     @property
-    def awaited_index(self) -> int:
-        """The first entry that a live leader has committed and this replica lacks; 0 for none."""
-        return self._journal.commit_index + 1 if self._role.is_behind else 0
+    def known_commit_index(self) -> int:
+        """The newest entry that is known to be committed, even if this replica lacks it."""
+        return max(self._journal.commit_index, self._role.leaders_commit)
+
+    @property
+    def overdue_index(self) -> int:
+        """A member that lacks this entry is not nearly current; see `note_overdue`."""
+        return self._state.overdue_index
 
     @property
     def last_index(self) -> int:
@@ -420,6 +425,10 @@ class Node:
         If voters or quorums change, the leader later appends the final entry by itself (L7).
         """
         return self._proposer().change(configuration)
+
+    def note_overdue(self, index: int) -> None:
+        """Let no change count on a member that lacks this entry, which was committed long ago."""
+        self._state.overdue_index = index
 
     def why_not(self, configuration: Configuration) -> str:
         """Say which missing voters would make `change` refuse; "" for none. Closes no window."""

@@ -119,6 +119,8 @@ class NodeState:
         self.now_ms = now_ms
         self.seen_epoch = 0
         self.abstains = False
+        self.overdue_index = 0
+        """A member that lacks this entry lags too much for a change of the ensemble to count on."""
         self.stopping: frozenset[int] = frozenset()
         """The replicas that are shutting down, possibly including this one. They still vote, but do
         not run for leader."""
@@ -189,6 +191,11 @@ class Role:
     def hears_leader(self) -> bool:
         """Whether this replica knows of a leader that can commit."""
         return False
+
+    @property
+    def leaders_commit(self) -> int:
+        """The highest commit index that another replica has told as leader of this epoch."""
+        return 0
 
     @property
     def is_behind(self) -> bool:

@@ -183,7 +183,7 @@ class Reporter:
             except OWN_FAULTS as error:  # a bug in logging must not end the replica
                 self._complaints.say(f"the log is not complete: {described(error)}")
             self._service_manager.notify(  # even after an error, or its watchdog ends the replica
-                serves=self._replica.serves,
+                serves=self._replica.serves and self._replica.lag.is_ready,
                 status=self._event_log.summary,
                 now=time.monotonic(),
             )

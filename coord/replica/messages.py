@@ -106,9 +106,11 @@ class Echo:
     """No replication quorum has room on its disks, so writes that take room must be refused."""
     time_ms: jute.AddedLong = 0
     """The leader's time of day, for the entries that the receiver makes on the fast path."""
-    room_bytes: jute.TrailingLong = 0
+    room_bytes: jute.AddedLong = 0
     """How many more bytes of writes all members of some replication quorum can store; 0 if
     unknown."""
+    are_writes_quick: jute.TrailingBool = None
+    """Whether clients could resume their sessions at once (`lag`); None from an older release."""
 
 
 @record

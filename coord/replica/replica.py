@@ -39,6 +39,7 @@ from coord.replica.clients.requests import Clients
 from coord.replica.disk_reserve import COUNTED_BYTES, DiskReserve
 from coord.replica.driver_interface import Driver, RecoveredState, ReplicaSettings
 from coord.replica.idle import Idleness
+from coord.replica.lag import BUSY_MS, CURRENT_MS, Lag, WritePace
 from coord.replica.load_survey import LoadSurveys
 from coord.replica.measurements import Measurements
 from coord.replica.messages import (
@@ -128,6 +129,8 @@ class Replica:
         self.links = links = Links(node, driver.complain)
         self._silence = SilenceWatch(node, links, settings.node.election_ms)
         self.idleness = Idleness(settings.node, node, lease, links)
+        self.lag = Lag(node)
+        self._write_pace = WritePace(node, 0)
         self.reload = Reload(node, links, trees, is_needed=recovered.lacks_state)
         self.transfers = Transfers(
             node, links, trees, self.reload.snapshot_received, driver.complain
@@ -191,7 +194,7 @@ class Replica:
     def is_fit_to_lead(self) -> bool:
         """Whether the replica could serve as leader at once."""
         is_hindered = self.reload.is_needed or self.disk_reserve.is_short
-        return self.serves and self.node.may_stand and not is_hindered
+        return self.serves and self.node.may_stand and self.lag.ms < CURRENT_MS and not is_hindered
 
     @property
     def awaits_more_writes(self) -> bool:
@@ -295,9 +298,7 @@ class Replica:
             raise RemovedError(self.id)
         self.origin.compare(*self.machine.origin(self.id))
         self.clients.tick()
-        self.clients.admission.await_entry(
-            self.node.awaited_index, self.clients.connections, now_ms
-        )
+        self._measure_lag(now_ms)
         if not self._leader:
             self._tick_without_leader(now_ms)
         if self.machine.access.is_used:
@@ -319,6 +320,20 @@ class Replica:
         if self._barriers.is_lost(now_ms, lost_ms):
             self._barriers.ask_again()
 
+    def _measure_lag(self, now_ms: int) -> None:
+        lag = self.lag
+        lag.tick(self.applied.index, now_ms, has_lease=self.serves, is_busy=self.is_behind)
+        self.clients.admission.lag_refusals.tick(
+            self.clients.connections, now_ms, turns_away=lag.turns_away, sends_away=lag.sends_away
+        )
+
+    def _time_writes(self, now_ms: int) -> None:
+        queue = self.writes.proposals
+        waiting = queue.operations + self.origin.unsent
+        is_busy = self.lag.ms >= BUSY_MS or self.clients.back_pressure.has_held_writes(now_ms)
+        self._write_pace.tick(queue.taken, waiting, self.applied.index, now_ms, is_busy=is_busy)
+        self.sessions.are_writes_quick = self._write_pace.are_writes_quick(now_ms)
+
     def _tick_without_leader(self, now_ms: int) -> None:
         if self._leaderless is None:
             self._leaderless = Leaderless(
@@ -332,6 +347,7 @@ class Replica:
         if level >= FAST_PATH_LEVEL:
             self.node.allow_windows()
         self._long_steps.count(self.machine)
+        self._time_writes(now_ms)
         self.changes.tick(now_ms, level)
         self._answer_asked()
         self.placement.tick_as_leader(now_ms)
@@ -566,6 +582,9 @@ class Replica:
         self.measurements.led_by(leader, self.now_ms)
         self.writes.led_by(leader)
         self._long_steps.stop()
+        self.lag.led_by()
+        self._write_pace = WritePace(self.node, self.now_ms)
+        self.sessions.are_writes_quick = False
         self.changes.forget()
         self.placement.led_by(leader)
         self.clients.revocation.leader_changed()
@@ -597,7 +616,11 @@ class Replica:
         if peer == self._leader and not self.reload.is_needed:
             if peer != self.id:
                 self.writes.peer_latency.answered(self.now_ms - message.sent_ms)
+            had_lease = self.serves
             self.sessions.echoed(message, self.now_ms)
+            self.lag.are_writes_quick = bool(message.are_writes_quick)
+            if not had_lease:  # or status would call a current replica behind until the next tick
+                self._measure_lag(self.now_ms)
 
     def _ask_leader(self) -> None:
         if (token := self._barriers.ask(self.now_ms)) is not None:

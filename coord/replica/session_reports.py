@@ -70,6 +70,8 @@ class SessionTracker:
         self._reaper = Reaper(origin)
         self.timekeeper = Timekeeper(origin)
         self._leadership: Leadership | None = None
+        self.are_writes_quick = False
+        """What this replica's echoes say of the writes while it leads (`lag`)."""
         self._led_since_ms = 0
         self._leader_ahead_ms = 0
         """The leader's time of day minus this replica's monotonic time."""
@@ -228,6 +230,7 @@ class SessionTracker:
             is_short=self._is_ensemble_short(leadership, since_ms),
             time_ms=self._wall_ms(),
             room_bytes=self._quorum_room_bytes(leadership, since_ms),
+            are_writes_quick=self.are_writes_quick,
         )
 
     def _compare(self, leadership: Leadership, peer: int, report: Report, now_ms: int) -> None:

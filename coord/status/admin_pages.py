@@ -76,17 +76,29 @@ def page(path: str, status: Status) -> Page:
     if path == "/metrics":
         return Page(200, METRICS, metrics(status).encode(errors="replace"))
     if path in ("/health", "/ready"):
-        health = {"serving": status.serving, "mode": status.mode, "missing": status.missing}
-        is_well = status.serving
-        if path == "/ready":
-            is_well = is_well and has_its_role(status.replica) and not status.replica.is_stopping
-            health["ready"] = is_well
-        return Page(200 if is_well else 503, JSON, _json({**health, "warnings": status.warnings}))
+        return _health(status, asks_ready=path == "/ready")
     return Page(
         404,
         JSON,
         _json({"error": "this page does not exist: try /console, /commands, /metrics or /health"}),
     )
+
+
+def _health(status: Status, *, asks_ready: bool) -> Page:
+    """A replica that is behind is healthy: a restart would only discard what it has received."""
+    replica = status.replica
+    health = {
+        "serving": status.serving,
+        "mode": status.mode,
+        "missing": status.missing,
+        "behind": status.is_behind,
+        "lag_ms": replica.lag.ms,
+    }
+    is_well = status.serving or status.is_behind
+    if asks_ready:
+        is_fit = status.serving and replica.lag.is_ready
+        health["ready"] = is_well = is_fit and has_its_role(replica) and not replica.is_stopping
+    return Page(200 if is_well else 503, JSON, _json({**health, "warnings": status.warnings}))
 
 
 def _json(content: Fields) -> bytes:

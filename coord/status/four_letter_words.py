@@ -57,7 +57,8 @@ def refusal(word: str) -> bytes:
 
 
 def _isro(status: Status) -> str:
-    if status.mode == "looking":
+    """Clients ask this before they move here, or go on waiting for their sessions."""
+    if status.mode == "looking" or status.replica.lag.sends_away:
         return "null"
     return "ro" if status.mode == "read-only" else "rw"
 
@@ -251,6 +252,7 @@ def _leaders_figures(status: Status) -> Figures:
         ("quorum_size", len(node.membership.voters)),
         ("coord_majority_lag", majority_lag(node)),
         *((f"coord_peer_{each.peer}_index", each.stored) for each in node.peers),
+        *((f"coord_peer_{peer}_lag_ms", ms) for peer, ms in status.member_lags()),
     ]
 
 
@@ -276,6 +278,8 @@ def _own_figures(status: Status) -> Figures:
     return [
         ("coord_replica", status.replica_id),
         ("coord_serving", int(status.serving)),
+        ("coord_behind", int(status.is_behind)),
+        ("coord_lag_ms", status.replica.lag.ms),
         ("coord_epoch", node.epoch),
         ("coord_leader", status.leader),
         ("coord_zxid", status.zxid),

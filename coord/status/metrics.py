@@ -31,7 +31,7 @@ def metrics(status: Status) -> str:
     known = dict(figures(status))
     rows = [(name, kind, text, _one(known.get(name))) for name, (kind, text) in FIGURES.items()]
     rows += [*_process(status), *_durations(status), *_others(status, known), _ungranted(status)]
-    rows += [*_sites(status), *_links(status)]
+    rows += [*_sites(status), *_links(status), *_lags(status)]
     return "".join(_metric(*row) for row in rows)
 
 
@@ -114,6 +114,21 @@ def _others(status: Status, known: dict[str, Any]) -> Iterator[Metric]:
         peers,
     )
     yield "coord_info", "gauge", "Texts about this replica, as labels.", _info(known)
+
+
+def _lags(status: Status) -> Iterator[Metric]:
+    yield (
+        "coord_lag_seconds",
+        "gauge",
+        "Age of the oldest committed entry that this replica has not applied.",
+        _one(status.replica.lag.ms / 1000),
+    )
+    yield (
+        "coord_peer_lag_seconds",
+        "gauge",
+        "On the leader: age of the oldest committed entry that each other member has not stored.",
+        [(f'{{peer="{peer}"}}', ms / 1000) for peer, ms in status.member_lags()],
+    )
 
 
 def _sites(status: Status) -> Iterator[Metric]:
@@ -239,6 +254,7 @@ FIGURES: Final[dict[str, tuple[Kind, str]]] = {
     "quorum_size": ("gauge", "On the leader: voters of the ensemble."),
     "coord_replica": ("gauge", "Id of this replica."),
     "coord_serving": ("gauge", "1 while this replica has a leader that a quorum confirms."),
+    "coord_behind": ("gauge", "1 while this replica is far behind its leader, or catches up."),
     "coord_epoch": ("gauge", "Epoch (leader's term) that this replica follows or leads."),
     "coord_leader": ("gauge", "Id of the leader; 0: none is known."),
     "coord_leader_pinned": ("gauge", "1 while this replica leads by `coord leader move`."),

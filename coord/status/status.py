@@ -53,6 +53,7 @@ class Status:
         self.replica_id = replica.id
         self.mode = _mode(replica)
         self.serving = replica.serves
+        self.is_behind = replica.lag.is_behind
         self.leader = node.leader or 0
         self.configuration = node.configuration
         self.members = node.configuration.members if node.configuration else ()
@@ -85,6 +86,11 @@ class Status:
         self.received = self.total.received - replica.measurements.reset_at.received
         """`received` and `sent` count from the last `srst`."""
         self.sent = self.total.sent - replica.measurements.reset_at.sent
+
+    def member_lags(self) -> list[tuple[int, int]]:
+        """On a leader: return each member that answers, with its lag in ms."""
+        lag, now_ms = self.replica.lag, self.replica.now_ms
+        return [(each.peer, lag.of_member_ms(each, now_ms)) for each in self.heard]
 
     def sites(self) -> dict[int, str]:
         """Return the site of each member that has one."""

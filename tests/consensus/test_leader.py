@@ -6,7 +6,7 @@ import pytest
 from coord.consensus import messages as m
 from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import make_epoch
-from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
+from coord.consensus.leader import ChangeRefusedError
 from coord.consensus.log import EntryKind
 from coord.consensus.replication import Progress
 from coord.consensus.settings import Limits
@@ -128,11 +128,12 @@ def test_each_hand_over_asks_a_voter_that_has_not_failed_to_take_over():
 def test_a_change_does_not_count_on_a_voter_that_is_far_behind():
     one = ScriptedNode().lead()
     wanted = attrs.evolve(one.configuration, quorums="simple L=1 R=3")
-    for _ in range(BEHIND_MAX):
-        one.node.propose(b"")
-    one.acknowledge(2, one.last.index)
-    assert one.node.why_not(wanted) == ""
+    stored = one.last.index
     propose(one)
+    one.acknowledge(2, one.last.index)
+    one.node.note_overdue(stored)
+    assert one.node.why_not(wanted) == ""
+    one.node.note_overdue(stored + 1)
     assert "3 is missing or behind" in one.node.why_not(wanted)
 
 

@@ -26,3 +26,9 @@ def other(served: Served) -> ServedClient:
 def ensemble() -> ServedEnsemble:
     """Three replicas, one of which leads."""
     return ServedEnsemble.led(3)
+
+
+@pytest.fixture
+def lagging_replicas_keep_their_clients(monkeypatch):
+    """As they do while writes are slow. A session's promise must hold at any lag."""
+    monkeypatch.setattr("coord.replica.lag.FAR_MS", 1 << 62)

@@ -112,6 +112,7 @@ def test_the_first_report_on_a_new_link_lists_the_living_connections(ensemble, f
         assert listed(follower, 0) == sessions
 
 
+@pytest.mark.usefixtures("lagging_replicas_keep_their_clients")
 def test_an_upgraded_session_lives_while_a_replica_that_lacks_the_upgrade_answers_its_pings():
     ensemble = ServedEnsemble.led(3, has_local_sessions=True)
     leader, number = ensemble[ensemble.leader].replica, ensemble.followers[0]

@@ -27,8 +27,7 @@ A replica has a *lease* while the leader keeps confirming it (`leases`). Rules:
    session, so that it tries the next replica. ClickHouse accepts read-only service, drops its
    session at the first refusal, and dials in a fixed order: it would never leave this replica.
    Only its host and timeout identify the client. Another client that matches simply retries.
-9. A replica that has waited STALLED_MS for a committed entry resumes no session. On a slow link, a
-   large entry can take longer than a holder may wait, and other replicas have that entry already.
+9. A replica that lags sends clients to the other replicas: see `lag_refusals`.
 
 Source: org/apache/zookeeper/server/ZooKeeperServer.java (processConnectRequest),
 quorum/ReadOnlyZooKeeperServer.java.
@@ -46,6 +45,7 @@ from coord.operations.request_fields import BODY_AT
 from coord.operations.sessions import Attached, AttachRequest, ExpireRequest, Internal
 from coord.operations.table import LAYOUTS
 from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of
+from coord.replica.clients.lag_refusals import LagRefusals
 from coord.replica.clients.leases import ReplicaLease
 from coord.replica.clients.local_sessions import LocalSessions, for_connection, is_withdrawn
 from coord.replica.clients.memory_budget import BACKLOG_BYTES
@@ -64,11 +64,6 @@ from coord.wire.requests import GetEphemeralsRequest
 
 READ_ONLY_AFTER_MS: Final = 2000
 """As in ZooKeeper, or one tick if that is longer: most elections are over by then."""
-STALLED_MS: Final = 500
-STALLED: Final = (
-    "clients are sent to other replicas: a committed entry is slow to arrive here. If this recurs,"
-    " check the link to the leader, and the size of the values"
-)
 READ_ONLY_IDS: Final = 1 << 62
 """The ids of read-only sessions begin here; those of the ensemble count from 1."""
 DISAPPOINTED_MAX: Final = 1000
@@ -128,6 +123,7 @@ class Admission:
         self.throttle = Throttle(limits)
         self.abandoned = AbandonedSessions(limits.abandoned_max)
         self.local = LocalSessions(origin, limits.local_sessions)
+        self.lag_refusals = LagRefusals(activity, self.local, refusals)
         self.crashes = Crashes(origin, refusals)
         self.waiting: Final[list[Greeting]] = []
         """Clients that wait for the lease, or for their earlier writes at this replica."""
@@ -141,8 +137,6 @@ class Admission:
         self._lost_ms = -1
         """When a tick first found the lease lost; -1: the lease holds."""
         self._reader_count = 0
-        self._awaited_index = self._awaited_ms = 0
-        """The committed entry that this replica lacks, and since when; 0: none (rule 9)."""
         self.turns_away: Callable[[int], bool] | None = None
         """While the replica drains: tells by its session whether a client must try others first."""
 
@@ -191,8 +185,7 @@ class Admission:
             return False
         if self.is_read_only:
             return self._admit_to_read(connection, request, state, now_ms)
-        if self._is_stalled(now_ms) and self._needs_attach_to_resume(request.session_id):
-            self._refusals.turn_away(connection, STALLED)
+        if self.lag_refusals.refuses(connection, request.session_id, now_ms):
             return False
         if self._lease.holds(now_ms):  # rule 1
             is_ahead = request.last_zxid_seen > state.zxid  # rule 4
@@ -208,22 +201,6 @@ class Admission:
                 return True
         self.waiting.append((connection, request))
         return False
-
-    def await_entry(self, index: int, connections: Iterable[Connection], now_ms: int) -> None:
-        """Note the first committed entry that has not arrived, or 0, and apply rule 9."""
-        if index != self._awaited_index:
-            self._awaited_index = index
-            self._awaited_ms = now_ms if index else 0
-        elif self._is_stalled(now_ms):
-            for connection in connections:
-                if connection.resumed_id and not (connection.session_id or connection.ending):
-                    self._refusals.turn_away(connection, STALLED)
-
-    def _is_stalled(self, now_ms: int) -> bool:
-        return self._awaited_index != 0 and now_ms - self._awaited_ms >= STALLED_MS
-
-    def _needs_attach_to_resume(self, session_id: int) -> bool:
-        return session_id != 0 and session_id not in self.local
 
     def _propose_attach(
         self, connection: Connection, request: ConnectRequest, state: StateMachine, now_ms: int

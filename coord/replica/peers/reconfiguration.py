@@ -26,7 +26,7 @@ import attrs
 
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
+from coord.consensus.leader import ChangeRefusedError
 from coord.consensus.node import Backlogged, Node, NotLeading
 from coord.consensus.role import Flow
 from coord.operations.ensemble import is_for_listening, server_line
@@ -404,17 +404,17 @@ class Changes:
                 self._heard[peer.peer] = peer.disk_id, now_ms
 
     def _disks(self) -> dict[int, int]:
-        """Return the disks of the members that have caught up, and know that they are members.
+        """Return the disks of the members that are nearly current, and know that they are members.
 
         A member must have stored the newest configuration. Otherwise it may have been removed and
         added again, know only of the removal, and be about to exit.
         """
         now = self._newest
-        least = max(now.index, self._node.last_index - BEHIND_MAX)
         return {
             peer.peer: peer.disk_id
             for peer in self._node.peers
-            if peer.disk_id and peer.stored >= least and peer.peer in self._heard
+            if peer.disk_id and peer.stored >= now.index and peer.peer in self._heard
+            if max(peer.stored, peer.voted) >= self._node.overdue_index
             if now.member(peer.peer) is not None
         }
 

@@ -23,6 +23,8 @@ class ProposalQueue:
         self._waiting: deque[tuple[int, bytes]] = deque()
         self._bytes = self.operations = 0
         self.newest_size = 0
+        self.taken = 0
+        """How many writes have gone into entries."""
         self._leads = False
 
     @property
@@ -70,4 +72,5 @@ class ProposalQueue:
         self._bytes -= size
         self.operations -= count
         self.newest_size = count
+        self.taken += count
         return encode_entry(time_ms, batch)

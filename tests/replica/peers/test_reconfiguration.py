@@ -5,7 +5,6 @@ import pytest
 
 from coord import jute
 from coord.consensus.configuration import MemberRole
-from coord.consensus.leader import BEHIND_MAX
 from coord.consensus.messages import HeartbeatReply
 from coord.replica.driver_interface import ReplicaSettings
 from coord.replica.messages import ChangeReply, ChangeRequest, Hello, MemberAddresses
@@ -416,15 +415,15 @@ def test_a_leader_that_is_asked_to_hand_over_to_itself_just_stays(ensemble):
     assert (leader.epoch, leader.can_propose) == (epoch, True)
 
 
-def test_a_member_has_caught_up_while_it_answers_and_lacks_at_most_1000_entries():
+def test_a_member_has_caught_up_while_it_answers_and_lacks_no_overdue_entry():
     one = ScriptedNode().lead()
     changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
     contact_ms = one.node.peers[0].contact_ms
-    for _ in range(BEHIND_MAX + 1):
-        changes._note_disks(contact_ms + 1000)
-        assert changes._disks() == {2: 2, 3: 3}
-        one.node.propose(b"")
+    one.node.propose(b"")
     one.acknowledge(2, one.last.index)
+    changes._note_disks(contact_ms + 1000)
+    assert changes._disks() == {2: 2, 3: 3}
+    one.node.note_overdue(one.last.index)
     assert changes._disks() == {2: 2}
     changes._note_disks(contact_ms + 1001)
     assert changes._disks() == {}

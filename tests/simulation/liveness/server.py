@@ -217,4 +217,4 @@ class ServerLife(Life):
 
     def answer_command(self, word: str) -> bytes:
         assert word == "isro"
-        return _isro(SimpleNamespace(mode=_mode(self.replica))).encode()
+        return _isro(SimpleNamespace(mode=_mode(self.replica), replica=self.replica)).encode()

@@ -1,0 +1,92 @@
+"""Sends clients from a replica that lags to the other replicas. `lag` decides when.
+
+1. A replica that trails turns a resuming client away, also one that already waits for its ATTACH.
+   That write can take longer to arrive here than a holder may wait.
+2. A client that returns within RETURN_MS has found no better replica, and may wait. A local session
+   is not turned away: no other replica knows it, and it needs no write.
+3. A replica that is far behind accepts no client, and closes the connections of its sessions in
+   STEPS steps. Each client resumes by a write, and together they must not flood the leader.
+4. Closing ends no session. The replica closes the whole socket, so it never sees the client's own
+   close, which `release_on_crash` would take for a crash.
+"""
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import Final
+
+from coord.replica.clients.connections import Connection, SessionActivity
+from coord.replica.clients.local_sessions import LocalSessions
+from coord.replica.clients.refusal_log import RefusalLog
+
+RETURN_MS: Final = 3000
+"""Longer than the pause of ZooKeeper's clients after they have tried all servers."""
+STEPS: Final = 50
+STEP_MS: Final = 100
+TRAILS: Final = (
+    "clients are sent to other replicas: a committed entry is slow to arrive here. If this recurs,"
+    " check the link to the leader, and the size of the values"
+)
+FAR_BEHIND: Final = (
+    "all clients are sent to other replicas: this one is far behind the leader. It takes clients"
+    " again when it has caught up; do not restart it. Check its link to the leader, and its load"
+)
+
+
+class LagRefusals:
+    """The clients that one replica refuses because of its lag."""
+
+    def __init__(
+        self, activity: SessionActivity, local: LocalSessions, refusals: RefusalLog
+    ) -> None:
+        self._activity = activity
+        self._local = local
+        self._refusals = refusals
+        self._turns_away = False
+        self._sends_away = False
+        self._turned_away_ms: dict[int, int] = {}
+        """By session: when its client was turned away; oldest first."""
+        self._per_step = 0
+        self._step_due_ms = 0
+
+    def refuses(self, connection: Connection, session_id: int, now_ms: int) -> bool:
+        """Close a connection that asks for a session, if it must try elsewhere; tell whether."""
+        if self._sends_away:
+            self._refusals.turn_away(connection, FAR_BEHIND)
+            return True
+        if not (self._turns_away and session_id) or session_id in self._local:
+            return False
+        if session_id in self._turned_away_ms:
+            return False  # rule 2
+        self._turned_away_ms[session_id] = now_ms
+        self._refusals.turn_away(connection, TRAILS)
+        return True
+
+    def tick(
+        self, connections: Iterable[Connection], now_ms: int, *, turns_away: bool, sends_away: bool
+    ) -> None:
+        """Take the decisions of `lag`, and close the connections that are due."""
+        has_worsened = turns_away > self._turns_away or sends_away > self._sends_away
+        self._turns_away = turns_away
+        self._sends_away = sends_away
+        turned_away_ms = self._turned_away_ms
+        while turned_away_ms:
+            session_id, at_ms = next(iter(turned_away_ms.items()))
+            if now_ms - at_ms <= RETURN_MS:
+                break
+            del turned_away_ms[session_id]
+        if has_worsened:
+            for connection in connections:
+                if connection.queue and not (connection.session_id or connection.ending):
+                    self.refuses(connection, connection.resumed_id, now_ms)
+        if not sends_away:
+            self._per_step = 0
+        elif now_ms >= self._step_due_ms:
+            self._step_due_ms = now_ms + STEP_MS
+            self._send_some_away()
+
+    def _send_some_away(self) -> None:
+        served = self._activity.connections.values()
+        self._per_step = max(self._per_step, len(served) // STEPS + 1)
+        staying = (connection for connection in served if not connection.ending)
+        for connection in list(islice(staying, self._per_step)):
+            self._refusals.turn_away(connection, FAR_BEHIND)
