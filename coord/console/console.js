@@ -18,7 +18,7 @@ const RETURN_MS = 1000; // a hidden page asks nothing, so on its return the repl
 
 const main = document.querySelector("main");
 const old = el("p", { id: "old", role: "alert", hidden: true });
-const last = { replica: 0, serving: true, drawnAt: 0, returnedAt: 0, isMissed: false, hasUsers: false };
+const last = { replica: 0, serving: true, isBehind: false, drawnAt: 0, returnedAt: 0, isMissed: false, hasUsers: false };
 let timer = 0;
 let shown = "";
 let root = null;
@@ -76,14 +76,15 @@ function markAge() {
   const isSilent = last.isMissed || (everyMs > 0 && last.drawnAt > 0 && isOverdue);
   const name = last.replica ? `Replica ${last.replica}` : "This replica";
   const state = document.querySelector("#state");
-  state.className = isSilent || !last.serving ? "bad" : "";
-  show(state, isSilent ? "no answer" : last.replica && `replica ${last.replica} ${last.serving ? "serves" : "has no leader"}`);
-  old.hidden = !everyMs || (!isSilent && last.serving);
+  const trouble = last.isBehind ? "is behind" : last.serving ? "" : "has no leader";
+  state.className = isSilent || trouble ? "bad" : "";
+  show(state, isSilent ? "no answer" : last.replica && `replica ${last.replica} ${trouble || "serves"}`);
+  old.hidden = !everyMs || (!isSilent && !trouble);
   old.className = isSilent ? "warning bad" : "warning";
   show(old, isSilent
     ? [`${name} does not answer. `, last.drawnAt && ["This page is from ", time(last.drawnAt, true), `, ${duration(ageMs)} ago. `],
       "Try the console of another replica."]
-    : `${name} has no leader, so its znodes, locks and sessions may be old.`);
+    : `${name} ${trouble}, so its znodes, locks and sessions may be old.`);
 }
 
 function drawUser() {
@@ -104,8 +105,8 @@ function drawUser() {
       el("button", { class: "primary" }, "Sign in"))));
 }
 
-heard.tell = ({ replica, serving, has_editors, may_edit, anybody_edits, has_history, has_users }) => {
-  Object.assign(last, { replica, serving, isMissed: false, hasUsers: has_users });
+heard.tell = ({ replica, serving, is_behind, has_editors, may_edit, anybody_edits, has_history, has_users }) => {
+  Object.assign(last, { replica, serving, isBehind: is_behind, isMissed: false, hasUsers: has_users });
   drawViews();
   Object.assign(rights, { has_editors, may_edit, anybody_edits, has_history });
 };

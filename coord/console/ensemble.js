@@ -68,21 +68,28 @@ function summary(told) {
 function role(member, told) {
   if (!member.is_heard) return "does not answer";
   if (member.id === told.leader) return "leader";
+  if (member.is_behind) return `${member.role}, behind`;
   if (member.mode === null) return member.role;
   if (!member.serves) return member.mode === "read-only" ? "read-only, no leader" : "no leader";
   return member.is_voter && !member.counts ? `${member.mode}, no vote` : member.mode;
+}
+
+function lag(member) {
+  if (!(member.lag_ms >= 1000)) return member.lag && count(member.lag);
+  const age = `${Math.floor(member.lag_ms / 1000)} s`;
+  return member.lag === null ? age : `${count(member.lag)} (${age})`;
 }
 
 function replicas(told, choose) {
   const heads = ["Replica", "Role", "Lag#", "Writes/s#", "Requests/s#", "Flushes/s#", "Flush ms#", "Clients#"];
   return table(heads, told.members.map((member) => {
     const { rates } = seen.get(member.id);
-    const isWell = member.is_heard && (member.serves || member.mode === null);
+    const isWell = member.is_heard && !member.is_behind && (member.serves || member.mode === null);
     return [{ "data-key": member.id, class: member.mode === null && "silent", onclick: () => choose(member.id) },
       [el("button", { "aria-pressed": String(member.id === chosen) }, member.id),
         el("span", { class: "address" }, member.client_address || member.peer_address)],
       el("span", { class: `badge ${member.id === told.leader ? "leads" : isWell ? "" : "bad"}` }, role(member, told)),
-      member.lag && count(member.lag),
+      lag(member),
       rates && count(rates.zxid), rates && count(rates.requests), rates && count(rates.syncs),
       rates?.syncs ? (rates.ms ? (rates.ms / rates.syncs).toFixed(1) : "< 1") : null,
       member.clients && count(member.clients)];
@@ -95,7 +102,7 @@ function drawing(told, choose) {
   const isWriting = seen.get(told.leader)?.rates?.zxid > 0;
   const links = told.members.filter((member) => from && member.id !== told.leader).map((member) => {
     const [x, y] = at.get(member.id);
-    const follows = member.mode === null ? member.is_heard : member.serves;
+    const follows = member.mode === null ? member.is_heard : member.serves || member.is_behind;
     return el("g", { "data-key": `link ${member.id}` },
       el("line", { class: follows ? "link" : "link cut", x1: from[0], y1: from[1], x2: x, y2: y }),
       isWriting && follows && el("line", { class: "flow", x1: from[0], y1: from[1], x2: x, y2: y }));

@@ -28,7 +28,9 @@ from coord.status.diagnosis import (
     WELL,
     Row,
     counting,
+    dependable,
     diagnose,
+    lag_ms_of,
     leader_of,
     releases,
     remarks,
@@ -111,14 +113,16 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
         "znodes": status.node_count,
         "bytes": status.data_bytes,
         "writes_waiting": status.outstanding,
-        "tolerance": str(_tolerance(membership, up, pairs)),
+        "tolerance": str(_tolerance(membership, dependable(needed(membership), up, rows), pairs)),
         "members": [
             {
                 **_member(member, by_id.get(member.id, {}), expected[member.id]),
+                "lag_ms": lag_ms_of(member.id, rows),
+                "is_behind": member.id in diagnosis.behind,
                 "is_voter": member.id in membership.voters,
                 "is_heard": member.id in up or "coord_replica" in by_id.get(member.id, {}),
                 "counts": member.id in up,
-                "without": without(member.id, membership, up, leader, pairs),
+                "without": without(member.id, membership, up, leader, pairs, diagnosis.behind),
             }
             for member in members
         ],
@@ -191,6 +195,7 @@ def without(
     up: frozenset[int],
     leader: int,
     pairs: Pairs = frozenset(),
+    behind: Sequence[int] = (),
 ) -> str:
     """Say what would stop if a replica died now. `pairs` are the voters without a link."""
     if replica not in membership.voters:
@@ -202,6 +207,8 @@ def without(
     lacks = shortage(needed(membership), rest, has_leader=bool(leader) and not leads)
     if lacks:
         return f"{lacks[0].upper()}{lacks[1:]}."
+    if not needed(membership).is_replication_quorum(rest.difference(behind)):
+        return f"Writes would wait for {named(sorted(rest.intersection(behind)))} to catch up."
     if not leads:
         return f"Nothing would stop. After that, {_tolerance(membership, rest, pairs)}."
     heirs = possible_leaders(needed(membership), rest, pairs)

@@ -172,6 +172,7 @@ class Console:
         common = {
             "replica": self._replica.id,
             "serving": self._replica.serves,
+            "is_behind": self._replica.lag.is_behind,
             "has_editors": bool(self.rules.editors),
             "may_edit": may_edit,
             "anybody_edits": anybody_edits,

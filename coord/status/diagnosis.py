@@ -11,13 +11,14 @@ from typing import Final
 from coord.frozen import frozen
 from coord.quorums import QuorumError, QuorumSystem, joint, parse
 from coord.quorums.tolerance import LiveVoters, Pairs, named, possible_leaders, shortage, tolerance
+from coord.replica.lag import FAR_MS
 from coord.state.genesis import CLOSED, OPEN, WARN
 
 WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
 NOT_SERVING: Final = 1
-"""A replica does not answer, or has no leader that a quorum confirms. Or the replicas belong to
-different ensembles."""
+"""A replica does not answer, is behind, or has no leader that a quorum confirms. Or the replicas
+belong to different ensembles."""
 DISK_FULL: Final = 3
 """A replica refuses writes that need disk space."""
 VOTER_LOST: Final = 4
@@ -48,6 +49,15 @@ WAYS_OUT: Final = {
     ),
     UNHEARD: "Start the process if it is stopped. If it runs, it hangs or the network to it is cut",
 }
+CATCHES_UP: Final = (
+    "Such a replica has a leader, and catches up by itself: do not restart it, or stop another. If"
+    " its lag does not shrink, its link to the leader, its disk or its processor is too slow for"
+    " the writes"
+)
+AWAITS_QUORUM: Final = (
+    "there is a leader, but no replica that was asked serves: writes work only if a replication"
+    " quorum has caught up with it"
+)
 FORMER: Final = "Stop its process. To add it again, give it an empty data folder and a new id"
 BACKUP_FIRST: Final = (
     "do not stop any replica yet. Take a backup (`coord backup FILE`), then do what that"
@@ -92,16 +102,18 @@ class Diagnosis:
     exit_status: int
     """The first of NOT_SERVING, DISK_FULL and VOTER_LOST that applies; else WELL."""
     findings: tuple[str, ...]
+    behind: tuple[int, ...] = ()
+    """The replicas that are behind their leader."""
 
     def status_for(self, asked: int, *, strict: bool = False) -> int:
         """Return the exit status for a command that has asked this many replicas.
 
         Asking one replica is a health check, which decides whether to restart it. So unless
-        `strict` is set, it fails only if that replica does not serve.
+        `strict` is set, it fails only if that replica neither serves nor is merely behind.
         """
         if strict or asked > 1:
             return self.exit_status
-        return NOT_SERVING if self.exit_status == NOT_SERVING else WELL
+        return NOT_SERVING if self.exit_status == NOT_SERVING and not self.behind else WELL
 
 
 def diagnose(rows: Sequence[Row]) -> Diagnosis:
@@ -128,6 +140,8 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
             f"without a vote: {named(sorted(voteless))}. Its original data folder is lost, or not"
             f" mounted at data_dir{way}"
         )
+    lags = behind(rows)
+    findings += _lagging(lags)
     if former := sorted(_id(row) for row in told if is_former(row, rows)):
         findings.append(f"former member, but still running: {named(former)}. {FORMER}")
     if left_out := _left_out(rows):
@@ -141,12 +155,20 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
             " of both ensembles, to see whether both serve"
         )
     status = _exit_status(rows, is_degraded=bool(absent or voteless or foreign))
-    return Diagnosis(status, tuple(findings))
+    return Diagnosis(status, tuple(findings), tuple(lags))
+
+
+def _lagging(lags: Mapping[int, int]) -> list[str]:
+    listed = [
+        f"replica {replica} by {ms // 1000} s" if ms >= 1000 else f"replica {replica}"
+        for replica, ms in lags.items()
+    ]
+    return [f"behind: {', '.join(listed)}. {CATCHES_UP}"] if listed else []
 
 
 def _exit_status(rows: Sequence[Row], *, is_degraded: bool) -> int:
     told = _answers(rows)
-    if len(told) < len(rows) or not all(map(_serves, told)):
+    if len(told) < len(rows) or not all(map(_serves, told)) or behind(rows):
         return NOT_SERVING
     if _flagged(told, "coord_writes_refused"):
         return DISK_FULL
@@ -248,6 +270,37 @@ def releases(rows: Sequence[Row]) -> str:
 def counting(rows: Sequence[Row]) -> set[int]:
     """Return the voters that count now; at least one row must be a replica's answer."""
     return _counted_voters(rows)[0]
+
+
+def has_leader(row: Row) -> bool:
+    """Whether a replica serves, or is behind a living leader."""
+    return _serves(row) or row.get("coord_behind") == "1"
+
+
+def lag_ms_of(replica: int, rows: Sequence[Row]) -> int | None:
+    """Return the greater of a replica's lags by its own and by its leader's figure, if any."""
+    own = [row.get("coord_lag_ms") for row in _answers(rows) if _id(row) == replica]
+    leaders = [row.get(f"coord_peer_{replica}_lag_ms") for row in rows if _serves(row)]
+    return max((int(ms) for ms in (*own, *leaders) if ms), default=None)
+
+
+def behind(rows: Sequence[Row]) -> dict[int, int]:
+    """Return the lag in ms of each replica that is behind, ordered by id.
+
+    Each replica says so itself. The leader's figure decides for a member that was not asked, or
+    runs an older release.
+    """
+    telling = [row for row in _answers(rows) if "coord_behind" in row]
+    others = members_of(rows).keys() - set(map(_id, telling))
+    found = _flagged(telling, "coord_behind")
+    found += [each for each in others if (lag_ms_of(each, rows) or 0) >= FAR_MS]
+    return {each: lag_ms_of(each, rows) or 0 for each in sorted(found)}
+
+
+def dependable(system: QuorumSystem, up: frozenset[int], rows: Sequence[Row]) -> frozenset[int]:
+    """Return the voters in `up` that are not behind, unless the writes need those already."""
+    current = up.difference(behind(rows))
+    return current if system.is_replication_quorum(current) else up
 
 
 def unlinked(rows: Sequence[Row]) -> Pairs:
@@ -396,13 +449,15 @@ def _abilities(
     """Say what works, what may stop it, and how to repair that."""
     told = _answers(rows)
     is_served = any(map(_serves, told))
-    missing = shortage(system, up, voteless, has_leader=is_served)
+    is_led = any(map(has_leader, told))
+    missing = shortage(system, up, voteless, has_leader=is_led)
     absent = set(system.members).difference(up, voteless, _flagged(told, "coord_disk_hangs"))
     cut_off = absent & set(map(_id, told))
     stopped = _stopped(rows, absent - cut_off)
     unheard = absent - cut_off - stopped
     pairs = unlinked(rows)
-    findings = [missing or _outlook(LiveVoters(system, frozenset(up), pairs), is_served=is_served)]
+    voters = LiveVoters(system, dependable(system, frozenset(up), rows), pairs)
+    findings = [missing or _outlook(voters, is_served=is_served, is_led=is_led)]
     if pairs:
         findings.append(f"no link between {named_pairs(pairs)}. {NO_LINK}")
     if stopped and is_served and not missing:
@@ -413,7 +468,9 @@ def _abilities(
             findings.append(f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}")
     if not (is_served and system.is_replication_quorum(up)):
         findings += _commits_elsewhere(told, unheard, stopped)
-    return [*findings, *(_leaderless(told, cut_off) if is_served else [READS_WITHOUT_LEADER])]
+    if is_served:
+        findings += _leaderless(told, cut_off | set(behind(rows)))
+    return findings if is_led else [*findings, READS_WITHOUT_LEADER]
 
 
 def _commits_elsewhere(told: Sequence[Row], unheard: set[int], refusing: set[int]) -> Iterator[str]:
@@ -444,19 +501,21 @@ def _stopped(rows: Sequence[Row], silent: set[int]) -> set[int]:
     return silent & set(refusing) | (unplaced if refusing.count(0) >= len(unplaced) else set())
 
 
-def _leaderless(told: Sequence[Row], cut_off: set[int]) -> Iterator[str]:
+def _leaderless(told: Sequence[Row], explained: set[int]) -> Iterator[str]:
     """Explain the replicas that have no leader while others do."""
     found: dict[str, list[int]] = {}
     for row in told:
-        if not (_serves(row) or _id(row) in cut_off or is_former(row, told)):
+        if not (_serves(row) or _id(row) in explained or is_former(row, told)):
             what = NEW if _is_outside(row, told) else "without a leader"
             found.setdefault(what, []).append(_id(row))
     for what, replicas in found.items():
         yield f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}"
 
 
-def _outlook(voters: LiveVoters, *, is_served: bool) -> str:
+def _outlook(voters: LiveVoters, *, is_served: bool, is_led: bool) -> str:
     """Say whether writes work, given that enough voters run."""
+    if is_led and not is_served:
+        return AWAITS_QUORUM
     if not is_served:
         can_elect = possible_leaders(voters.system, voters.up, voters.unlinked)
         return ELECTING if can_elect else NO_POSSIBLE_LEADER

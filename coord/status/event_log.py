@@ -21,6 +21,7 @@ from coord.consensus.configuration import Configuration, MemberRole
 from coord.frozen import frozen
 from coord.quorums.tolerance import RESCUE
 from coord.replica.disk_reserve import ENSEMBLE
+from coord.replica.lag import CURRENT_MS
 from coord.replica.replica import Replica
 from coord.state.genesis import Settings
 from coord.status.quorums import counted_voters, is_outside, missing, needed
@@ -103,6 +104,12 @@ HOPELESS: Final = Line(
     "no quorum for a minute: start the other replicas. Only if their data are lost for good,"
     " found a new ensemble with `coord rescue`",
 )
+BEHIND: Final = Line(
+    Level.WARNING,
+    "this replica is behind its leader: it catches up by itself, so do not restart it. If this"
+    " lasts, its link to the leader, its disk or its processor is too slow for the writes",
+)
+CAUGHT_UP: Final = Line(Level.INFO, "this replica has caught up with its leader")
 TREE_BYTES_TOLD: Final = 64 << 20
 """The progress of a smaller snapshot is not logged: it arrives within seconds."""
 VOTELESS: Final = (
@@ -161,6 +168,7 @@ class EventLog:
             lines += self._tell("leader", line)
         lines += self._tell("writes", self._writes(up))
         lines += self._tell("hope", self._hope())
+        lines += self._tell("lag", self._lag())
         lines += self._room()
         lines += self._tell("rules", self._newer_rules())
         lines += self._tell("members", self._changed_members())
@@ -173,9 +181,9 @@ class EventLog:
     @property
     def summary(self) -> str:
         """The replica's state in one sentence, for the service manager."""
-        trouble = self._topics["writes"].told
-        if trouble.level > Level.INFO:
-            return trouble.text
+        for subject in ("writes", "lag"):
+            if (trouble := self._topics[subject].told).level > Level.INFO:
+                return trouble.text
         return self._leader.text or "no leader is known yet"
 
     def _tell(self, subject: object, line: Line) -> Iterator[Line]:
@@ -283,8 +291,9 @@ class EventLog:
             self._topics["hope"].end_episode()
             is_news = told != NOTHING
             return Line(Level.INFO, "a quorum is available: writes go on") if is_news else NOTHING
-        # A leader is sending a snapshot, so no quorum is missing.
-        if self._replica.transfers.is_receiving:
+        # A leader is sending a snapshot or its history, so no quorum is missing.
+        is_catching_up = self._replica.lag.is_behind and not node.established
+        if self._replica.transfers.is_receiving or is_catching_up:
             self._well_ms = self._now_ms
             return told
         lasted_ms = self._now_ms - self._well_ms
@@ -301,6 +310,13 @@ class EventLog:
             "writes stop: enough replicas are connected, but none is elected. Read the other"
             " replicas' logs, and check their disks and the network between them",
         )
+
+    def _lag(self) -> Line:
+        """Say that the replica is behind, unless it has only just started, and when that ends."""
+        lag, told = self._replica.lag, self._topics["lag"].told
+        if lag.is_behind:
+            return BEHIND if lag.ms >= CURRENT_MS else told
+        return CAUGHT_UP if told == BEHIND and self._replica.serves else told
 
     def _hope(self) -> Line:
         told, writes = self._topics["hope"].told, self._topics["writes"].told

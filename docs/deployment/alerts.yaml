@@ -14,10 +14,15 @@ groups:
         annotations:
           summary: "writes stop: `coord status` says which replicas to start"
       - alert: CoordNotServing
-        expr: coord_serving == 0
+        expr: coord_serving == 0 unless coord_behind == 1
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} runs, and serves nobody: `coord status` and its log say what it lacks"
+      - alert: CoordReplicaBehind
+        expr: coord_behind == 1
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} is behind its leader: do not restart it. Check its link to the leader, its disk and its load"
       - alert: CoordVoteLost
         # Only the leader, which alone has a quorum_size, hears everybody whose vote counts for it.
         expr: max by (job) (coord_voters_configured - coord_voters_counting and quorum_size) > 0

@@ -39,6 +39,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="CoordLinkMissing", instance="2", peer="3"}', value: 1}
           - {labels: '{alertname="CoordLinkMissing", instance="3", peer="2"}', value: 1}
+  - name: replica 3 catches up after an election, and replica 2 is behind for a moment
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_serving{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_serving{job="coord", instance="3"}', values: 0x20}
+      - {series: 'coord_behind{job="coord", instance="2"}', values: 0x14 1 0x4}
+      - {series: 'coord_behind{job="coord", instance="3"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="CoordReplicaBehind", instance="3"}', value: 1}
   - name: the data folder of a replica is deleted, and it serves on
     interval: 1m
     input_series:

@@ -12,6 +12,7 @@ from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
 from coord.cli.output import REFUSED, WRONG, give_up, shown_time, warn
 from coord.consensus.configuration import EnsembleMember, MemberRole, predecessor, shown_number
+from coord.status.diagnosis import has_leader
 from coord.storage.errors import DamagedLog
 from coord.storage.recovery import way_out
 from coord.wire.address import Address
@@ -111,7 +112,7 @@ def _to_stop_first(answers: Answers) -> Iterator[str]:
     for member, status in answers.items():
         if status == {}:
             yield NOT_KNOWN.format(member.id, member.client_address)
-        elif status and status.get("coord_serving") == "1":
+        elif status and has_leader(status):
             yield (
                 f"Warning: replica {member.id} at {member.client_address} serves another ensemble,"
                 " perhaps from an earlier rescue. Stop that ensemble first, or join it with an"
@@ -138,6 +139,8 @@ def objection(survivor: Survivor, status: Mapping[str, str]) -> str:
         return ""
     if status.get("coord_serving") == "1":
         return "serves, so no rescue is needed: start this replica, and it catches up"
+    if has_leader(status):
+        return "follows a leader, so no rescue is needed: start this replica, and it catches up"
     epoch, last = (
         int(status.get(f"coord_{name}", 0)) for name in ("adopted_epoch", "durable_index")
     )

@@ -27,10 +27,12 @@ from coord.client import ClientConfig, ClientConfigError
 from coord.client._network.server_choice import service_of
 from coord.status.diagnosis import (
     access,
+    behind,
     comparable_to,
     diagnose,
     is_former,
     known_as,
+    lag_ms_of,
     newest_of,
     releases,
     remarks,
@@ -61,11 +63,11 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     - means that no entry can be stored there any more, _ that one can, ? unknown. Votes on the fast
     path are shown likewise with the fast quorums, each named by the start of its checksum.
 
-    Exit status, the first that applies: 0 all is well; 1 a replica does not answer or does not
-    serve, as without a quorum, or the replicas belong to different ensembles; 2 wrong usage; 3 a
-    disk is nearly full, so writes are refused; 4 all replicas asked serve, but a voter is away or
-    has lost its vote, or a replica has met another ensemble. If you ask one replica, as a
-    health check does, the status is 0 or 1 unless you add --strict.
+    Exit status, the first that applies: 0 all is well; 1 a replica does not answer, is behind or
+    does not serve, as without a quorum, or the replicas belong to different ensembles; 2 wrong
+    usage; 3 a disk is nearly full, so writes are refused; 4 all replicas asked serve, but a voter
+    is away or has lost its vote, or a replica has met another ensemble. If you ask one replica, as
+    a health check does, the status is 0 if it serves or is behind, else 1, unless you add --strict.
     """
     try:
         config = _config(hosts)
@@ -140,6 +142,16 @@ def _share_by_votes(rows: Sequence[Row]) -> str:
     )
 
 
+def _role(row: Row, rows: Sequence[Row]) -> str:
+    role = row.get("server_state", "?")
+    serves = row.get("coord_serving") == "1"
+    if is_former(row, rows):
+        return "former member"
+    if int(row.get("coord_replica", "0")) in behind(comparable_to(row, rows)):
+        return f"{role}, behind" if serves else "behind"
+    return role if serves else f"{role}, no leader"
+
+
 def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
     headings = [heading for heading in HEADINGS if not is_narrow or heading != "applied"]
     table = compact_table(headings)
@@ -147,21 +159,18 @@ def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
         if "fault" in row:
             table.add_row(str(known_as(row, rows) or "?"), row["address"], "does not answer")
             continue
-        role = row.get("server_state", "?")
-        if is_former(row, rows):
-            role = "former member"
-        elif row.get("coord_serving") != "1":
-            role += ", no leader"
-        newest = max(int(each.get("coord_commit_index", "0")) for each in comparable_to(row, rows))
+        comparable = comparable_to(row, rows)
+        newest = max(int(each.get("coord_commit_index", "0")) for each in comparable)
         applied = row.get("coord_applied_index", "0")
+        lag_s = (lag_ms_of(int(row.get("coord_replica", "0")), comparable) or 0) // 1000
         cells = {
             "replica": row.get("coord_replica", "?"),
             "address": row["address"],
-            "role": role,
+            "role": _role(row, rows),
             "epoch": str(int(row.get("coord_epoch", "0")) >> 16),  # as the log counts it
             "zxid": f"0x{int(row.get('coord_zxid', '0')):x}",
             "applied": applied,
-            "lag": str(newest - int(applied)),
+            "lag": f"{newest - int(applied)}{f' ({lag_s} s)' if lag_s else ''}",
             "digest": row.get("coord_digest", "?"),
         }
         table.add_row(*(cells[heading] for heading in headings))

@@ -197,7 +197,10 @@ def _run_coord(*words: str) -> NoReturn:
 
 
 def _status(named: Path | None = None) -> int:
-    """Print the replica's mode as `zkServer.sh status` does. Return 0 if the replica serves."""
+    """Print the replica's mode as `zkServer.sh status` does. Return 0 if it has a mode.
+
+    Health checks call this. A replica that is behind passes: a restart would only set it back.
+    """
     from coord.config import ConfigError, load
 
     file = OWN_FILE if OWN_FILE.exists() else _image(named).data / HOME / "zoo.cfg"
@@ -205,13 +208,20 @@ def _status(named: Path | None = None) -> int:
     with suppress(ConfigError, OSError):
         if place := load(file).listen:
             host = "127.0.0.1" if place.is_wildcard else place.host
-            with socket.create_connection((host, place.port), ANSWER_S) as link:
-                link.sendall(b"srvr")
-                if mode := re.search("Mode: .*", link.makefile(errors="replace").read()):
-                    print(mode[0])
-                    return 0
+            if mode := re.search("Mode: .*", _answer_to(b"srvr", host, place.port)):
+                print(mode[0])
+                return 0
+            if "zk_coord_behind\t1\n" in _answer_to(b"tell", host, place.port):
+                print("Mode: behind")
+                return 0
     print("Error contacting service. It is probably not running.")
     return 1
+
+
+def _answer_to(word: bytes, host: str, port: int) -> str:
+    with socket.create_connection((host, port), ANSWER_S) as link:
+        link.sendall(word)
+        return link.makefile(errors="replace").read()
 
 
 def _ask(url: str) -> int:
