@@ -31,6 +31,8 @@ PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "client.md"
 HEAD = """\
 # Client reference
 
+*Generated from the client's docstrings by `python3 .build/generate.py`; an edit here is lost.*
+
 All public names of `from coord import client`, by task; `help()` has more examples.
 [The flavours](../guide/flavours.md) differ in `await` and `async`, and in how a lost hold stops
 its body.

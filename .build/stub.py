@@ -38,7 +38,7 @@ WITHOUT_WAITING |= {"__aiter__": "__iter__", "__anext__": "__next__"}
 PROTOCOLS = {"__getitem__", "__len__", "__contains__", "__iter__", *WITHOUT_WAITING}
 
 HEAD = """\
-# Made by .build/stub.py from the sources of the client; an edit here is lost.
+# Generated from the client's sources by `python3 .build/generate.py`; an edit here is lost.
 {documentation}
 
 from contextlib import AbstractAsyncContextManager, AbstractContextManager

@@ -1,4 +1,4 @@
-# Made by .build/stub.py from the sources of the client; an edit here is lost.
+# Generated from the client's sources by `python3 .build/generate.py`; an edit here is lost.
 """The client for asyncio: the same names and recipes as in Trio.
 
     async with client.asyncio.connect("host:2181") as zk:

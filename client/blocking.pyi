@@ -1,4 +1,4 @@
-# Made by .build/stub.py from the sources of the client; an edit here is lost.
+# Generated from the client's sources by `python3 .build/generate.py`; an edit here is lost.
 """The client for threads and plain scripts: the same names and recipes, without Trio.
 
     with client.blocking.connect("host:2181") as zk:

@@ -42,7 +42,7 @@ def test_every_public_name_has_an_example():
             is_there = each.examples
         if not is_there:
             missing.append(each.name)
-    assert missing == [], "no example"
+    assert missing == [], "add an example to the docstring of each"
 
 
 def test_every_parameter_is_explained():
@@ -59,7 +59,7 @@ def test_no_field_or_parameter_is_described_twice():
 
 def test_the_reference_page_says_the_same():
     page = reference.PAGE.read_text(encoding="utf-8")
-    assert page == PAGE.text, "run: python .build/reference.py"
+    assert page == PAGE.text, "run python3 .build/generate.py"
 
 
 def test_the_reference_begins_with_connect_and_has_every_name():

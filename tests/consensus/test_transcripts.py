@@ -8,4 +8,4 @@ from tests.consensus.transcript import TRANSCRIPTS, replayed
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
 def test_the_nodes_produce_the_transcript(path):
     expected = path.read_text("utf-8")
-    assert replayed(expected) == expected
+    assert replayed(expected) == expected, "if that is intended, run python3 .build/generate.py"

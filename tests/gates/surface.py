@@ -167,7 +167,7 @@ def beyond_python():
 
 def released():
     """Return the parts that released.txt lists."""
-    rows = [line.split() for line in LISTED.read_text().splitlines()]
+    rows = [line.split() for line in LISTED.read_text().splitlines() if line[0] != "#"]
     return [(kind, place, word) for kind, place, *words in rows for word in words]
 
 

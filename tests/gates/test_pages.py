@@ -7,12 +7,15 @@ from collections import Counter
 import attrs
 import click
 
+from coord import __version__
 from coord.cli.main import main
 from coord.cli.shell.table import COMMANDS as SHELL_COMMANDS
 from coord.config import Config, ReplicaConfig, load
+from coord.state.genesis import FORMAT_LEVEL
 from coord.status import admin_pages
 from coord.status.four_letter_words import figures
 from coord.status.status import Status
+from tests.ensemble.upgrade import RELEASES
 from tests.replica.ensemble import ServedEnsemble
 from tests.support.pages import PAGES, ROOT, blocks, page
 
@@ -160,3 +163,10 @@ def test_pages_about_http_locks_use_no_example_znode_under_slash_locks():
     """A reader would take /v1/locks/job for the lock /locks/job, but it is /job."""
     with_http = [name for name, text in PAGES.items() if "/v1/locks" in text]
     assert [name for name in with_http if re.search(r"(?<!\w)/locks/", PAGES[name])] == []
+
+
+def test_the_table_of_versions_has_this_version_and_every_release():
+    versions = page("reference/versions")
+    assert re.search(rf"^\| {__version__} \| .* \| {FORMAT_LEVEL} \|", versions, re.MULTILINE)
+    assert [commit for commit in RELEASES if f"`{commit}`" not in versions] == []
+    assert f"This is version {__version__}." in PAGES["README.md"]

@@ -169,4 +169,4 @@ def test_the_generator_needs_no_package_and_no_link(checkout):
 
 def test_the_committed_stubs_are_current():
     stale = [path.name for path, text in stub.stubs().items() if path.read_text("utf-8") != text]
-    assert stale == [], "run python3 .build/stub.py, and commit the stubs"
+    assert stale == [], "run python3 .build/generate.py, and commit the stubs"
