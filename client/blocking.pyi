@@ -805,7 +805,10 @@ class Client(Operations):
             print([(each.data, each.age_seconds()) for each in lock.holders])
 
         layout: as for `lock`. Both lists are in order. A client that waits for a lease has no
-        znode, and is not listed."""
+        znode, and is not listed.
+
+        If a lease has expired by this machine's clock, the call writes the znode `clock` below
+        `path` to learn the servers' time. Each poll of an expired lease therefore costs a write."""
 
     def value(self, path: str) -> Value:
         """Return the shared bytes at `path`. Each change is applied exactly once.

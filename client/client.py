@@ -648,6 +648,9 @@ class Client(Operations):
 
         layout: as for `lock`. Both lists are in order. A client that waits for a lease has no
         znode, and is not listed.
+
+        If a lease has expired by this machine's clock, the call writes the znode `clock` below
+        `path` to learn the servers' time. Each poll of an expired lease therefore costs a write.
         """
         return await describe(self._observed_queue(path, layout_of(SEEN, layout, "lock")), path)
 

@@ -9,6 +9,7 @@ from coord.client.znodes import child_of, parent_of
 from coord.parallel import results_of
 from coord.wire.errors import BadVersion, NoAuth, NoNode, NotEmpty, RuntimeInconsistency
 from coord.wire.frames import FRAME_BYTES_MAX
+from coord.wire.locks.deletion_order import in_order_of_deletion
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
 from coord.wire.requests import DeleteRequest, ErrorReply
@@ -47,9 +48,7 @@ class _Listing:
         paths = [self._root]
         for path in paths:
             paths += self._children.get(path, ())
-        # Delete the highest sequence numbers first. A lock's waiter then sees its own znode go
-        # before its predecessor's, and does not believe that it has the lock.
-        return sorted(paths, key=lambda path: (path.count("/"), path[-10:]), reverse=True)
+        return in_order_of_deletion(paths)
 
     async def _list(self, path: str) -> list[str]:
         try:

@@ -1,9 +1,10 @@
 """Finds locks, elections and semaphores in the tree, by the names that recipes give their znodes.
 
-This module reads the queues from a replica's store. `coord.wire.locks` has the rules for the names,
-and decides who holds a lock.
+This module reads the queues from a replica's store. `coord.wire.locks.states` decides who holds a
+lock.
 """
 
+import math
 from bisect import bisect_right
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import closing
@@ -12,28 +13,33 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from coord.console.leases import KAZOOS
 from coord.console.scans import NAMES_AT_ONCE
 from coord.console.tree import first_names
 from coord.operations.queries import next_slice
+from coord.operations.slices import SLICE_NAMES
 from coord.state import record as znode
 from coord.state.paths import child_of
 from coord.state.reservations import ReservationTable
 from coord.state.store import Store
-from coord.wire.locks.holders import holds_when_first, roles_in
-from coord.wire.locks.semaphores import ENDINGS, LIMIT_BYTES, guesses, is_permit_pending, limit_in
+from coord.wire.locks.fetched import LockZnode
+from coord.wire.locks.holders import holds_when_first
+from coord.wire.locks.leases import Term
+from coord.wire.locks.names import Contender
+from coord.wire.locks.semaphores import ENDINGS, recipe_path, semaphores_at
+from coord.wire.locks.states import LockState, lock_states
 from coord.wire.locks.stored_names import (
     QueuedZnode,
     contender,
-    is_kazoos_permit,
     is_latch,
     is_of_read_write_lock,
+    is_term,
     is_twin,
-    may_be_go,
 )
-from coord.wire.locks.strays import SHIELD, failed_among
+from coord.wire.locks.strays import SHIELD
 from coord.wire.reservations import OWNERS
 
-_SHIELD_BYTES_MAX: Final = 2000
+_DATA_BYTES_MAX: Final = 2000
 _OF_SEMAPHORES: Final = tuple(each.encode() for both in ENDINGS.values() for each in both if each)
 CURATORS_DOOR: Final = ENDINGS["curator"][0].encode()
 _TELLING_NAMES: Final = 10
@@ -76,6 +82,8 @@ class RecipeQueue:
     """How many further holders and waiters a long queue has."""
     failed: frozenset[bytes] = frozenset()
     """The names among `waiters` that were left behind by failed Lock calls of go-zookeeper."""
+    terms: Mapping[str, Term] = {}
+    limit: int | None = None
 
     @property
     def holder_count(self) -> int:
@@ -97,35 +105,64 @@ class QueueHead(NamedTuple):
     """The numbers of all contenders, and of the readers before the first writer."""
 
 
+@attrs.frozen
+class _StoredZnodes:
+    """Shows a replica's store to `lock_states`, with at most `count` children of each znode."""
+
+    store: Store
+    count: int
+    departures: Mapping[bytes, Sequence[Departure]] = {}
+    reservations: ReservationTable | None = None
+    listings: dict[bytes, tuple[list[bytes], bool]] = attrs.field(factory=dict)
+    """The first names below each parent, and whether those are all that matter."""
+
+    def listing(self, parent: bytes) -> tuple[list[bytes], bool]:
+        if parent not in self.listings:
+            self.listings[parent] = first_names(self.store, parent, count=self.count)
+        return self.listings[parent]
+
+    def unlisted(self, parent: bytes) -> int:
+        names, is_complete = self.listing(parent)
+        return 0 if is_complete else _child_count(self.store, parent) - len(names)
+
+    def children(self, path: str) -> list[str] | None:
+        if self.store.get(path.encode()) is None:
+            return None
+        return [name.decode() for name in self.listing(path.encode())[0]]
+
+    def znode(self, path: str) -> LockZnode | None:
+        if (record := self.store.get(path.encode())) is None:
+            return None
+        stat = znode.stat_of(record)
+        data = znode.data_of(record, _DATA_BYTES_MAX)
+        return LockZnode(data, stat.ephemeral_owner, stat.czxid, stat.mtime)
+
+    def awaits_grant(self, path: str) -> bool:
+        if self.reservations is None or (record := self.store.get(path.encode())) is None:
+            return False
+        return awaits_grant(self.reservations, znode.owner_of(record))
+
+    def has_advanced(self, door: str, number: int, zxid: int) -> bool:
+        left = self.departures.get(door.encode(), ())
+        return any(each.zxid > zxid and each.number <= number for each in left)
+
+
 def may_be_semaphore(parent: bytes) -> bool:
     """Whether a znode has the name of a semaphore's door, or of the parent of its permits."""
     return parent.endswith(_OF_SEMAPHORES)
 
 
-def semaphore_of(store: Store, parent: bytes) -> tuple[bytes, bytes, bytes] | None:
-    """If `parent` belongs to a semaphore, return its path, its door and its permits' parent."""
-
-    def children(path: str) -> list[str] | None:
-        if store.get(path.encode()) is None:
-            return None
-        return [
-            name.decode() for name in first_names(store, path.encode(), count=_TELLING_NAMES)[0]
-        ]
-
-    for guess in guesses(parent.decode()):
-        if guess.is_there(children, limit_of(store.get(guess.path.encode()))):
-            return guess.path.encode(), guess.door.encode(), guess.permits.encode()
-    return None
-
-
-def limit_of(record: bytes | None) -> int | None:
-    """Return the limit that a semaphore's znode stores."""
-    return None if record is None else limit_in(znode.data_of(record, LIMIT_BYTES))
+def semaphore_of(store: Store, parent: bytes) -> bytes | None:
+    """If `parent` belongs to a semaphore, return the semaphore's path."""
+    znodes = _StoredZnodes(store, _TELLING_NAMES)
+    path = recipe_path(znodes, parent.decode())
+    places = semaphores_at(znodes, path)
+    return path.encode() if any(parent.decode() in (e.door, e.permits) for e in places) else None
 
 
 def head_of(store: Store, parent: bytes) -> Generator[None, None, QueueHead | None]:
-    """Read a long queue in steps; None if it is short enough for one step."""
-    if _child_count(store, parent) <= HEAD_NAMES:
+    """Read a long queue in steps; None if it is a semaphore's, or short enough for one step."""
+    if _child_count(store, parent) <= HEAD_NAMES or semaphore_of(store, parent):
         return None
     first: list[tuple[int, bytes]] = []
     readers: list[int] = []
@@ -144,6 +181,8 @@ def head_of(store: Store, parent: bytes) -> Generator[None, None, QueueHead | No
                         first_writer = min(first_writer, queued.number)
                 elif twin := is_twin(name):  # it tells the recipe
                     first.append((int(name[twin.end(1) :]), name))
+                elif is_term(name) or name in (KAZOOS, SHIELD.encode()):
+                    first.append((-1, name))
             first = sorted(first)[:HEAD_NAMES]
             yield
     ahead = sum(number < first_writer for number in readers)
@@ -154,39 +193,45 @@ def queue_at(
     store: Store,
     parent: bytes,
     departures: Mapping[bytes, Sequence[Departure]],
-    term: bytes = b"",
+    now_ms: float = math.inf,
     head: QueueHead | None = None,
     reservations: ReservationTable | None = None,
 ) -> RecipeQueue:
     """Read the queue that has znodes below a parent.
 
     departures: by parent, oldest first.
-    term: the name of the child that stands for a running lease.
+    now_ms: without it, every lease has expired.
     head: what `head_of` has returned. Without it, a long queue is not complete.
     reservations: without them, a reservation counts as the holder even before its grant.
     """
-    if semaphore := semaphore_of(store, parent):
-        return _semaphore(store, *semaphore, departures.get(semaphore[1], ()))
-    names, is_complete = (head.names, True) if head else first_names(store, parent)
-    queued = [each for each in _sorted(names) if each.library or _is_ephemeral(store, parent, each)]
-    beyond = max(0, head.contenders - len(queued)) if head else 0
-    failed = _failed(store, parent, queued)
-    ungranted = () if reservations is None else _ungranted(store, parent, queued, reservations)
-    roles = roles_in(queued, ungranted=ungranted, failed=failed, is_leased=bool(term))
-    if term:
-        holders = [QueueHolder(QueuedZnode(0, term, b"", b""))]
-        return RecipeQueue(
-            parent, "lease", holders, roles.waiting, parent, parent, is_complete, (0, beyond)
-        )
-    left = departures.get(parent, ())
-    writers = [each for each in left if not each.reads]
-    holders = [_holder(each, writers if each.reads else left) for each in roles.holders]
-    readers = max(0, head.readers - len(holders)) if head else 0
-    what = _kind(names, queued)
-    unlisted = (readers, max(0, beyond - readers))
-    waiters = sorted([*roles.waiting, *roles.failed])
+    znodes = _StoredZnodes(store, SLICE_NAMES, departures, reservations)
+    if head:
+        znodes.listings[parent] = head.names, True
+    here = parent.decode()
+    path = recipe_path(znodes, here)
+    states = (e for e in lock_states(znodes, path, now_ms) if here in (e.holders_at, e.waiters_at))
+    state = next(states, LockState("lock", here, here))
+    holders_at, waiters_at = state.holders_at.encode(), state.waiters_at.encode()
+    inside = [*map(_queued, state.holders)]
+    waiters = [*map(_queued, sorted([*state.waiting, *state.failed]))]
+    is_lock = state.recipe == "lock"
+    unlisted = znodes.unlisted(holders_at), znodes.unlisted(waiters_at)
+    if state.recipe != "semaphore":
+        beyond = head.contenders - len(waiters) - len(inside) * is_lock if head else 0
+        readers = max(0, head.readers - len(inside)) if head and is_lock else 0
+        unlisted = readers, max(0, beyond - readers)
     return RecipeQueue(
-        parent, what, holders, waiters, parent, parent, is_complete, unlisted, failed
+        path.encode(),
+        _kind(znodes.listing(parent)[0], [*inside, *waiters]) if is_lock else state.recipe,
+        _with_causes(store, state, inside, departures.get(waiters_at, ())),
+        waiters,
+        holders_at,
+        waiters_at,
+        znodes.listing(holders_at)[1] and znodes.listing(waiters_at)[1],
+        unlisted,
+        frozenset(each.name.encode() for each in state.failed),
+        state.terms,
+        state.limit,
     )
 
 
@@ -196,17 +241,9 @@ def awaits_grant(reservations: ReservationTable, owner: int) -> bool:
     return row is not None and not holds_when_first(row.stage)
 
 
-def _ungranted(
-    store: Store, parent: bytes, queued: Sequence[QueuedZnode], reservations: ReservationTable
-) -> list[bytes]:
-    """Return a list with the first contender's name if it is a reservation that still waits."""
-    record = store.get(child_of(parent, queued[0].name)) if queued else None
-    waits = record is not None and awaits_grant(reservations, znode.owner_of(record))
-    return [queued[0].name] if waits else []
-
-
-def _sorted(names: Sequence[bytes]) -> list[QueuedZnode]:
-    return sorted(filter(None, map(contender, names)))
+def _queued(each: Contender) -> QueuedZnode:
+    name = each.name.encode()
+    return contender(name) or QueuedZnode(each.number, name, b"", name)
 
 
 def _is_ephemeral(store: Store, parent: bytes, queued: QueuedZnode) -> bool:
@@ -225,44 +262,10 @@ def _kind(names: Sequence[bytes], queued: Sequence[QueuedZnode]) -> str:
     return "lock" if is_clear else "lock or election"
 
 
-def _failed(store: Store, parent: bytes, queued: Sequence[QueuedZnode]) -> frozenset[bytes]:
-    """Return the names of the znodes that go-zookeeper's clients left when their Lock failed."""
-
-    def owner(name: str) -> int:
-        record = store.get(child_of(parent, name.encode()))
-        return 0 if record is None else znode.stat_of(record).ephemeral_owner
-
-    if not any(may_be_go(each.name) for each in queued):
-        return frozenset()
-    shield = store.get(child_of(parent, SHIELD.encode()))
-    data = None if shield is None else znode.data_of(shield, _SHIELD_BYTES_MAX)
-    names = (each.name.decode(errors="replace") for each in queued)
-    return frozenset(name.encode() for name in failed_among(names, data, owner))
-
-
 def _holder(holder: QueuedZnode, blockers: Sequence[Departure]) -> QueueHolder:
     """Pair a holder with the last departure of a contender that stood ahead and blocked it."""
     ahead = (each for each in reversed(blockers) if each.number < holder.number)
     return QueueHolder(holder, next(ahead, None))
-
-
-def _semaphore(
-    store: Store, path: bytes, door: bytes, permits: bytes, departures: Sequence[Departure]
-) -> RecipeQueue:
-    (in_door, has_waiters), (names, has_permits) = (first_names(store, p) for p in (door, permits))
-    waiters = _sorted(in_door)
-    if permits == path:
-        holders = [QueueHolder(QueuedZnode(0, n, b"", n)) for n in names if is_kazoos_permit(n)]
-    else:
-        holders = [QueueHolder(each) for each in _sorted(names)]
-    if door.endswith(CURATORS_DOOR):
-        holders = _granted(store, door, permits, holders, waiters[:1], departures)
-    unlisted = (
-        0 if has_permits else _child_count(store, permits) - len(names),
-        0 if has_waiters else _child_count(store, door) - len(in_door),
-    )
-    is_complete = has_waiters and has_permits
-    return RecipeQueue(path, "semaphore", holders, waiters, permits, door, is_complete, unlisted)
 
 
 def _child_count(store: Store, path: bytes) -> int:
@@ -270,31 +273,24 @@ def _child_count(store: Store, path: bytes) -> int:
     return 0 if record is None else znode.children_of(record)
 
 
-def _granted(
-    store: Store,
-    door: bytes,
-    leases: bytes,
-    holders: Sequence[QueueHolder],
-    in_door: Sequence[QueuedZnode],
-    departures: Sequence[Departure],
+def _with_causes(
+    store: Store, state: LockState, holders: list[QueuedZnode], departures: Sequence[Departure]
 ) -> list[QueueHolder]:
-    """Return the leases of Curator's semaphore that are held.
+    """Pair each holder with the departure that made it one.
 
-    A client takes the door lock, creates its lease, waits for room, and then releases the door. So
-    the newest lease is not held yet if its creator is still in the door.
+    A client of Curator's semaphore creates its permit inside the door, and holds it from when it
+    leaves the door. The znodes of other permits, and of terms, are created when they are granted.
     """
+    if state.recipe == "lock":
+        writers = [each for each in departures if not each.reads]
+        return [_holder(each, writers if each.reads else departures) for each in holders]
+    if state.recipe == "lease" or not state.waiters_at.encode().endswith(CURATORS_DOOR):
+        return [*map(QueueHolder, holders)]
     # At each place: the departure with the lowest number from there on.
     lowest = [*[*accumulate(reversed(departures), min)][::-1], None]
     granted = []
-    for lease, _ in holders:
-        stat = znode.stat_of(store.get(child_of(leases, lease.name)) or b"")
+    for permit in holders:
+        stat = znode.stat_of(store.get(child_of(state.holders_at.encode(), permit.name)) or b"")
         cause = lowest[bisect_right(departures, stat.czxid, key=lambda each: each.zxid)]
-        if lease is holders[-1].znode and in_door:
-            head = znode.stat_of(store.get(child_of(door, in_door[0].name)) or b"")
-            is_pending = is_permit_pending(
-                (stat.ephemeral_owner, stat.czxid), (head.ephemeral_owner, head.czxid)
-            )
-            if is_pending and (cause is None or cause.number > in_door[0].number):
-                break
-        granted.append(QueueHolder(lease, cause))
+        granted.append(QueueHolder(permit, cause))
     return granted

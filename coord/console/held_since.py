@@ -89,11 +89,11 @@ class HoldDates:
         if not known:
             del self._departures[parent]
 
-    def queue_at(self, parent: bytes, term: bytes, head: QueueHead | None) -> RecipeQueue:
+    def queue_at(self, parent: bytes, now_ms: int, head: QueueHead | None) -> RecipeQueue:
         """Read the queue that has znodes below a parent; see `contenders.queue_at`."""
         self.collect()
         machine = self._machine
-        return queue_at(machine.store, parent, self._departures, term, head, machine.reservations)
+        return queue_at(machine.store, parent, self._departures, now_ms, head, machine.reservations)
 
     def began(
         self, queue: RecipeQueue, holder: QueueHolder, record: bytes

@@ -1,21 +1,19 @@
-"""Finds leases and their running terms. `coord.client.recipes.lease` describes their znodes.
+"""Finds the paths of leases. `coord.client.recipes.lease` describes their znodes.
 
 A lease has no ephemeral znode, so no session lists it. But a client begins a term under the lock at
 the lease's path, and the replica sees that lock's release. A slow search of the whole tree finds
 the leases that began before the replica started.
 """
 
-import math
 from collections.abc import Generator
-from typing import Final, NamedTuple
+from typing import Final
 
 from coord.console.search import LOOKED_AT_MAX, TreeSearch
-from coord.console.tree import VisibleTree
+from coord.console.tree import VisibleTree, first_names
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.permissions import SUPER
 from coord.state.store import Store
-from coord.wire.locks.leases import parse_kazoo_lease, parse_term
 from coord.wire.locks.names import KAZOO_LEASE
 from coord.wire.locks.stored_names import is_term
 
@@ -25,40 +23,6 @@ LEASES_MAX: Final = 50_000
 PATH_BYTES_MAX: Final = 4096
 SEARCH_AGAIN_MS: Final = 60_000
 """While the page is open, the search repeats: under load, the replica may miss a lock's release."""
-_DATA_BYTES_MAX: Final = 1000
-
-
-class LeaseTerm(NamedTuple):
-    """One holder's time with a lease."""
-
-    name: bytes
-    """The name of its znode."""
-    says: bytes
-    left_ms: int
-
-
-def running_term(store: Store, path: bytes, now_ms: int) -> LeaseTerm | None:
-    """Return the term that runs at a path; None if there is no lease, or it has run out."""
-    top = store.get(path)
-    name = b"" if top is None else znode.data_of(top, 40)
-    for each in (name, KAZOOS) if is_term(name) else (KAZOOS,):
-        if record := store.get(child_of(path, each)):
-            says, end_ms = _kazoos(record) if each == KAZOOS else _ours(record)
-            if end_ms > now_ms:
-                return LeaseTerm(each, says, end_ms - now_ms)
-    return None
-
-
-def _ours(record: bytes) -> tuple[bytes, int]:
-    seconds, says = parse_term(znode.data_of(record, _DATA_BYTES_MAX))
-    if seconds is None or not math.isfinite(seconds * 1000):
-        return b"", 0
-    return says, znode.stat_of(record).mtime + round(seconds * 1000)
-
-
-def _kazoos(record: bytes) -> tuple[bytes, int]:
-    theirs = parse_kazoo_lease(znode.data_of(record, _DATA_BYTES_MAX))
-    return (b"", 0) if theirs is None else (theirs.holder, round(theirs.end * 1000))
 
 
 class _TermSearch(TreeSearch):
@@ -81,11 +45,13 @@ class KnownLeases:
 
     def check(self, store: Store, path: bytes) -> None:
         """Note a path if it has a term, running or not; else forget it."""
+        was_known = path in self.paths
         self.paths.pop(path, None)
         record = store.get(path)
         if record is None or not znode.children_of(record) or len(path) > PATH_BYTES_MAX:
             return
-        if is_term(znode.data_of(record, 40)) or store.get(child_of(path, KAZOOS)):
+        is_named = is_term(znode.data_of(record, 40)) or store.get(child_of(path, KAZOOS))
+        if is_named or (was_known and any(map(is_term, first_names(store, path, 10)[0]))):
             self._note(path)
 
     def _note(self, path: bytes) -> None:

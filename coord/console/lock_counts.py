@@ -18,13 +18,18 @@ from coord.console.contenders import (
     semaphore_of,
 )
 from coord.console.held_since import HoldDates
-from coord.console.leases import running_term
 from coord.console.scans import NAMES_AT_ONCE, scan
 from coord.state.paths import ROOT, child_of
 from coord.state.reservations import ReservationTable
 from coord.state.store import Store
 from coord.status.status import Status
-from coord.wire.locks.stored_names import contender, is_kazoos_permit, is_latch, may_be_go
+from coord.wire.locks.stored_names import (
+    CURATOR_PERMIT_TAG,
+    contender,
+    is_kazoos_permit,
+    is_latch,
+    may_be_go,
+)
 from coord.wire.locks.strays import SHIELD
 
 KINDS: Final = ("election", "lease", "semaphore", "lock")
@@ -51,8 +56,7 @@ class QueueReader:
     def read(self, parent: bytes) -> Generator[None, None, RecipeQueue]:
         """Read the queue that has znodes below a parent."""
         head = yield from head_of(self.store, parent)
-        term = running_term(self.store, parent, self.now_ms)
-        return self.dates.queue_at(parent, term.name if term else b"", head)
+        return self.dates.queue_at(parent, self.now_ms, head)
 
 
 @attrs.frozen
@@ -86,7 +90,8 @@ class _Names:
                 self.contenders.setdefault(parent, 0)
                 self.shared.add(parent)
             elif name[-10:].isdigit():
-                if queued := contender(name):
+                queued = contender(name)
+                if queued and (queued.tag != CURATOR_PERMIT_TAG or may_be_semaphore(parent)):
                     self.contenders[parent] = self.contenders.get(parent, 0) + 1
                     place = queued.number, name
                     self.first[parent] = min(place, self.first.get(parent, place))
@@ -125,7 +130,7 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
             if parent in leases.paths:
                 leases.check(store, parent)
             semaphore = semaphore_of(store, parent)
-            if (semaphore[0] if semaphore else parent) not in tallies:
+            if (semaphore or parent) not in tallies:
                 queue = yield from reader.read(parent)
                 if queue.holder_count or queue.waiter_count:
                     kind = queue.what if queue.what in KINDS else "lock"

@@ -4,8 +4,8 @@ from collections.abc import Generator, Mapping
 from typing import Any, Final
 
 from coord.console.answers import NotShownError, Steps, in_hex
-from coord.console.contenders import QueueHolder, RecipeQueue, limit_of
-from coord.console.leases import KAZOOS, running_term
+from coord.console.contenders import QueueHolder, RecipeQueue
+from coord.console.leases import KAZOOS
 from coord.console.lock_counts import KINDS, Census, QueueReader
 from coord.console.lock_folders import DATA_BYTES_MAX, LOOKUP_WORK, LockFolder, Share, lock_folders
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
@@ -114,11 +114,10 @@ class LockView:
         shown = [self._znode(queue, each.znode, each) for each in holders[:CONTENDERS_MAX]]
         shown.sort(key=lambda each: (each["number"], each.get("since", 0)))
         shown += [self._znode(queue, each, None) for each in waiters[:CONTENDERS_MAX]]
-        stores_limit = queue.what == "semaphore" and not queue.holders_at.endswith(b"/leases")
         return {
             "path": text_of(queue.path),
             "what": queue.what,
-            "limit": limit_of(self._tree.readable(queue.path)) if stores_limit else None,
+            "limit": queue.limit if self._tree.readable(queue.path) else None,
             "is_complete": queue.is_complete,
             "holders": queue.holder_count,
             "count": queue.holder_count + queue.waiter_count,
@@ -184,10 +183,10 @@ class LockView:
         stat = znode.stat_of(record)
         began = self._reader.dates.began(queue, hold, record) if hold else (stat.ctime, stat.ctime)
         most_ms, least_ms = (0 if at is None else max(0, now_ms - at) for at in began)
-        term = running_term(self._tree.store, queue.path, now_ms) if is_term else None
+        term = queue.terms.get(text_of(each.name))
         # A client in the door of a semaphore or a lease gets its token with another znode, later.
         has_token = each.name != KAZOOS if hold else queue.what not in ("semaphore", "lease")
-        data = term.says[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
+        data = term.holder[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
         return {
             **named,
             **whereabouts(self._clients, stat.ephemeral_owner),
@@ -197,7 +196,7 @@ class LockView:
             "token": str(stat.czxid) if has_token else None,
             "since": stat.ctime,
             "age_ms": [least_ms, most_ms],
-            "left_ms": term and term.left_ms,
+            "left_ms": term and max(0, term.end_ms - now_ms),
             "says": text_of(data),
             **self._reserved(stat.ephemeral_owner, holds=hold is not None),
         }

@@ -167,7 +167,7 @@ def test_a_release_that_was_dropped_while_the_queue_was_too_long_has_bounds(stag
     stage.wait(5)
     with monkeypatch.context() as patch:
         patch.setattr(held_since, "DEPARTURES_MAX", 0)
-        patch.setattr(contenders, "first_names", lambda *_: ([], False))
+        patch.setattr(contenders, "first_names", lambda *_, count: ([], False))
         stage.leave(first)
         stage.wait(2)
     assert stage.ages() == [(True, 2, 7)]

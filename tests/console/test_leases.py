@@ -33,7 +33,9 @@ def test_a_lease_is_shown_with_its_holder_until_it_runs_out(stage):
     stage.wait(1)
     (holder,) = stage.queue()["contenders"]
     assert (holder["says"], holder["left_ms"] // 1000) == ("ann", 1)
-    stage.wait(2)
+    stage.wait(2)  # others must allow a second for the skew of clocks
+    assert stage.queue()["contenders"][0]["left_ms"] == 0
+    stage.wait(1)
     assert stage.visitor.told("locks")["holders"] == 0
 
 

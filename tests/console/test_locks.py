@@ -1,7 +1,5 @@
 """The console's list of locks, on a replica in memory whose time the tests control."""
 
-from functools import partial
-
 import pytest
 
 from coord.console import contenders
@@ -135,7 +133,7 @@ def test_a_lock_at_the_root_is_found_and_dated_beside_what_looks_like_a_permit(s
 
 
 def test_a_semaphore_with_too_many_permits_to_list_says_so(stage, monkeypatch):
-    monkeypatch.setattr(contenders, "first_names", partial(contenders.first_names, count=1))
+    monkeypatch.setattr(contenders, "SLICE_NAMES", 1)
     stage.create("/q-__lock__")
     for digit in "01":
         stage.create(f"/q/{digit * 32}", flags=1)

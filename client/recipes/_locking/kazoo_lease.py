@@ -19,14 +19,17 @@ from coord.client._requests.calls import Calls
 from coord.client.recipes._writes import multi
 from coord.client.znodes import Znode
 from coord.lazy import json
-from coord.wire.locks.leases import KAZOO_DATE, OUR_HOLDER, parse_kazoo_lease, parse_term
+from coord.wire.locks.leases import (
+    KAZOO_DATE,
+    OUR_HOLDER,
+    SKEW_SECONDS,
+    parse_kazoo_lease,
+    parse_term,
+)
 from coord.wire.locks.names import KAZOO_LEASE
 from coord.wire.multi import MultiOperation
 
 NAME = KAZOO_LEASE
-
-SKEW_SECONDS = 1.0
-"""How far the servers' clocks may differ. Contenders wait this much longer."""
 
 _VERSION = 1
 """The version of kazoo's format."""

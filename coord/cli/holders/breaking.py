@@ -7,25 +7,26 @@ the lock after the first delete, and lose it to the second.
 import re
 import shlex
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
 from coord.cli.holders.survey import Lock, Party, Survey
 from coord.cli.output import warn
-from coord.client import BadVersion, Client, NoNode, NotEmpty, Transaction
+from coord.client import BadVersion, Client, NoNode, NotEmpty, Transaction, WouldBlock
 from coord.client._requests.subtree_delete import delete_at_once
-from coord.client.recipes._locking import kazoo_lease
 from coord.client.znodes import parent_of
 from coord.parallel import for_each
 from coord.text.difference import visible
 from coord.wire.locks.deletion_order import in_order_of_deletion
-from coord.wire.locks.names import BARE_KAZOO, OURS
+from coord.wire.locks.names import BARE_KAZOO, KAZOO_LEASE, OURS
 
 ADVICE_LISTINGS: Final = 2000
 """After a NotEmpty error, `coord rm` lists at most this many znodes to see if a lock caused it."""
 TRIES: Final = 10
 """The maximum number of attempts of `coord rm --recursive` on a subtree whose locks change."""
+DOOR_S: Final = 2.0
+"""How long `coord unlock` waits for the lock under which kazoo takes a lease."""
 _STEM: Final = re.compile(OURS)
 """Matches the random id and session id with which all znodes of one coord contender begin."""
 
@@ -45,6 +46,16 @@ def blockers(lock: Lock) -> list[list[Party]]:
 
 async def evict(zk: Client, path: str, holder: list[Party]) -> bool:
     """Delete all znodes of one holder of a lock. Return False if the holder has already left."""
+    async with AsyncExitStack() as stack:
+        if holder[0].path.endswith(f"/{KAZOO_LEASE}"):
+            # kazoo gives each new holder's znode the same name and version, under this lock. The
+            # lock is refused while the lease runs, and then no new holder can come.
+            with suppress(ValueError, WouldBlock):
+                await stack.enter_async_context(zk.lock(path, layout="kazoo", timeout=DOOR_S))
+        return await _delete_holder(zk, path, holder)
+
+
+async def _delete_holder(zk: Client, path: str, holder: list[Party]) -> bool:
     wanted = {(each.path, each.token) for each in holder}
     while True:
         await zk.sync()
@@ -80,7 +91,11 @@ async def _add_deletes(zk: Client, deletes: Transaction, party: Party, children:
         for twin in children:
             if twin != party.path and twin.rpartition("/")[2].startswith(stem[0]):
                 deletes.delete(twin)
-    elif party.until_ms is not None and (copy := kazoo_lease.path_below(parent)) in children:
+    elif (
+        name != KAZOO_LEASE
+        and party.until_ms is not None
+        and (copy := f"{parent}/{KAZOO_LEASE}") in children
+    ):
         data, stat = await zk.get(copy)
         if name.removeprefix("term-").encode() in data:
             deletes.delete(copy, stat.version)
@@ -106,7 +121,10 @@ def _a(kind: str) -> str:
 
 
 def _within(path: str, locks: Iterable[Lock]) -> list[Lock]:
-    return [each for each in locks if any(e.path.startswith(f"{path}/") for e in each.parties)]
+    def is_inside(party: Party) -> bool:
+        return party.path.startswith(f"{path}/") and not party.has_expired
+
+    return [each for each in locks if any(map(is_inside, each.parties))]
 
 
 async def delete_whole(zk: Client, root: str, version: int) -> bool:

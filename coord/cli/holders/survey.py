@@ -1,33 +1,25 @@
 """Reads the holders and waiters of locks, elections, semaphores and leases through a client.
 
-Recipes are recognised by the names of their znodes: see `coord.wire.locks`. Reads are sent in
-batches. The result is not a snapshot: two queues may have been listed at different times.
+`coord.wire.locks.states` decides who holds and who waits. Reads are sent in batches, and nothing is
+written. The result is not a snapshot: two queues may have been listed at different times.
 """
 
 import math
-import re
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, NamedTuple
 
 from coord.admin_requests import reservations, whereabouts
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
-from coord.client.recipes._locking import kazoo_lease
+from coord.host.clock import time_of_day
 from coord.text.difference import visible
 from coord.text.duration import duration_text
-from coord.wire.locks.holders import has_left, holds_when_first, is_reserved, roles_in
-from coord.wire.locks.leases import parse_term
-from coord.wire.locks.names import TERM, Contender, is_doubtful, is_of_a_hold, may_be_go, sort_names
-from coord.wire.locks.semaphores import (
-    ENDINGS,
-    PERMITS,
-    SemaphorePlace,
-    guesses,
-    is_permit_pending,
-    limit_in,
-)
+from coord.wire.locks.fetched import Fetched, LockZnode, child
+from coord.wire.locks.holders import has_left, holds_when_first, is_reserved
+from coord.wire.locks.names import KAZOO_LEASE, TERM, Contender, is_of_a_hold, sort_names
+from coord.wire.locks.semaphores import ENDINGS, PERMITS, recipe_path
+from coord.wire.locks.states import LockState, lock_states
 from coord.wire.locks.stored_names import is_latch
-from coord.wire.locks.strays import SHIELD, failed_among
 from coord.wire.requests import WhereaboutsReply
 from coord.wire.reservations import ReservationReply
 
@@ -42,13 +34,14 @@ class Party(NamedTuple):
     path: str
     """The path of the client's znode in the lock's queue."""
     znode: Znode | None
-    """The znode's data and stat; None if its ACL forbids reading it. For a lease, the first line of
-    the data, which stores the duration, is removed."""
+    """The znode's data and stat; None if its ACL forbids reading it. For a lease, the data are only
+    the holder's own."""
     reads: bool = False
     has_token: bool = True
     """False for the waiters of a semaphore or a lease, which get their token later."""
     until_ms: int | None = None
     """When a lease ends, unless it is renewed."""
+    has_expired: bool = False
     whereabouts: WhereaboutsReply | None = None
     reservation: ReservationReply | None = None
 
@@ -123,6 +116,7 @@ class Lock(NamedTuple):
     path: str
     kind: str
     holders: list[Party]
+    """They include the holder of an expired lease, whose znode `coord unlock` can delete."""
     waiting: list[Party]
     parents: frozenset[str]
     """The paths whose children are this lock's contenders or this semaphore's permits."""
@@ -144,7 +138,8 @@ class Lock(NamedTuple):
 def is_queued(name: str) -> bool:
     """Whether a znode of this name may stand for a holder or a waiter."""
     forms = (TERM, *PERMITS.values())
-    return bool(sort_names([name])[0]) or any(each.fullmatch(name) for each in forms)
+    is_named = name == KAZOO_LEASE or any(each.fullmatch(name) for each in forms)
+    return is_named or bool(sort_names([name])[0])
 
 
 def kazoo_waiters_path(path: str) -> str:
@@ -152,16 +147,12 @@ def kazoo_waiters_path(path: str) -> str:
     return path + ENDINGS["kazoo"][0]
 
 
-def _child(parent: str, name: str) -> str:
-    return f"{parent.rstrip('/')}/{name}"
-
-
 class Survey:
     """One scan for locks. It caches the znodes that it reads, so fresh data needs a new Survey."""
 
     def __init__(self, zk: Client) -> None:
         self._zk = zk
-        self._names: dict[str, list[str]] = {}
+        self._fetched = Fetched()
         self._znodes: dict[str, Znode] = {}
         self._whereabouts: dict[int, WhereaboutsReply] = {}
         """The host, pid and address of each contender's client, by session id."""
@@ -176,186 +167,127 @@ class Survey:
         a level of the tree that would exceed the limit.
         """
         level = [root] if root == "/" else [root, kazoo_waiters_path(root)]
-        while level and len(self._names) + len(level) <= most:
-            await self._fetch(Batch.get_children, level, self._names)
-            paths = (_child(path, name) for path in level for name in self._names.get(path, ()))
+        listings = self._fetched.listings
+        while level and len(listings) + len(level) <= most:
+            await self._list(level)
+            paths = (each for path in level for each in self.children(path))
             level = [path for path in paths if is_of_a_hold(path) is not True]
-        return await self.at([path for path, names in self._names.items() if names])
+        return await self.at([path for path, names in listings.items() if names])
 
-    async def of(self, path: str) -> list[Lock]:
-        """Return the locks at exactly this path that have holders or waiters."""
-        parents = {path + ending for both in ENDINGS.values() for ending in both}
-        found = await self.at([path] if path == "/" else sorted(parents))
-        return [each for each in found if each.path == path]
+    async def of(self, path: str, most: int | None = None) -> list[Lock]:
+        """Return the locks at exactly this path that have holders or waiters.
+
+        most: the maximum number of a lock's waiters to read; None reads all.
+        """
+        await self._list([path])
+        return await self._locks(lambda: [path], most)
 
     def children(self, parent: str) -> list[str]:
         """Return the paths of a znode's children from the cache; [] if it was never listed."""
-        return [_child(parent, name) for name in self._names.get(parent, ())]
+        return [child(parent, name) for name in self._fetched.listings.get(parent) or ()]
 
     async def at(self, parents: Collection[str]) -> list[Lock]:
         """Return the locks that have contenders or permits directly below these paths."""
-        await self._fetch(Batch.get_children, parents, self._names)
-        semaphores = await self._semaphores(parents)
-        taken = {path for each in semaphores for path in (each.door, each.permits)}
-        queues = {path: self._queue(path) for path in {*parents, *taken}}
-        wanted = [_child(path, each.name) for path, queue in queues.items() for each in queue]
-        wanted += [path for parent in parents for path in self._named(parent, TERM)]
-        wanted += [path for each in semaphores for path in self._permits(each)]
-        wanted += [path for parent in parents for path in self._shield(parent)]
-        await self._read(wanted)
-        locks = [*map(self._semaphore, semaphores)]
-        locks += [self._lock(path, queues[path]) for path in parents if path not in taken]
-        return sorted((each for each in locks if each.parties), key=lambda each: each.path)
+        await self._list(parents)
+        return await self._locks(lambda: {recipe_path(self._fetched, e) for e in parents}, None)
 
     async def first_holder(self, path: str) -> Party | None:
         """Return one holder of the lock or lease at a path, without reading its waiters."""
-        await self._fetch(Batch.get_children, [path], self._names)
-        # Read three contenders, because the first may be deleted before it is read.
-        queue = self._queue(path)[:3]
-        wanted = [*self._named(path, TERM), *(_child(path, each.name) for each in queue)]
-        await self._read([*wanted, *self._shield(path)])
-        return next(iter(self._lock(path, queue).holders), None)
+        return next((each for lock in await self.of(path, 0) for each in lock.holders), None)
+
+    async def _locks(self, paths: Callable[[], Iterable[str]], most: int | None) -> list[Lock]:
+        """Fetch the znodes that `lock_states` asks for, until it asks for no more."""
+        fetched = self._fetched
+        while True:
+            now_ms = time_of_day() * 1000
+            states = [
+                (e, state) for e in sorted(paths()) for state in lock_states(fetched, e, now_ms)
+            ]
+            for _, state in states:
+                for path in state.paths(most):
+                    fetched.znode(path)
+            unlisted, unread = fetched.take_wanted()
+            if not unlisted and not unread:
+                return [self._lock(path, state, most) for path, state in states]
+            await self._list(unlisted)
+            await self._read(unread)
+
+    async def _list(self, paths: Iterable[str]) -> None:
+        listings = self._fetched.listings
+        asked = dict.fromkeys(path for path in paths if listings.get(path) is None)
+        listings |= asked
+        for path, names in (await self._fetch(Batch.get_children, [*asked])).items():
+            listings[path] = dict.fromkeys(names)
 
     async def _read(self, paths: list[str]) -> None:
         """Fetch and cache these znodes, their owners' hosts and pids, and reservations' states."""
-        await self._fetch(Batch.get, paths, self._znodes)
-        owners = {path: owner for path in paths if (owner := self._owner(path))}
+        found: dict[str, Znode] = await self._fetch(Batch.get, paths)
+        self._znodes |= found
+        owners = {}
+        for path, (data, stat) in found.items():
+            owner = stat.ephemeral_owner
+            self._fetched.znodes[path] = LockZnode(data, owner, stat.czxid, stat.mtime_ms)
+            if owner:
+                owners[path] = owner
         reserved = {path: owner for path, owner in owners.items() if is_reserved(path, owner)}
         for path, reply in (await reservations(self._zk, reserved)).items():
-            if has_left(reply, self._znodes[path].stat.czxid):
-                del self._znodes[path]
-            else:
-                self._reservations[path] = reply
+            self._reservations[path] = reply
+            if has_left(reply, found[path].stat.czxid):
+                self._fetched.forget(path)
+            elif not holds_when_first(reply.stage):
+                self._fetched.ungranted.add(path)
         asked = {owner: path for path, owner in owners.items() if path not in reserved}
         for path, known in (await whereabouts(self._zk, [*asked.values()])).items():
-            self._whereabouts[self._owner(path)] = known
-
-    def _owner(self, path: str) -> int:
-        return self._znodes[path].stat.ephemeral_owner if path in self._znodes else 0
+            self._whereabouts[owners[path]] = known
 
     async def _fetch(
-        self, ask: Callable[[Batch, str], Answer[Any]], paths: Iterable[str], known: dict[str, Any]
-    ) -> None:
-        """Send a request for each path not yet in `known`, and store the replies there.
+        self, ask: Callable[[Batch, str], Answer[Any]], paths: list[str]
+    ) -> dict[str, Any]:
+        """Send a request for each path, and return the replies by path.
 
-        A path that does not exist is skipped. A path that may not be read goes into `forbidden`.
+        A path that does not exist is forgotten. A path that may not be read goes into `forbidden`.
         """
-        asked = [path for path in dict.fromkeys(paths) if path not in known]
-        for start in range(0, len(asked), AT_ONCE):
+        replies = {}
+        for start in range(0, len(paths), AT_ONCE):
             async with self._zk.batch() as batch:
-                answers = {path: ask(batch, path) for path in asked[start : start + AT_ONCE]}
+                answers = {path: ask(batch, path) for path in paths[start : start + AT_ONCE]}
             for path, answer in answers.items():
                 try:
-                    known[path] = answer.result()
+                    replies[path] = answer.result()
                 except NoAuth as error:
                     self.forbidden[path] = error
                 except NoNode:
-                    continue
+                    self._fetched.forget(path)
+        return replies
 
-    def _queue(self, parent: str) -> list[Contender]:
-        return sort_names(self._names.get(parent, ()))[0]
-
-    def _named(self, parent: str, form: re.Pattern[str]) -> list[str]:
-        return [
-            _child(parent, name) for name in self._names.get(parent, ()) if form.fullmatch(name)
-        ]
-
-    def _shield(self, parent: str) -> list[str]:
-        """Return a list with the path of the znode that keeps go-zookeeper out of this lock.
-
-        The list is empty if that znode is missing, or if no contender could be a Go client.
-        """
-        names = self._names.get(parent, ())
-        matters = SHIELD in names and any(map(may_be_go, names))
-        return [_child(parent, SHIELD)] if matters else []
-
-    def _failed(self, parent: str) -> set[str]:
-        shield = self._znodes.get(_child(parent, SHIELD))
-        data = None if shield is None else shield.data
-        names = self._names.get(parent, ())
-        return {*failed_among(names, data, lambda name: self._owner(_child(parent, name)))}
-
-    def _parties(self, paths: Iterable[str]) -> list[Party]:
-        """Return a Party for each path, except for znodes deleted since they were listed."""
-        there = (path for path in paths if path in self._znodes or path in self.forbidden)
-        return [
-            Party(
-                path,
-                self._znodes.get(path),
-                whereabouts=self._whereabouts.get(self._owner(path)),
-                reservation=self._reservations.get(path),
-            )
-            for path in there
-        ]
-
-    def _lock(self, path: str, queue: list[Contender]) -> Lock:
-        found = {
-            each: party._replace(reads=each.kind == "read")
-            for each in queue
-            for party in self._parties([_child(path, each.name)])
-            if not is_doubtful(each) or party.znode is None or party.znode.stat.ephemeral_owner
-        }
-        terms = self._parties(self._named(path, TERM))
-        roles = roles_in(
-            [*found],
-            ungranted={each.name for each, party in found.items() if party.awaits_grant},
-            failed=self._failed(path),
-            is_leased=bool(terms),
-        )
-        holders, waiting, failed = ([found[each] for each in role] for role in roles)
-        parents = frozenset({path})
-        if terms:
-            return Lock(path, "lease", [*map(_term, terms)], _without_tokens(waiting), parents)
-        names = (name.encode(errors="replace") for name in self._names.get(path, ()))
+    def _lock(self, path: str, state: LockState, most: int | None) -> Lock:
+        inside = (*state.holders, *state.expired)
+        holders = [self._party(state, state.holders_at, each) for each in inside]
+        waiting = [self._party(state, state.waiters_at, each) for each in state.waiting[:most]]
+        failed = _without_tokens([self._party(state, path, each) for each in state.failed])
+        parents = frozenset({state.holders_at, state.waiters_at})
+        if state.recipe != "lock":
+            return Lock(path, state.recipe, holders, _without_tokens(waiting), parents, state.limit)
+        names = (name.encode(errors="replace") for name in self._fetched.children(path) or ())
         kind = "election" if any(map(is_latch, names)) else "lock"
-        if any(each.kind != "write" for each in found):
+        if any(each.kind != "write" for each in (*state.holders, *state.waiting)):
             kind = "read/write lock"
-        return Lock(path, kind, holders, waiting, parents, failed=tuple(_without_tokens(failed)))
+        return Lock(path, kind, holders, waiting, parents, failed=tuple(failed))
 
-    async def _semaphores(self, parents: Iterable[str]) -> list[SemaphorePlace]:
-        """Return the semaphores whose waiters or permits are children of these paths."""
-        places = {
-            place: None
-            for parent in parents
-            for place in guesses(parent)
-            # Any path could be a kazoo semaphore. Check that only if a child is named like a
-            # permit, which saves two reads for each ordinary lock.
-            if place.path != parent or self._permits(place)
-        }
-        folders = [path for each in places for path in (each.path, each.door, each.permits)]
-        await self._fetch(Batch.get_children, folders, self._names)
-        await self._fetch(Batch.get, [each.path for each in places], self._znodes)
-        return [each for each in places if each.is_there(self._names.get, self._limit(each.path))]
-
-    def _limit(self, path: str) -> int | None:
-        return limit_in(self._znodes[path].data) if path in self._znodes else None
-
-    def _permits(self, place: SemaphorePlace) -> list[str]:
-        return self._named(place.permits, PERMITS[place.library])
-
-    def _semaphore(self, place: SemaphorePlace) -> Lock:
-        holders = sorted(self._parties(self._permits(place)), key=lambda each: each.token or 0)
-        waiting = self._parties(_child(place.door, each.name) for each in self._queue(place.door))
-        if place.library == "curator" and holders and waiting:
-            newest = holders[-1]
-            head = waiting[0]
-            if (
-                newest.token
-                and head.token
-                and is_permit_pending((newest.session, newest.token), (head.session, head.token))
-            ):
-                holders.pop()
-        limit = None if place.library == "curator" else self._limit(place.path)
-        parents = frozenset({place.door, place.permits})
-        return Lock(place.path, "semaphore", holders, _without_tokens(waiting), parents, limit)
+    def _party(self, state: LockState, parent: str, contender: Contender) -> Party:
+        path = child(parent, contender.name)
+        znode = self._znodes.get(path)
+        if znode is not None and (term := state.terms.get(contender.name)):
+            own = Znode(term.holder, znode.stat)
+            return Party(path, own, until_ms=term.until_ms, has_expired=contender in state.expired)
+        return Party(
+            path,
+            znode,
+            reads=contender.kind == "read",
+            whereabouts=znode and self._whereabouts.get(znode.stat.ephemeral_owner),
+            reservation=self._reservations.get(path),
+        )
 
 
 def _without_tokens(parties: list[Party]) -> list[Party]:
     return [each._replace(has_token=False) for each in parties]
-
-
-def _term(party: Party) -> Party:
-    if (znode := party.znode) is None:
-        return party
-    until_ms = znode.stat.mtime_ms + int(min(1e9, kazoo_lease.lasts(znode, 0)) * 1000)
-    return party._replace(znode=Znode(parse_term(znode.data).holder, znode.stat), until_ms=until_ms)

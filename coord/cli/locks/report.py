@@ -16,7 +16,6 @@ from coord.cli.znode_format import data_record
 from coord.cli.znodes.put_get import catch_up
 from coord.client import Client, Event, NoAuth
 from coord.client.znodes import parent_of
-from coord.host.clock import time_of_day
 from coord.wire.locks.holders import GRANT_POLL_SECONDS
 
 HEADINGS: Final = ("PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO")
@@ -164,12 +163,10 @@ def _key(lock: Lock | None) -> object:
     """Return the value that --watch compares to detect a change. Lease renewals do not alter it."""
     if lock is None:
         return None
-    parties = [(each.path, each.znode and each.znode.data) for each in lock.parties]
+    parties = [
+        (each.path, each.znode and each.znode.data, each.has_expired) for each in lock.parties
+    ]
     return parties, len(lock.holders), len(lock.failed), lock.limit
-
-
-def _has_expired(party: Party) -> bool:
-    return party.until_ms is not None and party.until_ms < time_of_day() * 1000
 
 
 def _rows(lock: Lock) -> Iterator[Row]:
@@ -179,7 +176,7 @@ def _rows(lock: Lock) -> Iterator[Row]:
             state = "failed"
         elif place >= len(lock.holders):
             state = "waits to read" if party.reads else "waits"
-        elif _has_expired(party):
+        elif party.has_expired:
             state = "expired"
         else:
             state = "leads" if lock.kind == "election" else "reads" if party.reads else "holds"
@@ -212,5 +209,5 @@ def _party_record(party: Party) -> dict[str, Any]:
     if party.reservation is not None:
         record["left_ms"] = party.left_ms
     if party.until_ms is not None:
-        record |= {"until_ms": party.until_ms, "expired": _has_expired(party)}
+        record |= {"until_ms": party.until_ms, "expired": party.has_expired}
     return record

@@ -5,9 +5,9 @@ holds only after its client has asked for the grant, and that client may have gi
 """
 
 from collections.abc import Container, Sequence
-from typing import Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Final
 
-from coord.wire.locks.names import Kind
+from coord.wire.locks.names import Contender
 from coord.wire.reservations import OWNERS, SIGN, ReservationReply, Stage
 
 GRANT_POLL_SECONDS: Final = 0.25
@@ -22,62 +22,10 @@ MANY_LOCKS: Final = 16
 """`coord locks` and the console may summarise a folder that has this many held locks."""
 
 
-class Queued(Protocol):
-    """A contender, as the client or a replica has parsed it from its znode's name."""
-
-    @property
-    def number(self) -> int:
-        """The sequence number of the znode."""
-
-    @property
-    def name(self) -> str | bytes:
-        """The name of the znode."""
-
-    @property
-    def kind(self) -> Kind:
-        """Whether the contender wants to write, to read, or to upgrade its read lock."""
-
-
-AnyQueued = TypeVar("AnyQueued", bound=Queued)
-
-
-class Roles(NamedTuple, Generic[AnyQueued]):
-    """The contenders of one queue by role, each list in the queue's order."""
-
-    holders: list[AnyQueued]
-    waiting: list[AnyQueued]
-    failed: list[AnyQueued]
-
-
-def roles_in(
-    queue: Sequence[AnyQueued],
-    *,
-    ungranted: Container[str | bytes] = (),
-    failed: Container[str | bytes] = (),
-    is_leased: bool = False,
-) -> Roles[AnyQueued]:
-    """Divide a sorted queue into its holders, its waiters, and the znodes of failed Go clients.
-
-    ungranted: the names of the reservations that still wait for their grant.
-    failed: the names that `strays.failed_among` has found.
-    is_leased: a lease has a term at this path. The queue is then only its door, and all wait.
-    """
-    if is_leased:
-        return Roles([], [*queue], [])
-    blocked = {each.name for each in queue[:1] if each.name in ungranted or each.name in failed}
-    count = holder_count(queue, blocked)
-    return Roles(
-        [each for each in queue[:count] if each.name not in failed],
-        [each for each in queue[count:] if each.name not in failed],
-        [each for each in queue if each.name in failed],
-    )
-
-
-def holder_count(queue: Sequence[Queued], not_holding: Container[str | bytes] = ()) -> int:
+def holder_count(queue: Sequence[Contender], not_holding: Container[str] = ()) -> int:
     """Return how many contenders at the head of a sorted queue hold the lock.
 
-    not_holding: the names that block the queue without holding the lock, even if they are first:
-        reservations that still wait for their grant, and the znodes of failed Go clients.
+    not_holding: the names that block the queue without holding the lock, even if they are first.
     """
     if not queue or queue[0].name in not_holding:
         return 0

@@ -3,11 +3,15 @@
 Any client may have written these znodes, so no data raise an error.
 """
 
+import math
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from coord.lazy import json
+from coord.wire.locks.names import KAZOO_LEASE
 
+SKEW_SECONDS: Final = 1.0
+"""How far the servers' clocks may differ. Contenders wait this much longer."""
 KAZOO_DATE: Final = "%Y-%m-%dT%H:%M:%S"
 """The format of the end of kazoo's lease, in UTC."""
 OUR_HOLDER: Final = "coord "
@@ -28,6 +32,28 @@ class KazooLease(NamedTuple):
     holder: bytes
     end: float
     """In seconds since 1970."""
+
+
+class Term(NamedTuple):
+    """One holder's time with a lease, in any layout."""
+
+    holder: bytes
+    end_ms: int
+    """When the holder must stop, unless it renews the lease."""
+    until_ms: int
+    """When another client may take the lease."""
+
+
+def term_in(name: str, data: bytes, mtime_ms: int) -> Term | None:
+    """Parse a term or kazoo's `lease_holder`. A term with foreign data has ended when written."""
+    if name == KAZOO_LEASE:
+        theirs = parse_kazoo_lease(data)
+        return theirs and Term(theirs.holder, round(theirs.end * 1000), round(theirs.end * 1000))
+    seconds, holder = parse_term(data)
+    if seconds is None or not 0 <= seconds < math.inf:
+        return Term(holder, mtime_ms, mtime_ms)
+    end_ms = mtime_ms + round(min(seconds, 1e9) * 1000)
+    return Term(holder, end_ms, end_ms + round(SKEW_SECONDS * 1000))
 
 
 def parse_term(data: bytes) -> TermData:

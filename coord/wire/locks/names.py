@@ -16,7 +16,7 @@ from coord.lazy import lazy_pattern
 Kind = Literal["write", "read", "upgrade"]
 """What a contender wants: the lock alone, shared with readers, or an upgrade of its read lock."""
 
-NUMBER = r"(-?\d{10,})$"
+NUMBER = r"(-?\d{10,19})$"
 
 SWEEPS: Final = "c002d000"
 """The prefix of the random ids in the contender names that coord's client creates with the layouts
@@ -46,7 +46,7 @@ KINDS: Final[dict[str, Kind]] = {
     "upgrade-": "upgrade",
 }
 
-_OUR_NAME: Final = lazy_pattern(rf"{OURS}(?:-(|read-|upgrade-)(-?\d{{10,}})\Z)?")
+_OUR_NAME: Final = lazy_pattern(rf"{OURS}(?:-(|read-|upgrade-)(-?\d{{10,19}})\Z)?")
 _OURS_LETTERS: Final = 49
 """The length of the marker and the session."""
 _WRITER_LETTERS: Final = _OURS_LETTERS + 11

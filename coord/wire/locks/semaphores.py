@@ -4,11 +4,12 @@ A semaphore has two folders: its *door*, the lock in which clients wait, and the
 permits. An application may use the same names, so a guess from a path must be confirmed.
 """
 
-import re
-from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from coord.wire.locks.names import BARE_KAZOO, OURS
+from coord.lazy import lazy_pattern
+from coord.wire.locks.fetched import Znodes
+from coord.wire.locks.names import BARE_KAZOO, OURS, SWEEPS
+from coord.wire.reservations import SIGN
 
 ENDINGS: Final = {
     "kazoo": ("-__lock__", ""),
@@ -18,10 +19,10 @@ ENDINGS: Final = {
 """What each library appends to a semaphore's path: for the door, and for the permits' parent."""
 PERMITS: Final = {
     "kazoo": BARE_KAZOO,
-    "coord": re.compile(OURS + r"-\d{10,}"),
-    "curator": re.compile(r"_c_.*-lease-\d{10,}"),
+    "coord": lazy_pattern(OURS + r"-[0-9]{10,19}"),
+    "curator": lazy_pattern(r"_c_.*-lease-[0-9]{10,19}"),
 }
-_TWIN: Final = re.compile(PERMITS["coord"].pattern + "permit-")
+_TWIN: Final = lazy_pattern(PERMITS["coord"].pattern + "permit-")
 LIMIT_BYTES: Final = 18
 """A stored limit is read up to this length."""
 
@@ -34,41 +35,45 @@ class SemaphorePlace(NamedTuple):
     door: str
     permits: str
 
-    def is_there(self, children: Callable[[str], Sequence[str] | None], limit: int | None) -> bool:
-        """Whether the znodes confirm the guess.
+    def limit(self, znodes: Znodes) -> int | None:
+        """Return the limit that the semaphore's znode stores."""
+        znode = znodes.znode(self.path)
+        return None if znode is None else limit_in(znode.data)
 
-        children: returns the first names below a path, or None if there is no such znode.
-        limit: what the znode at `path` stores.
-        """
-        if self.library == "kazoo":
-            return children(self.door) is not None
+    def is_there(self, znodes: Znodes) -> bool:
+        """Whether the znodes confirm the guess. For an ordinary lock, this reads nothing more."""
+        permits = znodes.children(self.permits)
+        has_permit = any(map(PERMITS[self.library].fullmatch, permits or ()))
         if self.library == "curator":
-            return any(map(PERMITS["curator"].fullmatch, children(self.permits) or ()))
-        return limit is not None or any(map(_TWIN.match, children(self.path) or ()))
+            return has_permit
+        if self.library == "kazoo":
+            is_likely = has_permit or (permits == [] and self.limit(znodes) is not None)
+            return is_likely and znodes.children(self.door) is not None
+        names = [*(permits or ()), *(znodes.children(self.door) or ())]
+        if not names or any(name.startswith((SWEEPS, SIGN)) for name in names):
+            return False  # only a lock's contenders have these prefixes
+        has_twin = any(map(_TWIN.match, znodes.children(self.path) or ()))
+        return self.limit(znodes) is not None or has_twin
 
 
-def guesses(parent: str) -> Iterator[SemaphorePlace]:
-    """Yield each semaphore that may have its door or its permits at a path.
-
-    Any path may hold the permits of kazoo's semaphore, so that guess is always among them.
-    """
-    for library, (door, permits) in ENDINGS.items():
-        for ending in (door, permits):
-            if parent.endswith(ending):
-                path = parent.removesuffix(ending)
-                yield SemaphorePlace(library, path or "/", path + door, path + permits)
+def _place(library: str, path: str) -> SemaphorePlace:
+    door, permits = ((path + ending).replace("//", "/") for ending in ENDINGS[library])
+    return SemaphorePlace(library, path, door, permits)
 
 
-def is_permit_pending(permit: tuple[int, int], first_waiter: tuple[int, int]) -> bool:
-    """Whether the newest permit of a Curator semaphore belongs to a client that is still waiting.
+def semaphores_at(znodes: Znodes, path: str) -> list[SemaphorePlace]:
+    """Return the semaphores at a path: at most one for each library."""
+    return [place for library in ENDINGS if (place := _place(library, path)).is_there(znodes)]
 
-    Curator takes the semaphore's internal lock (the *door*), and creates its permit znode. It
-    releases that lock only once the permits are within the limit.
-    Each argument is the ephemeral owner and the czxid of a znode.
-    """
-    permit_session, permit_czxid = permit
-    waiter_session, waiter_czxid = first_waiter
-    return permit_session == waiter_session and permit_czxid > waiter_czxid
+
+def recipe_path(znodes: Znodes, parent: str) -> str:
+    """Return the path of the semaphore whose door or permits are at `parent`; else `parent`."""
+    for library, endings in ENDINGS.items():
+        for ending in filter(parent.endswith, filter(None, endings)):
+            place = _place(library, parent.removesuffix(ending) or "/")
+            if place.is_there(znodes):
+                return place.path
+    return parent
 
 
 def limit_in(data: bytes) -> int | None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.wire.locks.holders import holder_count, roles_in
+from coord.wire.locks.holders import holder_count
 from coord.wire.locks.names import Contender, sort_names
 
 
@@ -19,23 +19,7 @@ def test_a_curator_writer_that_also_takes_the_read_lock_holds_both():
     assert holder_count(sort_names(names)[0]) == 2
 
 
-def test_nobody_holds_a_lock_whose_first_contender_has_failed_or_awaits_its_grant():
+def test_nobody_holds_a_lock_whose_first_contender_has_failed():
     queue = [Contender(1, "a", "write"), Contender(2, "b", "write")]
     assert holder_count(queue, not_holding={"a"}) == 0
     assert holder_count(queue, not_holding={"b"}) == 1
-
-
-@pytest.mark.parametrize(
-    ("facts", "roles"),
-    [
-        ({}, ["a", "bc", ""]),
-        ({"ungranted": {"a"}}, ["", "abc", ""]),
-        ({"ungranted": {"b"}}, ["a", "bc", ""]),
-        ({"failed": {"a"}}, ["", "bc", "a"]),
-        ({"failed": {"b"}}, ["a", "c", "b"]),
-        ({"is_leased": True}, ["", "abc", ""]),
-    ],
-)
-def test_each_contender_holds_waits_or_has_failed(facts, roles):
-    queue = [Contender(at, name, "write") for at, name in enumerate("abc")]
-    assert ["".join(each.name for each in role) for role in roles_in(queue, **facts)] == roles

@@ -3,7 +3,20 @@
 import pytest
 
 from coord.client.recipes._locking.layouts import SEMAPHORES
-from coord.wire.locks.semaphores import PERMITS, SemaphorePlace, guesses, limit_in
+from coord.wire.locks.fetched import Fetched
+from coord.wire.locks.semaphores import (
+    PERMITS,
+    SemaphorePlace,
+    limit_in,
+    recipe_path,
+    semaphores_at,
+)
+
+
+def listed(tree):
+    fetched = Fetched()
+    fetched.listings = {path: dict.fromkeys(names) for path, names in tree.items()}
+    return fetched
 
 
 @pytest.mark.parametrize("library", SEMAPHORES)
@@ -15,15 +28,14 @@ def test_a_semaphore_is_found_from_its_door_and_from_its_permits(library):
     tree = {"/s": [layout.twin.format(name=permit)] if layout.twin else [], door: []}
     tree[permits] = [permit]
     assert PERMITS[library].fullmatch(permit)
-    for parent in (door, permits):
-        found = [each for each in guesses(parent) if each.is_there(tree.get, None)]
-        assert found == [SemaphorePlace(library, "/s", door, permits)]
+    assert semaphores_at(listed(tree), "/s") == [SemaphorePlace(library, "/s", door, permits)]
+    assert {recipe_path(listed(tree), parent) for parent in (door, permits)} == {"/s"}
 
 
 @pytest.mark.parametrize("parent", ["/app", "/app/door", "/app/locks", "/app/leases"])
 def test_an_applications_own_znodes_are_no_semaphore(parent):
     tree = {"/app": ["door", "locks", "leases"], "/app/leases": ["release-0000000001"]}
-    assert not any(each.is_there(tree.get, None) for each in guesses(parent))
+    assert (semaphores_at(listed(tree), parent), recipe_path(listed(tree), parent)) == ([], parent)
 
 
 @pytest.mark.parametrize(("data", "limit"), [(b"3", 3), (b" 12\n", 12), (b"", None), (b"x", None)])
