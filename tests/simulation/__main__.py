@@ -33,6 +33,7 @@ FAULTS = (
     "a write was done, untold", "unsynced data lost", "bit rot", "bit rot among votes",
     "slow disk", "full disk", "wiped disk", "client cut", "client death",
     "change interrupted", "sync at a deposed leader", "starved replica", "slow links",
+    "congestion", "blackout", "leader deposed at an expiry",
 )  # fmt: skip
 OTHERS = (
     "role leader", "role established", "snapshot sent", "snapshot installed",
@@ -46,6 +47,7 @@ OTHERS = (
     "windows: by_votes", "windows: collisions", "windows: settled",
     "hand-over for a site", "hand-over for links", "hand-over in vain",
     "inline flush", "log waits for a checkpoint",
+    "held back: Propose", "held back: Forward", "held back: SnapshotChunk",
 )  # fmt: skip
 CHANGES = (
     "one joins", "one leaves", "learner to voter", "observer to voter", "voter to observer",
@@ -63,7 +65,7 @@ PREMISES = (*range(1, 15), 16, *range(20, 30), *range(31, 35), 38, *range(42, 46
 LIBRARY_FAULTS = (
     "power cut", "power cut in a flush", "page kept", "page lost", "page torn", "name lost",
     "rotten page", "full disk", "wiped disk", "client cut", "silent client", "late replies",
-    *FATES,
+    "congestion", "blackout", *FATES,
 )  # fmt: skip
 LIBRARY_OTHERS = (
     "flavour trio", "flavour asyncio", "raised LockLost", "snapshot installed", "found DamagedLog",
@@ -96,6 +98,7 @@ EXPECTED = {
     ),
     "reservations": (
         *("fault clock jump", "fault pause", "snapshot installed", "windows: by_votes"),
+        *("fault congestion", "fault blackout", "a holder lingers"),
         *("a second block is refused", "a second block takes over"),
         *(f"premise {number}" for number in (*range(50, 55), 59, *range(80, 86))),
     ),

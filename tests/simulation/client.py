@@ -4,6 +4,7 @@ from collections import deque
 
 from coord import jute
 from coord.state.permissions import digest_id
+from coord.state.sessions import LOCAL_IDS
 from coord.wire.connection import ClientConnection, Notification, Reply
 from coord.wire.errors import AuthFailed
 from coord.wire.numbers import EventType, OpCode, Permission, Xid
@@ -11,10 +12,11 @@ from coord.wire.records import ConnectRequest, ConnectResponse, Id
 from coord.wire.requests import AuthRequest, GetChildren2Reply, SetWatchesRequest
 from tests.simulation.access import EXIST, NOBODY, READ, logins_among
 from tests.simulation.clock import MS
-from tests.simulation.history import DRIFT_SHARE, Request, Sent
+from tests.simulation.history import Request, Sent, promised_until_us
 from tests.simulation.invariants import Violation, require
 from tests.simulation.model import NO_AUTH, NO_NODE, Model, ZnodeState, permits
 from tests.simulation.pipe import ClientPipe
+from tests.simulation.plan import TIMEOUT_TICKS
 from tests.simulation.watches import CAUGHT_UP, ClientWatches
 
 WATCHING = {OpCode.GET_DATA: "data", OpCode.EXISTS: "data", OpCode.GET_CHILDREN2: "child"}
@@ -49,7 +51,7 @@ class SimulatedClient:
         self._heard_us = self._spoke_us = 0
         self.pace = world.random.choice((1, 1, 1, 30))
         """Some think long: their sessions live by pings."""
-        self._away_until = 0
+        self._away_until = self._patient_until = 0
         self.rests_until = 0
         """Until this simulated time, the client sends only pings."""
         self._new_session()
@@ -60,12 +62,15 @@ class SimulatedClient:
         world = self._world
         self.session = 0
         self._password = bytes(16)
-        self._asked_ms = world.plan.tick_ms * world.random.choice((2, 2, 3, 5))
+        self._asked_ms = self._draw_timeout_ms()
         self.timeout_ms = self._asked_ms
         self._zxid = 0
         self.watches = ClientWatches(world.history.model, self._who, world.counts)
         self.holds_lock = False
         self._held_until_us = 0
+
+    def _draw_timeout_ms(self) -> int:
+        return self._world.plan.tick_ms * self._world.random.choice(TIMEOUT_TICKS)
 
     @property
     def is_idle(self) -> bool:
@@ -86,6 +91,9 @@ class SimulatedClient:
         if not running or not self._take_password():
             return
         host = world.random.choice(running)
+        # Another replica knows a local session's timeout only from this request.
+        if world.faults.congestion and self.session not in LOCAL_IDS and world.chance(0.2):
+            self._asked_ms = self._draw_timeout_ms()
         self._sent = Sent(self.number, self._who)
         world.pipes_made += 1
         self._pipe = ClientPipe(self, host.life, world.pipes_made, self._sent)
@@ -131,6 +139,7 @@ class SimulatedClient:
         pipe = self._pipe
         self._pipe = None
         self._is_open = False
+        self._patient_until = 0
         if pipe is not None:
             pipe.drop(is_silent=is_silent)
         if self.is_working and self._world.chance(0.1):
@@ -155,6 +164,15 @@ class SimulatedClient:
     def wake(self) -> None:
         self._away_until = 0
 
+    def be_patient_with(self, life, duration_us: int) -> None:
+        """If this process serves the client, only ping for a time, and bear any silence."""
+        if self._is_open and self._pipe.process is life:
+            self._patient_until = self._world.timeline.now + duration_us
+            self.rests_until = max(self.rests_until, self._patient_until)
+
+    def is_patient_in(self, session: int) -> bool:
+        return self.session == session and self._world.timeline.now < self._patient_until
+
     def _timer(self) -> None:
         """Connect, ping, give up a silent connection."""
         if self.is_dead:
@@ -164,7 +182,7 @@ class SimulatedClient:
         if self._pipe is None:
             if now >= self._away_until:
                 self._connect()
-        elif now - self._heard_us > timeout_us * 2 // 3:
+        elif now - self._heard_us > timeout_us * 2 // 3 and now >= self._patient_until:
             self._world.counts["client gave a connection up"] += 1
             self._drop(is_silent=False)
         elif self._is_open and now - self._spoke_us > timeout_us // 3 and not self._pings:
@@ -374,8 +392,7 @@ class SimulatedClient:
 
     def _hold(self, sent_us: int) -> None:
         self._world.history.answered(self.session, sent_us, self.timeout_ms)
-        until_us = sent_us + int(self.timeout_ms * MS * DRIFT_SHARE)
-        self._held_until_us = max(self._held_until_us, until_us)
+        self._held_until_us = max(self._held_until_us, promised_until_us(sent_us, self.timeout_ms))
 
     def _watch(self, request: Request, reply: Reply) -> None:
         if not request.record.watch:

@@ -60,6 +60,7 @@ class Crashing(Locking):
             try:
                 await self._write(mine, held)
                 await user.flavour.sleep(self.rng.choice((0.01, 0.15)))
+                await self._linger(born)
                 if fate:
                     self._counts[f"fault {fate}"] += 1
                     await self._meet(fate, born, mine, held)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from tests.simulation.clock import MS
 from tests.simulation.host import Host
+from tests.simulation.plan import CONGESTION_TICKS_MAX, TIMEOUT_TICKS
 from tests.simulation.world import World
 
 
@@ -21,6 +22,8 @@ class Nemesis:
         self._every(faults.bounce, self._bounce)
         self._every(faults.cut, self._cut)
         self._every(faults.clog, self._clog)
+        self._every(faults.congestion, self._congest)
+        self._every(faults.blackout, self._blackout)
         self._every(faults.slow_links, self._slow_links)
         self._every(faults.unlink, self._unlink)
         self._every(faults.second_link, self._dial_too)
@@ -173,6 +176,67 @@ class Nemesis:
         other = self._any().id
         if one != other and self.world.network.dial_too(one, other):
             self._count("second link")
+
+    # -------------------------------------------------------------------------- congestion
+
+    def _ticks_us(self, least: float, most: float) -> int:
+        return int(self.random.uniform(least, most) * self.world.plan.tick_ms * MS)
+
+    def _congest(self) -> None:
+        """Hold back a follower's entries and snapshots, or its forwarded writes, or both."""
+        leader = self.world.leader
+        followers = [each for each in self.world.replicas if each != leader]
+        if leader is None or not followers:
+            return
+        self._count("congestion")
+        self.random.shuffle(followers)
+        kind = self.random.choice(("entries", "forwards", "forwards", "forwards", "both"))
+        if kind != "forwards":
+            self._lag(followers[0])
+        if kind != "entries":
+            duration_us = self._ticks_us(1, CONGESTION_TICKS_MAX / 2)
+            self.world.network.congest(followers[0], leader, duration_us)
+            # Clients give up their handshakes at that follower, and resume elsewhere. Another
+            # follower then misses what those late handshakes do to its clients' sessions.
+            for client in self.world.clients:
+                if self.world.chance(0.4):
+                    client.cut()
+            self.world.timeline.after(duration_us, self._lag, followers[-1])
+
+    def _lag(self, victim: int) -> None:
+        """Hold back what any leader sends to a replica, so that its lag outlasts a hand-over.
+
+        Usually one replica lags at a time: a session cannot expire while nothing commits.
+        """
+        world = self.world
+        lagging = {there for here, there in world.network.congested_until if here == world.leader}
+        if not self.is_on or victim == world.leader or (lagging - {victim} and world.chance(0.8)):
+            return
+        duration_us = self._ticks_us(5, CONGESTION_TICKS_MAX)
+        for other in world.replicas:
+            if other != victim:
+                world.network.congest(other, victim, duration_us)
+
+    def _blackout(self) -> None:
+        """Cut a replica off for about a session timeout, and pause it for the first part of that.
+
+        Its clients keep their connections. Under congestion, the replica often lags afterwards.
+        """
+        self._count("blackout")
+        world = self.world
+        host = self._any()
+        timeout_ticks = self.random.choice(TIMEOUT_TICKS)
+        pause_us = timeout_ticks * self._ticks_us(0.5, 1)
+        duration_us = pause_us + timeout_ticks * self._ticks_us(0.3, 0.7)
+        host.pause(pause_us)
+        for other in world.replicas:
+            if other != host.id:
+                world.network.hold(host.id, other, duration_us)
+                world.network.hold(other, host.id, duration_us)
+        for client in world.clients:
+            client.be_patient_with(host.life, 2 * duration_us)
+        if world.faults.congestion and world.chance(0.7):
+            self._lag(host.id)
 
     # ------------------------------------------------------------------------------- disks
 

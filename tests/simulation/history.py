@@ -11,8 +11,8 @@
 26. Watches, reliable: what is watched and changes is told, and told as what it was.
 27. Watches, unique: a one-shot watch tells once, and only who watches is told.
 28. Watches, resumable: setWatches tells what has changed since the zxid that it names.
-29. A session lives T after the sending of each ping, write, sync or request to connect that was
-    answered, give or take what clocks drift.
+29. If a handshake, ping, sync or write that was sent at t succeeds, the session does not time out
+    before t + T, less 1% for the drift of clocks. T is the timeout that the client was last told.
 30. Replies come in the order of requests.
 31. At no time do two clients have reason to believe that they hold the lock.
 32. In the end every replica holds the model's tree, and no session of a client that is gone.
@@ -45,8 +45,8 @@ from coord.state.sessions import BARRED, LOCAL_IDS
 from coord.wire.numbers import OpCode
 from coord.wire.records import Id
 from tests.simulation.access import NOBODY, STEADY, WRITE, AccessHistory, Login, logins_among
-from tests.simulation.clock import MS
-from tests.simulation.invariants import Violation, require
+from tests.simulation.clock import DRIFT_PPM_MAX, MS
+from tests.simulation.invariants import SLACK_US, Violation, require
 from tests.simulation.model import Model, ModelError
 from tests.simulation.roll import differences
 
@@ -56,8 +56,11 @@ WRITES = {
 }  # fmt: skip
 SESSION_EXPIRED = -112
 SESSION_MOVED = -118
-DRIFT_SHARE = 0.97
-"""Of a timeout, so much is certain however clocks drift."""
+
+
+def promised_until_us(sent_us: int, timeout_ms: int) -> int:
+    """Return the time before which a session must not time out, if this request succeeds."""
+    return sent_us + timeout_ms * MS - timeout_ms * DRIFT_PPM_MAX // 1000 - SLACK_US
 
 
 @attrs.define(eq=False)
@@ -389,7 +392,7 @@ class ObservedHistory:
 
     def answered(self, session: int, sent_us: int, timeout_ms: int) -> None:
         """What holds a session was answered: it does so from its sending on."""
-        until_us = sent_us + int(timeout_ms * MS * DRIFT_SHARE)
+        until_us = promised_until_us(sent_us, timeout_ms)
         if until_us > self.held_until_us.get(session, 0):
             self.held_until_us[session] = until_us
             if session in self.ended_us:

@@ -50,6 +50,7 @@ from tests.simulation.plan import (
     Plan,
     draw_quorums,
     sometimes,
+    with_congestion,
     with_disk_waits,
     with_fast,
     with_placement,
@@ -229,6 +230,9 @@ class ClientLine:
     def sync_at(self, life) -> None:
         """A real client decides by itself when it syncs."""
 
+    def be_patient_with(self, life, duration_us: int) -> None:
+        """A real client decides by itself when it leaves a silent replica."""
+
 
 @attrs.frozen(eq=False)
 class LibraryUser:
@@ -278,13 +282,16 @@ def first_in(error: BaseException) -> BaseException:
 
 class LibraryRun(Run):
     world_class = LibraryWorld
-    draw_plan = staticmethod(draw_library_plan)
 
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
         super().__init__(plan, is_traced=is_traced)
         rng = random.Random(f"program {plan.seed}")
         program = Evicting if plan.faults.access else PROGRAMS[plan.seed % len(PROGRAMS)]
         self.program = program(rng, self.world.counts)
+
+    @staticmethod
+    def draw_plan(seed: int) -> Plan:
+        return with_congestion(draw_library_plan(seed))
 
     def to_the_end(self) -> None:
         world = self.world

@@ -3,6 +3,8 @@
 A link is a stream, as in life: what it carries arrives in order or not at all. Consensus, and the
 writes and questions that replicas forward, promise to bear more: their messages are lost one by
 one, come twice, are overtaken, and reach the receiver over a later link than they were sent on.
+
+On a congested link, entries, forwarded writes and snapshots wait while control messages pass.
 """
 
 from collections import defaultdict
@@ -10,6 +12,7 @@ from collections import defaultdict
 from coord.consensus.messages import MESSAGES
 from coord.consensus.propose_and_ack import Propose
 from coord.replica import messages as peer_messages
+from coord.replica.peers.pieces import BULK
 from coord.virtual.process import LinkEnd
 from coord.virtual.timeline import OrderedChannel
 from tests.simulation.invariants import BARRIERS, SAID, require
@@ -38,6 +41,8 @@ class QueuedEnd(LinkEnd):
         super().__init__(life, peer)
         self.other: QueuedEnd
         self.queue: list[bytes] = []
+        self.backlog: list[bytes] = []
+        """The bulk messages that wait for the end of a congestion."""
         self.channel = OrderedChannel(life.host.world.timeline)
 
     def send(self, frame: bytes) -> None:
@@ -73,6 +78,8 @@ class SimulatedNetwork:
         self._spoilt: set[tuple[int, int]] = set()
         """Those over which something was swallowed: their links break when the cut is mended."""
         self.held_until: dict[tuple[int, int], int] = {}
+        self.congested_until: dict[tuple[int, int], int] = {}
+        """By (sender, receiver): the time until which bulk messages wait."""
         self.starved_until: dict[int, int] = {}
         """For each replica, the time until which it gets no log entries. It still gets all other
         messages, so it falls behind but keeps its lease."""
@@ -176,7 +183,6 @@ class SimulatedNetwork:
         if not end.is_open:
             return
         world = self._world
-        faults = self._world.faults
         here = end.process.id
         there = end.peer
         for frame in frames:
@@ -193,6 +199,16 @@ class SimulatedNetwork:
             return
         if world.timeline.now < self.starved_until.get(there, 0):
             frames = [frame for frame in frames if frame[0] != Propose.TAG]
+        if (here, there) in self.congested_until:
+            end.backlog += [frame for frame in frames if frame[0] in BULK]
+            frames = [frame for frame in frames if frame[0] not in BULK]
+        self._transmit(end, frames)
+
+    def _transmit(self, end: QueuedEnd, frames: list[bytes]) -> None:
+        world = self._world
+        faults = self._world.faults
+        here = end.process.id
+        there = end.peer
         if faults.loss or faults.duplicates or faults.stragglers:
             frames = [frame for frame in frames if self._is_spared(here, there, frame)]
         if not frames:
@@ -278,3 +294,28 @@ class SimulatedNetwork:
     def hold(self, here: int, there: int, duration_us: int) -> None:
         """Let nothing come from one to the other for a while; then all of it comes."""
         self.held_until[here, there] = self._world.timeline.now + duration_us
+
+    # ------------------------------------------------------------------------- congestion
+
+    def congest(self, here: int, there: int, duration_us: int) -> None:
+        """Hold back the bulk messages from one replica to another, also on their next links."""
+        timeline = self._world.timeline
+        until = timeline.now + duration_us
+        if until > self.congested_until.get((here, there), 0):
+            self._world.trace("congestion", here, there, "until", until)
+            self.congested_until[here, there] = until
+            timeline.after(duration_us, self._end_congestion, here, there, until)
+
+    def end_all_congestion(self) -> None:
+        for (here, there), until in list(self.congested_until.items()):
+            self._end_congestion(here, there, until)
+
+    def _end_congestion(self, here: int, there: int, until: int) -> None:
+        if self.congested_until.get((here, there)) != until:
+            return  # it was extended, or has ended early
+        del self.congested_until[here, there]
+        for end in self._ends[here, there]:
+            frames = end.backlog
+            end.backlog = []
+            self._world.counts.update(f"held back: {NAMES[frame[0]]}" for frame in frames)
+            self._transmit(end, frames)

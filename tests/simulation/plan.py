@@ -17,6 +17,10 @@ SMALL = Limits(
 TINY = Budget(session=2, entry=1, counted=2)
 """So small that the end of most sessions takes several entries."""
 
+TIMEOUT_TICKS = (2, 2, 3, 5)
+"""The session timeouts that simulated clients ask for."""
+CONGESTION_TICKS_MAX = 20
+
 SIZES = (1, 2, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7)
 """Voters; the common ones come often."""
 
@@ -125,6 +129,12 @@ class Faults:
     """Mean milliseconds between changes of a user, password, grant or access mode; 0 for none."""
     slow_links: int = 0
     """Mean milliseconds until another replica's links become the slow ones; 0 for never."""
+    congestion: int = 0
+    """Entries, forwarded writes and snapshots wait, while control messages pass."""
+    blackout: int = 0
+    """A replica is paused and cut off, and its clients keep their connections."""
+    late_expiry: float = 0.0
+    """Chance that a leader is deposed just when it ends the session of such a client."""
 
 
 @attrs.frozen
@@ -303,6 +313,62 @@ def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) ->
     )
     plan = with_disk_waits(plan)
     return with_placement(plan) if may_place else plan
+
+
+def with_congestion(plan: Plan) -> Plan:
+    """Add congestion to the other faults of a third of the seeds, and let it last."""
+    if plan.seed % 9 not in (3, 6, 8) or len(plan.replicas) == 1:
+        return plan
+    rng = random.Random(f"congestion {plan.seed}")
+    faults = attrs.evolve(
+        plan.faults,
+        congestion=rng.choice((2, 5)) * plan.tick_ms,
+        blackout=sometimes(rng, 0.5, 8 * plan.tick_ms),
+    )
+    return attrs.evolve(plan, faults=faults, faulty_ms=max(plan.faulty_ms, 10 * plan.tick_ms))
+
+
+def idle_crowd_plan(seed: int) -> Plan:
+    """Return a plan with congestion and many clients that live by pings and often reconnect.
+
+    Other faults are rare, so that a lagging replica keeps its clients for several timeouts.
+    """
+    rng = random.Random(f"idle crowd {seed}")
+    plan = draw_plan(seed, may_place=False)
+    voters = rng.choice((3, 3, 4, 5))
+    quorums = "majority"
+    if rng.random() < 0.3:
+        quorums = with_fast(rng, quorums, range(1, voters + 1))
+    faults = Faults(
+        congestion=rng.choice((1200, 2000)),
+        blackout=sometimes(rng, 0.6, 2500),
+        late_expiry=rng.choice((0.0, 1.0)),
+        client_cut=rng.choice((150, 400)),
+        client_death=sometimes(rng, 0.4, 2000),
+        pause=sometimes(rng, 0.3, 3000),
+        cut=sometimes(rng, 0.3, 3000),
+        unlink=sometimes(rng, 0.3, 2000),
+        resign=sometimes(rng, 0.4, 4000),
+    )
+    return attrs.evolve(
+        plan,
+        voters=voters,
+        quorums=quorums,
+        heartbeat_ms=50,
+        tick_ms=300,
+        clients=40,
+        burst=1,
+        think_us=5_000_000,
+        operations=0,
+        faulty_ms=10_000,
+        sleeps=True,
+        faults=faults,
+    )
+
+
+def draw_protocol_plan(seed: int) -> Plan:
+    """Return the plan of a seed's `protocol` run. Every sixth seed has an idle crowd."""
+    return idle_crowd_plan(seed) if seed % 6 == 5 else with_congestion(draw_plan(seed))
 
 
 def access_only_plan(seed: int) -> Plan:

@@ -135,8 +135,18 @@ class Locking(Program):
             user.line.lag(seconds)
         try:
             await user.flavour.sleep(seconds)
+            await self._linger(user)
         finally:
             self._heeding.remove(held.token)
+
+    async def _linger(self, user) -> None:
+        """Under congestion, often hold on for several timeouts, in which a replica may lag."""
+        world = user.line.world
+        if world.faults.congestion and self.rng.random() < 0.4:
+            self._counts["a holder lingers"] += 1
+            until = world.clock.current_time() + 8 * world.plan.tick_ms / 1000
+            while not self.is_over and world.clock.current_time() < until:
+                await user.flavour.sleep(0.3)
 
     async def _outstay(self, user, held, duration: float) -> None:
         """Lose the network and ignore the loss. The next holder sends the write that was left."""

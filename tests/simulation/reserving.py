@@ -33,7 +33,7 @@ from tests.simulation.clock import DRIFT_PPM_MAX, MS
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariants import SLACK_US, require
 from tests.simulation.library import LibraryRun, LibraryWorld, draw_library_plan
-from tests.simulation.plan import Plan, draw_quorums, sometimes, with_fast
+from tests.simulation.plan import Plan, draw_quorums, sometimes, with_congestion, with_fast
 from tests.simulation.programs import Locking
 
 LOCK = "/lock"
@@ -158,7 +158,7 @@ class Witness(Audience):
 
     def _is_troubled(self) -> bool:
         world = self._world
-        if world.leader is None or world.network.cut:
+        if world.leader is None or world.network.cut or world.network.congested_until:
             return True
         delays = [max(each.paused_until, each.slow_until) for each in world.hosts.values()]
         is_delayed = max([*delays, *world.network.held_until.values()]) > world.timeline.now
@@ -272,7 +272,7 @@ class ReservingRun(LibraryRun):
             duplicates=rng.choice((0.0, 0.05)),
         )
         other = with_fast(rng, draw_quorums(rng, plan.replicas), plan.replicas)
-        return attrs.evolve(
+        plan = attrs.evolve(
             plan,
             faults=faults,
             faulty_ms=6000,
@@ -280,3 +280,4 @@ class ReservingRun(LibraryRun):
             quorums=rng.choice((plan.quorums, plan.quorums, other)),
             has_local_sessions=rng.random() < 0.3,
         )
+        return with_congestion(plan)

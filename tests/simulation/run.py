@@ -6,7 +6,7 @@ from coord.state.paths import child_of
 from coord.state.record import STAT_SIZE
 from tests.simulation.faults import Nemesis
 from tests.simulation.invariants import Violation, require
-from tests.simulation.plan import Plan, draw_plan
+from tests.simulation.plan import Plan, draw_protocol_plan
 from tests.simulation.recent import check_changes
 from tests.simulation.world import World
 
@@ -16,7 +16,7 @@ RECOVERY_MS = 30_000
 
 class Run:
     world_class = World
-    draw_plan = staticmethod(draw_plan)
+    draw_plan = staticmethod(draw_protocol_plan)
 
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
         self.plan = plan

@@ -40,7 +40,7 @@ def test_an_ordinary_seed_overloads_the_real_checkpointer_which_works_in_slices(
 
 
 def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
-    run = Run(access_only_plan(1))
+    run = Run(access_only_plan(10))
     run.to_the_end()
     met = {name for name, count in run.world.counts.items() if count}
     assert {"access: barred for a password", "access: barred for a grant", "premise 44"} <= met
@@ -56,11 +56,11 @@ def test_an_evicted_holder_gets_lock_lost_before_another_client_acquires_the_loc
 
 def test_a_seeds_trace_is_independent_of_the_hash_seed_and_of_compilation():
     """This process runs the sources. The subprocess runs compiled modules if they are built."""
-    run = Run.of(16, is_traced=True)
+    run = Run.of(55, is_traced=True)
     run.to_the_end()
-    command = ("-m", "tests.simulation", "--only", "protocol", "--seeds", "16:17", "--trace")
+    command = ("-m", "tests.simulation", "--only", "protocol", "--seeds", "55:56", "--trace")
     said = run_python(*command, PYTHONHASHSEED="1")
-    lines = [f"seed 16: {run}", *run.world.lines]
+    lines = [f"seed 55: {run}", *run.world.lines]
     assert len(lines) > 2000
     assert run.world.counts["windows: by_votes"] > 100
     assert said.splitlines()[: len(lines)] == lines

@@ -24,7 +24,7 @@ from tests.simulation.host import Host
 from tests.simulation.invariants import Invariants
 from tests.simulation.life import Life
 from tests.simulation.network import SimulatedNetwork
-from tests.simulation.plan import Faults, Plan
+from tests.simulation.plan import CONGESTION_TICKS_MAX, Faults, Plan
 from tests.simulation.warden import TEAMS, Warden
 from tests.simulation.workload import LOCK, USERS, Workload
 
@@ -145,6 +145,8 @@ class World:
         The leader is cut off before anybody hears of it, its successor lets the client resume the
         session, and what the first one had to say comes late.
         """
+        if self.faults.late_expiry:
+            self._depose_at_expiry(leader, session)
         if self.dozing is None or self.dozing.session != session:
             return
         self.counts["expiry held up"] += 1
@@ -153,6 +155,19 @@ class World:
         self.timeline.after(4 * self.plan.election_ms * MS, self.network.mend)
         self.dozing.wake()
         self.dozing = None
+
+    def _depose_at_expiry(self, leader: int, session: int) -> None:
+        """Cut off a leader that ends a patient client's session, and delay what it forwards."""
+        is_patient = any(each.is_patient_in(session) for each in self.clients)
+        if not is_patient or self.network.cut or not self.chance(self.faults.late_expiry):
+            return
+        self.counts["fault leader deposed at an expiry"] += 1
+        self.network.isolate({leader})
+        duration_us = self.random.randrange(CONGESTION_TICKS_MAX * self.plan.tick_ms * MS)
+        for other in self.replicas:
+            if other != leader:
+                self.network.break_link(leader, other)
+                self.network.congest(leader, other, duration_us)
 
     def changing(self, leader: int) -> None:
         """A leader writes a configuration: often it is cut off just then, alone or with some."""
@@ -204,6 +219,7 @@ class World:
         self.faults = Faults()
         self.network.mend()
         self.network.held_until.clear()
+        self.network.end_all_congestion()
         self.network.slow_us.clear()
         for host in self.hosts.values():
             host.disk.is_full = False

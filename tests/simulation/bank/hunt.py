@@ -28,7 +28,7 @@ from tests.simulation.bank import (
     storage,
 )
 from tests.simulation.invariants import Violation
-from tests.simulation.library import PROGRAMS, LibraryRun
+from tests.simulation.library import PROGRAMS, LibraryRun, draw_library_plan
 from tests.simulation.liveness.plan import Fault, LivenessPlan
 from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.plan import SMALL, TINY, Plan, access_only_plan, draw_plan
@@ -207,10 +207,12 @@ def _focused_plan(seed: int, bug: Bug) -> Plan:
     if bug is access.pings_at_a_lagging_replica_do_not_count:
         return access_only_plan(seed)
     is_library = bug in OF_LIBRARY_RUNS
-    if bug in OF_ACCESS + OF_RESERVATIONS + OF_SHARDS:
+    if bug in OF_ACCESS:
+        return draw_library_plan(seed) if is_library else draw_plan(seed)
+    if bug in OF_RESERVATIONS + OF_SHARDS:
         return _run_of(bug).draw_plan(seed)
     plan = (
-        LibraryRun.draw_plan(seed)
+        draw_library_plan(seed)
         if is_library
         else draw_plan(seed, may_be_fast=False, may_place=False)
     )
