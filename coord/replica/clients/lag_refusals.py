@@ -4,8 +4,8 @@
    That write can take longer to arrive here than a holder may wait.
 2. A client that returns within RETURN_MS has found no better replica, and may wait. A local session
    is not turned away: no other replica knows it, and it needs no write.
-3. A replica that is far behind accepts no client, and closes the connections of its sessions in
-   STEPS steps. Each client resumes by a write, and together they must not flood the leader.
+3. A replica that is far behind accepts no client, and closes the connections of its sessions over
+   SPREAD_MS. Each client resumes by a write, and together they must not flood the leader.
 4. Closing ends no session. The replica closes the whole socket, so it never sees the client's own
    close, which `release_on_crash` would take for a crash.
 """
@@ -20,8 +20,7 @@ from coord.replica.clients.refusal_log import RefusalLog
 
 RETURN_MS: Final = 3000
 """Longer than the pause of ZooKeeper's clients after they have tried all servers."""
-STEPS: Final = 50
-STEP_MS: Final = 100
+SPREAD_MS: Final = 5000
 TRAILS: Final = (
     "clients are sent to other replicas: a committed entry is slow to arrive here. If this recurs,"
     " check the link to the leader, and the size of the values"
@@ -45,8 +44,8 @@ class LagRefusals:
         self._sends_away = False
         self._turned_away_ms: dict[int, int] = {}
         """By session: when its client was turned away; oldest first."""
-        self._per_step = 0
-        self._step_due_ms = 0
+        self._sending_since_ms = self._to_send = self._sent = 0
+        """When rule 3 began to apply, the sessions here then, and how many were sent away since."""
 
     def refuses(self, connection: Connection, session_id: int, now_ms: int) -> bool:
         """Close a connection that asks for a session, if it must try elsewhere; tell whether."""
@@ -66,6 +65,10 @@ class LagRefusals:
     ) -> None:
         """Take the decisions of `lag`, and close the connections that are due."""
         has_worsened = turns_away > self._turns_away or sends_away > self._sends_away
+        if sends_away and not self._sends_away:
+            self._sending_since_ms = now_ms
+            self._to_send = max(1, len(self._activity.connections))
+            self._sent = 0
         self._turns_away = turns_away
         self._sends_away = sends_away
         turned_away_ms = self._turned_away_ms
@@ -78,15 +81,12 @@ class LagRefusals:
             for connection in connections:
                 if connection.queue and not (connection.session_id or connection.ending):
                     self.refuses(connection, connection.resumed_id, now_ms)
-        if not sends_away:
-            self._per_step = 0
-        elif now_ms >= self._step_due_ms:
-            self._step_due_ms = now_ms + STEP_MS
-            self._send_some_away()
+        if sends_away:
+            self._send_some_away(now_ms)
 
-    def _send_some_away(self) -> None:
-        served = self._activity.connections.values()
-        self._per_step = max(self._per_step, len(served) // STEPS + 1)
-        staying = (connection for connection in served if not connection.ending)
-        for connection in list(islice(staying, self._per_step)):
+    def _send_some_away(self, now_ms: int) -> None:
+        due = 1 + self._to_send * (now_ms - self._sending_since_ms) // SPREAD_MS
+        staying = (each for each in self._activity.connections.values() if not each.ending)
+        for connection in list(islice(staying, due - self._sent)):
             self._refusals.turn_away(connection, FAR_BEHIND)
+            self._sent += 1

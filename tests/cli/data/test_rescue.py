@@ -32,6 +32,7 @@ def ensemble_of(folder):
         ({}, "", 0, "cannot tell whether replica 3 serves"),
         ({"coord_serving": "0"}, "", 0, "start replica 1 now"),
         ({"coord_serving": "1"}, "", 1, "serves, so no rescue is needed"),
+        ({"coord_serving": "0", "coord_behind": "1"}, "", 1, "follows a leader, so no rescue"),
     ],
 )
 def test_a_rescue_needs_consent_and_no_objection(survivor, monkeypatch, told, typed, status, words):
