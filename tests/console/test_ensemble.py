@@ -13,6 +13,7 @@ from coord.status.status import ServerFacts, Status
 from tests.console.samples import sampled
 from tests.console.visitors import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
+from tests.replica.narrow_lines import Burst, NarrowEnsemble
 
 SILENT = {"fault": "no answer within 2 s"}
 
@@ -40,6 +41,21 @@ def test_the_warnings_and_the_lag_of_another_replica_are_shown(three):
     shown = shown_at(three, own, rows, three.node(other).commit_index + 7)
     assert (shown["leader"], shown["members"][other - 1]["lag"]) == (three.leader, 7)
     assert [text.rpartition(": ")[2] for text in shown["warnings"]] == ["its disk is full"]
+
+
+def test_a_replica_that_is_behind_is_shown_so_and_not_counted_on():
+    ensemble = NarrowEnsemble()
+    leader, [near], far = ensemble.leader, ensemble.near, ensemble.far
+    ensemble.narrow(far, 0.1)
+    ensemble.overfill(Burst(0.1, 250_000, 1), seconds=20)
+    ensemble.run(10_500)
+    shown = shown_at(ensemble, far, {each: row(ensemble, each) for each in (leader, near)})
+    members = {member["id"]: member for member in shown["members"]}
+    assert (shown["is_behind"], shown["is_well"]) == (True, False)
+    assert [each for each in members if members[each]["is_behind"]] == [far]
+    assert (members[far]["lag_ms"] // 1000, members[near]["lag_ms"]) == (10, 0)
+    assert members[near]["without"] == f"Writes would wait for replica {far} to catch up."
+    assert "writes and reads work: the next failure may stop them" in shown["findings"]
 
 
 def test_a_dead_leader_is_not_drawn_while_a_followers_answer_still_names_it(three):

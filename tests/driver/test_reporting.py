@@ -18,6 +18,7 @@ from coord.driver.service_manager import ServiceManager
 from coord.replica.messages import MemberAddresses
 from coord.status.event_log import Level, Line
 from tests.replica.ensemble import ServedEnsemble
+from tests.replica.narrow_lines import Burst, NarrowEnsemble
 from tests.support.certificates import LONG_AGO, Authority
 from tests.support.episodes import twice
 
@@ -175,6 +176,21 @@ def test_a_short_watchdog_is_served_in_time_by_an_idle_replica():
     _ensemble, reporter, _lines = narrated("majority")
     reporter._service_manager = ServiceManager({"WATCHDOG_USEC": "2000000"})
     assert reporter.report() * IDLE_TIMES == 1
+
+
+def test_the_service_manager_hears_of_readiness_only_when_the_replica_has_caught_up():
+    ensemble, told = NarrowEnsemble(), []
+    ensemble.stop(ensemble.far)
+    ensemble.narrow(ensemble.far, 1)
+    ensemble.overfill(Burst(1, 100_000, 1), seconds=4)
+    ensemble.start(ensemble.far)
+    manager = SimpleNamespace(notify=lambda **said: told.append(said), beat_s=0)
+    reporter = Reporter(ensemble[ensemble.far].replica, config("majority"), manager, print)
+    for _ in range(3):
+        ensemble.run(1800)
+        reporter.report()
+    assert [said["serves"] for said in told] == [False, False, True]
+    assert told[1]["status"].startswith("this replica is behind its leader")
 
 
 def test_a_replica_that_joined_does_not_compare_its_file():

@@ -1,11 +1,14 @@
 """What operators and clients see of a replica that a burst of writes has left behind."""
 
+import re
+
 import pytest
 
 from coord import jute
 from coord.status.diagnosis import NOT_SERVING, WELL, diagnose
 from coord.status.event_log import EventLog, Level
 from coord.status.four_letter_words import answer
+from coord.status.metrics import metrics
 from coord.status.status import Status
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import AlterReply, AlterRequest, ReconfigRequest
@@ -55,6 +58,9 @@ def test_a_replica_that_is_far_behind_sends_its_clients_away_and_says_so(burst):
     assert ensemble.resuming(far).is_cut
     assert answer("isro", Status(ensemble[far].replica)) == b"null"
     assert (ensemble.passes(far, "/health"), ensemble.passes(far, "/ready")) == (True, False)
+    assert "\ncoord_behind 1\n" in metrics(Status(ensemble[far].replica))
+    leaders = metrics(Status(ensemble[ensemble.leader].replica))
+    assert re.search(rf'\ncoord_peer_lag_seconds{{peer="{far}"}} (9|10|11)\b', leaders)
     for asked in (), (far,), (ensemble.leader,):
         assert exit_status(ensemble.rows(*asked), strict=True) == NOT_SERVING
     assert exit_status(ensemble.rows(far)) == exit_status(ensemble.rows(ensemble.leader)) == WELL

@@ -33,6 +33,7 @@ OTHERS = "then start the others ({}), each with an empty data folder"
         ({"coord_serving": "0"}, 0, ""),
         ({}, 0, "cannot tell whether replica 2 serves: 127.0.0.1:2182 accepts"),
         ({"coord_serving": "1"}, 1, "coord: replica 2 at 127.0.0.1:2182 serves, "),
+        ({"coord_behind": "1"}, 1, "coord: replica 2 at 127.0.0.1:2182 follows a leader, "),
     ],
 )
 def test_a_restore_is_refused_beside_a_replica_that_serves(

@@ -64,6 +64,29 @@ def test_the_table_has_each_replicas_role_and_lag(monkeypatch):
     ]
 
 
+def test_the_table_calls_replicas_behind_by_their_own_word_or_their_leaders(monkeypatch):
+    """Replica 2 runs an older release, and replica 3 has only just learnt that it lags."""
+    members = {f"client_{number}": f"c{number}:2181" for number in (1, 3)}
+    lags = {"peer_2_lag_ms": "12500", "peer_3_lag_ms": "61000"}
+    rows = [
+        test_diagnosis.replica(1, "leader", commit_index="9", applied_index="9", **lags, **members),
+        test_diagnosis.replica(2, applied_index="5", **members),
+        test_diagnosis.replica(3, "looking", behind="1", lag_ms="2000", **members),
+    ]
+
+    async def ask_all(*_):
+        return rows
+
+    monkeypatch.setattr("coord.cli.ensemble.status.ask_all", ask_all)
+    done = CliRunner().invoke(status, ["--hosts", "c1,c2,c3"])
+    assert [" ".join(line.split()) for line in done.stdout.splitlines()[2:4]] == [
+        "2 c2:2181 follower, behind 0 0x0 5 4 (12 s) ?",
+        "3 c3:2181 behind 0 0x0 0 9 (61 s) ?",
+    ]
+    assert "behind: replica 2 by 12 s, replica 3 by 61 s. " in done.stdout
+    assert done.exit_code == 1
+
+
 def test_the_share_of_the_fast_path_covers_all_replicas():
     rows = [{"coord_entries_total": "10", "coord_entries_by_votes_total": n} for n in "28"]
     assert ": 50 % of" in _share_by_votes([*rows, {"fault": "refused"}])
