@@ -2,7 +2,8 @@
 
 A lease has no ephemeral znode, so no session lists it. But a client begins a term under the lock at
 the lease's path, and the replica sees that lock's release. A slow search of the whole tree finds
-the leases that began before the replica started.
+the leases that began before the replica started. That search also notes the groups of `run_shards`,
+because a group without workers has no ephemeral znode either.
 """
 
 from collections.abc import Generator
@@ -15,10 +16,12 @@ from coord.state.paths import ROOT, child_of
 from coord.state.permissions import SUPER
 from coord.state.store import Store
 from coord.wire.locks.names import KAZOO_LEASE
+from coord.wire.locks.shard_groups import DEFINITION
 from coord.wire.locks.stored_names import is_term
 
 KAZOOS: Final = KAZOO_LEASE.encode()
 """The child in which kazoo's NonBlockingLease keeps its term."""
+_DEFINITION: Final = DEFINITION.encode()
 LEASES_MAX: Final = 50_000
 PATH_BYTES_MAX: Final = 4096
 SEARCH_AGAIN_MS: Final = 60_000
@@ -29,7 +32,7 @@ class _TermSearch(TreeSearch):
     found_max = LOOKED_AT_MAX
 
     def matches(self, name: bytes) -> bool:
-        return name == KAZOOS or is_term(name) is not None
+        return name in (KAZOOS, _DEFINITION) or is_term(name) is not None
 
 
 class KnownLeases:
@@ -38,6 +41,8 @@ class KnownLeases:
     def __init__(self) -> None:
         self.paths: dict[bytes, None] = {}
         """The one that was noted longest ago comes first."""
+        self.definitions: set[bytes] = set()
+        """The paths that have had a child named like a group's definition."""
         self.is_searched = False
         """Whether the search has been through the whole tree."""
         self._after = ""
@@ -66,9 +71,14 @@ class KnownLeases:
         search = _TermSearch(VisibleTree(store, (SUPER,)), "", self._after)
         yield from search.below("/")
         answer = search.answer()
-        for term in answer["found"]:
-            if len(term) <= PATH_BYTES_MAX:
-                self._note(term.encode().rpartition(b"/")[0] or ROOT)
+        for path in answer["found"]:
+            parent, _, name = path.encode().rpartition(b"/")
+            if len(path) > PATH_BYTES_MAX:
+                continue
+            if name != _DEFINITION:
+                self._note(parent or ROOT)
+            elif len(self.definitions) < LEASES_MAX:
+                self.definitions.add(parent or ROOT)
         self._after = answer["after"]
         if not self._after:
             self.is_searched = True

@@ -23,6 +23,7 @@ from coord.state.paths import ROOT, child_of
 from coord.state.reservations import ReservationTable
 from coord.state.store import Store
 from coord.status.status import Status
+from coord.wire.locks.shard_groups import MEMBERS
 from coord.wire.locks.stored_names import (
     CURATOR_PERMIT_TAG,
     contender,
@@ -36,6 +37,7 @@ KINDS: Final = ("election", "lease", "semaphore", "lock")
 """In the order of the page: a few elections must not be lost among many locks."""
 READ_WORK: Final = 25
 """Reading a short queue from the tree takes as long as scanning this many paths."""
+_MEMBERS: Final = f"/{MEMBERS}".encode()
 
 Tally = tuple[bytes, bytes, str, int, int]
 """A queue's path, a parent of its znodes, its kind, and the numbers of its holders and waiters.
@@ -68,6 +70,8 @@ class Census:
     now_ms: int
     holders: dict[bytes, tuple[int, bytes]]
     """For each plain lock, the number and the name of its holder's znode."""
+    groups: set[bytes]
+    """The paths at which there may be a group of `run_shards`."""
 
 
 class _Names:
@@ -81,11 +85,14 @@ class _Names:
         self.shared: set[bytes] = set()
         self.elections: set[bytes] = set()
         self.with_go: set[bytes] = set()
+        self.groups: set[bytes] = set()
 
     def visit(self, owner: int, paths: Sequence[bytes]) -> None:
         for path in paths:
             parent, _, name = path.rpartition(b"/")
             parent = parent or ROOT
+            if parent.endswith(_MEMBERS):
+                self.groups.add(parent.removesuffix(_MEMBERS) or ROOT)
             if is_kazoos_permit(name):
                 self.contenders.setdefault(parent, 0)
                 self.shared.add(parent)
@@ -150,4 +157,6 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
         if work >= NAMES_AT_ONCE:
             work = 0
             yield
-    return Census([*tallies.values()], is_complete, reader.now_ms, holders)
+    return Census(
+        [*tallies.values()], is_complete, reader.now_ms, holders, names.groups | leases.definitions
+    )

@@ -38,6 +38,7 @@ export async function draw(root, rest, again) {
           told.counted_ms_ago > 5000 && ` Counted ${duration(told.counted_ms_ago)} ago.`)),
       told.kinds && (holders + waiting > 0 || isFiltered) && filters(told.kinds, filter, again)),
     (told.queues.length > 0 || told.folders?.length > 0) && unlisted(told),
+    told.groups?.length > 0 && el("section", { class: "card", "data-key": "shards" }, shards(told.groups)),
     contended.map((queue) => el("section", { class: "card", "data-key": queue.path }, drawn(queue, told))),
     (told.folders ?? []).map((folder) => el("section", { class: "card", "data-key": `folder ${folder.path}` }, summary(folder, told))),
     free.length > 0 && el("section", { class: "card uncontended", "data-key": "uncontended" }, el("h2", {}, "Held, and nobody waits"),
@@ -89,6 +90,23 @@ const cells = (each = {}, told) => [
   code(each.session),
   each.library || null,
 ];
+
+function shards(groups) {
+  const unowned = (group) => {
+    const rest = group.shards - group.held - group.unowned.length;
+    return [code(group.unowned.join(", ")), rest > 0 && ` and ${count(rest)} more`];
+  };
+  return [
+    el("h2", {}, "Shards"),
+    table(["Group", "State", "Workers", "Without an owner"], groups.map((group) => [{ "data-key": group.path },
+      el("a", { class: "path", href: link(group.path) }, group.path),
+      `${count(group.held)} of ${counted(group.shards, "shard")} held`,
+      count(group.workers),
+      unowned(group)])),
+    groups.some((group) => group.workers > 0 && group.held < group.shards) && el("p", { class: "warning" },
+      "If a shard stays without an owner, read the workers’ logs: its work may hang or keep failing. Restart a worker whose work hangs."),
+  ];
+}
 
 function summary(folder, told) {
   const listed = `#locks?${new URLSearchParams({ text: `${folder.path.replace(/\/$/, "")}/` })}`;

@@ -10,6 +10,7 @@ from coord.console.lock_counts import KINDS, Census, QueueReader
 from coord.console.lock_folders import DATA_BYTES_MAX, LOOKUP_WORK, LockFolder, Share, lock_folders
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
 from coord.console.sessions import Whereabouts, whereabouts
+from coord.console.shard_counts import shard_counts
 from coord.console.tree import VisibleTree, text_of
 from coord.operations.machine import StateMachine
 from coord.state import record as znode
@@ -43,7 +44,7 @@ class LockView:
         """Sum up all queues, and describe the first that have this kind and this text in a path.
 
         summarises: unless there is a text, describe folders of many locks by holder. Their locks
-            are then described only if a client waits for them.
+            are then described only if a client waits for them. Also count each group's shards.
         """
         if kind and kind not in KINDS:
             raise NotShownError(400, f"kind must be one of {', '.join(KINDS)}, not {kind!r}")
@@ -63,9 +64,12 @@ class LockView:
         for each in folders:
             summaries.append(self._folder(each))
             yield
+        groups: list[dict[str, Any]] = []
+        if summarises and kind in ("", "lock"):
+            groups = yield from shard_counts(self._tree, census, text.lower())
         return {
             **totals,
-            **({"folders": summaries} if summarises else {}),
+            **({"folders": summaries, "groups": groups} if summarises else {}),
             "queues": described,
             "is_cut_off": not census.is_complete,
             "is_searching": not self._reader.dates.leases.is_searched,

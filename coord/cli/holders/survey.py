@@ -186,6 +186,10 @@ class Survey:
         """Return the paths of a znode's children from the cache; [] if it was never listed."""
         return [child(parent, name) for name in self._fetched.listings.get(parent) or ()]
 
+    def parents_of(self, name: str) -> list[str]:
+        """Return the listed znodes that have a child of this name."""
+        return [path for path, names in self._fetched.listings.items() if name in (names or ())]
+
     async def at(self, parents: Collection[str]) -> list[Lock]:
         """Return the locks that have contenders or permits directly below these paths."""
         await self._list(parents)

@@ -32,5 +32,6 @@ def locks(*, hosts: str, path: str, watch: bool, lists_all: bool, as_json: bool)
 
     access = Access(hosts, path, as_json=as_json)
     is_terminal = sys.stdout is not None and sys.stdout.isatty()
-    report = LockReport(path, access.output, summarises=is_terminal and not lists_all)
+    summarises = is_terminal and not lists_all
+    report = LockReport(path, access.output, summarises=summarises, counts_shards=is_terminal)
     access.run(report.follow if watch else report.show, is_endless=watch)

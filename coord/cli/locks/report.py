@@ -7,8 +7,9 @@ from typing import Any, Final
 import attrs
 import trio
 
+from coord.cli.holders.shard_counts import shard_counts
 from coord.cli.holders.survey import Lock, Party, Survey, is_queued, kazoo_waiters_path
-from coord.cli.locks.summary import Row, summaries
+from coord.cli.locks.summary import Row, shard_lines, summaries
 from coord.cli.output import shown_time, warn
 from coord.cli.server_errors import access_advice
 from coord.cli.shell.output import Output
@@ -21,6 +22,8 @@ from coord.wire.locks.holders import GRANT_POLL_SECONDS
 HEADINGS: Final = ("PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO")
 PAUSE_S: Final = 0.1
 """With --watch, wait this long after an event, so that one read covers a burst of changes."""
+UNOWNED_MAX: Final = 100
+"""Without --all, this many shards without an owner are named."""
 CHANGED_MAX: Final = 100_000
 """If more lock queues than this have changed, stop tracking them and rescan the whole subtree."""
 
@@ -28,7 +31,10 @@ CHANGED_MAX: Final = 100_000
 class LockReport:
     """Prints the locks at and below one path."""
 
-    def __init__(self, path: str, output: Output, *, summarises: bool = False) -> None:
+    def __init__(
+        self, path: str, output: Output, *, summarises: bool = False, counts_shards: bool = False
+    ) -> None:
+        self._counts_shards = counts_shards
         self._summarises = summarises
         self._path = path
         self._output = output
@@ -40,20 +46,26 @@ class LockReport:
 
     async def show(self, zk: Client) -> None:
         """Print all locks."""
-        locks = await self._read_all(zk)
+        survey = Survey(zk)
+        locks = await self._read_all(zk, survey)
         if self._output.as_json:
             self._output.show([*map(_record, locks)], [])
-        elif locks:
+            return
+        counts = await shard_counts(zk, survey, self._path) if self._counts_shards else []
+        if locks:
             replaced = summaries(locks) if self._summarises else {}
             self._print(locks, replaced)
             if replaced:
                 note = f"{len(replaced):,} locks are summarised by holder: add --all to list them."
                 self._output.show(None, ["", note])
-        else:
+        elif not counts:
             warn(
                 f"no lock or election at or below {self._path} has a holder, so there is nothing"
                 " to show; if you expected one, check the path and --hosts"
             )
+        if counts:
+            most = UNOWNED_MAX if self._summarises else None
+            self._output.show(None, [""] * bool(locks) + [*shard_lines(counts, most)])
 
     async def follow(self, zk: Client) -> None:
         """Print all locks, and then each one that changes, until cancelled."""
@@ -65,7 +77,10 @@ class LockReport:
                 changed = self._changed
                 self._changed = set()
                 self._news = trio.Event()
-                found = await (self._read_all(zk) if changed is None else Survey(zk).at(changed))
+                survey = Survey(zk)
+                found = await (
+                    self._read_all(zk, survey) if changed is None else survey.at(changed)
+                )
                 self._print(self._differences(found, changed), {})
                 await self._until_changed()
                 await trio.sleep(PAUSE_S)
@@ -81,9 +96,8 @@ class LockReport:
         if self._changed is not None:
             self._changed |= polled
 
-    async def _read_all(self, zk: Client) -> list[Lock]:
+    async def _read_all(self, zk: Client, survey: Survey) -> list[Lock]:
         await catch_up(zk)
-        survey = Survey(zk)
         locks = await survey.below(self._path)
         if self._path in survey.forbidden:
             raise self._explained(survey.forbidden[self._path])

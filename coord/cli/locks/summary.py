@@ -1,10 +1,12 @@
-"""Summarises folders of many locks by holder, for a person who reads `coord locks`."""
+"""Summarises folders of many locks, and groups of shards, for a person who reads `coord locks`."""
 
 from collections.abc import Iterator, Sequence
 
+from coord.cli.holders.shard_counts import ShardCount
 from coord.cli.holders.survey import Lock, Party
 from coord.cli.output import shown_time
 from coord.client.znodes import parent_of
+from coord.text.difference import visible
 from coord.wire.locks.holders import is_worth_summary
 
 Row = tuple[str, ...]
@@ -31,6 +33,23 @@ def summaries(locks: Sequence[Lock]) -> dict[str, list[Row]]:
                 *_rows(path, "waits", waiters),
             ]
     return replaced
+
+
+def shard_lines(counts: Sequence[ShardCount], most: int | None) -> Iterator[str]:
+    """Say how many shards of each group are held, and name up to `most` of the others."""
+    for group, total, unowned, has_workers in counts:
+        line = f"{group}: {total - len(unowned):,} of {total:,} shards held"
+        if unowned:
+            named = unowned[:most]
+            rest = len(unowned) - len(named)
+            line += f". Without an owner: {', '.join(named)}"
+            line += f" and {rest:,} more, which --all names" if rest else ""
+        yield visible(line if has_workers else f"{line}. No worker is in the group")
+    if any(each.unowned and each.has_workers for each in counts):
+        yield (
+            "If a shard stays without an owner, read the workers' logs: its work may hang or keep"
+            " failing. Restart a worker whose work hangs."
+        )
 
 
 def _by_client(parties: list[Party]) -> list[list[Party]]:

@@ -7,6 +7,7 @@ import click
 
 from coord.cli.connecting import client_config, hosts_option, say_if_guessed
 from coord.cli.holders.breaking import blockers, evict
+from coord.cli.holders.shard_counts import is_shard
 from coord.cli.holders.survey import Lock, Party, Survey
 from coord.cli.options import flag, path_argument
 from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
@@ -35,13 +36,12 @@ def unlock(*, hosts: str, path: str, token: int | None, yes: bool) -> None:
     """
     with explained({ValueError: (WRONG, str)}):
         config = client_config(hosts)
-    lock, holder = _choose(path, in_session(hosts, config, partial(_holders, path)), token)
+    holders, is_of_shard = in_session(hosts, config, partial(_holders, path))
+    lock, holder = _choose(path, holders, token)
     show(_line(lock, holder))
     if lock.holders:
-        warn(
-            "warning: this holder may still be working, and the next one starts at once. End its"
-            " process first"
-        )
+        sequel = _sequel(lock, is_of_shard=is_of_shard)
+        warn(f"warning: this holder may still be working, and {sequel}. End its process first")
     if not yes:
         confirm("Unlock?")
     if not in_session(hosts, config, lambda zk: evict(zk, path, holder)):
@@ -52,14 +52,28 @@ def unlock(*, hosts: str, path: str, token: int | None, yes: bool) -> None:
     show(f"unlocked {path}")
 
 
-async def _holders(path: str, zk: Client) -> list[_Holder]:
+async def _holders(path: str, zk: Client) -> tuple[list[_Holder], bool]:
+    """Return the holders, and whether the lock is that of a shard."""
     await say_if_guessed()
     await zk.sync()
     survey = Survey(zk)
     locks = await survey.of(path)
     if path in survey.forbidden and not locks:
         raise survey.forbidden[path]
-    return [(lock, holder) for lock in locks for holder in blockers(lock)]
+    holders = [(lock, holder) for lock in locks for holder in blockers(lock)]
+    return holders, await is_shard(zk, path)
+
+
+def _sequel(lock: Lock, *, is_of_shard: bool) -> str:
+    """Say who gets the lock next."""
+    if lock.waiting:
+        return "the next one starts at once"
+    if is_of_shard:
+        return (
+            "no other worker waits for this shard. The shard stays without an owner until its"
+            " work returns, or its worker leaves the group"
+        )
+    return "any client that asks next may start at once"
 
 
 def _choose(path: str, holders: list[_Holder], token: int | None) -> _Holder:

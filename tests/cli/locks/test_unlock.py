@@ -80,3 +80,21 @@ def test_rm_and_unlock_print_a_reservations_ttl_and_unlock_deletes_all_its_znode
     assert "in use as a lock (reservation, 10m" in kit.run(rm, ["/x"])[1][0]
     status, lines = kit.run(unlock, ["/x", "--yes"])
     assert (status, kit.found, "reservation, 10m" in lines[0]) == (0, "b", True)
+
+
+@pytest.mark.parametrize(
+    ("definition", "waiters", "sequel"),
+    [
+        (b'{"shards": 8}', 0, "The shard stays without an owner until its work returns"),
+        (b'{"shards": 8}', 1, "the next one starts at once"),
+        (b"other data", 0, "any client that asks next may start at once"),
+    ],
+)
+def test_unlock_promises_a_next_holder_only_if_one_waits(kit, definition, waiters, sequel):
+    async def prepare(zk):
+        await zk.put("/x/definition", definition)
+        await queue(*["/x/locks/3/a__lock__"] * (1 + waiters))(zk)
+
+    kit.preparations = [prepare]
+    status, lines = kit.run(unlock, ["/x/locks/3", "--yes"])
+    assert (status, sequel in lines[-1]) == (0, True)
