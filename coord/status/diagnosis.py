@@ -11,7 +11,6 @@ from typing import Final
 from coord.frozen import frozen
 from coord.quorums import QuorumError, QuorumSystem, joint, parse
 from coord.quorums.tolerance import LiveVoters, Pairs, named, possible_leaders, shortage, tolerance
-from coord.replica.lag import FAR_MS
 from coord.state.genesis import CLOSED, OPEN, WARN
 
 WELL: Final = 0
@@ -287,13 +286,13 @@ def lag_ms_of(replica: int, rows: Sequence[Row]) -> int | None:
 def behind(rows: Sequence[Row]) -> dict[int, int]:
     """Return the lag in ms of each replica that is behind, ordered by id.
 
-    Each replica says so itself. The leader's figure decides for a member that was not asked, or
-    runs an older release.
+    The leader's word counts too: a member may not have been asked, run an older release, or have
+    only just learnt of old commits. A disk that hangs is a finding of its own.
     """
-    telling = [row for row in _answers(rows) if "coord_behind" in row]
-    others = members_of(rows).keys() - set(map(_id, telling))
-    found = _flagged(telling, "coord_behind")
-    found += [each for each in others if (lag_ms_of(each, rows) or 0) >= FAR_MS]
+    told = _answers(rows)
+    found = _listed([*filter(_serves, told)], "coord_far_behind")
+    found.difference_update(_flagged(told, "coord_disk_hangs"))
+    found.update(_flagged(told, "coord_behind"))
     return {each: lag_ms_of(each, rows) or 0 for each in sorted(found)}
 
 

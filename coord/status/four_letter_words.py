@@ -16,6 +16,7 @@ from coord.consensus.configuration import MemberRole, shown_number
 from coord.operations.slices import Slices
 from coord.quorums.tolerance import spare
 from coord.replica.clients.connections import Connection
+from coord.replica.lag import FAR_MS
 from coord.replica.measurements import Durations
 from coord.status.quorums import majority_lag, needed
 from coord.status.status import Listing, Status
@@ -373,6 +374,7 @@ def _tell(status: Status) -> str:
         *([("coord_dev", "1")] if ("coord.dev", "1") in status.server.environment else []),
         ("coord_counting", _spaced(sorted(status.voters.counting))),
         ("coord_without_vote", _spaced(sorted(status.voters.lost))),
+        ("coord_far_behind", _spaced(peer for peer, ms in status.member_lags() if ms >= FAR_MS)),
         ("coord_unlinked", " ".join(f"{a}_{b}" for a, b in status.unlinked())),
         ("coord_lossy", " ".join(f"{a}_{b}" for a, b in status.lossy())),
         ("coord_foreign", _spaced(sorted(status.replica.links.foreign))),

@@ -66,6 +66,7 @@ def test_a_replica_that_is_far_behind_sends_its_clients_away_and_says_so(burst):
     assert exit_status(ensemble.rows(far)) == exit_status(ensemble.rows(ensemble.leader)) == WELL
     ensemble.until(lambda: ensemble.passes(far, "/ready"), 20_000)
     assert lacks(ensemble, far) == 0
+    ensemble.run(100)  # until the leader hears that it has stored the entries
     assert exit_status(ensemble.rows(), strict=True) == WELL
     ensemble.pinging(far)
 
@@ -221,6 +222,17 @@ def test_a_replica_that_catches_up_after_an_election_is_behind_and_healthy(needs
     assert warning.startswith("this replica is behind its leader")
     assert log.summary == warning
     assert "this replica has caught up with its leader" in [line.text for line in log.due_lines()]
+
+
+def test_status_knows_at_once_that_a_replica_is_behind_when_it_is_back_from_a_cut():
+    ensemble = NarrowEnsemble()
+    ensemble.network.isolate({ensemble.far})
+    left_behind(ensemble, seconds=8)
+    ensemble.run(10_000)
+    ensemble.network.mend()
+    ensemble.run(1500)
+    assert ensemble[ensemble.far].replica.serves
+    assert diagnose(ensemble.rows()).behind == (ensemble.far,)
 
 
 def test_a_replica_that_lags_and_loses_its_leader_is_not_healthy():
