@@ -6,7 +6,7 @@ With `--quick` only what the tests search as well.
 import argparse
 import sys
 
-from tests.models import requests, windows
+from tests.models import requests, sessions, windows
 from tests.models.checker import ABSENT, SearchResult, search
 from tests.models.configurations import (
     BROKEN,
@@ -38,12 +38,14 @@ def main() -> int:
     quick = options.quick
     clean = (*CLEAN, *windows.CLEAN) if quick else (*CLEAN_AT_LENGTH, *windows.CLEAN_AT_LENGTH)
     clean += requests.CLEAN if quick else requests.CLEAN_AT_LENGTH
-    for model in (*clean, *REACHED):
+    clean += sessions.CLEAN if quick else sessions.CLEAN_AT_LENGTH
+    reached = (*REACHED, *sessions.REACHED)
+    for model in (*clean, *reached):
         found = search(model, is_long=not quick)
-        surprises += found.broken != (0 if model in REACHED else None)
+        surprises += found.broken != (0 if model in reached else None)
         print(line(str(model), found), flush=True)
-        print("" if model in REACHED else found.trace, end="", flush=True)
-    for fault in (*BROKEN, *BROKEN_CHANGES, *windows.BROKEN, *requests.BROKEN):
+        print("" if model in reached else found.trace, end="", flush=True)
+    for fault in (*BROKEN, *BROKEN_CHANGES, *windows.BROKEN, *requests.BROKEN, *sessions.BROKEN):
         found = search(fault.model)
         surprises += found.broken != fault.breaks
         print(line(str(fault), found), flush=True)

@@ -16,7 +16,7 @@ ABSENT = "".join(
 )
 """Why nothing can be searched here; empty when it can."""
 
-STEPS_MAX = 1000
+STEPS_MAX = 100_000
 """Longer than any run of the models here; a search that comes this far says so."""
 MEMORY_MB = 6000
 

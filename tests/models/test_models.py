@@ -1,11 +1,11 @@
-"""The broadcast, and its fast path, as models: all states are searched, known faults are found.
+"""The broadcast, its fast path and sessions as models: all states are searched, faults are found.
 
 Here a few of each kind, in small sizes; `python -m tests.models` searches all, and larger ones.
 """
 
 import pytest
 
-from tests.models import requests, windows
+from tests.models import requests, sessions, windows
 from tests.models.checker import ABSENT, PromelaModel, SearchResult, search
 from tests.models.configurations import (
     BROKEN,
@@ -27,7 +27,7 @@ def searched(model: PromelaModel) -> SearchResult:
 
 
 @pytest.mark.parametrize(
-    "model", [CLEAN[1], CLEAN[-1], windows.CLEAN[-1], requests.CLEAN[0]], ids=str
+    "model", [CLEAN[1], CLEAN[-1], windows.CLEAN[-1], requests.CLEAN[0], *sessions.CLEAN], ids=str
 )
 def test_no_run_breaks_an_invariant(model):
     found = searched(model)
@@ -42,6 +42,11 @@ def test_no_run_breaks_an_invariant(model):
     ids=str,
 )
 def test_a_broken_variant_is_found(fault):
+    assert searched(fault.model).broken == fault.breaks
+
+
+@pytest.mark.parametrize("fault", sessions.BROKEN, ids=str)
+def test_sessions_end_too_early_under_the_rules_of_0_7_and_without_any_one_rule(fault):
     assert searched(fault.model).broken == fault.breaks
 
 
