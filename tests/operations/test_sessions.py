@@ -34,6 +34,14 @@ def test_the_right_password_takes_a_session_over_and_the_old_connection_is_told(
     assert server.machine.session(old.session_id).attachment == 2
 
 
+@pytest.mark.parametrize(("level", "timeout_ms"), [(13, 4000), (14, 9000)])
+def test_from_format_level_14_resuming_a_session_never_shortens_its_timeout(level, timeout_ms):
+    server = LoneReplica(attrs.evolve(SETTINGS, format_level=level))
+    old = server.connect(9000)
+    assert server.attach(AttachRequest(old.session_id, old.password, 4000)).timeout_ms == timeout_ms
+    assert server.machine.session(old.session_id).timeout_ms == timeout_ms
+
+
 OTHERS = password_of(SETTINGS.password_key, 2), password_of(b"another key", 1)
 WRONG = [(1, each) for each in (b"", b"x" * 16, bytes(16), b"x" * 100, *OTHERS)]
 MISSING = [(each, b"x" * 16) for each in (2, 99, -1, 2**63 - 1, -(2**63))]

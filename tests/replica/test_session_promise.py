@@ -1,0 +1,257 @@
+"""A session lasts as long as its holder was promised, however late entries arrive.
+
+Each test lets a holder fall silent in the end. Its lock must then become free, and not too early.
+"""
+
+import pytest
+
+from coord import jute
+from coord.consensus.settings import Limits
+from coord.operations.sessions import Internal, SessionRequest
+from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.records import ConnectRequest
+from tests.replica.ensemble import ServedEnsemble, WakingClient
+
+pytestmark = pytest.mark.usefixtures("lagging_replicas_keep_their_clients")
+
+LEASE_MS = 1000
+REPORTING_MS = 800
+"""An idle replica reports every 400 ms, and an expiry needs a report at each end of the timeout."""
+FOR_EVER_US = 1 << 60
+
+
+def five(**plan) -> ServedEnsemble:
+    ensemble = ServedEnsemble.led(5, limits=Limits(), log_kept=1000, **plan)
+    ensemble.await_leader()
+    ensemble.run(7000)  # a new leader's own wait would hide a fault
+    return ensemble
+
+
+class Holder:
+    """A session that owns /lock. It notes what it was promised, and when the lock became free."""
+
+    def __init__(self, ensemble: ServedEnsemble, replica: int, timeout_ms: int = 4000) -> None:
+        self.ensemble = ensemble
+        self.timeout_ms = timeout_ms
+        self.session = (0, b"")
+        self.promised_ms = 0
+        self.freed_ms = None
+        self.resume(replica)
+        self.client.create("/lock", flags=CreateFlag.EPHEMERAL)
+        ensemble.run(200)
+        self._observe()
+        assert self.freed_ms is None
+
+    def ask(self, replica: int, timeout_ms: int | None = None) -> WakingClient:
+        """Send a handshake, without waiting for its answer."""
+        client = WakingClient(self.ensemble[replica])
+        request = ConnectRequest(0, 0, timeout_ms or self.timeout_ms, *self.session, None)
+        client.send_frame(jute.encode(request))
+        return client
+
+    def resume(self, replica: int, timeout_ms: int | None = None) -> None:
+        client = self.ask(replica, timeout_ms)
+        self.ensemble.run(200)
+        welcome = client.welcome()
+        self.client = client
+        self.session = welcome.session_id, welcome.password
+        self.timeout_ms = welcome.timeout_ms
+        self._pinged_ms = None
+
+    def abandon_handshake(self, replica: int, timeout_ms: int | None = None) -> None:
+        client = self.ask(replica, timeout_ms)
+        self.ensemble.run(20)
+        client.served.clients.closed(client.connection)
+
+    def ping(self) -> None:
+        if not self.client.is_cut:
+            self._pinged_ms = self._pinged_ms or self.ensemble.now_ms
+            self.client.send(OpCode.PING, xid=-2)
+            self._read()
+
+    def keep_pinging(self, duration_ms: int) -> None:
+        for _ in range(duration_ms // 1000):
+            self.ensemble.run(1000)
+            self.ping()
+
+    def keep_reading(self, duration_ms: int) -> None:
+        """Replies to reads promise nothing, but keep a client such as kazoo connected."""
+        for _ in range(duration_ms // 500):
+            self.ensemble.run(500)
+            self.client.get("/lock")
+
+    def _read(self) -> None:
+        if not self.client.is_cut and -2 in self.client.xids():
+            self.promised_ms = self._pinged_ms + self.timeout_ms
+            self._pinged_ms = None
+
+    def _observe(self) -> None:
+        self._read()
+        replicas = [self.ensemble[number].replica for number in self.ensemble.living]
+        newest = max(replicas, key=lambda replica: replica.applied.index, default=None)
+        if self.freed_ms is None and newest and newest.machine.store.get(b"/lock") is None:
+            self.freed_ms = self.ensemble.now_ms
+        self.ensemble.timeline.after(20_000, self._observe)
+
+    def fall_silent(self) -> float:
+        """Return how long after the end of the promise the lock is free."""
+        self.ensemble.until(lambda: self.freed_ms is not None, 4 * self.timeout_ms)
+        assert self.promised_ms
+        return self.freed_ms - self.promised_ms
+
+
+def lag(ensemble: ServedEnsemble, replica: int) -> None:
+    """The replica gets no entries any more, but keeps its lease."""
+    ensemble.network.congest(ensemble.leader, replica, FOR_EVER_US)
+
+
+def hand_over(ensemble: ServedEnsemble, heir: int) -> None:
+    ensemble.node(ensemble.leader).resign(heir)
+    ensemble.until(lambda: ensemble.leader == heir)
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_on_a_healthy_ensemble_a_silent_holders_lock_is_free_right_after_its_timeout(is_resumed):
+    ensemble = five()
+    holder = Holder(ensemble, ensemble.followers[0])
+    if is_resumed:
+        holder.resume(ensemble.followers[1])
+    holder.ping()
+    assert 0 <= holder.fall_silent() <= REPORTING_MS
+
+
+def test_a_lagging_replica_delays_that_until_two_timeouts_and_a_tick_after_the_handshake():
+    ensemble = five()
+    lag(ensemble, ensemble.followers[1])
+    holder = Holder(ensemble, ensemble.followers[0])
+    holder.ping()
+    assert 0 <= holder.fall_silent() <= holder.timeout_ms + 2 * LEASE_MS + REPORTING_MS
+
+
+def test_pings_at_a_lagging_replica_count_after_an_abandoned_handshake_has_committed():
+    ensemble = five()
+    home, other = ensemble.followers[:2]
+    holder = Holder(ensemble, home)
+    lag(ensemble, home)
+    holder.abandon_handshake(other)
+    holder.keep_pinging(20_000)
+    assert not holder.client.is_cut
+    assert 0 <= holder.fall_silent() <= LEASE_MS
+
+
+def test_the_last_ping_counts_though_its_replica_applies_a_newer_attachment_at_once():
+    ensemble = five()
+    home, other = ensemble.followers[:2]
+    holder = Holder(ensemble, home)
+    lag(ensemble, home)
+    holder.abandon_handshake(other)
+    holder.keep_pinging(9000)
+    ensemble.network.end_all_congestion()
+    assert holder.fall_silent() >= 0
+
+
+@pytest.mark.parametrize("event", ["upgrade", "bar"])
+def test_the_last_ping_counts_though_its_replica_lacks_an_event_and_is_cut_off(event):
+    ensemble = five(has_local_sessions=event == "upgrade")
+    home, other = ensemble.followers[:2]
+    if event == "upgrade":
+        lag(ensemble, home)
+    holder = Holder(ensemble, home)
+    if event == "bar":
+        lag(ensemble, home)
+        ensemble[other].replica.origin.submit(Internal.BAR, SessionRequest(holder.session[0]))
+    ensemble.run(3500)
+    holder.ping()
+    ensemble.network.isolate({home})
+    assert holder.fall_silent() >= 0
+
+
+def test_an_old_ping_that_a_former_replica_reports_to_a_new_leader_displaces_no_newer_one():
+    ensemble = five()
+    former, home, heir = ensemble.followers[:3]
+    holder = Holder(ensemble, former)
+    holder.ping()
+    ensemble.network.isolate({former})
+    holder.resume(home)
+    hand_over(ensemble, heir)
+    holder.keep_pinging(7000)
+    ensemble.run(500)
+    ensemble.network.mend()
+    ensemble.run(3000)
+    holder.ping()
+    ensemble.network.isolate({home})
+    assert holder.fall_silent() >= 0
+
+
+def test_a_replica_that_was_paused_and_cut_off_answers_no_ping_when_echoes_overtake_the_expiry():
+    ensemble = five()
+    home = ensemble.followers[0]
+    holder = Holder(ensemble, home, 10_000)
+    holder.ping()
+    lag(ensemble, home)
+    ensemble.network.isolate({home})
+    ensemble.pause(home)
+    ensemble.run(6000)
+    ensemble.resume()
+    holder.keep_reading(6000)
+    ensemble.network.mend()
+    holder.keep_pinging(10_000)
+    assert holder.fall_silent() >= 0
+
+
+@pytest.mark.parametrize("unheard_ms", [3350, 3600])
+def test_the_expiry_that_a_deposed_leader_forwards_ends_no_session_that_has_lived_on(unheard_ms):
+    ensemble = five(election_ms=5000)
+    leader, home = ensemble.leader, ensemble.followers[0]
+    holder = Holder(ensemble, home)
+    holder.keep_pinging(1000)
+    ensemble.run(500)
+    ensemble.network.partition({(home, leader)})
+    holder.keep_reading(3000)
+    ensemble.run(unheard_ms - 3000)
+    for other in ensemble.followers:
+        ensemble.network.break_link(leader, other)
+    ensemble.network.isolate({leader})
+    holder.keep_pinging(12_000)
+    ensemble.network.mend()
+    holder.keep_pinging(3000)
+    assert holder.fall_silent() >= 0
+
+
+def test_a_handshake_whose_answer_is_lost_does_not_shorten_the_timeout():
+    ensemble = five()
+    holder = Holder(ensemble, ensemble.followers[0], 20_000)
+    holder.ping()
+    holder.abandon_handshake(ensemble.followers[1], 4000)
+    assert holder.fall_silent() >= 0
+
+
+def test_a_connection_uses_the_timeout_that_its_client_is_told():
+    ensemble = five()
+    holder = Holder(ensemble, ensemble.followers[0], 10_000)
+    holder.resume(ensemble.followers[1], 4000)
+    assert holder.timeout_ms == 10_000
+    ensemble.run(9000)
+    holder.ping()
+    assert not holder.client.is_cut
+    assert holder.fall_silent() >= 0
+
+
+@pytest.mark.parametrize("outage", ["pause", "restart"])
+def test_a_session_survives_an_outage_of_the_whole_ensemble(outage):
+    ensemble = five()
+    holder = Holder(ensemble, ensemble.followers[0])
+    numbers = list(ensemble.living)
+    if outage == "pause":
+        ensemble.pause(*numbers)
+        ensemble.run(30_000)
+        ensemble.resume()
+    else:
+        for number in numbers:
+            ensemble.stop(number)
+        ensemble.run(30_000)
+        for number in numbers:
+            ensemble.start(number)
+    ensemble.run(3500)
+    holder.resume(ensemble.await_leader())
+    assert holder.timeout_ms == 4000
