@@ -107,6 +107,20 @@ async def test_instruments_see_holds(fake, zk, recorder, counting):
     assert (counts.lock_waits.count, counts.lock_holds.count, counts.lock_losses) == (2, 1, 1)
 
 
+@pytest.mark.parametrize("is_lost", [False, True])
+@pytest.mark.parametrize("kind", ["lock", "read_lock", "lead"])
+async def test_a_cancelled_hold_counts_once_as_released_or_as_lost(fake, kind, is_lost):
+    async with fake.connect(instruments=[counting := client.CountingInstrument()]) as zk:
+        with trio.CancelScope() as outside:
+            async with getattr(zk, kind)("/l") as held:
+                if is_lost:
+                    held._lose("a test says so")
+                outside.cancel()
+                await trio.sleep_forever()
+    counts = counting.counts()
+    assert (counts.lock_holds.count, counts.lock_losses) == ((0, 1) if is_lost else (1, 0))
+
+
 async def test_an_instrument_that_fails_is_not_called_again(fake, caplog):
     class Broken(client.Instrument):
         calls = 0

@@ -223,10 +223,8 @@ class BaseHold(Curated):
         if (stopping := self._stop_watching()) is not None:
             yield stopping
         is_gone = yield from self._source.releasing(self._place)
-        if not is_orderly:
-            return
-        self._released(was_missing=is_gone and self._place.was_missing)
-        if self._reason is not None:
+        self._released(was_missing=is_orderly and is_gone and self._place.was_missing)
+        if is_orderly and self._reason is not None:
             lost = self._error(self._reason)
             if error is not None:
                 lost.add_note(f"the code in the block also raised {error!r}")
