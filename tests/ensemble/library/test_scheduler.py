@@ -15,7 +15,7 @@ from tests.support.processes import ServerProcess, reserve_ports, wait_for
 SHOP = "from flask import Flask\napp = Flask(__name__)\n"
 SERVERS = {
     "uvicorn": "uvicorn jobs:app --workers 2 --port {}",
-    "gunicorn": "gunicorn --config python:jobs --workers 2 --bind 127.0.0.1:{} shop:app",
+    "gunicorn": "gunicorn --config gunicorn.conf.py --workers 2 --bind 127.0.0.1:{} shop:app",
 }
 
 
@@ -44,7 +44,10 @@ def test_one_worker_runs_the_jobs_and_another_takes_over_after_sigterm(zk, tmp_p
     pytest.importorskip(name)
     program = example("guide/programs", "apscheduler").replace("minutes=1", "seconds=0.1")
     program = "import os\n" + program.replace("term.token,", 'f"{term.token} in {os.getpid()}",')
+    if name == "gunicorn":  # as a Django model needs
+        program = 'import sys\nassert "shop" in sys.modules, "imported too early"\n' + program
     (tmp_path / "jobs.py").write_text(program)
+    (tmp_path / "gunicorn.conf.py").write_text(example("guide/programs", "post_worker_init"))
     (tmp_path / "shop.py").write_text(SHOP)
     arguments = SERVERS[name].format(*reserve_ports(1)).split()
     server = ServerProcess([sys.executable, "-m", *arguments], tmp_path)
@@ -65,6 +68,10 @@ def test_one_worker_runs_the_jobs_and_another_takes_over_after_sigterm(zk, tmp_p
         [_, (next_token, successor)] = terms()
         assert next_token > token
         assert successor != leader
+        if name == "gunicorn":
+            (tmp_path / "jobs.py").write_text(program.replace("reporting", "the new job runs"))
+            os.kill(server.pid, signal.SIGHUP)
+            wait_for(lambda: "the new job runs" in server.output, "a reload brings the new jobs")
     finally:
         server.terminate()
     zk.sync()
