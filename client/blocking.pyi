@@ -766,7 +766,7 @@ class Client(Operations):
 
         See `lead` for `path`, `data`, `layout` and `prove`."""
 
-    def run_shards(self, path: str, shards: int | str, work: Callable[[Shard], object], data: bytes=b'', *, stop: Flag | None=None, grace: float=..., restart: Backoff | None=..., prove: Prove | None=None) -> None:
+    def run_shards(self, path: str, shards: int | str, work: Callable[[Shard], object], data: bytes=b'', *, name: str | None=None, check: Callable[[], object] | None=None, check_seconds: float=..., stop: Flag | None=None, grace: float=..., restart: Backoff | None=..., prove: Prove | None=None) -> None:
         """Divide shards among the live workers at `path`; call `work(shard)` for each one owned.
 
             zk.run_shards("/workers/orders", 64, serve)
@@ -780,6 +780,12 @@ class Client(Operations):
             earlier, the worker keeps the shard and calls it again after 1 s. A loss ends it as it
             ends the body of any lock.
         data: what others see of the worker, in its locks and in the group `PATH/members`.
+        name: the worker's name in that group; None: a unique one. Give each process a name that
+            lasts across its restarts: a restarted worker then waits for its predecessor's place,
+            and takes no second share. While another session has the name, the worker has no shards.
+        check: a health check, as for `member`. While it fails, the worker leaves the group and
+            hands over its shards. If the checks of all workers fail, no shard is worked on.
+        check_seconds: the interval of the checks, and the time limit of each.
         stop: an Event of `threading`, asyncio or Trio, which a signal handler or any thread may
             set. The worker then leaves the group and hands over its shards. The call returns when
             all work has ended. A cancellation or Ctrl-C ends the work without a grace period.

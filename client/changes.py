@@ -114,13 +114,18 @@ class ChangeReader(EventListener):
     @property
     def zxid(self) -> int | None:
         """The zxid up to which the consumer has taken all changes."""
-        if self.fetched:
+        # Another thread may ask. It reads in the opposite order to that in which `_take` writes,
+        # so it finds every change that `seen` or `place` has passed in `fetched`.
+        seen = self._calls.loop.zxid
+        is_quiet = self.has_watch
+        place = self._place
+        with suppress(IndexError):
             return self.fetched[0].zxid - 1
-        if self._place is None:
+        if place is None:
             return None
-        zxid, number = self._place
-        if self.has_watch:
-            return max(zxid, self._calls.loop.zxid)
+        zxid, number = place
+        if is_quiet:
+            return max(zxid, seen)
         return zxid if number == ALL_OF_ZXID else zxid - 1
 
     def push(self, change: Change) -> None:
@@ -286,7 +291,10 @@ class ChangeStream(Iteration[ChangeSet]):
 
         It also rises while the path is quiet. So it is the best value to resume from.
         """
-        return self._returned[-1].zxid - 1 if self._returned else self._reader.zxid
+        taken = self._reader.zxid
+        with suppress(IndexError):  # not a test for emptiness, because another thread may ask
+            return self._returned[-1].zxid - 1
+        return taken
 
     def _behind_since(self) -> float | None:
         return self._reader.behind_since

@@ -192,7 +192,7 @@ class Client(Operations):
         state = self.state
         reasons = {State.AWAY: loop.servers.why, State.EXPIRED: loop.servers.why}
         reasons[State.CLOSED] = loop.why_aborted or "the block of connect() has ended"
-        return ClientStanding(state, trio.current_time() - loop.since, reasons.get(state, ""))
+        return ClientStanding(state, loop.now() - loop.since, reasons.get(state, ""))
 
     def pending(self) -> list[PendingRequest]:
         """Return the requests without an outcome: first the sent ones in order, then the others.
@@ -588,6 +588,9 @@ class Client(Operations):
         work: Callable[[Shard], Awaitable[object]],
         data: bytes = b"",
         *,
+        name: str | None = None,
+        check: Callable[[], object] | None = None,
+        check_seconds: float = CHECK_SECONDS,
         stop: Flag | None = None,
         grace: float = GRACE_SECONDS,
         restart: Backoff | None = RESTART,
@@ -606,6 +609,12 @@ class Client(Operations):
             earlier, the worker keeps the shard and calls it again after 1 s. A loss ends it as it
             ends the body of any lock.
         data: what others see of the worker, in its locks and in the group `PATH/members`.
+        name: the worker's name in that group; None: a unique one. Give each process a name that
+            lasts across its restarts: a restarted worker then waits for its predecessor's place,
+            and takes no second share. While another session has the name, the worker has no shards.
+        check: a health check, as for `member`. While it fails, the worker leaves the group and
+            hands over its shards. If the checks of all workers fail, no shard is worked on.
+        check_seconds: the interval of the checks, and the time limit of each.
         stop: an Event of `threading`, asyncio or Trio, which a signal handler or any thread may
             set. The worker then leaves the group and hands over its shards. The call returns when
             all work has ended. A cancellation or Ctrl-C ends the work without a grace period.
@@ -622,11 +631,12 @@ class Client(Operations):
         refuse_odd_data(data)
         self._shared(prove)  # refuses an invalid `prove` before the worker joins
 
-        def lock(name: str) -> AbstractAsyncContextManager[Shard]:
-            own = f"{parent}/locks/{name}"
+        def lock(shard: str) -> AbstractAsyncContextManager[Shard]:
+            own = f"{parent}/locks/{shard}"
             return hold(Shard, own, self._queue(own, LOCKS["coord"], data, prove), wait=True)
 
-        join = partial(self.member, f"{parent}/members", data)
+        block = self._membership(f"{parent}/members", data, name, check, check_seconds)
+        join = partial(block, wait=True)
         group = Group(self._calls, path, full, definition_of(shards, full, self._full), join, lock)
         await run_shards(group, Duty(work, grace, restart, stop))
 
@@ -729,6 +739,18 @@ class Client(Operations):
         Raises RuntimeError if this client is that member already. If the servers refuse the znode,
         at the start or later, the block ends with their error.
         """
+        block = self._membership(path, data, name, check, check_seconds)
+        return with_wait_limit(True, block, timeout)  # noqa: FBT003
+
+    def _membership(
+        self,
+        path: str,
+        data: bytes,
+        name: str | None,
+        check: Callable[[], object] | None,
+        check_seconds: float,
+    ) -> Callable[..., AbstractAsyncContextManager[Member]]:
+        """Check the arguments of a member. Return a function of `wait` that makes its block."""
         unique = name or f"{new_marker()}__party__"  # kazoo's Party looks for this ending
         if not isinstance(unique, str) or "/" in unique:
             raise ValueError(f"name must be a string without slashes, not {name!r}")
@@ -738,8 +760,7 @@ class Client(Operations):
         if check is not None:
             refuse_no_function("check", check)
         health = None if check is None else HealthCheck(check, check_seconds)
-        block = partial(membership, make, self._nursery, self._janitor, health)
-        return with_wait_limit(True, block, timeout)  # noqa: FBT003
+        return partial(membership, make, self._nursery, self._janitor, health)
 
     def members(self, path: str) -> Members:
         """Iterate over the states of the group at `path`: the name and data of each member.

@@ -144,6 +144,7 @@ def _start_thread(launch: Launch) -> None:
             raise ValueError(_ASYNC_WORK)
 
     def run() -> None:
+        DEADLINES.set(())  # the caller's deadline cancels `run_shards`, and is no error of the work
         if launch.may_begin():
             launch.inside.run(work, (launch.shard,))
 

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial
-from inspect import currentframe, isawaitable
+from inspect import currentframe, isawaitable, iscoroutinefunction
 from types import TracebackType
 from typing import Any
 from weakref import WeakValueDictionary, ref
@@ -423,6 +423,15 @@ class Asyncio(Flavour):
         resign_to.__qualname__ = Term.resign_to.__qualname__  # for "never awaited" warnings
         return resign_to()
 
+    def _run_shards(self, remote: Remote, function: "partial[Any]") -> Any:
+        carry = super()._run_shards
+
+        async def run_shards() -> None:
+            await carry(remote, function)  # needs the loop, which `asyncio.run(call)` starts later
+
+        run_shards.__qualname__ = function.func.__qualname__  # for "never awaited" warnings
+        return run_shards()
+
     def apart(self, thread: TrioThread, work: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap the work of shards, so that each call runs in a task of its own."""
         return launching(self._inside, thread, work, _start_task)
@@ -438,30 +447,24 @@ class Asyncio(Flavour):
         """Wrap a plain or async function so that a Trio task can have this loop run it."""
         loop = asyncio.get_running_loop()
 
-        async def here(value: Any) -> None:
-            if isawaitable(made := function(value)):
-                await made
-
         async def call(value: Any) -> None:
             if loop.is_closed():
                 raise RuntimeError(
                     "on_change cannot run, because the event loop that called zk.config() is"
                     " closed: call zk.config() again in the new loop"
                 )
-            future, ended = asyncio.run_coroutine_threadsafe(here(value), loop), trio.Event()
-            future.add_done_callback(lambda _future: thread.soon(ended.set))
-            try:
-                await ended.wait()
-            finally:
-                with suppress(RuntimeError):  # the loop was closed
-                    future.cancel()
-            future.result()
+            await _run_in(loop, thread, function, value)
 
         return call
 
-    def beside(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Wrap a function so that a worker thread can run it in this loop and wait for it."""
+    def beside(self, thread: TrioThread, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap a function so that what it awaits runs in this loop.
+
+        A Trio task awaits an async function, and so can cancel it. A worker thread calls any other.
+        """
         loop = asyncio.get_running_loop()
+        if iscoroutinefunction(function):
+            return partial(_run_in, loop, thread, function)
 
         def call(*arguments: Any) -> Any:
             made = function(*arguments)
@@ -474,6 +477,28 @@ class Asyncio(Flavour):
             return asyncio.run_coroutine_threadsafe(wait(), loop).result()
 
         return call
+
+
+async def _run_in(
+    loop: asyncio.AbstractEventLoop,
+    thread: TrioThread,
+    function: Callable[..., Any],
+    *arguments: Any,
+) -> Any:
+    """In a Trio task: have the loop run a plain or async function, and pass a cancellation on."""
+
+    async def there() -> Any:
+        made = function(*arguments)
+        return await made if isawaitable(made) else made
+
+    future, ended = asyncio.run_coroutine_threadsafe(there(), loop), trio.Event()
+    future.add_done_callback(lambda _future: thread.soon(ended.set))
+    try:
+        await ended.wait()
+    finally:
+        with suppress(RuntimeError):  # the loop was closed
+            future.cancel()
+    return future.result()
 
 
 async def _start_task(launch: Launch) -> None:

@@ -62,14 +62,15 @@ class CacheView(threading.local):
         path = arguments[0] if arguments else options.get("path", options.get("key", "/"))
         tree, published = self._for_thread(name, path) if loop is None else self._for_turn(loop)
         if name in STATES:
-            latest = self._ask(member)
-            if published == self._cache.published:
+            latest = self._ask(member) if name == "snapshot" else member()
+            if published == self.latest()[1]:
                 return latest
             return {"snapshot": tree, "zxid": tree.zxid, "published": published}[name]
         found = getattr(tree, name)(*arguments, **options)
         return list(found) if name in ("keys", "values", "items") else found
 
-    def _latest(self) -> tuple[Tree, int]:
+    def latest(self) -> tuple[Tree, int]:
+        """Return the newest state and its number. Waits only while a state is being published."""
         mirror = self._cache._feed.mirror  # noqa: SLF001
         found: tuple[Tree, int] = mirror.glance() or self._ask(mirror.glance)
         return found
@@ -77,7 +78,7 @@ class CacheView(threading.local):
     def _for_turn(self, loop: Any) -> tuple[Tree, int]:
         if self._of_turn is None or self._loop is not loop:
             loop.call_soon(self._end_turn)  # first, so that it precedes all news of later states
-            self._of_turn = self._latest()
+            self._of_turn = self.latest()
             self._loop = loop
         return self._of_turn
 
@@ -96,9 +97,9 @@ class CacheView(threading.local):
                 self._asked.add(question)
             if age < KEPT_SECONDS and (is_new or name not in LISTINGS):
                 return self._listed
-            if name == "__getitem__" and is_new and is_listed and path not in self._latest()[0]:
+            if name == "__getitem__" and is_new and is_listed and path not in self.latest()[0]:
                 return self._listed
-        latest = self._latest()
+        latest = self.latest()
         if name in LISTINGS:
             self._listed = latest
             self._asked = {question}

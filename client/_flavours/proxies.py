@@ -5,10 +5,12 @@ written once:
 
 1. A coroutine runs in the Trio thread while the caller waits. A context manager is entered and left
    there too, while the code inside its block runs in the caller.
-2. Other methods and properties run briefly in the Trio thread. Two kinds run in the caller: those
-   in IN_PLACE only read, and those of a `Collector`, such as a transaction, only fill a list. A
-   cache is read in the caller too: see `cache_view`.
-3. An object without async methods, such as a Znode, is a value and needs no proxy.
+2. Other methods run briefly in the Trio thread. Those of a `Collector`, such as a transaction, only
+   fill a list, and run in the caller. A cache is read in the caller too: see `cache_view`.
+3. A property is read in the caller, because a wait for the Trio thread would block an event loop.
+   It must therefore be right while that thread changes its object, and must not call Trio. Only the
+   test kit's properties and those in FOR_TRIO are read in the Trio thread.
+4. An object without async methods, such as a Znode, is a value and needs no proxy.
 """
 
 import inspect
@@ -23,7 +25,7 @@ from weakref import ref
 
 import trio
 
-from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held, Shard, Term
+from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Discovery, Held, Shard, Term
 from coord.client._diagnosis.completion import Curated, Former, unlisted
 from coord.client._diagnosis.usage_errors import Guess, is_refusal, made_directly
 from coord.client._flavours.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
@@ -44,7 +46,7 @@ READS: dict[Callable[..., Any], Callable[..., Answer[Any]]] = {
 
 
 IN_PLACE = frozenset({vars(ConfigWatch)["current"].fget})
-"""Frequent methods that read one thing atomically."""
+"""Frequent properties that notice a fork by themselves, which saves a system call."""
 
 OF_DEADLINE = frozenset({Held.check, Held.seconds_left, vars(Shard)["stopping"].fget})
 """What a body asks before each side effect. See `TrioThread.ask_hold`."""
@@ -99,6 +101,13 @@ class Remote(Curated):
             f"a {type(self).__name__} cannot be pickled or copied: connect again in the other"
             " process, or pass it a shared() client"
         )
+
+
+def _is_read_in_place(cls: type, name: str) -> bool:
+    """Whether a member is a property that the caller reads itself (rule 3)."""
+    is_property = isinstance(inspect.getattr_static(cls, name, None), property)
+    is_of_kit = cls.__module__.startswith("coord.client.testing")
+    return is_property and not is_of_kit and name not in FOR_TRIO
 
 
 def _in_thread(value: Any) -> Any:
@@ -197,8 +206,10 @@ class Flavour(ABC):
             carry = self._configure
         elif issubclass(cls, Collector) or function in IN_PLACE:
             carry = self._do
+        elif function is vars(Discovery)["instances"].fget:
+            carry = self._list_instances
         else:
-            carry = self._ask
+            carry = self._read if _is_read_in_place(cls, function.__name__) else self._ask
         return partial(self.resign, carry) if function in RESIGNING else carry
 
     def _method(self, cls: type, function: Callable[..., Any]) -> Callable[..., Any]:
@@ -233,6 +244,8 @@ class Flavour(ABC):
         given = inspect.signature(function.func).bind(*function.args, **function.keywords)
         if callable(work := given.arguments["work"]):
             given.arguments["work"] = self.apart(remote._thread, work)
+        if callable(check := given.arguments.get("check")):
+            given.arguments["check"] = self.beside(remote._thread, check)
         return self.call(remote, partial(function.func, *given.args, **given.kwargs))
 
     @abstractmethod
@@ -259,10 +272,10 @@ class Flavour(ABC):
     def _open(self, remote: Remote, function: "partial[Any]") -> Any:
         for name, each in function.keywords.items():
             if callable(each):
-                function.keywords[name] = self.beside(each)
+                function.keywords[name] = self.beside(remote._thread, each)
         return self._block(remote._thread, function)
 
-    def beside(self, function: Callable[..., Any]) -> Callable[..., Any]:
+    def beside(self, thread: TrioThread, function: Callable[..., Any]) -> Callable[..., Any]:  # noqa: ARG002
         """Wrap a callback that the client calls while a block runs, such as a health check."""
         return function
 
@@ -283,6 +296,16 @@ class Flavour(ABC):
         if "_view" not in remote.__dict__:
             remote.__dict__.setdefault("_view", CacheView(remote._target, remote._thread.ask))
         return remote._view.read(self.running_loop(), function)
+
+    def _list_instances(self, remote: Remote, function: Make) -> Any:
+        state = remote._target._cache._feed.mirror.glance()
+        if state is None or remote._thread.is_foreign:
+            return self._ask(remote, function)
+        return remote._target._instances_in(*state)
+
+    def _read(self, remote: Remote, function: Make) -> Any:
+        carry = self._ask if remote._thread.is_foreign else self._do  # `_ask` raises in a fork
+        return carry(remote, function)
 
     def _ask_hold(self, remote: Remote, function: "partial[Any]") -> Any:
         answer = remote._thread.ask_hold(remote._target, function)

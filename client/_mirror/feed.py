@@ -111,8 +111,11 @@ class Feed(EventListener):
     @property
     def zxid(self) -> int:
         """The zxid up to which all changes are in the published state."""
-        if self.has_watch and self.mirror.is_current:
-            return max(self.mirror.zxid, self._calls.loop.zxid)
+        # Another thread may ask. Each event up to `seen` has set `stale_since`, which stays set
+        # until its change is published, so `seen` must be read first.
+        seen = self._calls.loop.zxid
+        if self.has_watch and self.stale_since is None and self.mirror.is_current:
+            return max(self.mirror.zxid, seen)
         return self.mirror.zxid
 
     async def advance(self, seen: int) -> None:

@@ -289,7 +289,8 @@ class ServerList:
     @property
     def why(self) -> str:
         """Why each server that was tried has failed."""
-        reasons = [f"{Address(*each)}: {why}" for each, why in self._reasons.items()]
+        known = self._reasons.copy()  # another thread may ask, for `Client.standing`
+        reasons = [f"{Address(*each)}: {why}" for each, why in known.items()]
         if self._service is not None and self._service.why:
             reasons.insert(0, self._service.why)
         return "; ".join(reasons) or "no server has been tried yet"

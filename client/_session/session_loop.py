@@ -158,7 +158,8 @@ class SessionLoop(Sender[SessionConnection]):
     @property
     def zxid(self) -> int:
         """The last zxid seen."""
-        return self._zxid if self._connection is None else self._connection.zxid or self._zxid
+        connection = self._connection  # it may end while another thread is in here
+        return self._zxid if connection is None else connection.zxid or self._zxid
 
     @property
     def state(self) -> State:

@@ -31,6 +31,7 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client.cache import Cache, open_cache
 from coord.client.errors import WouldBlock
+from coord.client.znodes import Tree
 from coord.frozen import define, frozen
 from coord.lazy import json
 
@@ -212,12 +213,13 @@ class Discovery:
         self._eject_seconds = eject_seconds
         self._usages: dict[str, Usage] = {}
         self._seen = -1
+        self._decoded: tuple[int, list[Instance]] = (-1, [])
+        """The number of a state of the cache, and its instances."""
 
     @property
     def instances(self) -> list[Instance]:
         """All instances, including draining and ejected ones, sorted by name."""
-        self._refresh()
-        return [self._usages[name].instance for name in sorted(self._usages)]
+        return self._instances_in(self._cache.snapshot(), self._cache.published)
 
     @property
     def stale_since(self) -> float | None:
@@ -337,20 +339,31 @@ class Discovery:
         usage.failures = usage.ejections = 0
         usage.ejected_until = trio.current_time()
 
+    def _instances_in(self, tree: Tree, published: int) -> list[Instance]:
+        """Return the instances in a state of the cache, and set `problems`. Any thread may ask."""
+        self._cache._calls.loop.refuse_if_aborted()  # noqa: SLF001
+        number, instances = self._decoded
+        if number != published:
+            instances, problems = [], {}
+            for name in tree.children():
+                try:
+                    instances.append(Instance.decode(name, tree[f"/{name}"].data))
+                except ValueError as error:
+                    problems[name] = str(error)
+            self.problems = problems
+            self._decoded = published, instances
+        return list(instances)
+
     def _refresh(self) -> None:
         self._cache._calls.loop.refuse_if_aborted()  # noqa: SLF001
         if self._seen == self._cache.published:
             return
         self._seen = self._cache.published
-        before, self._usages, self.problems = self._usages, {}, {}
+        before, self._usages = self._usages, {}
         picks = min((usage.picks for usage in before.values()), default=0.0)
-        for name in self._cache.children():
+        for instance in self.instances:
+            name = instance.name
             znode = self._cache[f"/{name}"]
-            try:
-                instance = Instance.decode(name, znode.data)
-            except ValueError as error:
-                self.problems[name] = str(error)
-                continue
             usage = before.get(name)
             if usage is None or usage.czxid != znode.stat.czxid:
                 usage = Usage(instance, znode.stat.czxid, picks)

@@ -12,6 +12,8 @@ Each member has an ephemeral znode `GROUP/NAME` with the data that it publishes.
 5. A member that leaves deletes only the znode of its last session.
 6. A watcher sees consistent states of the group. A slow watcher skips states, but always gets the
    latest.
+7. A member is *admitted* once it has registered in the current session, until its check fails or it
+   finds another session's znode. It stays admitted while it replaces a znode that was deleted.
 
 Limits: a member is absent between the end of one session and the next. Two processes with the same
 member name take turns, each for as long as it lives. Every watcher keeps the whole group in memory.
@@ -49,6 +51,7 @@ SESSIONS_MAX = 16
 
 CHECK_SECONDS = 10.0
 _log = LibraryLog("recipes.health")
+_names_log = LibraryLog("recipes.membership")
 
 
 @define
@@ -140,6 +143,11 @@ class Member:
         self._is_out = False
         self._is_kept_out = False
         """Whether the latest try to register has ended without a znode."""
+        self._is_admitted = False
+        self._on_admission: Callable[[bool], object] | None = None
+        """Called when `_is_admitted` has changed (rule 7). It must not wait."""
+        self._rival = 0
+        """The latest other session that the log has named as the owner of the znode."""
         self._wanted = 1
         self._written = 0
         self._sessions: deque[int] = deque(maxlen=SESSIONS_MAX)
@@ -219,6 +227,23 @@ class Member:
         if self._stopped.is_set():
             raise LockLost(self.path, self.token, BLOCK_ENDED)
 
+    def _set_admitted(self, *, is_admitted: bool) -> None:
+        if is_admitted != self._is_admitted:
+            self._is_admitted = is_admitted
+            if self._on_admission is not None:
+                self._on_admission(is_admitted)
+
+    def _warn_of_rival(self, session_id: int) -> None:
+        if session_id != self._rival and not self._is_out:
+            self._rival = session_id
+            _names_log.warning(
+                "the member %s waits, because another session (%#x) has its name. After a crash,"
+                " the wait ends when that session expires. If the other process still runs, give"
+                " each process its own name",
+                self.path,
+                session_id % 2**64,
+            )
+
     async def _be_checked(self, health: HealthCheck, scope: trio.CancelScope) -> None:
         """Withdraw the member while its check fails, until cancelled."""
         with scope:
@@ -226,6 +251,7 @@ class Member:
                 is_out = not await health.passes(self.path)
                 if is_out != self._is_out:
                     self._is_out = is_out
+                    self._set_admitted(is_admitted=False)  # at once, even without a connection
                     self._waiter.raise_flag()
                     self._lot.unpark_all()
                 await trio.sleep(health.seconds)
@@ -238,6 +264,7 @@ class Member:
                     self._waiter.lower_flag()
                     self._is_kept_out = False
                     self._is_kept_out = not await self._establish()
+                    self._set_admitted(is_admitted=not self._is_kept_out)
                     self._lot.unpark_all()
                     await self._waiter.wait()
         except Exception as error:  # noqa: BLE001  (it comes out of the block)
@@ -263,6 +290,7 @@ class Member:
             session = await self._calls.loop.attached()
             if session.id not in self._sessions:
                 self.token = 0
+                self._set_admitted(is_admitted=False)
                 self._sessions.append(session.id)
                 parent, _, name = self._full.rpartition("/")
                 self._registration = Registration(session, parent, name, self._full)
@@ -277,8 +305,10 @@ class Member:
                 elif stat is None or stat.ephemeral_owner != session.id or self._is_out:
                     self.token = 0  # the health check fails, or the znode is another session's
                     if stat is None or stat.ephemeral_owner not in self._sessions:
-                        # Read it to raise NoAuth: a watch on an unreadable znode never fires.
                         if stat is not None:
+                            self._set_admitted(is_admitted=False)
+                            self._warn_of_rival(stat.ephemeral_owner)
+                            # Read it to raise NoAuth: a watch on an unreadable znode never fires.
                             await self._calls.find(self._full, session=session)
                         return False
                     await self._calls.delete(self._full, stat.version, session)

@@ -13,6 +13,8 @@ are, `members` has a znode for each worker, and `locks` has a lock for each shar
 5. In a *hand-over* the lock stays valid. The work is asked to stop, and is ended as by a
    resignation once the grace period has passed.
 6. A worker that stops leaves the group, and then hands over all its shards.
+7. A worker has shards only while its member is admitted to the group. While its health check fails,
+   or another session has its name, it hands over all its shards and queues for none.
 """
 
 import math
@@ -32,7 +34,7 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait
 from coord.client._runtime.spawning import spawn, spawn_unprotected, without
 from coord.client.errors import BLOCK_ENDED, ClientClosed, LockLost, ReplyLost
-from coord.client.recipes._assignment import assign
+from coord.client.recipes._assignment import Rankings, assign
 from coord.client.recipes.election import Backoff, renewed_pauses
 from coord.client.recipes.locks import Held
 from coord.client.recipes.membership import Member
@@ -266,6 +268,7 @@ class Worker:
         self._shards: Collection[str] | None = None
         """The latest views. Each is None until it has been read."""
         self._changed = trio.Event()
+        self._rankings = Rankings()
         self._assigned: Collection[str] = ()
         self._tenures: dict[str, _Tenure] = {}
 
@@ -307,11 +310,18 @@ class Worker:
             await self._changed.wait()
         await group.compare_definition()
         async with group.join() as member:
+            member._on_admission = self._on_admission  # noqa: SLF001
             spawn(watchers, self._guarded, self._follow_members)
             while True:
                 await self._changed.wait()
                 self._changed = trio.Event()
-                await self._reassign(member.name)
+                await self._reassign(member)
+
+    def _on_admission(self, is_admitted: bool) -> None:  # noqa: FBT001
+        if is_admitted:
+            self._changed.set()
+        else:
+            self._own(())  # rule 7
 
     def _refuse_excess(self, count: int) -> None:
         if (excess := self._duty.excess(count)) is not None:
@@ -347,16 +357,17 @@ class Worker:
             return set(names).intersection(self._shards)
         return names
 
-    async def _reassign(self, me: str) -> None:
+    async def _reassign(self, member: Member) -> None:
         if self._members is None or self._shards is None:
             return
         # A member whose znode was deleted registers again at once, so its shards need not move.
-        workers = {*self._members, me}
+        workers = {*self._members, member.name}
         if len(self._shards) * len(workers) <= INLINE_PAIRS_MAX:
-            owners = assign(self._shards, workers)
+            owners = assign(self._shards, workers, self._rankings)
         else:
-            owners = await run_blocking(assign, self._shards, workers)
-        self._own([name for name, owner in owners.items() if owner == me])
+            owners = await run_blocking(assign, self._shards, workers, self._rankings)
+        if member._is_admitted:  # noqa: SLF001  (rule 7)
+            self._own([name for name, owner in owners.items() if owner == member.name])
 
     def _own(self, names: Collection[str]) -> None:
         """Queue for these shards, and hand over all others (rule 4)."""
@@ -436,7 +447,12 @@ class Worker:
     ) -> float | None:
         """Log an error, and return the pause before the next try; None if there is to be none."""
         if isinstance(error, LockLost) and shard is not None and shard.lost != BLOCK_ENDED:
-            _log.warning("the shard %s is lost, and its work has ended: %s", name, error)
+            _log.warning(
+                "the shard %s is lost. Its work may have overlapped with the next owner's, and a"
+                " thread or process that the work has started may still run: %s",
+                name,
+                error,
+            )
             return 0.0
         pause = None if pauses is None else next(pauses, None)
         if pause is None or (shard is None and isinstance(error, ClientClosed)):

@@ -3,7 +3,8 @@
 87. No shard has two holders: when its work begins, no other work of it runs that heeds its
     cancellation, no other hold of it has time left, and the same worker has no earlier work of it.
 88. Each holder of a shard has a greater token than every holder before.
-89. Once the faults have ended, every shard gets an owner, and the shares differ by at most one.
+89. Once the faults have ended and a worker is healthy, every shard gets an owner. Only one healthy
+    worker of each name owns shards, and the shares of those workers differ by at most one.
 """
 
 import math
@@ -24,6 +25,7 @@ from tests.simulation.reserving import ReservingRun
 
 NAMES = [str(number) for number in range(5)]
 GRACE_SECONDS = 0.5
+CHECK_SECONDS = 0.3
 SETTLED_WITHIN_SECONDS = 20
 
 
@@ -38,12 +40,22 @@ class Running:
 
 
 class Sharding(Program):
-    """Each client is a worker. Its work finishes a batch, fails, hangs, or loses the network."""
+    """Each client is a worker. Its work finishes a batch, fails, hangs, or loses the network.
+
+    Health checks fail now and then, and those of some workers for good. In some runs, the first two
+    workers have the same name.
+    """
 
     def __init__(self, rng: random.Random, world: LibraryWorld) -> None:
         super().__init__(rng, world.counts)
         self._world = world
         self._shards = rng.choice((len(NAMES), "/list"))
+        workers = range(1, world.plan.clients + 1)
+        self._name_of = {each: f"host-{each}" for each in workers}
+        if rng.random() < 0.3:
+            self._name_of[2] = self._name_of[1]
+        self._healthy_in_the_end = rng.sample(workers, rng.randint(1, len(workers)))
+        self._ill: set[int] = set()
         self._running: defaultdict[str, list[Running]] = defaultdict(list)
         self._tokens: Counter[str] = Counter()
         self._settled_by = math.inf
@@ -66,12 +78,37 @@ class Sharding(Program):
                 "/workers",
                 self._shards,
                 partial(self._work_on, user),
+                name=self._name_of[user.number],
+                check=partial(self._is_healthy, user),
+                check_seconds=CHECK_SECONDS,
                 stop=SimpleNamespace(is_set=partial(self._must_stop, leaves_at)),
                 grace=GRACE_SECONDS,
                 restart=client.Backoff(longest=1),
             )
             self._counts["a worker stops"] += 1
             await user.flavour.sleep(self.rng.uniform(0, 0.5))
+
+    async def _is_healthy(self, user: LibraryUser) -> bool:
+        if self.is_over:
+            return user.number in self._healthy_in_the_end
+        if self.rng.random() < (0.3 if user.number in self._ill else 0.08):
+            self._ill ^= {user.number}
+        if user.number not in self._ill:
+            return True
+        self._counts["a check fails"] += 1
+        await user.flavour.sleep(self.rng.choice((0, 0, 2 * CHECK_SECONDS)))
+        return False
+
+    def _are_fair(self, owners: dict[str, int]) -> bool:
+        """Whether the shards have the owners that invariant 89 demands."""
+        shares = Counter(owners.values())
+        healthy = self._healthy_in_the_end
+        return (
+            len(owners) == len(NAMES)
+            and shares.keys() <= set(healthy)
+            and sorted(map(self._name_of.get, shares)) == sorted({*map(self._name_of.get, healthy)})
+            and max(shares.values()) - min(shares.values()) <= 1
+        )
 
     def _must_stop(self, leaves_at: float) -> bool:
         now = self._world.clock.current_time()
@@ -85,8 +122,7 @@ class Sharding(Program):
                 for each in self._running[name]
                 if not each.shard.stopping
             }
-            shares = [[*owners.values()].count(n + 1) for n in range(self._world.plan.clients)]
-            self._is_settled = len(owners) == len(NAMES) and max(shares) - min(shares) <= 1
+            self._is_settled = self._are_fair(owners)
             if self._is_settled or now > self._settled_by:
                 self._check(self._is_settled, f"89: the shards have the owners {owners}")
         return self._is_settled

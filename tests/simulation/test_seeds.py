@@ -100,6 +100,7 @@ def test_no_shard_has_two_holders_and_each_gets_an_owner_after_the_faults(seed):
     run.to_the_end()
     assert run.world.counts["premise 87"] > 10
     assert run.world.counts["a worker stops"] > run.plan.clients
+    assert run.world.counts["a check fails"] > 0
 
 
 @needs_device

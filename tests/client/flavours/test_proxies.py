@@ -10,7 +10,7 @@ import trio
 
 from coord import client
 from coord.client import blocking, testing, threads
-from coord.client._flavours import asyncio_tasks
+from coord.client._flavours import asyncio_tasks, bridge
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def test_an_error_in_a_synchronous_block_reaches_it_and_the_caller(zk):
 @pytest.mark.parametrize("flavour", [threads.THREADS, asyncio_tasks.ASYNCIO])
 def test_a_plain_callback_beside_a_block_returns_its_result(flavour):
     async def main():
-        return flavour.beside(abs)(-7)
+        return flavour.beside(bridge.trio_thread(), abs)(-7)
 
     assert asyncio.run(main()) == 7
 

@@ -9,7 +9,9 @@ from queue import SimpleQueue
 import pytest
 
 from coord import client
+from coord.client._flavours import asyncio_tasks, thread_calls
 from tests.client.flavours.clients import in_asyncio, zk  # noqa: F401
+from tests.support.pages import blocks, page
 from tests.support.processes import PATIENCE_S
 
 pytestmark = pytest.mark.filterwarnings("error")
@@ -175,5 +177,81 @@ def test_a_stray_cancellation_in_a_task_is_an_error_of_that_shard_only():
 
         await zk.run_shards("/w", 1, work, stop=stop)
         assert tokens[0] < tokens[1]
+
+    in_asyncio(program)
+
+
+def test_a_time_limit_around_the_call_is_no_error_of_the_work(zk, caplog):  # noqa: F811
+    def work(shard):
+        limits.append(thread_calls.seconds_left())
+        shard.wait_stopping()
+
+    limits = []
+    with pytest.raises(TimeoutError), client.blocking.fail_after(0.5):
+        zk.run_shards("/w", 8, work)
+    assert (set(limits) - {None}, caplog.messages) == (set(), [])
+
+
+def test_threads_hand_over_when_a_plain_check_raises(zk):  # noqa: F811
+    stop, broken = threading.Event(), threading.Event()
+
+    def check():
+        if broken.is_set():
+            raise ConnectionError("no route to the database")
+
+    def work(shard):
+        broken.set()
+        shard.wait_stopping()
+        stop.set()
+
+    zk.run_shards("/w", 1, work, name="a", check=check, check_seconds=0.1, stop=stop, restart=None)
+    assert broken.is_set()
+
+
+def test_an_async_check_runs_in_the_callers_loop_and_is_cancelled_if_it_hangs(zk):  # noqa: F811
+    stop, loops = threading.Event(), []
+
+    async def check():
+        loops.append(asyncio.get_running_loop())
+        if len(loops) == 1:
+            await asyncio.Event().wait()
+
+    async def work(_shard):
+        loops.append(asyncio.get_running_loop())
+        stop.set()
+
+    # As with a shared client, the call is made before its loop runs.
+    same = asyncio_tasks.ASYNCIO.wrap(zk._target, zk._thread)
+    asyncio.run(same.run_shards("/w", 1, work, check=check, check_seconds=0.1, stop=stop))
+    assert len(loops) >= 3
+    assert len(set(loops)) == 1
+
+
+def test_the_guides_way_to_run_blocking_code_keeps_a_shard_until_its_thread_has_ended():
+    [example] = [each for each in blocks(page("guide/flavours"), "python") if "in_thread" in each]
+    exec(example.partition("def export")[0], guide := {})
+    stop, may_end = threading.Event(), threading.Event()
+
+    def batch():
+        stop.set()
+        may_end.wait(PATIENCE_S)
+
+    async def program(zk):  # noqa: F811
+        async def work(_shard):
+            started.set_result(asyncio.current_task())
+            await guide["in_thread"](batch)
+
+        started = asyncio.Future()
+        worker = asyncio.create_task(zk.run_shards("/w", 1, work, stop=stop, grace=0))
+        task = await started
+        while not task.cancelling():
+            await zk.sync()
+        for _ in range(3):
+            task.cancel()
+            assert len((await zk.describe_lock("/w/locks/0")).holders) == 1
+        assert not task.done()
+        may_end.set()
+        await asyncio.wait([worker])
+        assert await zk.get_ephemerals() == []
 
     in_asyncio(program)

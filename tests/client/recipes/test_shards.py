@@ -3,6 +3,7 @@
 import re
 from collections import Counter
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -178,6 +179,123 @@ async def test_a_worker_joins_again_after_a_lost_session(fake, zk, other):
         assert not crew.ended
 
 
+async def queued(zk, shards=8):
+    """How many holders and waiters each worker has in the shards' locks."""
+    locks = [await zk.describe_lock(f"/w/locks/{number}") for number in range(shards)]
+    return Counter(each.data.decode() for lock in locks for each in (*lock.holders, *lock.waiting))
+
+
+async def test_a_restarted_worker_waits_for_its_predecessors_place_and_takes_no_second_share(
+    fake, zk, other
+):
+    async with crew_of() as crew, fake.connect() as crashed:
+        await crashed.create("/w/members/bad", ephemeral=True, makepath=True)
+        crew.start("a", zk, name="good")
+        await crew.until(a=4)
+        crew.start("b", other, name="bad")
+        await trio.sleep(5)
+        assert await queued(zk) == {"a": 4}
+        fake.expire(crashed.session.id)
+        await crew.until(a=4, b=4)
+        assert sorted(await zk.get_children("/w/members")) == ["bad", "good"]
+
+
+async def passes():
+    return True
+
+
+@pytest.mark.parametrize("check", [None, passes])
+async def test_a_second_worker_of_a_name_waits_and_says_so_until_it_is_stopped_or_the_first_leaves(
+    zk, other, caplog, check
+):
+    async with crew_of() as crew:
+        crew.start("a", zk, name="host")
+        await crew.until(a=8)
+        crew.start("b", other, name="host", check=check)
+        await trio.sleep(30)
+        assert await queued(zk) == {"a": 8}
+        [line] = caplog.messages
+        assert "/w/members/host waits, because another session" in line
+        crew.stops["b"].set()
+        await until(lambda: crew.ended == {"b": None})
+        assert await zk.get_children("/w/members") == ["host"]
+        crew.start("c", other, name="host", check=check)
+        await trio.sleep(1)
+        crew.stops["a"].set()
+        await crew.until(c=8)
+
+
+@pytest.mark.parametrize("loses", ["its session", "its znode"])
+async def test_a_worker_whose_name_was_taken_meanwhile_gives_up_its_shards(fake, zk, other, loses):
+    async with crew_of() as crew:
+        crew.start("a", zk, name="host")
+        await crew.until(a=8)
+        async with other.transaction() as both:
+            both.delete("/w/members/host")
+            both.create("/w/members/host", ephemeral=True)
+        if loses == "its session":
+            fake.expire(zk.session.id)
+        await trio.sleep(5)
+        assert (await queued(other), crew.starts.total()) == ({}, 8)
+        await other.delete("/w/members/host")
+        await crew.until(a=8)
+
+
+async def test_a_worker_whose_znode_is_deleted_registers_again_and_is_not_interrupted(zk, other):
+    async with crew_of() as crew:
+        crew.start("a", zk, name="host")
+        await crew.until(a=8)
+        await other.delete("/w/members/host")
+        await trio.sleep(5)
+        assert await other.exists("/w/members/host")
+        assert (len(crew.owners), crew.starts.total()) == (8, 8)
+
+
+async def test_a_worker_hands_over_while_its_check_fails_and_nothing_runs_if_all_checks_fail(
+    zk, other
+):
+    healthy, last_batches = {"a"}, []
+
+    async def check(who):
+        return who in healthy
+
+    async def finish(shard):
+        await shard.wait_stopping()
+        last_batches.append(await shard.client.create("/batch-", sequence=True))
+
+    async with crew_of() as crew:
+        for who, each in (("a", zk), ("b", other)):
+            crew.start(who, each, 8, finish, check=partial(check, who), check_seconds=1)
+        await trio.sleep(5)
+        assert (await queued(zk), crew.starts.total()) == ({"a": 8}, 8)
+        for now, shares in (("ab", {"a": 4, "b": 4}), ("b", {"b": 8}), ("", {}), ("a", {"a": 8})):
+            healthy = set(now)
+            await trio.sleep(2)
+            assert Counter(crew.owners.values()) == await queued(zk) == shares
+            assert len(await zk.get_children("/w/members")) == len(now)
+        assert len(last_batches) == 4 + 4 + 8
+        crew.stops["b"].set()
+        await until(lambda: crew.ended == {"b": None})
+
+
+async def test_a_time_limit_around_a_worker_logs_no_failure_and_counts_its_shards_as_released(
+    fake, caplog
+):
+    async with fake.connect(instruments=[counting := client.CountingInstrument()]) as zk:
+        with pytest.raises(trio.TooSlowError), trio.fail_after(5):
+            await zk.run_shards("/w", 8, client.Shard.wait_stopping)
+    assert (counting.counts().lock_holds.count, caplog.messages) == (8, [])
+
+
+async def test_the_log_of_a_lost_shard_warns_of_an_overlap(zk, other, caplog):
+    async with crew_of() as crew:
+        crew.start("a", zk, 1)
+        await crew.until(a=1)
+        await other.delete("/w/locks/0", recursive=True)
+        await until(lambda: crew.starts["0"] == 2)
+    assert "the shard 0 is lost. Its work may have overlapped" in caplog.text
+
+
 @at_real_servers
 async def test_the_children_of_a_list_are_shards_that_come_and_go(zk, other, caplog):
     async def finish(shard):
@@ -320,6 +438,9 @@ async def test_a_worker_ends_with_its_client(fake):
         *(({"shards": each}, "separate znode") for each in ("/", "/w", "/w/list")),
         ({"shards": 4097}, "limit of 4096"),
         ({"work": None}, "work must be a function"),
+        *(({"name": each}, "name must be") for each in ("a/b", 7)),
+        ({"check": True}, "check must be a function"),
+        ({"check": print, "check_seconds": 0}, "seconds' must be > 0"),
         ({"grace": -1}, "grace must be"),
         ({"restart": 3}, "restart must be"),
         *(({"stop": each}, "stop must be an Event") for each in (True, trio.Event)),

@@ -2,6 +2,7 @@
 
 import re
 import runpy
+import socket
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -116,17 +117,20 @@ def test_the_sharded_workers_ship_each_order_once_fence_each_shard_and_stop_at_s
     with CoordEnsemble(tmp_path / "servers", 1) as servers, ExitStack() as stack:
         monkeypatch.setenv("COORD_HOSTS", servers.hosts)
 
-        def start_worker():
+        def start_worker(name):
+            monkeypatch.setenv("WORKER_NAME", name)
             worker = stack.enter_context(subprocess.Popen([sys.executable, program]))
             stack.callback(worker.kill)
             return worker
 
-        first = start_worker()
+        first = start_worker("first")
         ship_orders()
         wait_for(lambda: len(fences()) == 64, "a fence for each shard")
         earlier = fences()
-        second = start_worker()
+        second = start_worker("second")
         wait_for(lambda: len(fences().items() - earlier.items()) == 32, "half of the shards move")
+        with blocking.connect() as zk:
+            assert sorted(zk.get_children("/workers/shipping/members")) == ["first", "second"]
         first.terminate()
         ship_orders()
         assert first.wait(PATIENCE_S) == 0
@@ -137,6 +141,20 @@ def test_the_sharded_workers_ship_each_order_once_fence_each_shard_and_stop_at_s
     assert counts == [(1, 400)]
     with pytest.raises(psycopg.errors.RaiseException, match="stale"):
         database.execute("SELECT fence(%s, %s)", earlier.popitem())
+
+
+def test_a_sharded_worker_stops_at_sigterm_before_any_server_has_answered(
+    database, tmp_path, monkeypatch
+):
+    (program := tmp_path / "shipping.py").write_text(blocks(page("guide/shards"), "python")[1])
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(PATIENCE_S)
+        monkeypatch.setenv("COORD_HOSTS", f"127.0.0.1:{silent.getsockname()[1]}")
+        with subprocess.Popen([sys.executable, program]) as worker, ExitStack() as stack:
+            stack.callback(worker.kill)
+            stack.enter_context(silent.accept()[0])
+            worker.terminate()
+            assert worker.wait(PATIENCE_S) == 0
 
 
 def test_postgresql_computes_the_same_shard_for_a_key(database):

@@ -23,3 +23,7 @@ def a_lost_shard_is_not_taken_again(patch: pytest.MonkeyPatch) -> None:
         return math.inf if isinstance(error, LockLost) else kept(worker, error, *rest)
 
     patch.setattr(Worker, "_pause_after", pause_after)
+
+
+def a_worker_outside_the_group_keeps_its_shards(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Worker, "_on_admission", lambda worker, _is_admitted: worker._changed.set())
