@@ -94,7 +94,7 @@ def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
 
 
 @needs_device
-@pytest.mark.parametrize("seed", [0, 1])
+@pytest.mark.parametrize("seed", [1, 2])
 def test_no_shard_has_two_holders_and_each_gets_an_owner_after_the_faults(seed):
     run = ShardingRun.of(seed)
     run.to_the_end()
