@@ -20,6 +20,7 @@ MAY_GROW = {
     **because("what the leader has stored", "FollowerRole.<tuple>"),
 }
 MAY_DIFFER = {
+    "overdue_index": "an index that follows the commits",
     **because("clocks, counters and indexes", "<running>"),
     **because("a clock", "now_ms deadline_ms contact_ms excused_ms"),
     **because("the leader's last word", "FollowerRole.<Heartbeat>"),
