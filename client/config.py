@@ -16,7 +16,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial, wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, TypedDict, TypeVar, get_args
+from typing import Any, Final, Literal, TypedDict, TypeVar, get_args
 from urllib.parse import parse_qsl, quote, unquote
 
 import attrs
@@ -29,17 +29,12 @@ from coord.client.errors import PicklableError
 from coord.client.session import Prove
 from coord.frozen import frozen
 from coord.host.pem import Renewed, client_context, pem_faults
-from coord.lazy import LazyModule, lazy_pattern
+from coord.lazy import difflib, lazy_pattern
 from coord.text.duration import seconds_of
 from coord.text.location import located
 from coord.text.textfile import read_toml
 from coord.wire.address import Address, certified_name
 from coord.wire.records import Acl
-
-if TYPE_CHECKING:
-    import difflib
-else:
-    difflib = LazyModule("difflib")
 
 Record = TypeVar("Record", bound=attrs.AttrsInstance)
 Choice = TypeVar("Choice", bound=str)

@@ -39,21 +39,14 @@ from coord.client._conversion.yaml_format import NoYaml, from_yaml, to_yaml
 from coord.client._conversion.yaml_typing import Misread
 from coord.client.errors import PicklableError
 from coord.frozen import frozen
-from coord.lazy import LazyModule, json
+from coord.lazy import LazyModule, dataclasses, decimal, json, uuid
 from coord.text.duration import seconds_of
 
 if TYPE_CHECKING:
-    import dataclasses
-    import decimal
-    import uuid
-
     import cattrs
     import cattrs.preconf.json
-else:  # importing them takes a tenth of a program's start, and most programs need none
+else:  # it is slow to import, and most programs do not need it
     cattrs = LazyModule("cattrs", "preconf.json")
-    dataclasses = LazyModule("dataclasses")
-    decimal = LazyModule("decimal")
-    uuid = LazyModule("uuid")
 
 T = TypeVar("T")
 

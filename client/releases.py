@@ -8,7 +8,7 @@
 """
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from coord.client._mirror.feed import STARVED_PASSES
 from coord.client._mirror.mirror import Sight, is_sequential
@@ -17,12 +17,7 @@ from coord.client.operations import Operations
 from coord.client.watches import TreeWatch
 from coord.client.znodes import Tree, Znode, is_mark
 from coord.frozen import frozen
-from coord.lazy import LazyModule, lazy_pattern
-
-if TYPE_CHECKING:
-    import hashlib
-else:
-    hashlib = LazyModule("hashlib")
+from coord.lazy import hashlib, lazy_pattern
 
 REPORTS = ".coord-readers"
 """The readers of PATH report below PATH + REPORTS."""

@@ -10,8 +10,6 @@ from contextlib import contextmanager
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-__all__ = ["LazyModule", "json", "lasting_imports", "lazy_pattern"]
-
 _IMPORTING: Final = threading.RLock()
 """A fork waits for this lock. Otherwise it could copy another thread's unfinished import, for which
 the child would wait for ever."""
@@ -52,11 +50,29 @@ class _LazyPattern:
         return found
 
 
-if TYPE_CHECKING:
-    import json
-    from re import compile as lazy_pattern
+if TYPE_CHECKING:  # PyInstaller finds the modules by these imports, too
+    import dataclasses as dataclasses
+    import decimal as decimal
+    import difflib as difflib
+    import hashlib as hashlib
+    import json as json
+    import numbers as numbers
+    import tomllib as tomllib
+    import uuid as uuid
+
+    import yaml as yaml
+
+    lazy_pattern = re.compile
 else:
+    dataclasses = LazyModule("dataclasses")
+    decimal = LazyModule("decimal")
+    difflib = LazyModule("difflib")
+    hashlib = LazyModule("hashlib")
     json = LazyModule("json")
+    numbers = LazyModule("numbers")
+    tomllib = LazyModule("tomllib")
+    uuid = LazyModule("uuid")
+    yaml = LazyModule("yaml")
     lazy_pattern = _LazyPattern
 
 

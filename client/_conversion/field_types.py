@@ -6,7 +6,6 @@ from contextlib import suppress
 from functools import lru_cache
 from types import NoneType, SimpleNamespace, UnionType
 from typing import (
-    TYPE_CHECKING,
     Annotated,
     Any,
     Final,
@@ -22,12 +21,7 @@ from typing import (
 
 import attrs
 
-from coord.lazy import LazyModule
-
-if TYPE_CHECKING:
-    import dataclasses
-else:
-    dataclasses = LazyModule("dataclasses")
+from coord.lazy import dataclasses
 
 
 class Preprocessed:

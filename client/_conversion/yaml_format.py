@@ -4,17 +4,12 @@ Parsing also rejects duplicate keys, aliases that expand too much ("billion laug
 as `!!binary`, whose values the conversion to classes would misread.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from coord.client._conversion.formats import to_json
 from coord.client._conversion.yaml_typing import PREFIX, Convert, Misread, retagged
-from coord.lazy import LazyModule, json
+from coord.lazy import json, yaml
 from coord.text.textfile import decoded
-
-if TYPE_CHECKING:
-    import yaml
-else:
-    yaml = LazyModule("yaml")
 
 GROWTH_MAX = 1_000_000
 """How many characters expanding aliases may add. Each node counts as its length plus 10."""

@@ -19,7 +19,7 @@ import re
 from collections.abc import Callable
 from enum import Enum, EnumType
 from types import NoneType, UnionType
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 from coord.client._conversion.field_types import (
     AliasStep,
@@ -34,12 +34,7 @@ from coord.client._conversion.field_types import (
     types_within,
     value_types,
 )
-from coord.lazy import LazyModule
-
-if TYPE_CHECKING:
-    import yaml
-else:
-    yaml = LazyModule("yaml")
+from coord.lazy import yaml
 
 PREFIX = "tag:yaml.org,2002:"
 

@@ -2,17 +2,12 @@
 
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from coord.client.errors import fault_of_path
 from coord.client.session import ExportedSession
-from coord.lazy import LazyModule
+from coord.lazy import numbers
 from coord.wire.records import Acl
-
-if TYPE_CHECKING:
-    import numbers as numbers
-else:
-    numbers = LazyModule("numbers")
 
 
 def refuse_odd_data(data: object) -> None:

@@ -15,10 +15,11 @@ import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
-from coord.client._inputs.arguments import numbers, refuse_odd_flags
+from coord.client._inputs.arguments import refuse_odd_flags
 from coord.client._session.session_loop import SessionLoop
 from coord.client.errors import TimedOut, WouldBlock
 from coord.client.instruments import State
+from coord.lazy import numbers
 from coord.text.duration import seconds_of
 from coord.wire.numbers import OpCode
 

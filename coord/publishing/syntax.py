@@ -8,16 +8,11 @@ import re
 import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from coord.lazy import LazyModule
+from coord.lazy import yaml
 from coord.text.difference import first_few
 from coord.text.textfile import decoded
-
-if TYPE_CHECKING:
-    import yaml
-else:
-    yaml = LazyModule("yaml")
 
 FORMATS: Final = {".yaml": "YAML", ".yml": "YAML", ".toml": "TOML"}
 

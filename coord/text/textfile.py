@@ -10,14 +10,9 @@ import re
 import unicodedata
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
-from coord.lazy import LazyModule
-
-if TYPE_CHECKING:
-    import tomllib
-else:
-    tomllib = LazyModule("tomllib")
+from coord.lazy import tomllib
 
 _WIDE: Final = {  # UTF-32 first: its little-endian mark begins with that of UTF-16
     codecs.BOM_UTF32_LE: "utf-32",

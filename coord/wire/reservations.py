@@ -6,17 +6,12 @@ A reservation is a lock contender that expires after a TTL instead of with a ses
 
 import enum
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from coord.frozen import frozen
 from coord.jute import Buffer, Bytes, Int, Long, Name, Vector
-from coord.lazy import LazyModule
+from coord.lazy import hashlib
 from coord.wire.records import Acl
-
-if TYPE_CHECKING:
-    import hashlib
-else:
-    hashlib = LazyModule("hashlib")
 
 ABILITY: Final = "reservations"
 TIME_MS_MAX: Final = 7 * 86_400_000
