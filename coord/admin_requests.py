@@ -233,9 +233,8 @@ ASK_AGAIN_S: Final = 0.1
 
 async def backup_pieces(zk: Operations, number: int) -> list[bytes]:
     """Return piece `number` of a running backup and some after it. Raises as `backup_piece`."""
-    requests = zk._requests  # noqa: SLF001 - admin requests are not in the public API
     asked = [Pending(OpCode.BACKUP, BackupRequest(number + more)) for more in range(BACKUP_PIECES)]
-    await requests.exchange_all(asked)
+    await zk._requests.exchange_all(asked)  # noqa: SLF001 - not in the public API
     # Requests past the last piece fail, and so do lost ones. The caller asks again for the rest.
     answered = takewhile(lambda each: each.error == 0, asked)
     pieces = [each.decoded(None, str).piece for each in answered]
