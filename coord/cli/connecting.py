@@ -15,6 +15,7 @@ import click
 if TYPE_CHECKING:
     from coord.client import Client, ClientConfig, Tls
     from coord.config import Config
+    from coord.status.report import Report
     from coord.wire.address import Address
 
 Result = TypeVar("Result")
@@ -94,39 +95,36 @@ def _connected(host: str, port: int) -> socket.socket:
     return socket.create_connection((last, port), timeout=TIMEOUT_S)
 
 
-def monitor(
-    host: str, port: int, tls: ssl.SSLContext | None = None, ip: str = ""
-) -> dict[str, str]:
-    """Return a replica's status, with keys that lack the prefix `zk_`. Raises OSError.
+def monitor(host: str, port: int, tls: ssl.SSLContext | None = None, ip: str = "") -> "Report":
+    """Return a replica's status. Raises OSError.
 
     It sends `tell`, coord's extended `mntr`, and `mntr` to an older replica that closes the
     connection. `ip` selects one of the host's addresses; by default the first that accepts is used.
     """
+    from coord.status.report import report_in
+
     answer = ""
     with suppress(ConnectionResetError):
         answer = _ask(host, port, "tell", tls, ip)
-    answer = answer or _ask(host, port, "mntr", tls, ip)
-    rows = (line.partition("\t") for line in answer.splitlines())
-    return {  # without control characters, which a terminal would obey
-        key.removeprefix("zk_"): "".join(each if each.isprintable() else " " for each in value)
-        for key, _tab, value in rows
-    }
+    return report_in(answer or _ask(host, port, "mntr", tls, ip))
 
 
-def said_by(address: "Address", tls: ssl.SSLContext | None) -> dict[str, str] | None:
-    """Return a replica's status; {} if something else answers; None if nothing does.
+def said_by(address: "Address", tls: ssl.SSLContext | None) -> "Report | None":
+    """Return a replica's status; an empty one if something else answers; None if nothing does.
 
     Tries without TLS first, then with it: a replica may accept only one of the two.
     """
+    from coord.status.report import Report
+
     for way in dict.fromkeys((None, tls)):
         try:
-            if told := monitor(address.host, address.port, way):
+            if (told := monitor(address.host, address.port, way)).raw:
                 return told
         except (ConnectionResetError, ssl.SSLError):
             continue
         except OSError:
             return None
-    return {}
+    return Report({})
 
 
 def tls_of_environment() -> ssl.SSLContext | None:

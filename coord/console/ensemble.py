@@ -26,7 +26,6 @@ from coord.quorums.tolerance import (
 from coord.replica.replica import Replica
 from coord.status.diagnosis import (
     WELL,
-    Row,
     counting,
     dependable,
     diagnose,
@@ -38,6 +37,7 @@ from coord.status.diagnosis import (
 )
 from coord.status.four_letter_words import answer
 from coord.status.quorums import needed
+from coord.status.report import Report, report_in
 from coord.status.sites import (
     leader_notes,
     leader_sites_of,
@@ -47,16 +47,7 @@ from coord.status.sites import (
 )
 from coord.status.status import Status
 
-FIGURES: Final = {
-    "zxid": "coord_zxid",
-    "requests": "packets_received",
-    "clients": "num_alive_connections",
-    "watches": "watch_count",
-    "log_syncs": "log_syncs",
-    "log_syncs_ms": "sum_fsynctime",
-    "uptime_ms": "uptime",
-}
-"""The page shows these of each replica, and derives rates from the counters."""
+_UNASKED: Final = Report({})
 QUORUMS_SHOWN: Final = 20
 QUORUMS_COUNTED: Final = 1000
 
@@ -65,7 +56,7 @@ QUORUMS_COUNTED: Final = 1000
 class OtherReplicas:
     """What the other replicas answered last; `coord.driver.admin.peer_queries` fills it."""
 
-    rows: Mapping[int, Row] = attrs.field(factory=dict)
+    rows: Mapping[int, Report] = attrs.field(factory=dict)
     """By replica id: its figures, or the `fault` that kept it from answering."""
     committed: int = 0
     """This replica's commit index when it asked for the rows."""
@@ -73,12 +64,6 @@ class OtherReplicas:
     """Where each session is connected, by session id."""
     unlisted: Sequence[int] = ()
     """The replicas that did not list their clients."""
-
-
-def row_of(text: bytes) -> dict[str, str]:
-    """Parse the answer to `tell` or `mntr`."""
-    lines = (line.partition("\t") for line in text.decode(errors="replace").split("\n"))
-    return {key.removeprefix("zk_"): value for key, tab, value in lines if tab}
 
 
 def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[str, Any]:
@@ -91,10 +76,10 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     up = frozenset(counting(rows))
     pairs = unlinked(rows)
     leader = leader_of(rows)
-    if "fault" in by_id.get(leader, {}):
+    if by_id.get(leader, _UNASKED).fault:
         leader = 0  # the leader is gone, but its followers have not noticed yet
-    newest = max(int(row.get("coord_commit_index", "0")) for row in rows)
-    epoch = max(int(row.get("coord_epoch", "0")) for row in rows)
+    newest = max(row.commit_index for row in rows)
+    epoch = max(row.epoch for row in rows)
     # The others' figures are up to a second old. Compare them with the commit index of that time,
     # or under load they would seem to lag.
     expected = {each.id: others.committed if status.serving else newest for each in members}
@@ -116,11 +101,11 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
         "tolerance": str(_tolerance(membership, dependable(needed(membership), up, rows), pairs)),
         "members": [
             {
-                **_member(member, by_id.get(member.id, {}), expected[member.id]),
+                **_member(member, by_id.get(member.id, _UNASKED), expected[member.id]),
                 "lag_ms": lag_ms_of(member.id, rows),
                 "is_behind": member.id in diagnosis.behind,
                 "is_voter": member.id in membership.voters,
-                "is_heard": member.id in up or "coord_replica" in by_id.get(member.id, {}),
+                "is_heard": member.id in up or by_id.get(member.id, _UNASKED).replica != 0,
                 "counts": member.id in up,
                 "without": without(member.id, membership, up, leader, pairs, diagnosis.behind),
             }
@@ -134,7 +119,7 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     }
 
 
-def _sites(rows: Sequence[Row]) -> dict[str, Any]:
+def _sites(rows: Sequence[Report]) -> dict[str, Any]:
     return {
         "site_of": {str(member): site for member, site in sites_of(rows).items()},
         "leader_sites": leader_sites_of(rows),
@@ -156,36 +141,42 @@ def smallest_quorums(expression: Expression) -> Mapping[str, Any]:
 
 
 def _rows(
-    status: Status, members: Sequence[EnsembleMember], others: Mapping[int, Row]
-) -> dict[int, Row]:
+    status: Status, members: Sequence[EnsembleMember], others: Mapping[int, Report]
+) -> dict[int, Report]:
     rows = {each.id: others[each.id] for each in members if each.id in others}
-    reached = {key for key, row in rows.items() if "fault" not in row}
+    reached = {key for key, row in rows.items() if not row.fault}
     if status.serving and (not reached or status.leader in rows.keys() - reached):
         # A firewall or TLS may block the client addresses. Ignore that fault for a voter that this
         # replica hears on the peer port.
         linked = status.voters.counting
-        rows = {key: row for key, row in rows.items() if "fault" not in row or key not in linked}
+        rows = {key: row for key, row in rows.items() if not row.fault or key not in linked}
     own = answer("tell", status)
     assert isinstance(own, bytes), (
         "the four-letter word `tell` was not answered in one step: report this bug in coord"
     )
-    row = row_of(own)
-    address = row.get(f"coord_client_{status.replica_id}") or f"replica {status.replica_id}"
-    return {**rows, status.replica_id: {**row, "address": address}}
+    row = report_in(own.decode(errors="replace"))
+    address = row.members.get(status.replica_id) or f"replica {status.replica_id}"
+    return {**rows, status.replica_id: row.at(address)}
 
 
-def _member(member: EnsembleMember, row: Row, committed: int) -> dict[str, Any]:
-    applied = row.get("coord_applied_index")
+def _member(member: EnsembleMember, row: Report, committed: int) -> dict[str, Any]:
+    applied = row.applied_index
     return {
         "id": member.id,
         "role": MemberRole(member.role).name.lower(),
         "peer_address": member.peer_address,
         "client_address": member.client_address,
-        "mode": row.get("server_state"),
-        "serves": row.get("coord_serving") == "1",
-        "follows": int(row.get("coord_leader", "0")),
-        "lag": None if applied is None else max(0, committed - int(applied)),
-        **{name: int(row[key]) if key in row else None for name, key in FIGURES.items()},
+        "mode": row.mode or None,
+        "serves": row.serves,
+        "follows": row.leader,
+        "lag": None if applied is None else max(0, committed - applied),
+        "zxid": row.zxid,
+        "requests": row.requests,
+        "clients": row.connections,
+        "watches": row.watches,
+        "log_syncs": row.log_syncs,
+        "log_syncs_ms": row.flushes_ms,
+        "uptime_ms": row.uptime_ms,
     }
 
 

@@ -13,8 +13,8 @@ import attrs
 
 from coord.operations.slices import SLICE_NAMES
 from coord.replica.clients.connections import Connection
-from coord.status.four_letter_words import FULL_VERSION, NOT_SERVING, extremes, figures
-from coord.status.metrics import metrics
+from coord.status.four_letter_words import NOT_SERVING
+from coord.status.metrics import FULL_VERSION, extremes, figures, metrics
 from coord.status.quorums import has_its_role
 from coord.status.status import Listing, Status
 

@@ -1,17 +1,18 @@
 """Diagnoses an ensemble for its operator: what is wrong, what still works, what to do.
 
-The input has one row per replica: its answer to `tell` (coord's extended `mntr`), or why it gave
-none. An older release reports less, and the rest is inferred from the other rows. A voter "counts"
+The input has one row per replica: the `Report` of its answer to `tell`, or of why it gave none.
+An older release reports less, and the rest is inferred from the other rows. A voter "counts"
 if it answers and has the disk with which it was admitted; with another disk it has lost its vote.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from coord.frozen import frozen
 from coord.quorums import QuorumError, QuorumSystem, joint, parse
 from coord.quorums.tolerance import LiveVoters, Pairs, named, possible_leaders, shortage, tolerance
 from coord.state.genesis import CLOSED, OPEN, WARN
+from coord.status.report import Report
 
 WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
@@ -24,12 +25,6 @@ VOTER_LOST: Final = 4
 """A voter does not count: it is down or cut off, or its disk hangs or is lost. Or a replica has
 lost files of its data folder, and could not restart. Or a replica has met another ensemble."""
 
-Row = Mapping[str, str]
-"""A replica's figures, named without `zk_`; or the `fault` that kept it from answering."""
-CLIENT: Final = "coord_client_"
-"""The prefix of the keys under which a replica lists the members' client addresses."""
-SECURITY_WARNING: Final = "coord_door_"
-"""The key prefix for a replica's security warnings: ways around its access control."""
 ACCESS_MEANS: Final = {
     OPEN: "open (no request needs a grant)",
     WARN: "warn (a request without a grant is served, and logged)",
@@ -115,11 +110,11 @@ class Diagnosis:
         return NOT_SERVING if self.exit_status == NOT_SERVING and not self.behind else WELL
 
 
-def diagnose(rows: Sequence[Row]) -> Diagnosis:
+def diagnose(rows: Sequence[Report]) -> Diagnosis:
     """Diagnose an ensemble from its replicas' rows."""
     told = _answers(rows)
     if not told:
-        strangers = any("fault" not in row for row in rows)
+        strangers = any(not row.fault for row in rows)
         return Diagnosis(NOT_SERVING, (STRANGERS if strangers else SILENCE,))
     if len(ensembles := _by_ensemble(told)) > 1:
         return Diagnosis(NOT_SERVING, tuple(_different_ensembles(ensembles)))
@@ -128,12 +123,12 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
         system = needed(newest_of(told))
     except QuorumError:  # not founded yet, or by a newer release: the replicas say what is missing
         absent = set[int]()
-        findings = sorted({row["coord_missing"] for row in told if row.get("coord_missing")})
+        findings = sorted({row.missing for row in told if row.missing})
     else:
         absent = set(system.members) - up - voteless
         findings = _abilities(rows, system, up, voteless)
     if voteless:
-        is_led = any(map(_serves, told))
+        is_led = any(row.serves for row in told)
         way = f". If this lasts, run `coord member readmit {min(voteless)}`" if is_led else ""
         findings.append(
             f"without a vote: {named(sorted(voteless))}. Its original data folder is lost, or not"
@@ -141,14 +136,14 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
         )
     lags = behind(rows)
     findings += _lagging(lags)
-    if former := sorted(_id(row) for row in told if is_former(row, rows)):
+    if former := _ids(row for row in told if is_former(row, rows)):
         findings.append(f"former member, but still running: {named(former)}. {FORMER}")
     if left_out := _left_out(rows):
         findings.append(left_out)
     findings += _disk_troubles(told)
-    if holding := _flagged(told, "coord_writes_held_back"):
+    if holding := _ids(row for row in told if row.holds_writes):
         findings.append(f"writes are being held back at {named(holding)}: {TOO_MANY_WRITES}")
-    if foreign := _listed(told, "coord_foreign"):
+    if foreign := {each for row in told for each in row.foreign}:
         findings.append(
             f"in another ensemble: {named(sorted(foreign))}. Run `coord status` with the addresses"
             " of both ensembles, to see whether both serve"
@@ -165,99 +160,96 @@ def _lagging(lags: Mapping[int, int]) -> list[str]:
     return [f"behind: {', '.join(listed)}. {CATCHES_UP}"] if listed else []
 
 
-def _exit_status(rows: Sequence[Row], *, is_degraded: bool) -> int:
+def _exit_status(rows: Sequence[Report], *, is_degraded: bool) -> int:
     told = _answers(rows)
-    if len(told) < len(rows) or not all(map(_serves, told)) or behind(rows):
+    if len(told) < len(rows) or not all(row.serves for row in told) or behind(rows):
         return NOT_SERVING
-    if _flagged(told, "coord_writes_refused"):
+    if any(row.refuses_writes for row in told):
         return DISK_FULL
-    return VOTER_LOST if is_degraded or _flagged(told, "coord_files_gone") else WELL
+    return VOTER_LOST if is_degraded or any(row for row in told if row.has_lost_files) else WELL
 
 
-def ensemble_of(row: Row) -> int:
-    """Return the number of a replica's ensemble; 0 if it has none yet, or did not answer."""
-    return int(row.get("coord_ensemble", "0"), 16)
-
-
-def comparable_to(row: Row, rows: Sequence[Row]) -> list[Row]:
+def comparable_to(row: Report, rows: Sequence[Report]) -> list[Report]:
     """Return the status rows without those of replicas in a different ensemble than `row`."""
-    own = ensemble_of(row)
-    return [other for other in rows if not own or ensemble_of(other) in (0, own)]
+    return [other for other in rows if not row.ensemble or other.ensemble in (0, row.ensemble)]
 
 
-def _by_ensemble(told: Sequence[Row]) -> dict[str, list[Row]]:
-    ensembles: dict[str, list[Row]] = {}
-    for row in filter(ensemble_of, told):
-        ensembles.setdefault(row["coord_ensemble"], []).append(row)
+def _by_ensemble(told: Sequence[Report]) -> dict[int, list[Report]]:
+    ensembles: dict[int, list[Report]] = {}
+    for row in told:
+        if row.ensemble:
+            ensembles.setdefault(row.ensemble, []).append(row)
     return ensembles
 
 
-def _different_ensembles(ensembles: Mapping[str, Sequence[Row]]) -> Iterator[str]:
+def _different_ensembles(ensembles: Mapping[int, Sequence[Report]]) -> Iterator[str]:
     yield (
         f"these servers belong to {len(ensembles)} different ensembles, as happens when old"
         " replicas still run after `coord rescue` or `coord restore`"
     )
     for number, rows in ensembles.items():
-        state = "serves" if any(map(_serves, rows)) else "has no leader here"
-        places = ", ".join(f"replica {_id(row)} at {row['address']}" for row in rows)
-        yield f"ensemble {number} {state}: {places}"
+        state = "serves" if any(row.serves for row in rows) else "has no leader here"
+        places = ", ".join(f"replica {row.replica} at {row.address}" for row in rows)
+        yield f"ensemble {number:016x} {state}: {places}"
     yield KEEP_ONE
 
 
-def _disk_troubles(told: Sequence[Row]) -> Iterator[str]:
-    if hanging := _flagged(told, "coord_disk_hangs"):
+def _disk_troubles(told: Sequence[Report]) -> Iterator[str]:
+    if hanging := _ids(row for row in told if row.disk_hangs):
         yield (
             f"the disk hangs at {named(hanging)}: no write is stored there. Repair or replace the"
             " disk"
         )
-    if refusing := _flagged(told, "coord_writes_refused"):
+    if refusing := _ids(row for row in told if row.refuses_writes):
         cure = "delete znodes, or free space on the volume"
-        if logs := _flagged(told, "coord_log_disk_short"):  # deletes do not shorten the log
+        if logs := _ids(
+            row for row in told if row.is_log_disk_short
+        ):  # deletes do not shorten the log
             cure = f"free space on the log's own volume at {named(logs)}"
         yield (
             f"the disk is nearly full, so writes that need space are refused by {named(refusing)}:"
             f" {cure}"
         )
-    if bare := _flagged(told, "coord_files_gone"):
+    if bare := _ids(row for row in told if row.has_lost_files):
         yield f"files of the data folder are gone at {named(bare)}: {BACKUP_FIRST}"
 
 
-def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
+def remarks(row: Report, rows: Sequence[Report]) -> Iterator[str]:
     """Yield the warnings about one replica."""
-    address = row["address"]
-    if "fault" in row:
+    address = row.address
+    if row.fault:
         who = f"replica {replica} at " if (replica := known_as(row, rows)) else ""
-        yield f"{who}{address} does not answer: {row['fault']}"
-    if reason := row.get("coord_not_compiled"):
+        yield f"{who}{address} does not answer: {row.fault}"
+    if reason := row.not_compiled:
         yield (
             f"{address} runs more slowly because its modules are not compiled: {reason}. Correct"
             " that, and install coord again"
         )
-    for key in sorted(key for key in row if key.startswith("coord_warning_")):
-        yield f"{address}: {row[key]}"
+    for warning in row.warnings.values():
+        yield f"{address}: {warning}"
 
 
-def access(rows: Sequence[Row]) -> Iterator[str]:
+def access(rows: Sequence[Report]) -> Iterator[str]:
     """Yield the access mode, then each security warning once, with the replicas that it affects."""
     told = _answers(rows)
-    founded = [row for row in told if row.get("coord_applied_index") != "0"]
-    if telling := [row for row in founded if "coord_access" in row]:  # older releases omit it
-        mode = newest_of(telling)["coord_access"]
+    founded = [row for row in told if row.applied_index != 0]
+    if telling := [row for row in founded if row.access]:  # older releases omit it
+        mode = newest_of(telling).access
         yield f"access: {ACCESS_MEANS.get(mode, mode)}"
     warned: dict[str, set[int]] = {}
     for row in told:
-        for key in filter(lambda key: key.startswith(SECURITY_WARNING), row):
-            warned.setdefault(row[key], set()).add(_id(row))
+        for warning in row.security_warnings.values():
+            warned.setdefault(warning, set()).add(row.replica)
     for warning, replicas in warned.items():
         yield f"warning for {named(sorted(replicas))}: {warning}"
 
 
-def releases(rows: Sequence[Row]) -> str:
+def releases(rows: Sequence[Report]) -> str:
     """Say which release runs where; "" if all run the same."""
     running: dict[str, list[int]] = {}
     for row in _answers(rows):
-        commit = row.get("coord_commit") or "an unknown commit"  # older releases omit it
-        running.setdefault(commit, []).append(_id(row))
+        commit = row.commit or "an unknown commit"  # older releases omit it
+        running.setdefault(commit, []).append(row.replica)
     where = [f"{commit} at {named(sorted(replicas))}" for commit, replicas in running.items()]
     return (
         f"releases differ: {'; '.join(where)}. Upgrade all replicas to the same one"
@@ -266,60 +258,54 @@ def releases(rows: Sequence[Row]) -> str:
     )
 
 
-def counting(rows: Sequence[Row]) -> set[int]:
+def counting(rows: Sequence[Report]) -> set[int]:
     """Return the voters that count now; at least one row must be a replica's answer."""
     return _counted_voters(rows)[0]
 
 
-def has_leader(row: Row) -> bool:
-    """Whether a replica serves, or is behind a living leader."""
-    return _serves(row) or row.get("coord_behind") == "1"
-
-
-def lag_ms_of(replica: int, rows: Sequence[Row]) -> int | None:
+def lag_ms_of(replica: int, rows: Sequence[Report]) -> int | None:
     """Return the greater of a replica's lags by its own and by its leader's figure, if any."""
-    own = [row.get("coord_lag_ms") for row in _answers(rows) if _id(row) == replica]
-    leaders = [row.get(f"coord_peer_{replica}_lag_ms") for row in rows if _serves(row)]
-    return max((int(ms) for ms in (*own, *leaders) if ms), default=None)
+    own = [row.lag_ms for row in _answers(rows) if row.replica == replica]
+    leaders = [row.member_lags_ms.get(replica) for row in rows if row.serves]
+    return max((ms for ms in (*own, *leaders) if ms is not None), default=None)
 
 
-def behind(rows: Sequence[Row]) -> dict[int, int]:
+def behind(rows: Sequence[Report]) -> dict[int, int]:
     """Return the lag in ms of each replica that is behind, ordered by id.
 
     The leader's word counts too: a member may not have been asked, run an older release, or have
     only just learnt of old commits. A disk that hangs is a finding of its own.
     """
     told = _answers(rows)
-    found = _listed([*filter(_serves, told)], "coord_far_behind")
-    found.difference_update(_flagged(told, "coord_disk_hangs"))
-    found.update(_flagged(told, "coord_behind"))
+    found = {each for row in told if row.serves for each in row.far_behind}
+    found.difference_update(row.replica for row in told if row.disk_hangs)
+    found.update(row.replica for row in told if row.is_behind)
     return {each: lag_ms_of(each, rows) or 0 for each in sorted(found)}
 
 
-def dependable(system: QuorumSystem, up: frozenset[int], rows: Sequence[Row]) -> frozenset[int]:
+def dependable(system: QuorumSystem, up: frozenset[int], rows: Sequence[Report]) -> frozenset[int]:
     """Return the voters in `up` that are not behind, unless the writes need those already."""
     current = up.difference(behind(rows))
     return current if system.is_replication_quorum(current) else up
 
 
-def unlinked(rows: Sequence[Row]) -> Pairs:
+def unlinked(rows: Sequence[Report]) -> Pairs:
     """Return the pairs of running voters that have no link. An older release reports none."""
     told = _answers(rows)
     if not told:
         return frozenset()
-    running = (counting(rows) | set(map(_id, told))) & _listed([newest_of(told)], "coord_voters")
-    return frozenset(pair for pair in pairs_in(rows, "coord_unlinked") if running.issuperset(pair))
+    running = (counting(rows) | set(_ids(told))) & set(newest_of(told).voters)
+    return frozenset(filter(running.issuperset, pairs_in(rows, lambda row: row.unlinked)))
 
 
-def pairs_in(rows: Sequence[Row], figure: str) -> Pairs:
+def pairs_in(rows: Sequence[Report], figure: Callable[[Report], Pairs | None]) -> Pairs:
     """Return the pairs that a figure lists. If both ends report it, their word is the newest."""
-    telling = [row for row in rows if figure in row]
-    first_hand = set(map(_id, telling))
+    telling = [row for row in rows if figure(row) is not None]
+    first_hand = set(_ids(telling))
     found = set()
     for row in telling:
-        for text in row[figure].split():
-            one, other = map(int, text.split("_"))
-            if _id(row) in (one, other) or not first_hand.issuperset((one, other)):
+        for one, other in figure(row) or ():
+            if row.replica in (one, other) or not first_hand.issuperset((one, other)):
                 found.add((one, other))
     return frozenset(found)
 
@@ -329,39 +315,35 @@ def named_pairs(pairs: Pairs) -> str:
     return "replicas " + ", ".join(f"{one} and {other}" for one, other in sorted(pairs))
 
 
-def leader_of(rows: Sequence[Row]) -> int:
+def leader_of(rows: Sequence[Report]) -> int:
     """Return the leader of the newest epoch in which a replica serves; 0 if none serves."""
-    led = [(int(row["coord_epoch"]), int(row["coord_leader"])) for row in rows if _serves(row)]
+    led = [(row.epoch, row.leader) for row in rows if row.serves]
     return max(led, default=(0, 0))[1]
 
 
-def known_as(silent: Row, rows: Sequence[Row]) -> int:
+def known_as(silent: Report, rows: Sequence[Report]) -> int:
     """Return the id of a silent replica, found by its address; 0 if nobody knows it."""
-    known = (member for member, place in members_of(rows).items() if place == silent["address"])
+    known = (member for member, place in members_of(rows).items() if place == silent.address)
     return next(known, 0)
 
 
-def members_of(rows: Sequence[Row]) -> dict[int, str]:
+def members_of(rows: Sequence[Report]) -> dict[int, str]:
     """Return each member's client address, or "", as the replica with the newest log lists it."""
-    telling = [row for row in rows if any(key.startswith(CLIENT) for key in row)]
-    return {
-        int(key.removeprefix(CLIENT)): address
-        for key, address in (newest_of(telling) if telling else {}).items()
-        if key.startswith(CLIENT)
-    }
+    telling = [row for row in rows if row.members]
+    return dict(newest_of(telling).members) if telling else {}
 
 
-def is_former(row: Row, rows: Sequence[Row]) -> bool:
+def is_former(row: Report, rows: Sequence[Report]) -> bool:
     """Whether a replica still runs after its removal from the ensemble."""
-    return bool(ensemble_of(row)) and _is_outside(row, comparable_to(row, rows))
+    return bool(row.ensemble) and _is_outside(row, comparable_to(row, rows))
 
 
-def _is_outside(row: Row, rows: Sequence[Row]) -> bool:
+def _is_outside(row: Report, rows: Sequence[Report]) -> bool:
     members = members_of(rows)
-    return bool(members) and int(row.get("coord_replica", "0")) not in members
+    return bool(members) and row.replica not in members
 
 
-def _left_out(rows: Sequence[Row]) -> str:
+def _left_out(rows: Sequence[Report]) -> str:
     """Name the members that were not asked, and the silent addresses that belong to no member.
 
     Returns "" if only one replica was asked, which is deliberate.
@@ -369,9 +351,9 @@ def _left_out(rows: Sequence[Row]) -> str:
     members = members_of(rows)
     if not members or len(rows) == 1:
         return ""
-    asked = {int(row.get("coord_replica") or known_as(row, rows)) for row in rows}
+    asked = {row.replica or known_as(row, rows) for row in rows}
     others = sorted(members[each] or f"replica {each}" for each in members.keys() - asked)
-    strangers = [row["address"] for row in rows if "fault" in row and not known_as(row, rows)]
+    strangers = [row.address for row in rows if row.fault and not known_as(row, rows)]
     unasked = f"these members were not asked: {', '.join(others)}" if others else ""
     if not strangers:
         return unasked
@@ -384,74 +366,63 @@ def _left_out(rows: Sequence[Row]) -> str:
     return f"{unknown}. If that is a former member's address, take it out of --hosts or COORD_HOSTS"
 
 
-def _answers(rows: Sequence[Row]) -> list[Row]:
-    return [row for row in rows if "coord_replica" in row]
+def _answers(rows: Sequence[Report]) -> list[Report]:
+    return [row for row in rows if row.replica]
 
 
-def _id(row: Row) -> int:
-    return int(row["coord_replica"])
+def _ids(rows: Iterable[Report]) -> list[int]:
+    return sorted({row.replica for row in rows})
 
 
-def _serves(row: Row) -> bool:
-    return row.get("coord_serving") == "1"
-
-
-def _flagged(told: Sequence[Row], figure: str) -> list[int]:
-    return sorted({_id(row) for row in told if row.get(figure) == "1"})
-
-
-def newest_of(told: Sequence[Row]) -> Row:
+def newest_of(told: Sequence[Report]) -> Report:
     """Return the row of the replica with the most advanced log."""
-    places = ("coord_commit_index", "coord_adopted_epoch", "coord_last_index")
-    return max(told, key=lambda row: [int(row.get(place, "0")) for place in places])
+    return max(told, key=lambda row: (row.commit_index, row.adopted_epoch, row.last_index))
 
 
-def needed(row: Row) -> QuorumSystem:
+def needed(row: Report) -> QuorumSystem:
     """Return the quorum system in force at a replica, joint during a change; raises QuorumError."""
     return joint(_systems(row))
 
 
-def _systems(row: Row) -> list[QuorumSystem]:
-    whole = f"{row.get('coord_voters', '')}: {row.get('coord_quorums', '')}"
-    told = [each.partition(": ") for each in row.get("coord_needed", whole).split("; ")]
+def _systems(row: Report) -> list[QuorumSystem]:
+    if row.needed is None:
+        return [parse(row.quorums, row.voters)]
+    told = [each.partition(": ") for each in row.needed.split("; ")]
     return [parse(text, map(int, voters.split())) for voters, _, text in told]
 
 
-def _listed(told: Sequence[Row], figure: str) -> set[int]:
-    return {int(replica) for row in told for replica in row.get(figure, "").split()}
-
-
-def _counted_voters(rows: Sequence[Row]) -> tuple[set[int], set[int]]:
+def _counted_voters(rows: Sequence[Report]) -> tuple[set[int], set[int]]:
     """Return the voters that count, and those that have lost their vote.
 
     The leader's view decides, if there is a leader. The list of voters comes from the newest log,
     because a replica that is cut off may have an outdated one.
     """
     told = _answers(rows)
-    serving = filter(_serves, told)
-    leading = [row for row in serving if row.get("server_state") in ("leader", "standalone")]
-    observing = {_id(row) for row in told if row.get("server_state") == "observer"}
-    voteless = _listed(leading or told, "coord_without_vote")
-    voteless |= observing & _listed([newest_of(told)], "coord_voters")
-    up = _listed(leading or told, "coord_counting")
-    if not any("coord_counting" in row for row in leading):
-        up |= set(map(_id, told)) - observing
+    leading = [row for row in told if row.serves and row.mode in ("leader", "standalone")]
+    observing = {row.replica for row in told if row.mode == "observer"}
+    voteless = {each for row in leading or told for each in row.without_vote}
+    voteless |= observing & set(newest_of(told).voters)
+    up = {each for row in leading or told for each in row.counting or ()}
+    if all(row.counting is None for row in leading):
+        up |= set(_ids(told)) - observing
     if not leading:
-        silent = {known_as(row, rows) for row in rows if "fault" in row}
+        silent = {known_as(row, rows) for row in rows if row.fault}
         up -= silent  # the others' view of them may be outdated
-    return up.difference(voteless, _flagged(told, "coord_disk_hangs")), voteless
+    return up.difference(voteless, _ids(row for row in told if row.disk_hangs)), voteless
 
 
 def _abilities(
-    rows: Sequence[Row], system: QuorumSystem, up: set[int], voteless: set[int]
+    rows: Sequence[Report], system: QuorumSystem, up: set[int], voteless: set[int]
 ) -> list[str]:
     """Say what works, what may stop it, and how to repair that."""
     told = _answers(rows)
-    is_served = any(map(_serves, told))
-    is_led = any(map(has_leader, told))
+    is_served = any(row.serves for row in told)
+    is_led = any(row.has_leader for row in told)
     missing = shortage(system, up, voteless, has_leader=is_led)
-    absent = set(system.members).difference(up, voteless, _flagged(told, "coord_disk_hangs"))
-    cut_off = absent & set(map(_id, told))
+    absent = set(system.members).difference(
+        up, voteless, _ids(row for row in told if row.disk_hangs)
+    )
+    cut_off = absent & set(_ids(told))
     stopped = _stopped(rows, absent - cut_off)
     unheard = absent - cut_off - stopped
     pairs = unlinked(rows)
@@ -472,7 +443,9 @@ def _abilities(
     return findings if is_led else [*findings, READS_WITHOUT_LEADER]
 
 
-def _commits_elsewhere(told: Sequence[Row], unheard: set[int], refusing: set[int]) -> Iterator[str]:
+def _commits_elsewhere(
+    told: Sequence[Report], unheard: set[int], refusing: set[int]
+) -> Iterator[str]:
     """Warn if the unreachable voters can commit without the others.
 
     During a reconfiguration, a quorum of either the old or the new configuration is enough, because
@@ -493,20 +466,20 @@ def _commits_elsewhere(told: Sequence[Row], unheard: set[int], refusing: set[int
         )
 
 
-def _stopped(rows: Sequence[Row], silent: set[int]) -> set[int]:
+def _stopped(rows: Sequence[Report], silent: set[int]) -> set[int]:
     """Return those of `silent` that refuse connections, and so are stopped rather than cut off."""
-    refusing = [known_as(row, rows) for row in rows if "refused" in row.get("fault", "")]
+    refusing = [known_as(row, rows) for row in rows if "refused" in row.fault]
     unplaced = {replica for replica in silent if not members_of(rows).get(replica)}
     return silent & set(refusing) | (unplaced if refusing.count(0) >= len(unplaced) else set())
 
 
-def _leaderless(told: Sequence[Row], explained: set[int]) -> Iterator[str]:
+def _leaderless(told: Sequence[Report], explained: set[int]) -> Iterator[str]:
     """Explain the replicas that have no leader while others do."""
     found: dict[str, list[int]] = {}
     for row in told:
-        if not (_serves(row) or _id(row) in explained or is_former(row, told)):
+        if not (row.serves or row.replica in explained or is_former(row, told)):
             what = NEW if _is_outside(row, told) else "without a leader"
-            found.setdefault(what, []).append(_id(row))
+            found.setdefault(what, []).append(row.replica)
     for what, replicas in found.items():
         yield f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}"
 

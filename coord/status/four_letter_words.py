@@ -11,20 +11,12 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from typing import Final
 
-from coord import __version__
-from coord.consensus.configuration import MemberRole, shown_number
 from coord.operations.slices import Slices
-from coord.quorums.tolerance import spare
 from coord.replica.clients.connections import Connection
 from coord.replica.lag import FAR_MS
-from coord.replica.measurements import Durations
-from coord.status.quorums import majority_lag, needed
+from coord.status.metrics import FULL_VERSION, Figures, extremes, figures, spaced
 from coord.status.status import Listing, Status
 
-VERSION: Final = f"3.9.3-coord-{__version__}"
-"""kazoo and others read the protocol's major.minor.patch from its start."""
-BUILT_ON: Final = "2026-11-21 00:00 UTC"
-FULL_VERSION: Final = f"{VERSION}, built on {BUILT_ON}"
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests\n"
 LISTED_BYTES_MAX: Final = 256 << 20
 """A list stays in memory until it is read. This is seven million paths of usual length."""
@@ -33,12 +25,8 @@ PORTION_BYTES: Final = 64 << 10
 """A long list is built in portions of this size, and the replica serves its clients in between.
 Each line counts LINE_BYTES extra."""
 LINE_BYTES: Final = 32
-NEWEST_SHOWN: Final = 8
-"""`tell` lists this many uncommitted entries, and this many votes of the fast path."""
 EXACT: Final = (1 << 53) - 1
 """Monitoring tools that use floats hold integers exactly up to here."""
-
-Figures = list[tuple[str, str | int | float]]
 
 
 def answer(word: str, status: Status) -> bytes | Slices:
@@ -88,11 +76,6 @@ def _body(status: Status) -> str:
         f"Mode: {status.mode}\n"
         f"Node count: {status.node_count}\n"
     )
-
-
-def extremes(durations: Durations) -> tuple[int, float, int]:
-    """Return the least, mean and greatest duration, in ms."""
-    return int(durations.least_ms), durations.mean_ms, int(durations.greatest_ms)
 
 
 def _decimal(value: float) -> str:
@@ -198,155 +181,6 @@ def _joined(lines: Iterable[bytes]) -> Slices:
     return [*parts, b"".join(portion)]
 
 
-def figures(status: Status) -> Figures:
-    """Return the monitored figures. coord's own begin with `coord_`; the rest are ZooKeeper's."""
-    clients = status.replica.clients
-    measurements = status.replica.measurements
-    least, mean, greatest = extremes(clients.latency.durations())
-    process = measurements.process()
-    rows: Figures = [
-        ("version", FULL_VERSION),
-        ("server_state", status.mode),
-        ("peer_state", status.mode),
-        ("avg_latency", float(mean)),
-        ("max_latency", greatest),
-        ("min_latency", least),
-        ("packets_received", status.total.received),
-        ("packets_sent", status.total.sent),
-        ("num_alive_connections", len(status.connections)),
-        ("connection_request_count", clients.admission.throttle.admitted),
-        ("connection_rejected", clients.admission.throttle.refused),
-        ("outstanding_requests", status.outstanding),
-        ("pending_syncs", sum(each.sync is not None for each in status.connections)),
-        ("uptime", status.uptime_ms),
-        ("znode_count", status.node_count),
-        ("watch_count", status.watches),
-        ("ephemerals_count", status.ephemeral_count),
-        ("approximate_data_size", status.data_bytes),
-        ("global_sessions", status.session_count),
-        ("local_sessions", sum(each.is_local for each in status.connections)),
-        ("open_file_descriptor_count", process.open_files),
-        ("max_file_descriptor_count", process.files_max),
-        ("log_syncs", measurements.log_syncs.count),
-        *_durations("fsynctime", measurements.log_syncs),
-        *_durations("election_time", measurements.elections),
-        *_own_figures(status),
-        *_access_figures(status),
-        ("coord_leader_pinned", int(status.replica.placement.is_suspended)),
-        *((f"coord_round_trip_ms_{a}_{b}", round(ms)) for a, b, ms in status.round_trips()),
-    ]
-    if status.mode in ("leader", "standalone"):
-        rows += _leaders_figures(status)
-    rows += [(f"coord_warning_{place}", line) for place, line in enumerate(status.warnings, 1)]
-    return rows
-
-
-def _leaders_figures(status: Status) -> Figures:
-    node = status.replica.node
-    learning = {each.id for each in status.members if each.role == MemberRole.LEARNER}
-    return [
-        ("synced_followers", sum(each.counts for each in status.in_step)),
-        ("synced_observers", sum(not each.counts for each in status.in_step)),
-        ("synced_non_voting_followers", sum(each.peer in learning for each in status.in_step)),
-        ("learners", len(status.heard)),
-        ("followers", len(status.heard)),  # its name in ZooKeeper 3.4, which Solr reads
-        ("quorum_size", len(node.membership.voters)),
-        ("coord_majority_lag", majority_lag(node)),
-        *((f"coord_peer_{each.peer}_index", each.stored) for each in node.peers),
-        *((f"coord_peer_{peer}_lag_ms", ms) for peer, ms in status.member_lags()),
-    ]
-
-
-def _durations(name: str, durations: Durations) -> Figures:
-    return [
-        (f"avg_{name}", durations.mean_ms),
-        (f"min_{name}", int(durations.least_ms)),
-        (f"max_{name}", int(durations.greatest_ms)),
-        (f"cnt_{name}", durations.count),
-        (f"sum_{name}", int(durations.sum_ms)),
-    ]
-
-
-def _own_figures(status: Status) -> Figures:
-    node = status.replica.node
-    server = status.server
-    counts = node.window_counts
-    configuration = status.configuration
-    voters = status.voters
-    newest = node.newest_uncommitted(NEWEST_SHOWN)
-    undecided = node.newest_votes(NEWEST_SHOWN)
-    system = needed(node.membership)
-    return [
-        ("coord_replica", status.replica_id),
-        ("coord_serving", int(status.serving)),
-        ("coord_behind", int(status.is_behind)),
-        ("coord_lag_ms", status.replica.lag.ms),
-        ("coord_epoch", node.epoch),
-        ("coord_leader", status.leader),
-        ("coord_zxid", status.zxid),
-        ("coord_commit_index", node.commit_index),
-        ("coord_applied_index", status.replica.applied.index),
-        ("coord_last_index", node.last_index),
-        ("coord_voters", _spaced(node.membership.voters)),
-        ("coord_adopted_epoch", node.adopted_epoch),
-        ("coord_durable_index", node.durable_index),
-        ("coord_newest", " ".join(f"{index}:{epoch}" for index, epoch in newest)),
-        ("coord_votes", " ".join(f"{index}:{chain:016x}" for index, chain in undecided)),
-        ("coord_window", node.window),
-        ("coord_entries_total", counts.committed),
-        ("coord_entries_by_votes_total", counts.by_votes),
-        ("coord_collisions_total", counts.collisions),
-        ("coord_settled_entries_total", counts.settled),
-        ("coord_digest", f"{status.digest:016x}"),
-        ("coord_ensemble", shown_number(configuration.ensemble if configuration else 0)),
-        ("coord_commit", dict(server.environment).get("coord.commit", "")),
-        ("coord_quorums", configuration.quorums if configuration else ""),
-        ("coord_missing", status.missing),
-        ("coord_voters_configured", len(node.membership.voters)),
-        ("coord_voters_counting", len(voters.counting)),
-        ("coord_voters_without_vote", len(voters.lost)),
-        ("coord_spare_for_election", spare(system.elects, voters.counting)),
-        ("coord_spare_for_replication", spare(system.replicates, voters.counting)),
-        ("coord_warnings", len(status.warnings)),
-        *_disk_figures(status),
-        ("coord_writes_held_back", int(status.holds_writes)),
-        ("coord_refusals_total", status.total.refused),
-        ("coord_backup_until_seconds", server.followed_until_s),
-        ("coord_backup_rehearsed_seconds", server.rehearsed_s),
-    ]
-
-
-def _disk_figures(status: Status) -> Figures:
-    room = status.replica.disk_reserve
-    server = status.server
-    return [
-        ("coord_disk_free_bytes", room.data.free_bytes),
-        ("coord_log_disk_free_bytes", room.log.free_bytes),
-        ("coord_files_gone", int(server.files_gone)),
-        ("coord_disk_hangs", int(server.disk_hangs)),
-        ("coord_disk_short", int(room.is_short)),
-        ("coord_log_disk_short", int(room.log.is_short)),
-        ("coord_disk_filling", int(room.data.is_filling)),
-        ("coord_log_disk_filling", int(room.log.is_filling)),
-        ("coord_writes_refused", int(room.is_refused)),
-    ]
-
-
-def _access_figures(status: Status) -> Figures:
-    machine = status.replica.machine
-    return [
-        ("coord_access", machine.access.mode),
-        ("coord_access_closed", int(machine.access.is_closed)),
-        ("coord_access_refused_total", machine.refusals.refused),
-        ("coord_access_warned_total", machine.refusals.warned),
-        ("coord_unproven_logins_total", machine.refusals.unproven_logins),
-    ]
-
-
-def _spaced(replicas: Iterable[int]) -> str:
-    return " ".join(map(str, replicas))
-
-
 def _mntr(status: Status) -> str:
     """Replace coord's own texts by numbers. Leave out those that are empty or have no number."""
     numbers = {
@@ -367,17 +201,17 @@ def _mntr(status: Status) -> str:
 def _tell(status: Status) -> str:
     membership = status.replica.node.membership
     in_force = () if membership.is_founding else membership.electorates
-    systems = (f"{_spaced(each.voters)}: {each.system.text}" for each in in_force)
+    systems = (f"{spaced(each.voters)}: {each.system.text}" for each in in_force)
     rows = [
         ("coord_needed", "; ".join(systems)),
         ("coord_not_compiled", dict(status.server.environment).get("coord.not_compiled", "")),
         *([("coord_dev", "1")] if ("coord.dev", "1") in status.server.environment else []),
-        ("coord_counting", _spaced(sorted(status.voters.counting))),
-        ("coord_without_vote", _spaced(sorted(status.voters.lost))),
-        ("coord_far_behind", _spaced(peer for peer, ms in status.member_lags() if ms >= FAR_MS)),
+        ("coord_counting", spaced(sorted(status.voters.counting))),
+        ("coord_without_vote", spaced(sorted(status.voters.lost))),
+        ("coord_far_behind", spaced(peer for peer, ms in status.member_lags() if ms >= FAR_MS)),
         ("coord_unlinked", " ".join(f"{a}_{b}" for a, b in status.unlinked())),
         ("coord_lossy", " ".join(f"{a}_{b}" for a, b in status.lossy())),
-        ("coord_foreign", _spaced(sorted(status.replica.links.foreign))),
+        ("coord_foreign", spaced(sorted(status.replica.links.foreign))),
         *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
         *(
             (f"coord_door_{place}", warning)

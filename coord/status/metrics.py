@@ -1,4 +1,7 @@
-"""Renders `/metrics` in Prometheus's text format, as `promtool check metrics` wants it.
+"""Declares each of a replica's metrics once, with its name, type, value and help.
+
+`figures` are the lines of `mntr`. `metrics` is the page `/metrics` in Prometheus's text format, as
+`promtool check metrics` wants it: the figures that have a type, and the metrics of `_page_only`.
 
 Rules:
 1. Each metric has a help text and a type. Counters end in `_total`; units are seconds and bytes.
@@ -10,58 +13,361 @@ Rules:
 """
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import accumulate
-from typing import Any, Final, Literal
+from typing import Final, NamedTuple
 
+from coord import __version__
+from coord.consensus.configuration import MemberRole, shown_number
+from coord.quorums.tolerance import spare
 from coord.replica.measurements import BOUNDS_MS, Durations
 from coord.state.genesis import WARN
-from coord.status.four_letter_words import figures
+from coord.status.quorums import majority_lag, needed
 from coord.status.status import Status
 
+VERSION: Final = f"3.9.3-coord-{__version__}"
+"""kazoo and others read the protocol's major.minor.patch from its start."""
+BUILT_ON: Final = "2026-11-21 00:00 UTC"
+FULL_VERSION: Final = f"{VERSION}, built on {BUILT_ON}"
+NEWEST_SHOWN: Final = 8
+"""`tell` lists this many uncommitted entries, and this many votes of the fast path."""
 FLEETING: Final = frozenset({"coord_digest", "coord_newest", "coord_votes"})
-Kind = Literal["counter", "gauge", "histogram", "summary", "untyped"]
-Samples = Iterable[tuple[str, float]]
+Figures = list[tuple[str, str | float]]
+Samples = list[tuple[str, float]]
 """Pairs of what follows the name (a suffix, labels) and the value."""
-Metric = tuple[str, Kind, str, Samples]
-SPARE: Final = "How many more voters may fail before a quorum is missing; -1: it is missing."
+
+
+class Metric(NamedTuple):
+    """A figure of `mntr`, or a metric of `/metrics`, or both."""
+
+    kind: str | None
+    """Its type for Prometheus; None keeps it off `/metrics`."""
+    name: str
+    value: str | float | Samples
+    text: str = ""
+
+    def help(self, text: str) -> "Metric":
+        """Return the metric with its help text."""
+        return self._replace(text=text)
+
+
+counter: Final = partial(Metric, "counter")
+gauge: Final = partial(Metric, "gauge")
+histogram: Final = partial(Metric, "histogram")
+summary: Final = partial(Metric, "summary")
+untyped: Final = partial(Metric, "untyped")
+plain: Final = partial(Metric, None)
+
+
+def figures(status: Status) -> Figures:
+    """Return the monitored figures. coord's own begin with `coord_`; the rest are ZooKeeper's."""
+    return [
+        (each.name, each.value) for each in _figures(status) if not isinstance(each.value, list)
+    ]
 
 
 def metrics(status: Status) -> str:
     """Return the page `/metrics`."""
-    known = dict(figures(status))
-    rows = [(name, kind, text, _one(known.get(name))) for name, (kind, text) in FIGURES.items()]
-    rows += [*_process(status), *_durations(status), *_others(status, known), _ungranted(status)]
-    rows += [*_sites(status), *_links(status), *_lags(status)]
-    return "".join(_metric(*row) for row in rows)
+    known = {each.name: each for each in _figures(status)}
+    rows = [*known.values(), *_page_only(status, known)]
+    return "".join(_rendered(each) for each in rows if each.kind)
+
+
+def extremes(durations: Durations) -> tuple[int, float, int]:
+    """Return the least, mean and greatest duration, in ms."""
+    return int(durations.least_ms), durations.mean_ms, int(durations.greatest_ms)
+
+
+def _figures(status: Status) -> Iterator[Metric]:
+    """Declare the figures of `mntr`, in its order."""
+    yield from _zookeepers_figures(status)
+    yield from _log_figures(status)
+    yield from _ensemble_figures(status)
+    yield from _disk_figures(status)
+    yield from _service_figures(status)
+    for a, b, ms in status.round_trips():
+        yield plain(f"coord_round_trip_ms_{a}_{b}", round(ms))
+    if status.mode in ("leader", "standalone"):
+        yield from _leaders_figures(status)
+    for place, line in enumerate(status.warnings, 1):
+        yield plain(f"coord_warning_{place}", line)
+
+
+def _zookeepers_figures(status: Status) -> Iterator[Metric]:
+    clients = status.replica.clients
+    measurements = status.replica.measurements
+    least, mean, greatest = extremes(clients.latency.durations())
+    process = measurements.process()
+    yield plain("version", FULL_VERSION)
+    yield plain("server_state", status.mode)
+    yield plain("peer_state", status.mode)
+    yield gauge("avg_latency", float(mean)).help("Mean time of a write since the start, in ms.")
+    yield gauge("max_latency", greatest).help("Longest time of a write since the start, in ms.")
+    yield gauge("min_latency", least).help("Shortest time of a write since the start, in ms.")
+    yield untyped("packets_received", status.total.received).help(
+        "Requests that this replica has received from clients."
+    )
+    yield untyped("packets_sent", status.total.sent).help(
+        "Replies that this replica has sent to clients."
+    )
+    yield gauge("num_alive_connections", len(status.connections)).help("Client connections.")
+    yield untyped("connection_request_count", clients.admission.throttle.admitted).help(
+        "Connections that were allowed to ask for a session."
+    )
+    yield untyped("connection_rejected", clients.admission.throttle.refused).help(
+        "Clients refused by a connection limit."
+    )
+    yield gauge("outstanding_requests", status.outstanding).help("Writes that wait for a commit.")
+    yield gauge("pending_syncs", sum(each.sync is not None for each in status.connections)).help(
+        "Syncs that wait for the leader."
+    )
+    yield untyped("uptime", status.uptime_ms).help("Time since the start, in ms.")
+    yield untyped("znode_count", status.node_count).help("Znodes.")
+    yield untyped("watch_count", status.watches).help(
+        "Watches that this replica's clients have set."
+    )
+    yield untyped("ephemerals_count", status.ephemeral_count).help("Ephemeral znodes.")
+    yield gauge("approximate_data_size", status.data_bytes).help("Bytes of all data and paths.")
+    yield gauge("global_sessions", status.session_count).help("Sessions of the ensemble.")
+    yield gauge("local_sessions", sum(each.is_local for each in status.connections)).help(
+        "Connected sessions that only this replica knows."
+    )
+    yield untyped("open_file_descriptor_count", process.open_files).help(
+        "Open descriptors; each connection takes one."
+    )
+    yield untyped("max_file_descriptor_count", process.files_max).help(
+        "Descriptors that the process may open."
+    )
+    yield untyped("log_syncs", measurements.log_syncs.count).help("Flushes of the log to disk.")
+    yield from _statistics("fsynctime", measurements.log_syncs)
+    yield from _statistics("election_time", measurements.elections)
+
+
+def _leaders_figures(status: Status) -> Iterator[Metric]:
+    node = status.replica.node
+    learning = {each.id for each in status.members if each.role == MemberRole.LEARNER}
+    yield gauge("synced_followers", sum(each.counts for each in status.in_step)).help(
+        "On the leader: voters whose logs match its own."
+    )
+    yield gauge("synced_observers", sum(not each.counts for each in status.in_step)).help(
+        "On the leader: members without a vote whose logs match its own."
+    )
+    yield gauge(
+        "synced_non_voting_followers", sum(each.peer in learning for each in status.in_step)
+    ).help("On the leader: learners whose logs match its own.")
+    yield gauge("learners", len(status.heard)).help("On the leader: replicas that answer it.")
+    yield plain("followers", len(status.heard))  # its name in ZooKeeper 3.4, which Solr reads
+    yield gauge("quorum_size", len(node.membership.voters)).help(
+        "On the leader: voters of the ensemble."
+    )
+    yield gauge("coord_majority_lag", majority_lag(node)).help(
+        "On the leader: committed entries that no majority has stored."
+    )
+    for each in node.peers:
+        yield plain(f"coord_peer_{each.peer}_index", each.stored)
+    for peer, ms in status.member_lags():
+        yield plain(f"coord_peer_{peer}_lag_ms", ms)
+
+
+def _statistics(name: str, durations: Durations) -> Iterator[Metric]:
+    yield plain(f"avg_{name}", durations.mean_ms)
+    yield plain(f"min_{name}", int(durations.least_ms))
+    yield plain(f"max_{name}", int(durations.greatest_ms))
+    yield plain(f"cnt_{name}", durations.count)
+    yield plain(f"sum_{name}", int(durations.sum_ms))
+
+
+def _log_figures(status: Status) -> Iterator[Metric]:
+    node = status.replica.node
+    counts = node.window_counts
+    newest = node.newest_uncommitted(NEWEST_SHOWN)
+    undecided = node.newest_votes(NEWEST_SHOWN)
+    yield gauge("coord_replica", status.replica_id).help("Id of this replica.")
+    yield gauge("coord_serving", int(status.serving)).help(
+        "1 while this replica has a leader that a quorum confirms."
+    )
+    yield gauge("coord_behind", int(status.is_behind)).help(
+        "1 while this replica is far behind its leader, or catches up."
+    )
+    yield plain("coord_lag_ms", status.replica.lag.ms)
+    yield gauge("coord_epoch", node.epoch).help(
+        "Epoch (leader's term) that this replica follows or leads."
+    )
+    yield gauge("coord_leader", status.leader).help("Id of the leader; 0: none is known.")
+    yield gauge("coord_zxid", status.zxid).help(
+        "Number (zxid) of the newest write that this replica has applied."
+    )
+    yield gauge("coord_commit_index", node.commit_index).help(
+        "Index of the newest log entry known to be committed."
+    )
+    yield gauge("coord_applied_index", status.replica.applied.index).help(
+        "Index of the newest log entry that this replica has applied."
+    )
+    yield gauge("coord_last_index", node.last_index).help(
+        "Index of the newest entry in this replica's log."
+    )
+    yield plain("coord_voters", spaced(node.membership.voters))
+    yield gauge("coord_adopted_epoch", node.adopted_epoch).help(
+        "Epoch of the last leader whose log this replica has stored."
+    )
+    yield gauge("coord_durable_index", node.durable_index).help(
+        "Index of the newest log entry that is flushed to disk."
+    )
+    yield plain("coord_newest", " ".join(f"{index}:{epoch}" for index, epoch in newest))
+    yield plain("coord_votes", " ".join(f"{index}:{chain:016x}" for index, chain in undecided))
+    yield gauge("coord_window", node.window).help(
+        "Fast path: the window in which this replica votes on writes; 0: writes go through the"
+        " leader."
+    )
+    yield counter("coord_entries_total", counts.committed).help(
+        "Log entries committed while this replica had a leader."
+    )
+    yield counter("coord_entries_by_votes_total", counts.by_votes).help(
+        "Fast path: log entries committed without the leader."
+    )
+    yield counter("coord_collisions_total", counts.collisions).help(
+        "On the leader: fast path windows that it closed because writes collided."
+    )
+    yield counter("coord_settled_entries_total", counts.settled).help(
+        "On the leader: log entries that it appended to close fast path windows."
+    )
+
+
+def _ensemble_figures(status: Status) -> Iterator[Metric]:
+    node = status.replica.node
+    configuration = status.configuration
+    voters = status.voters
+    system = needed(node.membership)
+    yield plain("coord_digest", f"{status.digest:016x}")
+    yield plain("coord_ensemble", shown_number(configuration.ensemble if configuration else 0))
+    yield plain("coord_commit", dict(status.server.environment).get("coord.commit", ""))
+    yield plain("coord_quorums", configuration.quorums if configuration else "")
+    yield plain("coord_missing", status.missing)
+    yield gauge("coord_voters_configured", len(node.membership.voters)).help(
+        "Voters of the ensemble."
+    )
+    yield gauge("coord_voters_counting", len(voters.counting)).help(
+        "Voters that answer and count in quorums."
+    )
+    yield gauge("coord_voters_without_vote", len(voters.lost)).help(
+        "Voters that run, but have no vote because their data folder was replaced."
+    )
+    yield plain("coord_spare_for_election", spare(system.elects, voters.counting))
+    yield plain("coord_spare_for_replication", spare(system.replicates, voters.counting))
+    yield gauge("coord_warnings", len(status.warnings)).help("Number of warnings for the operator.")
+
+
+def _disk_figures(status: Status) -> Iterator[Metric]:
+    room = status.replica.disk_reserve
+    server = status.server
+    yield gauge("coord_disk_free_bytes", room.data.free_bytes).help(
+        "Free bytes on the volume of the data folder."
+    )
+    yield gauge("coord_log_disk_free_bytes", room.log.free_bytes).help(
+        "Free bytes on the log's own volume; -1: it has none."
+    )
+    yield gauge("coord_files_gone", int(server.files_gone)).help(
+        "1 while files of the data folder are gone or replaced."
+    )
+    yield gauge("coord_disk_hangs", int(server.disk_hangs)).help(
+        "1 while a write of the log hangs."
+    )
+    yield gauge("coord_disk_short", int(room.is_short)).help(
+        "1 while the volume of the data folder or of the log is nearly full."
+    )
+    yield gauge("coord_log_disk_short", int(room.log.is_short)).help(
+        "1 while the log's own volume is nearly full."
+    )
+    yield gauge("coord_disk_filling", int(room.data.is_filling)).help(
+        "1 while the data folder's volume has little room left."
+    )
+    yield gauge("coord_log_disk_filling", int(room.log.is_filling)).help(
+        "1 while the log's own volume has little room left."
+    )
+    yield gauge("coord_writes_refused", int(room.is_refused)).help(
+        "1 while a full disk makes this replica refuse writes that need space."
+    )
+
+
+def _service_figures(status: Status) -> Iterator[Metric]:
+    server = status.server
+    machine = status.replica.machine
+    yield gauge("coord_writes_held_back", int(status.holds_writes)).help(
+        "1 while clients wait because many writes are pending."
+    )
+    yield counter("coord_refusals_total", status.total.refused).help(
+        "Refused requests and connections; the log says why."
+    )
+    yield gauge("coord_backup_until_seconds", server.followed_until_s).help(
+        "Unix time up to which the followed backup is complete; 0: the backup does not read from"
+        " this replica."
+    )
+    yield gauge("coord_backup_rehearsed_seconds", server.rehearsed_s).help(
+        "Unix time of the followed backup's last rehearsed restore; 0: unknown."
+    )
+    yield plain("coord_access", machine.access.mode)
+    yield gauge("coord_access_closed", int(machine.access.is_closed)).help(
+        "1 while access is closed: a request needs a grant."
+    )
+    yield counter("coord_access_refused_total", machine.refusals.refused).help(
+        "Requests refused because they lack a grant."
+    )
+    yield counter("coord_access_warned_total", machine.refusals.warned).help(
+        "Requests served without their grant while access was warn."
+    )
+    yield counter("coord_unproven_logins_total", machine.refusals.unproven_logins).help(
+        "Logins by digest that match no user's password; 0 in an ensemble without users."
+    )
+    yield gauge("coord_leader_pinned", int(status.replica.placement.is_suspended)).help(
+        "1 while this replica leads by `coord leader move`."
+    )
+
+
+def spaced(replicas: Iterable[int]) -> str:
+    """Return ids as a status lists them."""
+    return " ".join(map(str, replicas))
+
+
+def _page_only(status: Status, known: dict[str, Metric]) -> Iterator[Metric]:
+    """Declare the metrics that `mntr` does not have, such as those with labels."""
+    yield from _process(status)
+    yield from _durations(status)
+    total = status.total
+    yield counter("coord_requests_total", total.received).help(known["packets_received"].text)
+    yield counter("coord_replies_total", total.sent).help(known["packets_sent"].text)
+    system, counting = needed(status.replica.node.membership), status.voters.counting
+    quorums = {"election": system.elects, "replication": system.replicates}
+    spares: Samples = [(f'{{quorum="{kind}"}}', spare(e, counting)) for kind, e in quorums.items()]
+    yield gauge("coord_spare_replicas", spares).help(
+        "How many more voters may fail before a quorum is missing; -1: it is missing."
+    )
+    yield gauge("coord_info", _info(known.values())).help("Texts about this replica, as labels.")
+    yield gauge("coord_lag_seconds", status.replica.lag.ms / 1000).help(
+        "Age of the oldest committed entry that this replica has not applied."
+    )
+    if site := status.sites().get(status.replica_id):
+        yield gauge("coord_site_info", [(f"{{site={_quoted(site)}}}", 1)]).help(
+            "The site of this replica, as a label."
+        )
+    yield _ungranted(status)
+    yield from _peers(status)
 
 
 def _process(status: Status) -> Iterator[Metric]:
     """The metrics that every client library of Prometheus exports."""
     used = status.replica.measurements.process()
-    yield (
-        "process_cpu_seconds_total",
-        "counter",
-        ("Processor time that this process has used, in seconds."),
-        _one(used.cpu_s),
+    yield counter("process_cpu_seconds_total", used.cpu_s).help(
+        "Processor time that this process has used, in seconds."
     )
-    yield (
-        "process_resident_memory_bytes",
-        "gauge",
-        "Resident memory of this process, in bytes.",
-        _one(used.resident_bytes),
+    yield gauge("process_resident_memory_bytes", used.resident_bytes).help(
+        "Resident memory of this process, in bytes."
     )
-    yield (
-        "process_open_fds",
-        "gauge",
-        "File descriptors that this process has open.",
-        _one(used.open_files),
+    yield gauge("process_open_fds", used.open_files).help(
+        "File descriptors that this process has open."
     )
-    yield "process_max_fds", "gauge", "Limit on open descriptors.", _one(used.files_max)
-    yield (
-        "process_start_time_seconds",
-        "gauge",
-        "Unix time at which this process started.",
-        _one(used.started_s),
+    yield gauge("process_max_fds", used.files_max).help("Limit on open descriptors.")
+    yield gauge("process_start_time_seconds", used.started_s).help(
+        "Unix time at which this process started."
     )
 
 
@@ -71,149 +377,90 @@ def _durations(status: Status) -> Iterator[Metric]:
     syncs = measurements.log_syncs
     elections = measurements.elections
     rounds = measurements.rounds.durations()
-    for name, text, durations in (
-        (
-            "coord_write_seconds",
-            "Time from the arrival of a write at this replica to its reply.",
-            writes,
-        ),
-        ("coord_log_sync_seconds", "Flushes of the log to disk.", syncs),
-        (
-            "coord_round_seconds",
-            "Duration of one turn of the replica's loop. A read may wait this long.",
-            rounds,
-        ),
-        ("coord_leaderless_seconds", "Periods in which this replica had no leader.", elections),
-    ):
-        yield name, "histogram", text, _histogram(durations)
-    yield "fsynctime", "summary", "Duration of the log's flushes to disk, in ms.", _summary(syncs)
-    yield "election_time", "summary", "Periods without a leader, in ms.", _summary(elections)
-
-
-def _others(status: Status, known: dict[str, Any]) -> Iterator[Metric]:
-    peers = [(f'{{peer="{each.peer}"}}', each.stored) for each in status.replica.node.peers]
-    kinds = ("election", "replication")
-    spare = [(f'{{quorum="{kind}"}}', known[f"coord_spare_for_{kind}"]) for kind in kinds]
-    yield (
-        "coord_requests_total",
-        "counter",
-        "Requests that this replica has received from clients.",
-        _one(status.total.received),
+    yield histogram("coord_write_seconds", _buckets(writes)).help(
+        "Time from the arrival of a write at this replica to its reply."
     )
-    yield (
-        "coord_replies_total",
-        "counter",
-        "Replies that this replica has sent to clients.",
-        _one(status.total.sent),
+    yield histogram("coord_log_sync_seconds", _buckets(syncs)).help("Flushes of the log to disk.")
+    yield histogram("coord_round_seconds", _buckets(rounds)).help(
+        "Duration of one turn of the replica's loop. A read may wait this long."
     )
-    yield "coord_spare_replicas", "gauge", SPARE, spare
-    yield (
-        "coord_peer_index",
-        "gauge",
-        ("On the leader: index of the newest log entry that each other member has stored."),
-        peers,
+    yield histogram("coord_leaderless_seconds", _buckets(elections)).help(
+        "Periods in which this replica had no leader."
     )
-    yield "coord_info", "gauge", "Texts about this replica, as labels.", _info(known)
+    yield summary("fsynctime", _sums(syncs)).help("Duration of the log's flushes to disk, in ms.")
+    yield summary("election_time", _sums(elections)).help("Periods without a leader, in ms.")
 
 
-def _lags(status: Status) -> Iterator[Metric]:
-    yield (
-        "coord_lag_seconds",
-        "gauge",
-        "Age of the oldest committed entry that this replica has not applied.",
-        _one(status.replica.lag.ms / 1000),
-    )
-    yield (
-        "coord_peer_lag_seconds",
-        "gauge",
-        "On the leader: age of the oldest committed entry that each other member has not stored.",
-        [(f'{{peer="{peer}"}}', ms / 1000) for peer, ms in status.member_lags()],
-    )
-
-
-def _sites(status: Status) -> Iterator[Metric]:
+def _peers(status: Status) -> Iterator[Metric]:
     own = status.replica_id
-    site = status.sites().get(own)
-    yield (
-        "coord_site_info",
-        "gauge",
-        "The site of this replica, as a label.",
-        [(f"{{site={_quoted(site)}}}", 1)] if site else [],
+    node = status.replica.node
+    links = status.replica.placement.round_trips
+    voters = node.membership.voters
+    others = [voter for voter in voters if voter != own] if own in voters else []
+    stored = [(each.peer, each.stored) for each in node.peers]
+    lags = [(peer, ms / 1000) for peer, ms in status.member_lags()]
+    own_trips = (each for each in status.round_trips() if own in each[:2])
+    trips = [(b if a == own else a, ms / 1000) for a, b, ms in own_trips]
+    lossy = [(peer, int(links.is_lossy(own, peer))) for peer in others]
+    yield gauge("coord_peer_index", _by_peer(stored)).help(
+        "On the leader: index of the newest log entry that each other member has stored."
     )
-    yield (
-        "coord_peer_round_trip_seconds",
-        "gauge",
-        "Shortest recent round trip between this replica and each other member.",
-        [
-            (f'{{peer="{b if a == own else a}"}}', ms / 1000)
-            for a, b, ms in status.round_trips()
-            if own in (a, b)
-        ],
+    yield gauge("coord_peer_lag_seconds", _by_peer(lags)).help(
+        "On the leader: age of the oldest committed entry that each other member has not stored."
     )
-
-
-def _links(status: Status) -> Iterator[Metric]:
-    own = status.replica_id
-    voters = status.replica.node.membership.voters
-    known = status.replica.placement.round_trips
-    peers = [voter for voter in voters if voter != own] if own in voters else []
-    yield (
-        "coord_peer_linked",
-        "gauge",
-        "On a voter, for each other voter: 1 while the link to it works.",
-        [(f'{{peer="{peer}"}}', int(known.hears(peer))) for peer in peers],
+    yield gauge("coord_peer_round_trip_seconds", _by_peer(trips)).help(
+        "Shortest recent round trip between this replica and each other member."
     )
-    yield (
-        "coord_peer_lossy",
-        "gauge",
-        "On a voter, for each other voter: 1 while the link to it loses over about 5% of packets.",
-        [(f'{{peer="{peer}"}}', int(known.is_lossy(own, peer))) for peer in peers],
+    yield gauge(
+        "coord_peer_linked", _by_peer((peer, int(links.hears(peer))) for peer in others)
+    ).help("On a voter, for each other voter: 1 while the link to it works.")
+    yield gauge("coord_peer_lossy", _by_peer(lossy)).help(
+        "On a voter, for each other voter: 1 while the link to it loses over about 5% of packets."
     )
 
 
 def _ungranted(status: Status) -> Metric:
     machine = status.replica.machine
     counts = machine.refusals.warned_of if machine.access.mode == WARN else {}
-    return (
-        "coord_access_ungranted_total",
-        "counter",
-        "While access is warn: what closed access would refuse, by user, subtree and right.",
-        [
-            (f'{{user={_quoted(user)},subtree={_quoted(subtree)},right="{right}"}}', count)
-            for (user, subtree, right), count in counts.items()
-        ],
+    samples: Samples = [
+        (f'{{user={_quoted(user)},subtree={_quoted(subtree)},right="{right}"}}', count)
+        for (user, subtree, right), count in counts.items()
+    ]
+    return counter("coord_access_ungranted_total", samples).help(
+        "While access is warn: what closed access would refuse, by user, subtree and right."
     )
 
 
-def _metric(name: str, kind: Kind, words: str, samples: Samples) -> str:
-    lines = [f"{name}{rest} {value!r}\n" for rest, value in samples]
+def _rendered(metric: Metric) -> str:
+    kind, name, value, words = metric
+    samples = value if isinstance(value, list) else [("", value)]
+    lines = [f"{name}{rest} {number!r}\n" for rest, number in samples]
     return f"# HELP {name} {words}\n# TYPE {name} {kind}\n{''.join(lines)}" if lines else ""
 
 
-def _one(value: str | float | None) -> Samples:
-    assert not isinstance(value, str), (
-        "a metric's value is a text instead of a number: report this bug in coord"
-    )
-    return [] if value is None else [("", value)]
+def _by_peer(values: Iterable[tuple[int, float]]) -> Samples:
+    return [(f'{{peer="{peer}"}}', value) for peer, value in values]
 
 
-def _histogram(durations: Durations) -> Samples:
-    for bound_ms, count in zip(BOUNDS_MS, accumulate(durations.counts), strict=False):
-        yield f'_bucket{{le="{bound_ms / 1000:g}"}}', count
-    yield '_bucket{le="+Inf"}', durations.count
-    yield "_sum", durations.sum_ms / 1000
-    yield "_count", durations.count
+def _buckets(durations: Durations) -> Samples:
+    bounds = (f'_bucket{{le="{bound_ms / 1000:g}"}}' for bound_ms in BOUNDS_MS)
+    return [
+        *zip(bounds, accumulate(durations.counts), strict=False),
+        ('_bucket{le="+Inf"}', durations.count),
+        ("_sum", durations.sum_ms / 1000),
+        ("_count", durations.count),
+    ]
 
 
-def _summary(durations: Durations) -> Samples:
+def _sums(durations: Durations) -> Samples:
     return [("_sum", durations.sum_ms), ("_count", durations.count)]
 
 
-def _info(known: dict[str, Any]) -> Samples:
+def _info(known: Iterable[Metric]) -> Samples:
     labels = ",".join(
-        f"{name}={_quoted(value)}"
-        for name, value in known.items()
-        if isinstance(value, str) and name not in FLEETING
+        f"{each.name}={_quoted(each.value)}"
+        for each in known
+        if isinstance(each.value, str) and each.name not in FLEETING
     )
     return [(f"{{{labels}}}", 1)]
 
@@ -221,116 +468,3 @@ def _info(known: dict[str, Any]) -> Samples:
 def _quoted(text: str) -> str:
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
     return f'"{escaped}"'
-
-
-FIGURES: Final[dict[str, tuple[Kind, str]]] = {
-    "avg_latency": ("gauge", "Mean time of a write since the start, in ms."),
-    "max_latency": ("gauge", "Longest time of a write since the start, in ms."),
-    "min_latency": ("gauge", "Shortest time of a write since the start, in ms."),
-    "packets_received": ("untyped", "Requests that this replica has received from clients."),
-    "packets_sent": ("untyped", "Replies that this replica has sent to clients."),
-    "num_alive_connections": ("gauge", "Client connections."),
-    "connection_request_count": ("untyped", "Connections that were allowed to ask for a session."),
-    "connection_rejected": ("untyped", "Clients refused by a connection limit."),
-    "outstanding_requests": ("gauge", "Writes that wait for a commit."),
-    "pending_syncs": ("gauge", "Syncs that wait for the leader."),
-    "uptime": ("untyped", "Time since the start, in ms."),
-    "znode_count": ("untyped", "Znodes."),
-    "watch_count": ("untyped", "Watches that this replica's clients have set."),
-    "ephemerals_count": ("untyped", "Ephemeral znodes."),
-    "approximate_data_size": ("gauge", "Bytes of all data and paths."),
-    "global_sessions": ("gauge", "Sessions of the ensemble."),
-    "local_sessions": ("gauge", "Connected sessions that only this replica knows."),
-    "open_file_descriptor_count": ("untyped", "Open descriptors; each connection takes one."),
-    "max_file_descriptor_count": ("untyped", "Descriptors that the process may open."),
-    "log_syncs": ("untyped", "Flushes of the log to disk."),
-    "synced_followers": ("gauge", "On the leader: voters whose logs match its own."),
-    "synced_observers": (
-        "gauge",
-        "On the leader: members without a vote whose logs match its own.",
-    ),
-    "synced_non_voting_followers": ("gauge", "On the leader: learners whose logs match its own."),
-    "learners": ("gauge", "On the leader: replicas that answer it."),
-    "quorum_size": ("gauge", "On the leader: voters of the ensemble."),
-    "coord_replica": ("gauge", "Id of this replica."),
-    "coord_serving": ("gauge", "1 while this replica has a leader that a quorum confirms."),
-    "coord_behind": ("gauge", "1 while this replica is far behind its leader, or catches up."),
-    "coord_epoch": ("gauge", "Epoch (leader's term) that this replica follows or leads."),
-    "coord_leader": ("gauge", "Id of the leader; 0: none is known."),
-    "coord_leader_pinned": ("gauge", "1 while this replica leads by `coord leader move`."),
-    "coord_zxid": ("gauge", "Number (zxid) of the newest write that this replica has applied."),
-    "coord_commit_index": ("gauge", "Index of the newest log entry known to be committed."),
-    "coord_applied_index": (
-        "gauge",
-        "Index of the newest log entry that this replica has applied.",
-    ),
-    "coord_last_index": ("gauge", "Index of the newest entry in this replica's log."),
-    "coord_adopted_epoch": ("gauge", "Epoch of the last leader whose log this replica has stored."),
-    "coord_durable_index": ("gauge", "Index of the newest log entry that is flushed to disk."),
-    "coord_window": (
-        "gauge",
-        "Fast path: the window in which this replica votes on writes; 0: writes go through the"
-        " leader.",
-    ),
-    "coord_entries_total": ("counter", "Log entries committed while this replica had a leader."),
-    "coord_entries_by_votes_total": (
-        "counter",
-        "Fast path: log entries committed without the leader.",
-    ),
-    "coord_collisions_total": (
-        "counter",
-        "On the leader: fast path windows that it closed because writes collided.",
-    ),
-    "coord_settled_entries_total": (
-        "counter",
-        "On the leader: log entries that it appended to close fast path windows.",
-    ),
-    "coord_voters_configured": ("gauge", "Voters of the ensemble."),
-    "coord_voters_counting": ("gauge", "Voters that answer and count in quorums."),
-    "coord_voters_without_vote": (
-        "gauge",
-        "Voters that run, but have no vote because their data folder was replaced.",
-    ),
-    "coord_warnings": ("gauge", "Number of warnings for the operator."),
-    "coord_disk_free_bytes": ("gauge", "Free bytes on the volume of the data folder."),
-    "coord_log_disk_free_bytes": ("gauge", "Free bytes on the log's own volume; -1: it has none."),
-    "coord_files_gone": ("gauge", "1 while files of the data folder are gone or replaced."),
-    "coord_disk_hangs": ("gauge", "1 while a write of the log hangs."),
-    "coord_disk_short": (
-        "gauge",
-        "1 while the volume of the data folder or of the log is nearly full.",
-    ),
-    "coord_log_disk_short": ("gauge", "1 while the log's own volume is nearly full."),
-    "coord_disk_filling": ("gauge", "1 while the data folder's volume has little room left."),
-    "coord_log_disk_filling": ("gauge", "1 while the log's own volume has little room left."),
-    "coord_writes_held_back": ("gauge", "1 while clients wait because many writes are pending."),
-    "coord_writes_refused": (
-        "gauge",
-        "1 while a full disk makes this replica refuse writes that need space.",
-    ),
-    "coord_refusals_total": ("counter", "Refused requests and connections; the log says why."),
-    "coord_access_closed": ("gauge", "1 while access is closed: a request needs a grant."),
-    "coord_access_refused_total": ("counter", "Requests refused because they lack a grant."),
-    "coord_access_warned_total": (
-        "counter",
-        "Requests served without their grant while access was warn.",
-    ),
-    "coord_unproven_logins_total": (
-        "counter",
-        "Logins by digest that match no user's password; 0 in an ensemble without users.",
-    ),
-    "coord_backup_until_seconds": (
-        "gauge",
-        "Unix time up to which the followed backup is complete; 0: the backup does not read from"
-        " this replica.",
-    ),
-    "coord_backup_rehearsed_seconds": (
-        "gauge",
-        "Unix time of the followed backup's last rehearsed restore; 0: unknown.",
-    ),
-    "coord_majority_lag": (
-        "gauge",
-        "On the leader: committed entries that no majority has stored.",
-    ),
-}
-"""The type and help text of each figure of `mntr` that is a metric."""

@@ -9,7 +9,6 @@ from coord.quorums import QuorumError, QuorumSystem
 from coord.quorums.site_loss import site_verdicts, voters_by_site
 from coord.replica.peers.placement.leader_choice import LARGE_MS, commit_times
 from coord.status.diagnosis import (
-    Row,
     comparable_to,
     counting,
     leader_of,
@@ -19,37 +18,28 @@ from coord.status.diagnosis import (
     pairs_in,
     unlinked,
 )
+from coord.status.report import Report
 
-SITE: Final = "coord_site_"
-"""The prefix of the status key for a member's site. The member's id follows."""
-ROUND_TRIP: Final = "coord_round_trip_ms_"
-"""The prefix of the status key for a round trip. Two member ids follow, as in `1_2`."""
 NEAR_MS: Final = 5
 """If all round trips are at most this long, the output has one summary line instead of a list."""
 
 
-def sites_of(rows: Sequence[Row]) -> dict[int, str]:
+def sites_of(rows: Sequence[Report]) -> dict[int, str]:
     """Return the site of each member that has one, as the replica with the newest log lists it."""
-    return {
-        int(key.removeprefix(SITE)): site
-        for key, site in _newest(rows).items()
-        if key.startswith(SITE)
-    }
+    return _newest(rows).sites
 
 
-def round_trips_of(rows: Sequence[Row]) -> dict[tuple[int, int], float]:
+def round_trips_of(rows: Sequence[Report]) -> dict[tuple[int, int], float]:
     """Return the known round trips in ms. Each pair of members appears in both orders."""
     found: dict[tuple[int, int], float] = {}
     for row in comparable_to(_newest(rows), rows):
-        for key in filter(lambda key: key.startswith(ROUND_TRIP), row):
-            a, b = map(int, key.removeprefix(ROUND_TRIP).split("_"))
-            is_first_hand = row.get("coord_replica") == str(a)
-            if is_first_hand or (a, b) not in found:
-                found[a, b] = found[b, a] = float(row[key])
+        for (a, b), ms in row.round_trips_ms.items():
+            if row.replica == a or (a, b) not in found:  # a replica's own figure is the newest
+                found[a, b] = found[b, a] = ms
     return found
 
 
-def layout(rows: Sequence[Row]) -> Iterator[str]:
+def layout(rows: Sequence[Report]) -> Iterator[str]:
     """Yield the lines that list the sites and the round trips."""
     site_of = sites_of(rows)
     if sites := voters_by_site(tuple(sorted(site_of)), site_of):
@@ -67,18 +57,17 @@ def layout(rows: Sequence[Row]) -> Iterator[str]:
         yield f"round trips between replicas: at most {max(1, longest_ms):.0f} ms"
 
 
-def _are_all_voters_measured(rows: Sequence[Row]) -> bool:
+def _are_all_voters_measured(rows: Sequence[Report]) -> bool:
     """Return whether every pair of voters has a round trip. An unmeasured voter may be far away."""
-    voters = map(int, _newest(rows).get("coord_voters", "").split())
-    return set(combinations(voters, 2)).issubset(round_trips_of(rows))
+    return set(combinations(_newest(rows).voters, 2)).issubset(round_trips_of(rows))
 
 
-def leader_sites_of(rows: Sequence[Row]) -> list[str]:
+def leader_sites_of(rows: Sequence[Report]) -> list[str]:
     """Return the sites that the leader should be in, the most preferred first."""
-    return [site for site in _newest(rows).get("coord_leader_sites", "").split(",") if site]
+    return [site for site in _newest(rows).leader_sites if site]
 
 
-def loss_verdicts(rows: Sequence[Row]) -> list[str]:
+def loss_verdicts(rows: Sequence[Report]) -> list[str]:
     """Describe what happens to the ensemble if each site fails; [] if no sites are configured."""
     system = _system(rows)
     if system is None:
@@ -89,15 +78,15 @@ def loss_verdicts(rows: Sequence[Row]) -> list[str]:
     return verdicts
 
 
-def leader_notes(rows: Sequence[Row]) -> Iterator[str]:
+def leader_notes(rows: Sequence[Report]) -> Iterator[str]:
     """Yield notes on lossy links, and on a leader with slow links or one that was pinned."""
     system = _system(rows)
-    if system is not None and (lossy := pairs_in(rows, "coord_lossy")):
+    if system is not None and (lossy := pairs_in(rows, lambda row: row.lossy)):
         yield (
             f"more than about 5 % of the packets are lost between {named_pairs(lossy)}: check the"
             " network. The leader does not hand over across such links"
         )
-    is_pinned = any(row.get("coord_leader_pinned") == "1" for row in rows)
+    is_pinned = any(row.is_pinned for row in rows)
     round_trips = round_trips_of(rows)
     if system is None or not (is_pinned or round_trips):
         return
@@ -119,10 +108,10 @@ def leader_notes(rows: Sequence[Row]) -> Iterator[str]:
         )
 
 
-def _system(rows: Sequence[Row]) -> QuorumSystem | None:
+def _system(rows: Sequence[Report]) -> QuorumSystem | None:
     """Return the quorums in force; None if they are unknown, or the ensembles differ."""
     newest = _newest(rows)
-    if not newest or len(comparable_to(newest, rows)) < len(rows):
+    if not newest.replica or len(comparable_to(newest, rows)) < len(rows):
         return None
     try:
         return needed(newest)
@@ -130,6 +119,6 @@ def _system(rows: Sequence[Row]) -> QuorumSystem | None:
         return None
 
 
-def _newest(rows: Sequence[Row]) -> Row:
-    answers = [row for row in rows if "coord_replica" in row]
-    return newest_of(answers) if answers else {}
+def _newest(rows: Sequence[Report]) -> Report:
+    answers = [row for row in rows if row.replica]
+    return newest_of(answers) if answers else Report({})

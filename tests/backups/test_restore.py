@@ -34,6 +34,7 @@ from coord.storage.storage import Storage
 from tests.backups.restores import config, replica
 from tests.operations.server import SETTINGS, TIME_MS
 from tests.replica.ensemble import ServedEnsemble
+from tests.status.rows import report
 from tests.storage import samples
 from tests.storage.samples import spoil
 from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell
@@ -154,7 +155,9 @@ def test_another_member_objects_if_it_serves_or_has_more(survivor, serves, epoch
     figures = serves, 7, own.epoch + epochs, own.last_index + entries
     names = ("serving", "ensemble", "adopted_epoch", "durable_index")
     told = {f"coord_{name}": str(each) for name, each in zip(names, figures, strict=True)}
-    member, stranger = (objection(own, told | {"coord_ensemble": f"{n:016x}"}) for n in (7, 8))
+    member, stranger = (
+        objection(own, report(told | {"coord_ensemble": f"{n:016x}"})) for n in (7, 8)
+    )
     assert said in member
     assert bool(said) == bool(member)
     assert stranger == ""

@@ -8,6 +8,7 @@ from click.testing import CliRunner
 from coord.cli.ensemble import member
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.client import testing
+from tests.status.rows import report
 
 SUPER = [("digest", "super:secret")]
 
@@ -60,7 +61,7 @@ def kit(monkeypatch, with_super_user):
     """Three voters. Replica 4 answers at its address, but never follows."""
 
     async def asked(_place, _tls):
-        return {"coord_replica": "4"}
+        return report({"coord_replica": "4"})
 
     async def members(zk):
         told = (await ReconfigClient(zk).current()).after

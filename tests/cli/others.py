@@ -2,6 +2,8 @@
 
 from click.testing import CliRunner
 
+from tests.status.rows import report
+
 
 def run(command, *words, typed=""):
     return CliRunner().invoke(command, [*map(str, words)], typed, catch_exceptions=False)
@@ -13,7 +15,7 @@ def others_say(monkeypatch, command, told):
 
     def said_by(address, _tls):
         asked.append(str(address))
-        return told
+        return report(told)
 
     monkeypatch.setattr(f"coord.cli.data.{command.name}.said_by", said_by)
     return asked

@@ -4,16 +4,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.console.ensemble import OtherReplicas, row_of, without
+from coord.console.ensemble import OtherReplicas, without
 from coord.console.timeline import ReplicaTimeline
 from coord.quorums import parse
 from coord.status.event_log import EventLog
-from coord.status.four_letter_words import answer
 from coord.status.status import ServerFacts, Status
 from tests.console.samples import sampled
 from tests.console.visitors import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.narrow_lines import Burst, NarrowEnsemble
+from tests.status.rows import report, row_of
 
 SILENT = {"fault": "no answer within 2 s"}
 
@@ -26,12 +26,12 @@ def three():
 
 
 def row(ensemble, number, *warnings):
-    return row_of(answer("tell", Status(ensemble[number].replica, ServerFacts(warnings=warnings))))
+    return row_of(Status(ensemble[number].replica, ServerFacts(warnings=warnings)))
 
 
 def shown_at(ensemble, own, rows, committed=0):
     members = {each.id: each for each in ensemble.node(own).configuration.members}
-    rows = {n: each | {"address": members[n].client_address} for n, each in rows.items()}
+    rows = {n: report(each).at(members[n].client_address) for n, each in rows.items()}
     return Visitor(console(ensemble, own, OtherReplicas(rows, committed))).told("ensemble")
 
 
@@ -129,7 +129,8 @@ def test_a_replica_is_compared_with_the_commit_index_of_the_time_when_it_was_ask
 
 def test_the_last_answer_of_a_former_member_is_ignored(three):
     rows = {each: row(three, each) | {"address": "a:1"} for each in three.followers}
-    others = OtherReplicas(rows | {9: SILENT | {"address": "gone:1"}})
+    rows[9] = SILENT | {"address": "gone:1"}
+    others = OtherReplicas({n: report(each) for n, each in rows.items()})
     assert "gone" not in str(Visitor(console(three, three.leader, others)).told("ensemble"))
 
 

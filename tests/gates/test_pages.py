@@ -13,7 +13,7 @@ from coord.cli.shell.table import COMMANDS as SHELL_COMMANDS
 from coord.config import Config, ReplicaConfig, load
 from coord.state.genesis import FORMAT_LEVEL
 from coord.status import admin_pages
-from coord.status.four_letter_words import figures
+from coord.status.metrics import figures
 from coord.status.status import Status
 from tests.ensemble.upgrade import RELEASES
 from tests.replica.ensemble import ServedEnsemble

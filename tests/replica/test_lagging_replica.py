@@ -14,6 +14,7 @@ from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import AlterReply, AlterRequest, ReconfigRequest
 from tests.replica.ensemble import superuser
 from tests.replica.narrow_lines import BURSTS, Burst, NarrowEnsemble
+from tests.status.rows import reports
 
 pytestmark = pytest.mark.costly
 
@@ -27,7 +28,7 @@ def left_behind(ensemble, burst=LARGE, seconds=30):
 
 
 def exit_status(rows, *, strict=False):
-    return diagnose(rows).status_for(len(rows), strict=strict)
+    return diagnose(reports(rows)).status_for(len(rows), strict=strict)
 
 
 def lacks(ensemble, number):
@@ -168,7 +169,7 @@ def test_a_replica_keeps_its_clients_and_stays_ready_while_writes_are_slow():
                 writer.set("/large", bytes(600_000))
         ensemble.run(100)
         assert ensemble.passes(ensemble.far, "/ready")
-    assert diagnose(ensemble.rows()).behind == (ensemble.far,)
+    assert diagnose(reports(ensemble.rows())).behind == (ensemble.far,)
     assert holder.xids().count(-2) >= 5
     assert not holder.is_cut
     assert ensemble.run(9000, lambda: holder.is_cut)
@@ -184,7 +185,9 @@ def test_a_replica_whose_line_is_narrower_than_the_writes_never_gets_ready():
         ensemble.writer.set("/large", bytes(50_000))
         ensemble.run(500)
         assert not ensemble.passes(far, "/ready")
-    [finding] = [each for each in diagnose(ensemble.rows()).findings if each.startswith("behind")]
+    [finding] = [
+        each for each in diagnose(reports(ensemble.rows())).findings if each.startswith("behind")
+    ]
     assert f"replica {far} by " in finding
     assert "too slow for the writes" in finding
 
@@ -208,7 +211,7 @@ def test_a_replica_that_catches_up_after_an_election_is_behind_and_healthy(needs
     for asked in (), (far,):
         rows = ensemble.rows(*asked)
         assert exit_status(rows, strict=True) == NOT_SERVING
-        said = " ".join(diagnose(rows).findings)
+        said = " ".join(diagnose(reports(rows)).findings)
         assert f"behind: replica {far} by" in said
         assert "without a leader" not in said
         assert "writes stop" not in said
@@ -232,7 +235,7 @@ def test_status_knows_at_once_that_a_replica_is_behind_when_it_is_back_from_a_cu
     ensemble.network.mend()
     ensemble.run(1500)
     assert ensemble[ensemble.far].replica.serves
-    assert diagnose(ensemble.rows()).behind == (ensemble.far,)
+    assert diagnose(reports(ensemble.rows())).behind == (ensemble.far,)
 
 
 def test_a_replica_that_lags_and_loses_its_leader_is_not_healthy():

@@ -6,7 +6,8 @@ import pytest
 
 from coord.status import admin_pages
 from coord.status.admin_pages import COMMANDS, SYNONYMS, page
-from coord.status.four_letter_words import FULL_VERSION, NOT_SERVING, SLICED, WORDS
+from coord.status.four_letter_words import NOT_SERVING, SLICED, WORDS
+from coord.status.metrics import FULL_VERSION
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.figures import command, status, told

@@ -12,6 +12,7 @@ from coord.status.diagnosis import (
     leader_of,
     remarks,
 )
+from tests.status.rows import report, reports
 
 DOWN = {"address": "", "fault": "Connection refused"}
 SECOND_DOWN = DOWN | {"address": "c2:2181"}
@@ -92,7 +93,7 @@ STOPPED = "writes stop: start replica 2 or 3 ("
     ],
 )
 def test_the_diagnosis_says_what_is_wrong_what_works_and_what_to_do(rows, status, words):
-    verdict = diagnose(rows)
+    verdict = diagnose(reports(rows))
     assert words in "\n".join(verdict.findings)
     assert verdict.status_for(2) == verdict.status_for(1, strict=True) == status
     assert verdict.status_for(1) == (NOT_SERVING if status == NOT_SERVING else 0)
@@ -112,14 +113,14 @@ UNROUTED = SECOND_DOWN | {"fault": "No route to host"}
     ],
 )
 def test_the_diagnosis_never_advises_starting_a_replica_that_may_be_running(second, words):
-    _works, finding = diagnose([replica(1, "leader", "1 3"), second, replica(3)]).findings
+    _works, finding = diagnose(reports([replica(1, "leader", "1 3"), second, replica(3)])).findings
     assert finding.startswith(words)
     assert "network" in finding
 
 
 def test_the_diagnosis_blames_the_network_on_a_host_that_is_cut_off():
     findings = diagnose(
-        [replica(1, "looking", "1"), SILENT, DOWN | {"fault": "timed out"}]
+        reports([replica(1, "looking", "1"), SILENT, DOWN | {"fault": "timed out"}])
     ).findings
     assert any(each.startswith("not answering: replicas 2 and 3. ") for each in findings)
 
@@ -135,7 +136,7 @@ def test_the_diagnosis_blames_the_network_on_a_host_that_is_cut_off():
 def test_a_former_member_is_reported_as_such(state, third):
     two = {"voters": "1 2", "client_1": "c1:2181", "commit_index": "9"}
     rows = [replica(1, state, "1 2", **two), replica(2, "looking", "1 2", **two), third]
-    (finding,) = [each for each in diagnose(rows).findings if "former member" in each]
+    (finding,) = [each for each in diagnose(reports(rows)).findings if "former member" in each]
     assert "c3:2181" in finding or "replica 3" in finding
 
 
@@ -143,13 +144,14 @@ def test_a_former_member_is_reported_as_such(state, third):
 def test_a_rolling_upgrade_raises_no_warning(upgraded):
     rows = [LEADER, replica(2), replica(3)]
     mixed = [row if int(row["coord_replica"]) in upgraded else older(row) for row in rows]
-    assert diagnose(mixed) == diagnose(rows)
+    assert diagnose(reports(mixed)) == diagnose(reports(rows))
     assert (
-        diagnose([*map(older, rows[:2]), DOWN]).findings[1]
+        diagnose(reports([*map(older, rows[:2]), DOWN])).findings[1]
         == "not running: replica 3. Start it again"
     )
     assert (
-        diagnose([*map(older, rows[:2]), older(replica(3, "observer"))]).exit_status == VOTER_LOST
+        diagnose(reports([*map(older, rows[:2]), older(replica(3, "observer"))])).exit_status
+        == VOTER_LOST
     )
 
 
@@ -158,7 +160,7 @@ def test_a_stopped_member_under_another_name_is_not_taken_for_a_former_one(told)
     """As by its IP address; a zoo.cfg need not tell client addresses at all."""
     places = {"client_1": "c1:2181", "client_2": told, "client_3": "c3:2181"}
     rows = [replica(1, "leader", "1 3", **places), replica(3, **places)]
-    said = "\n".join(diagnose([*rows, DOWN | {"address": "10.0.0.2:2181"}]).findings)
+    said = "\n".join(diagnose(reports([*rows, DOWN | {"address": "10.0.0.2:2181"}])).findings)
     assert "may belong to one of them" in said
     assert "take it out of" not in said
 
@@ -169,24 +171,24 @@ def test_a_replica_that_is_not_compiled_is_remarked_on():
         "c1:2181 runs more slowly because its modules are not compiled: no gcc. Correct that, and"
         " install coord again"
     )
-    assert list(remarks(row, [row])) == [slower, "c1:2181: a warning"]
+    assert list(remarks(report(row), reports([row]))) == [slower, "c1:2181: a warning"]
 
 
 def test_the_leader_is_that_of_the_newest_epoch_in_which_a_replica_serves():
     rows = [replica(1, epoch="9", leader="3"), replica(2, epoch="10", leader="2")]
     looking = replica(3, "looking", epoch="11", leader="1")
-    assert (leader_of([*rows, looking]), leader_of([looking, DOWN])) == (2, 0)
+    assert (leader_of(reports([*rows, looking])), leader_of(reports([looking, DOWN]))) == (2, 0)
 
 
 def test_lost_files_cost_a_vote_and_come_after_a_full_disk():
     rows = [LEADER, replica(2, files_gone="1"), replica(3)]
-    assert diagnose(rows).exit_status == VOTER_LOST
+    assert diagnose(reports(rows)).exit_status == VOTER_LOST
     assert (
-        diagnose(rows)
+        diagnose(reports(rows))
         .findings[-1]
         .startswith("files of the data folder are gone at replica 2: do not stop")
     )
-    assert diagnose([*rows[:2], replica(3, writes_refused="1")]).exit_status == DISK_FULL
+    assert diagnose(reports([*rows[:2], replica(3, writes_refused="1")])).exit_status == DISK_FULL
 
 
 def test_status_shows_the_newest_access_mode_and_each_security_warning_once():
@@ -195,33 +197,35 @@ def test_status_shows_the_newest_access_mode_and_each_security_warning_once():
         replica(2, access="closed", commit_index="8", door_1="links"),
         DOWN,
     ]
-    assert [*access(rows)] == [
+    assert [*access(reports(rows))] == [
         "access: closed (a request needs a grant)",
         "warning for replicas 1 and 2: links",
         "warning for replica 1: port",
     ]
-    assert diagnose(rows[:2]).exit_status == WELL
+    assert diagnose(reports(rows[:2])).exit_status == WELL
 
 
 def test_status_shows_no_access_mode_for_uninitialized_or_older_replicas():
-    assert [*access([replica(1, access="open", applied_index="0"), replica(2), DOWN])] == []
+    assert [
+        *access(reports([replica(1, access="open", applied_index="0"), replica(2), DOWN]))
+    ] == []
 
 
 @pytest.mark.parametrize(("state", "words"), [("leader", "serves"), ("looking", "has no leader")])
 def test_replicas_of_different_ensembles_fail_the_diagnosis(state, words):
     old = [replica(1, "leader", ensemble="1f"), replica(2, ensemble="1f")]
-    verdict = diagnose([*old, replica(3, state, ensemble="2e")])
+    verdict = diagnose(reports([*old, replica(3, state, ensemble="2e")]))
     summary, first, second, advice = verdict.findings
     assert verdict.exit_status == NOT_SERVING
     assert "2 different ensembles" in summary
-    assert first == "ensemble 1f serves: replica 1 at c1:2181, replica 2 at c2:2181"
-    assert second.startswith(f"ensemble 2e {words}")
+    assert first == f"ensemble {0x1F:016x} serves: replica 1 at c1:2181, replica 2 at c2:2181"
+    assert second.startswith(f"ensemble {0x2E:016x} {words}")
     assert "two holders" in advice
 
 
 def test_a_replica_without_data_is_not_reported_as_a_second_ensemble():
     rows = [replica(1, "leader", ensemble="1f"), replica(2, "looking", ensemble="00")]
-    assert diagnose(rows).findings[0].startswith("writes and reads work")
+    assert diagnose(reports(rows)).findings[0].startswith("writes and reads work")
 
 
 @pytest.mark.parametrize(
@@ -237,5 +241,5 @@ def test_a_replica_without_data_is_not_reported_as_a_second_ensemble():
 def test_the_diagnosis_says_when_unreachable_voters_could_commit(quorums, fault, is_warned):
     rows = [{"address": f"c{n}:2181", "fault": fault} for n in (1, 2)]
     rows += [replica(n, "looking", "3 4 5", voters="1 2 3 4 5", quorums=quorums) for n in (3, 4, 5)]
-    said = "\n".join(diagnose(rows).findings)
+    said = "\n".join(diagnose(reports(rows)).findings)
     assert ("replicas 1 and 2 could still be committing" in said) == is_warned

@@ -11,8 +11,8 @@ import pytest
 from coord.operations.slices import SLICE_NAMES
 from coord.replica.disk_reserve import MIB, Space
 from coord.status.admin_pages import page
-from coord.status.four_letter_words import FULL_VERSION, answer, figures
-from coord.status.metrics import metrics
+from coord.status.four_letter_words import answer
+from coord.status.metrics import FULL_VERSION, figures, metrics
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import Served, ServedClient

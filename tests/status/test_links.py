@@ -15,6 +15,7 @@ from coord.status.sites import leader_notes, loss_verdicts
 from coord.status.status import Status
 from tests.console.test_ensemble import row, shown_at
 from tests.replica.peers.placement.test_leader_placement import TWO_SITES, Sites
+from tests.status.rows import reports
 from tests.status.test_diagnosis import replica
 
 B_TO_C = frozenset({(3, 5), (4, 5)})
@@ -41,11 +42,11 @@ def b_and_c_apart():
 @pytest.mark.parametrize("asked", [(1, 2, 3, 4, 5), (1,), (2,), (1, 5)])
 def test_status_names_the_pairs_and_promises_no_fail_over_whoever_is_asked(b_and_c_apart, asked):
     rows = rows_of(b_and_c_apart, asked)
-    diagnosis = diagnose(rows)
+    diagnosis = diagnose(reports(rows))
     assert diagnosis.exit_status == WELL
     assert diagnosis.findings[0].endswith("while this leader lives, or 1 if it must be replaced")
     assert diagnosis.findings[1].startswith("no link between replicas 3 and 5, 4 and 5. ")
-    without_a, without_others = sorted(loss_verdicts(rows))
+    without_a, without_others = sorted(loss_verdicts(reports(rows)))
     assert without_a.startswith("if site A is lost: writes stop")
     assert without_others == "if site B or C is lost: nothing is lost, and writes go on"
 
@@ -62,10 +63,10 @@ def test_the_console_and_the_metrics_name_the_pairs(b_and_c_apart):
 @pytest.mark.parametrize("cut", [(3, 5), (5, 3)])
 def test_a_link_that_works_in_one_direction_is_missing_until_it_heals(cut):
     ensemble = led_from_a([cut])
-    assert unlinked(rows_of(ensemble)) == {(3, 5)}
+    assert unlinked(reports(rows_of(ensemble))) == {(3, 5)}
     ensemble.network.mend()
     ensemble.run(1000)
-    assert unlinked(rows_of(ensemble)) == set()
+    assert unlinked(reports(rows_of(ensemble))) == set()
 
 
 def test_the_fail_over_that_status_does_not_promise_does_not_happen():
@@ -76,7 +77,7 @@ def test_the_fail_over_that_status_does_not_promise_does_not_happen():
     assert shown_at(ensemble, 2, {})["members"][1]["without"].startswith("Writes would stop")
     ensemble.stop(2)
     assert ensemble.stays_without_leader(6000)
-    first, second, *_ = diagnose(rows_of(ensemble)).findings
+    first, second, *_ = diagnose(reports(rows_of(ensemble))).findings
     assert first.startswith("writes stop")
     assert second.startswith("no link between replicas 3 and 5, 4 and 5")
 
@@ -87,7 +88,11 @@ def test_a_restart_is_no_missing_link():
         step(4)
         for _ in range(14):
             ensemble.run(500)
-            assert unlinked(rows_of(ensemble)) == unlinked(rows_of(ensemble, [1])) == set()
+            assert (
+                unlinked(reports(rows_of(ensemble)))
+                == unlinked(reports(rows_of(ensemble, [1])))
+                == set()
+            )
 
 
 @pytest.mark.parametrize("level", [SITES_LEVEL - 1, SITES_LEVEL])
@@ -100,13 +105,13 @@ def test_replicas_of_older_releases_cause_no_false_alarm(level, monkeypatch):
     ensemble.run(2 * UNHEARD_MS)
     rows = rows_of(ensemble)
     del rows[2]["coord_unlinked"], rows[2]["coord_lossy"]
-    assert diagnose(rows).findings == (
+    assert diagnose(reports(rows)).findings == (
         "writes and reads work: the ensemble tolerates 2 more failures",
     )
 
 
 def test_a_lossy_link_is_named():
-    (note,) = leader_notes([replica(1, "leader", lossy="1_3"), replica(2), replica(3)])
+    (note,) = leader_notes(reports([replica(1, "leader", lossy="1_3"), replica(2), replica(3)]))
     assert "packets are lost between replicas 1 and 3" in note
 
 

@@ -11,6 +11,7 @@ from coord.status.quorums import counted_voters, is_spare, missing, silent
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.moments import exported
+from tests.status.rows import reports
 
 
 @pytest.fixture
@@ -52,8 +53,8 @@ def test_before_the_founding_all_voters_are_missed_though_a_majority_runs():
     ensemble.stop(3)
     ensemble.run(5000)
     rows = [told(Status(ensemble[number].replica)) for number in (1, 2)]
-    assert "needs all voters: start replica 3" in diagnose(rows).findings[0]
-    assert uncommitted_slots(rows) == voted_slots(rows) == []
+    assert "needs all voters: start replica 3" in diagnose(reports(rows)).findings[0]
+    assert uncommitted_slots(reports(rows)) == voted_slots(reports(rows)) == []
 
 
 def test_during_a_change_a_leaving_voter_is_missed_too():
@@ -67,8 +68,8 @@ def test_during_a_change_a_leaving_voter_is_missed_too():
     status = Status(five[leader].replica)
     row = told(status)
     assert f"start replica {gone[0]}, {gone[1]} or {gone[2]} (" in status.missing
-    assert diagnose([row]).findings[0] == status.missing
-    assert all(slot.table for slot in uncommitted_slots([row]))
+    assert diagnose(reports([row])).findings[0] == status.missing
+    assert all(slot.table for slot in uncommitted_slots(reports([row])))
 
 
 def test_half_of_the_voters_are_no_majority():

@@ -2,7 +2,6 @@
 
 import json
 
-from coord.console.ensemble import row_of
 from coord.status.admin_pages import page
 from coord.status.diagnosis import VOTER_LOST, WELL, diagnose
 from coord.status.four_letter_words import answer
@@ -10,6 +9,7 @@ from coord.status.quorums import majority_lag
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.moments import exported
+from tests.status.rows import reports, row_of
 
 
 def test_committed_entries_that_no_majority_has_yet_are_exported():
@@ -71,8 +71,8 @@ def test_a_reset_clears_the_words_figures_and_not_the_metrics():
 def test_contact_with_another_ensemble_warns_and_fails_only_the_strict_status_check():
     replica = ServedEnsemble.led(1)[1].replica
     replica.links.foreign[2] = replica.now_ms
-    row = row_of(answer("tell", Status(replica)))
+    row = row_of(Status(replica))
     assert row["coord_warnings"] == "1"
     assert "replica 2 of another ensemble" in row["coord_warning_1"]
-    assert diagnose([row]).status_for(1, strict=True) == VOTER_LOST
-    assert diagnose([row]).status_for(1) == WELL
+    assert diagnose(reports([row])).status_for(1, strict=True) == VOTER_LOST
+    assert diagnose(reports([row])).status_for(1) == WELL

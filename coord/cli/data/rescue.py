@@ -12,12 +12,12 @@ from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
 from coord.cli.output import REFUSED, WRONG, give_up, shown_time, warn
 from coord.consensus.configuration import EnsembleMember, MemberRole, predecessor, shown_number
-from coord.status.diagnosis import has_leader
+from coord.status.report import Report
 from coord.storage.errors import DamagedLog
 from coord.storage.recovery import way_out
 from coord.wire.address import Address
 
-Answers = Mapping[EnsembleMember, Mapping[str, str] | None]
+Answers = Mapping[EnsembleMember, Report | None]
 """The status of each other member: None if it was not reached, empty if it reported none."""
 
 
@@ -110,9 +110,9 @@ def _objections(survivor: Survivor, answers: Answers) -> Iterator[str]:
 def _to_stop_first(answers: Answers) -> Iterator[str]:
     """Yield warnings about replicas that could keep serving beside the rescued ensemble."""
     for member, status in answers.items():
-        if status == {}:
+        if status and status.is_empty:
             yield NOT_KNOWN.format(member.id, member.client_address)
-        elif status and has_leader(status):
+        elif status and status.has_leader:
             yield (
                 f"Warning: replica {member.id} at {member.client_address} serves another ensemble,"
                 " perhaps from an earlier rescue. Stop that ensemble first, or join it with an"
@@ -120,7 +120,8 @@ def _to_stop_first(answers: Answers) -> Iterator[str]:
             )
     # Warn of every unreachable member except observers. The survivor's membership may be outdated:
     # the quorums may have changed, and a learner may be a voter by now.
-    silent = [m for m, status in answers.items() if not status and m.role != MemberRole.OBSERVER]
+    unknown = (member for member, status in answers.items() if status is None or status.is_empty)
+    silent = [member for member in unknown if member.role != MemberRole.OBSERVER]
     if not silent:
         return
     yield "Warning: these voters did not answer, and could still be committing writes:"
@@ -133,18 +134,15 @@ def _to_stop_first(answers: Answers) -> Iterator[str]:
     )
 
 
-def objection(survivor: Survivor, status: Mapping[str, str]) -> str:
+def objection(survivor: Survivor, status: Report) -> str:
     """Return why another replica's status forbids the rescue, or ""."""
-    if status.get("coord_ensemble") != shown_number(survivor.configuration.ensemble):
+    if status.ensemble != int(shown_number(survivor.configuration.ensemble), 16):
         return ""
-    if status.get("coord_serving") == "1":
+    if status.serves:
         return "serves, so no rescue is needed: start this replica, and it catches up"
-    if has_leader(status):
+    if status.has_leader:
         return "follows a leader, so no rescue is needed: start this replica, and it catches up"
-    epoch, last = (
-        int(status.get(f"coord_{name}", 0)) for name in ("adopted_epoch", "durable_index")
-    )
-    if (epoch, last) > (survivor.epoch, survivor.last_index):
+    if (status.adopted_epoch, status.durable_index) > (survivor.epoch, survivor.last_index):
         return (
             "holds more of what was written than this folder: stop that replica, and rescue its"
             " folder instead"

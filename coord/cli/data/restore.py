@@ -17,7 +17,6 @@ from coord.cli.output import REFUSED, WRONG, Ends, give_up, progress, shown_time
 from coord.config import Config, ConfigError, load
 from coord.config.security_warnings import security_warnings
 from coord.state.genesis import OPEN, Settings
-from coord.status.diagnosis import has_leader
 
 
 def _zxid(text: str) -> int:
@@ -98,10 +97,10 @@ def refuse_beside(config: Config) -> None:
     for other in config.replicas:
         if other.id != config.id and other.client is not None:
             told = said_by(other.client, tls)
-            if told == {}:
+            if told and told.is_empty:
                 print(NOT_KNOWN.format(other.id, other.client), file=sys.stderr)
-            if told and has_leader(told):
-                state = "serves" if told.get("coord_serving") == "1" else "follows a leader"
+            if told and told.has_leader:
+                state = "serves" if told.serves else "follows a leader"
                 give_up(
                     f"replica {other.id} at {other.client} {state}, so nothing was restored:"
                     " start this replica with its empty folder, and it catches up. To go back to"

@@ -41,13 +41,14 @@ from coord.cli.output import NOT_YET, compact_table, progress, table_console
 from coord.quorums import QuorumError
 from coord.quorums.tolerance import named
 from coord.state.sites import site_name
+from coord.status.report import Report
 from coord.wire.address import Address
 from coord.wire.requests import AlterReply, EnsembleTold, MemberTold
 
 SILENCE_S: Final = 30.0
 """The command stops waiting for a new member that has had no leader for this long."""
 STARTS_WITHIN_S: Final = 30.0
-UNFOUNDED: Final = "0" * 16
+
 """The ensemble id that a replica reports before it belongs to an ensemble."""
 
 
@@ -364,10 +365,11 @@ async def require_running(reconfig: ReconfigClient, new: NewMember) -> None:
     replica = new.id
     place = new.client
     said = await _asked(place, reconfig.tls)
-    if not said:  # a proxy, such as Docker's, accepts connections before the replica does
+    # A proxy, such as Docker's, accepts connections before the replica does.
+    if said is None or said.is_empty:
         print(f"waiting for replica {replica} to answer at {place}", flush=True)
         with trio.move_on_after(STARTS_WITHIN_S):
-            while not said:
+            while said is None or said.is_empty:
                 await trio.sleep(ASK_AGAIN_S)
                 said = await _asked(place, reconfig.tls)
     if said is None:
@@ -375,18 +377,13 @@ async def require_running(reconfig: ReconfigClient, new: NewMember) -> None:
             f"nobody answers at {place} within {STARTS_WITHIN_S:g} s: start replica {replica} there"
             " first, or use --no-check"
         )
-    if said.get("coord_replica") != str(replica):
-        who = (
-            f"replica {said['coord_replica']}"
-            if "coord_replica" in said
-            else ("not a replica of coord")
-        )
+    if said.replica != replica:
+        who = f"replica {said.replica}" if said.replica else "not a replica of coord"
         raise ReconfigError(
             f"{place} is {who}, but replica {replica} was expected there: check the id and the"
             " client address"
         )
-    ensemble = said.get("coord_ensemble", UNFOUNDED)
-    if ensemble not in (UNFOUNDED, await _ensemble(reconfig, replica)):
+    if said.ensemble not in (0, await _ensemble(reconfig, replica)):
         raise ReconfigError(
             f"replica {replica} at {place} has data of another ensemble: write `join` into its"
             " file, and start it with an empty folder"
@@ -403,11 +400,11 @@ async def await_member(
             now = (await reconfig.current()).before
             if any(member.id == new.id and until(member) for member in now.members):
                 return
-            if said := await _asked(new.client, reconfig.tls):
-                if said.get("coord_leader", "0") != "0":
+            if (said := await _asked(new.client, reconfig.tls)) and not said.is_empty:
+                if said.leader:
                     heard_s = trio.current_time()
-                applied, known = (int(said.get(f"coord_{w}_index", 0)) for w in ("applied", "last"))
-                advance(applied, max(applied, known))
+                applied = said.applied_index or 0
+                advance(applied, max(applied, said.last_index))
             if trio.current_time() - heard_s > SILENCE_S:
                 raise ReconfigError(
                     f"replica {new.id} is a member, but has followed no leader for"
@@ -417,14 +414,14 @@ async def await_member(
             await trio.sleep(ASK_AGAIN_S)
 
 
-async def _ensemble(reconfig: ReconfigClient, but: int) -> str:
+async def _ensemble(reconfig: ReconfigClient, but: int) -> int:
     for member in (await reconfig.current()).before.members:
         if member.id != but and member.client_address:
             said = await _asked(Address.parse(member.client_address), reconfig.tls)
-            if said and "coord_ensemble" in said:
-                return said["coord_ensemble"]
-    return ""
+            if said and said.ensemble:
+                return said.ensemble
+    return 0
 
 
-async def _asked(place: Address, tls: ssl.SSLContext | None) -> dict[str, str] | None:
+async def _asked(place: Address, tls: ssl.SSLContext | None) -> Report | None:
     return await trio.to_thread.run_sync(said_by, place, tls, abandon_on_cancel=True)

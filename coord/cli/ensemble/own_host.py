@@ -16,6 +16,7 @@ from coord.cli.connecting import DEFAULT_HOSTS, NOT_SET, said_by, tls_of_file
 from coord.cli.output import warn
 from coord.config import Config, ConfigError, load
 from coord.status.diagnosis import members_of
+from coord.status.report import Report
 from coord.wire.address import Address
 
 USUAL_FILE: Final = Path("/etc/coord.toml")
@@ -33,7 +34,7 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
             with suppress(ValueError):
                 tls = files.context()
         running |= _answering([_local_address(config)], tls)
-    if len({row.get("coord_ensemble") for row in running.values()}) > 1:
+    if len({row.ensemble for row in running.values()}) > 1:
         warn(
             f"{NOT_SET}, and several ensembles run here: {', '.join(running)}. Name one with"
             " --hosts"
@@ -43,7 +44,7 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
     if not members and configs:  # the replica is stopped, or its ensemble is not founded
         members = {each.id: each.client_address for each in configs[0].members}
         members[configs[0].id] = str(_local_address(configs[0]))
-    members |= {int(row["coord_replica"]): place for place, row in running.items()}
+    members |= {row.replica: place for place, row in running.items()}
     if hosts := ",".join(place for _member, place in sorted(members.items()) if place):
         warn(f"{NOT_SET}: asking the ensemble of this host's replica, as with COORD_HOSTS={hosts}")
         return hosts, tls
@@ -55,9 +56,9 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
     return DEFAULT_HOSTS, tls
 
 
-def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, dict[str, str]]:
-    said = {str(place): said_by(place, tls) or {} for place in places}
-    return {place: row for place, row in said.items() if "coord_replica" in row}
+def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, Report]:
+    said = {str(place): said_by(place, tls) for place in places}
+    return {place: row for place, row in said.items() if row and row.replica}
 
 
 def _local_address(config: Config) -> Address:

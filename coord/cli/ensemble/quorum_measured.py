@@ -9,12 +9,13 @@ import click
 import trio
 
 from coord.cli.ensemble.quorum_layout import Layout
-from coord.cli.ensemble.status_queries import Row, ask_all
+from coord.cli.ensemble.status_queries import ask_all
 from coord.cli.output import warn
 from coord.client import ClientConfig, ClientConfigError
 from coord.client._network.server_choice import service_of
 from coord.quorums.planning import Delays
-from coord.status.diagnosis import ensemble_of, newest_of
+from coord.status.diagnosis import newest_of
+from coord.status.report import Report
 from coord.status.sites import round_trips_of, sites_of
 
 FEW_FLUSHES = 100
@@ -38,33 +39,33 @@ def ask_layout(hosts: str) -> Layout:
     return layout_of(trio.run(ask_all, addresses, tls))
 
 
-def layout_of(rows: Sequence[Row]) -> Layout:
+def layout_of(rows: Sequence[Report]) -> Layout:
     """Return the layout that the replicas report; without delays if a round trip is unknown."""
     for row in rows:
-        if "fault" in row:
-            warn(f"{row['address']} does not report its status: {row['fault']}")
-    founded = [row for row in rows if row.get("coord_quorums") and row.get("coord_voters")]
+        if row.fault:
+            warn(f"{row.address} does not report its status: {row.fault}")
+    founded = [row for row in rows if row.quorums and row.voters]
     if not founded:
         raise click.ClickException(
             "no replica of a founded coord ensemble answers: check --hosts with `coord status`"
         )
-    if len({ensemble_of(row) for row in founded} - {0}) > 1:
+    if len({row.ensemble for row in founded} - {0}) > 1:
         raise click.ClickException(
             "the replicas belong to different ensembles: give --hosts the addresses of only one"
         )
     newest = newest_of(founded)
-    voters = tuple(sorted(map(int, newest["coord_voters"].split())))
-    leaders = [row for row in founded if row["server_state"] == "leader"]
+    voters = tuple(sorted(newest.voters))
+    leaders = [row for row in founded if row.mode == "leader"]
     return Layout(
         voters,
         _delays(voters, founded),
         sites_of(founded),
-        quorums=newest["coord_quorums"],
-        leader=int(newest_of(leaders)["coord_replica"]) if leaders else 0,
+        quorums=newest.quorums,
+        leader=newest_of(leaders).replica if leaders else 0,
     )
 
 
-def _delays(voters: Sequence[int], rows: Sequence[Row]) -> Delays | None:
+def _delays(voters: Sequence[int], rows: Sequence[Report]) -> Delays | None:
     trips = round_trips_of(rows)
     for one, other in combinations(voters, 2):
         if (one, other) not in trips:
@@ -74,7 +75,7 @@ def _delays(voters: Sequence[int], rows: Sequence[Row]) -> Delays | None:
                 " and try again in 10 s"
             )
             return None
-    disks = {int(row["coord_replica"]): _flush_ms(row) for row in rows}
+    disks = {row.replica: _flush_ms(row) for row in rows}
     usual_disk = median(disks.values())
 
     def delay(one: int, other: int) -> float:
@@ -83,6 +84,6 @@ def _delays(voters: Sequence[int], rows: Sequence[Row]) -> Delays | None:
     return Delays(tuple(tuple(delay(one, other) for other in voters) for one in voters))
 
 
-def _flush_ms(row: Row) -> float:
-    has_few = int(row.get("cnt_fsynctime", FEW_FLUSHES)) < FEW_FLUSHES
-    return float(row.get("min_fsynctime" if has_few else "avg_fsynctime", 0))
+def _flush_ms(row: Report) -> float:
+    has_few = row.flushes is not None and row.flushes < FEW_FLUSHES
+    return row.least_flush_ms if has_few else row.mean_flush_ms

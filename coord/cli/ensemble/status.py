@@ -20,7 +20,7 @@ from coord.cli.ensemble.status_explain import (
     uncommitted_slots,
     voted_slots,
 )
-from coord.cli.ensemble.status_queries import Row, ask_all
+from coord.cli.ensemble.status_queries import ask_all
 from coord.cli.options import flag, json_option
 from coord.cli.output import TABLE_WIDTH, compact_table, warn
 from coord.client import ClientConfig, ClientConfigError
@@ -38,6 +38,7 @@ from coord.status.diagnosis import (
     remarks,
     unlinked,
 )
+from coord.status.report import Report
 from coord.status.sites import layout, leader_notes, loss_verdicts
 
 HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "lag", "digest")
@@ -92,7 +93,7 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
             "leader_notes": list(leader_notes(rows)),
             "unlinked": sorted(unlinked(rows)),
         }
-        told = [{**row, "verdict": attrs.asdict(verdict), **placement} for row in rows]
+        told = [{**row.raw, "verdict": attrs.asdict(verdict), **placement} for row in rows]
         print(json.dumps([*told, *map(slot_record, uncommitted)], indent=2))
     else:
         _print(rows, verdict.findings)
@@ -113,14 +114,14 @@ def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:
     sys.exit(exit_status)
 
 
-def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
+def _print(rows: Sequence[Report], findings: Sequence[str]) -> None:
     """Print the table, and then the findings: the last lines are those that stay on screen."""
     console = Console(highlight=False, markup=False, emoji=False)
     if not console.is_terminal:
         console.width = TABLE_WIDTH
     console.print(_table(rows, is_narrow=console.width < TABLE_WIDTH))
-    founded = [row for row in rows if row.get("coord_quorums")]
-    quorums = f"quorums: {newest_of(founded)['coord_quorums']}" if founded else ""
+    founded = [row for row in rows if row.quorums]
+    quorums = f"quorums: {newest_of(founded).quorums}" if founded else ""
     notes = (remark for row in rows for remark in remarks(row, rows))
     general = (quorums, *access(rows), releases(rows), _share_by_votes(rows))
     placement = (*layout(rows), *loss_verdicts(rows), *leader_notes(rows))
@@ -128,50 +129,46 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
         console.print(Text(line), soft_wrap=not console.is_terminal)
 
 
-def _share_by_votes(rows: Sequence[Row]) -> str:
-    def total(name: str) -> int:
-        return sum(int(row.get(f"coord_{name}_total", 0)) for row in rows)
-
-    decided = total("entries_by_votes")
-    entries = total("entries")
+def _share_by_votes(rows: Sequence[Report]) -> str:
+    decided = sum(row.entries_by_votes for row in rows)
     if not decided:
         return ""
     return (
-        f"committed without the leader: {100 * decided / entries:.0f} % of the entries;"
-        f" {total('collisions')} collisions, {total('settled_entries')} entries settled"
+        f"committed without the leader: {100 * decided / sum(row.entries for row in rows):.0f} %"
+        f" of the entries; {sum(row.collisions for row in rows)} collisions,"
+        f" {sum(row.settled_entries for row in rows)} entries settled"
     )
 
 
-def _role(row: Row, rows: Sequence[Row]) -> str:
-    role = row.get("server_state", "?")
-    serves = row.get("coord_serving") == "1"
+def _role(row: Report, rows: Sequence[Report]) -> str:
+    role = row.mode or "?"
     if is_former(row, rows):
         return "former member"
-    if int(row.get("coord_replica", "0")) in behind(comparable_to(row, rows)):
-        return f"{role}, behind" if serves else "behind"
-    return role if serves else f"{role}, no leader"
+    if row.replica in behind(comparable_to(row, rows)):
+        return f"{role}, behind" if row.serves else "behind"
+    return role if row.serves else f"{role}, no leader"
 
 
-def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
+def _table(rows: Sequence[Report], *, is_narrow: bool) -> Table:
     headings = [heading for heading in HEADINGS if not is_narrow or heading != "applied"]
     table = compact_table(headings)
     for row in rows:
-        if "fault" in row:
-            table.add_row(str(known_as(row, rows) or "?"), row["address"], "does not answer")
+        if row.fault:
+            table.add_row(str(known_as(row, rows) or "?"), row.address, "does not answer")
             continue
         comparable = comparable_to(row, rows)
-        newest = max(int(each.get("coord_commit_index", "0")) for each in comparable)
-        applied = row.get("coord_applied_index", "0")
-        lag_s = (lag_ms_of(int(row.get("coord_replica", "0")), comparable) or 0) // 1000
+        newest = max(each.commit_index for each in comparable)
+        applied = row.applied_index or 0
+        lag_s = (lag_ms_of(row.replica, comparable) or 0) // 1000
         cells = {
-            "replica": row.get("coord_replica", "?"),
-            "address": row["address"],
+            "replica": str(row.replica or "?"),
+            "address": row.address,
             "role": _role(row, rows),
-            "epoch": str(int(row.get("coord_epoch", "0")) >> 16),  # as the log counts it
-            "zxid": f"0x{int(row.get('coord_zxid', '0')):x}",
-            "applied": applied,
-            "lag": f"{newest - int(applied)}{f' ({lag_s} s)' if lag_s else ''}",
-            "digest": row.get("coord_digest", "?"),
+            "epoch": str(row.epoch >> 16),  # as the log counts it
+            "zxid": f"0x{row.zxid or 0:x}",
+            "applied": str(applied),
+            "lag": f"{newest - applied}{f' ({lag_s} s)' if lag_s else ''}",
+            "digest": row.digest or "?",
         }
         table.add_row(*(cells[heading] for heading in headings))
     return table

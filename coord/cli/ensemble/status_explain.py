@@ -22,10 +22,10 @@ from coord.quorums.decisions import (
 )
 from coord.quorums.expression import Expression
 from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums
-from coord.status.diagnosis import Row, needed, newest_of
+from coord.status.diagnosis import needed, newest_of
+from coord.status.report import Report
 
 SLOTS_SHOWN = 5
-ADOPTED = "coord_adopted_epoch"
 
 
 @frozen
@@ -49,24 +49,21 @@ class LogSlot:
         return [f"{kind} {written(epoch)}" for epoch in self.epochs]
 
 
-def voted_slots(rows: Sequence[Row]) -> list[LogSlot]:
+def voted_slots(rows: Sequence[Report]) -> list[LogSlot]:
     """Return the slots that have votes but no known outcome."""
-    voting = [row for row in rows if row.get("coord_quorums") and "coord_votes" in row]
+    voting = [row for row in rows if row.quorums and row.votes is not None]
     if not voting:
         return []
     newest = newest_of(voting)
-    voters = _voters(newest)
+    voters = newest.voters
     fast = needed(newest).replicates_fast if voters else None
     quorums = None if fast is None else _listed(fast)
     if quorums is None:
         return []
-    epoch = max(int(row[ADOPTED]) for row in voting)
-    votes = {  # votes of older epochs do not count
-        int(row["coord_replica"]): _by_index(row["coord_votes"])
-        for row in voting
-        if int(row[ADOPTED]) == epoch
-    }
-    indexes = {index for cast in votes.values() for index in cast if index > _committed(newest)}
+    epoch = max(row.adopted_epoch for row in voting)
+    # Votes of older epochs do not count.
+    votes = {row.replica: row.votes or {} for row in voting if row.adopted_epoch == epoch}
+    indexes = {index for cast in votes.values() for index in cast if index > newest.commit_index}
     found = []
     for index in sorted(indexes)[:SLOTS_SHOWN]:
         registers = {
@@ -78,23 +75,19 @@ def voted_slots(rows: Sequence[Row]) -> list[LogSlot]:
     return found
 
 
-def uncommitted_slots(rows: Sequence[Row]) -> list[LogSlot]:
+def uncommitted_slots(rows: Sequence[Report]) -> list[LogSlot]:
     """Return the newest slots which no replica knows to be committed, the newest last."""
-    known = [row for row in rows if row.get("coord_quorums")]
+    known = [row for row in rows if row.quorums]
     if not known:
         return []
     newest = newest_of(known)
-    voters = _voters(newest)
+    voters = newest.voters
     quorums = _listed(needed(newest).replicates)
     if quorums is None:
         return []
-    voting = {
-        int(row["coord_replica"]): row
-        for row in known
-        if int(row["coord_replica"]) in voters and row.get("server_state") != "observer"
-    }
-    epochs = {int(row[key]) for row in voting.values() for key in ("coord_epoch", ADOPTED)} - {0}
-    indexes = {i for row in voting.values() for i in _entries(row) if i > _committed(newest)}
+    voting = {e.replica: e for e in known if e.replica in voters and e.mode != "observer"}
+    epochs = {epoch for row in voting.values() for epoch in (row.epoch, row.adopted_epoch)} - {0}
+    indexes = {i for row in voting.values() for i in _entries(row) if i > newest.commit_index}
     found, owned = [], frozenset(range(len(epochs)))
     for index in sorted(indexes)[-SLOTS_SHOWN:]:
         registers = tuple(
@@ -114,33 +107,17 @@ def _listed(quorums: Expression) -> QuorumTable | None:
         return None
 
 
-def _contents(row: Row | None, index: int, epoch: int) -> str:
-    if row is None or epoch < (adopted := int(row[ADOPTED])):
+def _contents(row: Report | None, index: int, epoch: int) -> str:
+    if row is None or epoch < row.adopted_epoch:
         return UNKNOWN
-    if epoch == adopted and index <= int(row["coord_durable_index"]):
+    if epoch == row.adopted_epoch and index <= row.durable_index:
         entry_epoch = _entries(row).get(index)
         return UNKNOWN if entry_epoch is None else written(entry_epoch)
-    return NIL if epoch < int(row["coord_epoch"]) else UNWRITTEN
+    return NIL if epoch < row.epoch else UNWRITTEN
 
 
-def _committed(row: Row) -> int:
-    return int(row["coord_commit_index"])
-
-
-def _voters(row: Row) -> list[int]:
-    return [int(voter) for voter in row["coord_voters"].split()]
-
-
-def _entries(row: Row) -> dict[int, int]:
-    durable = int(row["coord_durable_index"])
-    newest = _by_index(row.get("coord_newest", ""))
-    return {index: int(epoch) for index, epoch in newest.items() if index <= durable}
-
-
-def _by_index(text: str) -> dict[int, str]:
-    """Parse "17:4e0e 18:a1b2"."""
-    pairs = (item.split(":") for item in text.split())
-    return {int(index): told for index, told in pairs}
+def _entries(row: Report) -> dict[int, int]:
+    return {index: int(epoch) for index, epoch in row.newest.items() if index <= row.durable_index}
 
 
 def written(epoch: int) -> str:

@@ -11,21 +11,20 @@ from coord.cli.connecting import TIMEOUT_S, monitor
 from coord.host import dns
 from coord.host.pem import reason_of
 from coord.parallel import for_each, results_of
-from coord.status.diagnosis import ensemble_of, members_of
+from coord.status.diagnosis import members_of
+from coord.status.report import Report, failure
 from coord.wire.address import Address
 
 ANSWERED_WITHIN_S: Final = 5.0
 """The time limit for each replica. All are asked at once, and DNS look-ups do not count."""
 
-Row = dict[str, str]
 
-
-async def ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | None) -> list[Row]:
+async def ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | None) -> list[Report]:
     """Return each replica's status, or a `fault`, in the order of the addresses."""
     places = [Address(*each) for each in addresses]
     found = await results_of(lambda place: _ask_name(place, tls), places)
     members = members_of([row for rows in found.values() for row in rows])
-    is_unclear = any(len(rows) > 1 and "fault" in row for rows in found.values() for row in rows)
+    is_unclear = any(len(rows) > 1 and row.fault for rows in found.values() for row in rows)
     owners = await _owners(members) if is_unclear else {}
     return [
         row for place in places for row in one_per_replica(place, found[place], members, owners)
@@ -33,45 +32,45 @@ async def ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | No
 
 
 def one_per_replica(
-    name: Address, rows: Sequence[Row], members: Mapping[int, str], owners: Mapping[str, int]
-) -> list[Row]:
+    name: Address, rows: Sequence[Report], members: Mapping[int, str], owners: Mapping[str, int]
+) -> list[Report]:
     """Reduce the rows for a name's IP addresses to one row per replica.
 
     `members` maps ids to client addresses. `owners` maps "IP:port" to ids.
     """
     # The key is (replica id, ensemble id), because two ensembles can use the same replica id.
-    replicas: dict[tuple[int, int], Row] = {}
+    replicas: dict[tuple[int, int], Report] = {}
     unknown = []
-    for row in sorted(rows, key=lambda row: "fault" in row):  # prefer an answer to a fault
-        if "coord_replica" in row:
-            replicas.setdefault((int(row["coord_replica"]), ensemble_of(row)), row)
-        elif owner := owners.get(row["address"]):
+    for row in sorted(rows, key=lambda row: bool(row.fault)):  # prefer an answer to a fault
+        if row.replica:
+            replicas.setdefault((row.replica, row.ensemble), row)
+        elif owner := owners.get(row.address):
             if all(replica != owner for replica, _ensemble in replicas):
-                replicas[owner, 0] = row | {"address": members[owner]}
+                replicas[owner, 0] = row.at(members[owner])
         else:
             unknown.append(row)
     found = [row for _replica, row in sorted(replicas.items())]
-    if len(found) == 1 and "fault" not in found[0]:
+    if len(found) == 1 and not found[0].fault:
         unknown = []  # the host has more addresses than its replica listens on
     found += unknown
-    return [found[0] | {"address": str(name)}] if len(found) == 1 else found
+    return [found[0].at(str(name))] if len(found) == 1 else found
 
 
-async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Row]:
+async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Report]:
     """Return a row for each IP address of a name, in the family that its replicas listen on."""
     try:
         ips = await dns.look_up(name.host)
     except (OSError, UnicodeError) as error:
-        return [{"address": str(name), "fault": str(getattr(error, "strerror", "") or error)}]
+        return [failure(str(getattr(error, "strerror", "") or error)).at(str(name))]
 
-    async def ask(ip: str) -> Row:
+    async def ask(ip: str) -> Report:
         with trio.move_on_after(ANSWERED_WITHIN_S):
             return await trio.to_thread.run_sync(_answer, name, ip, tls, abandon_on_cancel=True)
-        return {"fault": f"no answer within {ANSWERED_WITHIN_S:g} s"}
+        return failure(f"no answer within {ANSWERED_WITHIN_S:g} s")
 
     rows = await results_of(ask, sorted(ips))
-    served = dns.served_family({ip: "fault" not in row for ip, row in rows.items()})
-    return [{"address": str(Address(ip, name.port))} | rows[ip] for ip in served]
+    served = dns.served_family({ip: not row.fault for ip, row in rows.items()})
+    return [rows[ip].at(str(Address(ip, name.port))) for ip in served]
 
 
 async def _owners(members: Mapping[int, str]) -> dict[str, int]:
@@ -87,19 +86,19 @@ async def _owners(members: Mapping[int, str]) -> dict[str, int]:
     return owners
 
 
-def _answer(name: Address, ip: str, tls: ssl.SSLContext | None) -> Row:
-    row: Row = {}
+def _answer(name: Address, ip: str, tls: ssl.SSLContext | None) -> Report:
+    row = Report({})
     try:
         row = monitor(name.host, name.port, tls, ip)
     except ConnectionResetError:
         pass  # the server expects TLS, or is no replica
     except ssl.SSLError as error:
-        return {"fault": f"no TLS connection: {reason_of(error, 'this client')}"}
+        return failure(f"no TLS connection: {reason_of(error, 'this client')}")
     except TimeoutError:  # with TLS, the error's own text would be OpenSSL's
-        return {"fault": f"no answer within {TIMEOUT_S:g} s"}
+        return failure(f"no answer within {TIMEOUT_S:g} s")
     except OSError as error:
-        return {"fault": str(error.strerror or error)}
-    if "server_state" in row:
+        return failure(str(error.strerror or error))
+    if row.mode or row.fault:
         return row
     hint = "" if tls else "; if it uses TLS, set COORD_TLS_CA"
-    return {"fault": f"it accepts connections, but reports no status{hint}"}
+    return failure(f"it accepts connections, but reports no status{hint}")

@@ -481,7 +481,7 @@ def _python_path() -> str:
 
 def _serves(place: Address) -> bool:
     try:
-        return monitor(place.host, place.port).get("coord_serving") == "1"
+        return monitor(place.host, place.port).serves
     except OSError:
         return False
 

@@ -78,6 +78,7 @@ async def _hosts(config: Config) -> client.ClientConfig:
         return asked
     if config.listen is not None:  # The others may have a plain port too: test for that.
         for place in asked.hosts.addresses:
-            if await trio.to_thread.run_sync(said_by, Address(*place), None):
+            said = await trio.to_thread.run_sync(said_by, Address(*place), None)
+            if said is not None and said.raw:
                 return asked
     return attrs.evolve(asked, tls=tls)

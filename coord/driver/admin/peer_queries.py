@@ -14,11 +14,12 @@ from typing import Final, TypeVar
 import trio
 
 from coord.consensus.configuration import EnsembleMember
-from coord.console.ensemble import FIGURES, OtherReplicas, row_of
+from coord.console.ensemble import OtherReplicas
 from coord.console.scans import NAMES_AT_ONCE
 from coord.console.sessions import Whereabouts
 from coord.driver.net.sockets import UnknownNameError, connect
 from coord.replica.replica import Replica
+from coord.status.report import Report, failure, report_in
 from coord.wire.address import Address, certified_name
 
 ROWS_FRESH_S: Final = 0.8
@@ -31,7 +32,6 @@ TELL_AGAIN_S: Final = 60.0
 """An older release does not know `tell`. It is asked with `mntr` for this long, then tried
 again."""
 _CONNECTION: Final = re.compile(rb" /(\S+)\[\d+\]\(queued=\d+,recved=(\d+),.*sid=0x([0-9a-f]+),")
-_NUMBERS: Final = {*FIGURES.values(), "coord_epoch", "coord_leader", "coord_applied_index"}
 
 T = TypeVar("T")
 
@@ -85,26 +85,25 @@ class Neighbours:
                     nursery.start_soon(note, member)
         return answers
 
-    async def _row(self, member: EnsembleMember) -> dict[str, str]:
+    async def _row(self, member: EnsembleMember) -> Report:
+        try:
+            row = await self._report(member)
+        except ConnectionError as error:
+            row = failure(str(error))
+        else:
+            if row.replica != member.id:
+                row = failure("another server answers there; check the replica's `client` address")
+        return row.without_asker().at(member.client_address)
+
+    async def _report(self, member: EnsembleMember) -> Report:
         now = trio.current_time()
         is_older = now < self._older_until.get(member.id, now)
-        try:
-            row = {} if is_older else row_of(await self._ask(member, b"tell"))
-            if not row:
-                row = row_of(await self._ask(member, b"mntr"))
-                if row and not is_older:
-                    self._older_until[member.id] = now + TELL_AGAIN_S
-        except ConnectionError as error:
-            row = {"fault": str(error)}
-        else:
-            has_numbers = all(row[key].isdecimal() for key in _NUMBERS & row.keys())
-            if row.get("coord_replica") != str(member.id) or not has_numbers:
-                row = {
-                    "fault": "another server answers there; check the replica's `client` address"
-                }
-            elif count := row.get(FIGURES["clients"]):
-                row[FIGURES["clients"]] = str(int(count) - 1)  # leave out our own connection
-        return row | {"address": member.client_address}
+        answer = b"" if is_older else await self._ask(member, b"tell")
+        if b"\t" not in answer:
+            answer = await self._ask(member, b"mntr")
+            if b"\t" in answer and not is_older:
+                self._older_until[member.id] = now + TELL_AGAIN_S
+        return report_in(answer.decode(errors="replace"))
 
     async def _clients(self, member: EnsembleMember) -> dict[int, Whereabouts] | None:
         try:

@@ -12,6 +12,7 @@ from coord.consensus.configuration import Configuration, shown_number
 from coord.storage.storage import Storage
 from tests.backups.test_restore import survivor
 from tests.cli.others import others_say, run
+from tests.status.rows import report
 from tests.storage.samples import spoil
 
 __all__ = ["survivor"]
@@ -47,7 +48,7 @@ def test_a_rescue_needs_consent_and_no_objection(survivor, monkeypatch, told, ty
 
 def test_a_rescue_asks_with_tls_and_weighs_only_what_the_others_have_stored(survivor, monkeypatch):
     def said_by(_address, tls):
-        return told if tls == "context" else {}
+        return report(told if tls == "context" else {})
 
     with closing(Rescue(survivor)) as found:
         own = found.survivor

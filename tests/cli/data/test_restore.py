@@ -17,6 +17,7 @@ from tests.backups.restores import config
 from tests.backups.test_followed_files import kept
 from tests.cli.others import others_say, run
 from tests.operations.server import SETTINGS
+from tests.status.rows import report
 from tests.storage.survivors import StoredReplica
 
 __all__ = ["kept"]
@@ -129,7 +130,7 @@ def test_damaged_backups_and_a_damaged_log_differ_in_the_exit_status(kept, is_ba
 @pytest.mark.parametrize(("ca", "wanted"), [("ca.pem", "own"), (None, "environment")])
 def test_a_restore_asks_all_others_with_tls(tmp_path, monkeypatch, ca, wanted):
     def said_by(address, tls):
-        return {"coord_serving": "1"} if (address.host, tls) == ("host3", wanted) else None
+        return report({"coord_serving": "1"}) if (address.host, tls) == ("host3", wanted) else None
 
     files = SimpleNamespace(ca=ca, context=lambda: "own")
     monkeypatch.setattr("coord.cli.data.restore.tls_of_file", lambda _config: files)

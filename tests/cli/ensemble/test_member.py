@@ -16,6 +16,7 @@ from coord.client import BadArguments, ConnectionLoss, Unimplemented
 from coord.wire.address import Address
 from tests.cli.in_memory import kit
 from tests.migration.test_digest_algorithm import with_super_user
+from tests.status.rows import report
 
 __all__ = ["kit", "with_super_user"]
 
@@ -181,8 +182,8 @@ def answering(monkeypatch, *answers):
 
     async def asked(place, _tls):
         if place != NEW.client:
-            return {"coord_ensemble": "1f"}
-        return left.pop(0) if len(left) > 1 else left[0]
+            return report({"coord_ensemble": "1f"})
+        return report(left.pop(0) if len(left) > 1 else left[0])
 
     monkeypatch.setattr(module, "_asked", asked)
 
@@ -268,7 +269,7 @@ def test_a_replica_that_is_replaced_or_moved_passes_on_its_role(kit):
 
 async def test_the_check_of_a_new_member_uses_tls_and_passes_over_dead_members(monkeypatch):
     def said_by(place, tls):
-        return FOUR | {"coord_ensemble": "1f"} if tls and place.host != "dead" else None
+        return report(FOUR | {"coord_ensemble": "1f"}) if tls and place.host != "dead" else None
 
     async def look():
         hosts = enumerate(("dead:1", "b:1"), start=1)
@@ -276,7 +277,7 @@ async def test_the_check_of_a_new_member_uses_tls_and_passes_over_dead_members(m
         return SimpleNamespace(before=SimpleNamespace(members=members))
 
     monkeypatch.setattr(module, "said_by", said_by)
-    assert await module._ensemble(SimpleNamespace(current=look, tls="context"), 4) == "1f"
+    assert await module._ensemble(SimpleNamespace(current=look, tls="context"), 4) == 0x1F
 
 
 async def test_a_member_that_answers_without_a_leader_is_given_up(autojump_clock, monkeypatch):

@@ -9,6 +9,7 @@ from coord.cli.connecting import DEFAULT_HOSTS
 from coord.cli.ensemble import own_host
 from coord.cli.ensemble.own_host import _behind_serve, _configurations
 from coord.wire.address import Address
+from tests.status.rows import report
 
 
 def test_only_coord_serve_counts_as_a_replica():
@@ -45,7 +46,9 @@ def test_dev_comes_first_and_an_unreadable_file_is_named(
 ):
     (tmp_path / "bad.toml").write_text("id = ")
     monkeypatch.setattr(own_host, "_files_of_processes", lambda: [tmp_path / "bad.toml"])
-    monkeypatch.setattr(own_host, "said_by", lambda *_: is_dev_running and {"coord_replica": "1"})
+    monkeypatch.setattr(
+        own_host, "said_by", lambda *_: report({"coord_replica": "1"} if is_dev_running else None)
+    )
     assert own_host.hosts_here(None) == (DEFAULT_HOSTS, None)
     assert (f"{tmp_path}/bad.toml: " in capsys.readouterr().err) == (not is_dev_running)
 

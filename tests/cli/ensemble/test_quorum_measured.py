@@ -4,6 +4,7 @@ import click
 import pytest
 
 from coord.cli.ensemble.quorum_measured import layout_of
+from tests.status.rows import reports
 
 LEADER = {
     "server_state": "leader",
@@ -22,7 +23,7 @@ TRIPS = {
 
 
 def test_measured_delays_are_half_a_round_trip_between_voters_and_the_flush_time_locally():
-    layout = layout_of([LEADER | TRIPS]).completed()
+    layout = layout_of(reports([LEADER | TRIPS])).completed()
     assert layout.delays.ms == ((2, 0.5, 20), (0.5, 2, 21), (20, 21, 2))
     assert layout.site_of == {1: "A", 4: "A", 7: "B"}
     assert layout.is_inferred
@@ -32,11 +33,13 @@ def test_measured_delays_are_half_a_round_trip_between_voters_and_the_flush_time
 @pytest.mark.parametrize(("flushes", "disk_ms"), [("10", 1), ("1000", 12)])
 def test_the_planner_uses_the_mean_flush_time_only_after_many_flushes(flushes, disk_ms):
     disk = {"cnt_fsynctime": flushes, "min_fsynctime": "1", "avg_fsynctime": "12.0"}
-    assert layout_of([LEADER | TRIPS | disk]).delays.ms[0][0] == disk_ms
+    assert layout_of(reports([LEADER | TRIPS | disk])).delays.ms[0][0] == disk_ms
 
 
 def test_the_layout_keeps_named_sites_and_warns_if_round_trips_are_not_measured(capsys):
-    layout = layout_of([LEADER | {"coord_site_1": "fra", "coord_site_4": "ams"}]).completed()
+    layout = layout_of(
+        reports([LEADER | {"coord_site_1": "fra", "coord_site_4": "ams"}])
+    ).completed()
     assert layout.site_of == {1: "fra", 4: "ams", 7: "unnamed-7"}
     assert layout.delays is None
     assert "between replicas 1 and 4 is not known" in capsys.readouterr().err
@@ -53,4 +56,4 @@ def test_measuring_fails_if_no_replica_answers_or_replicas_are_of_different_ense
     rows, complaint
 ):
     with pytest.raises(click.ClickException, match=complaint):
-        layout_of(rows)
+        layout_of(reports(rows))

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from coord.cli.ensemble.status import _share_by_votes, status
 from tests.status import test_diagnosis
+from tests.status.rows import reports
 from tests.support.processes import has_ipv6, reserve_ports
 
 
@@ -53,7 +54,7 @@ def test_the_table_has_each_replicas_role_and_lag(monkeypatch):
     ]
 
     async def ask_all(*_):
-        return rows
+        return reports(rows)
 
     monkeypatch.setattr("coord.cli.ensemble.status.ask_all", ask_all)
     lines = CliRunner().invoke(status, ["--hosts", "c1,c2,c3"]).stdout.splitlines()
@@ -75,7 +76,7 @@ def test_the_table_calls_replicas_behind_by_their_own_word_or_their_leaders(monk
     ]
 
     async def ask_all(*_):
-        return rows
+        return reports(rows)
 
     monkeypatch.setattr("coord.cli.ensemble.status.ask_all", ask_all)
     done = CliRunner().invoke(status, ["--hosts", "c1,c2,c3"])
@@ -89,5 +90,5 @@ def test_the_table_calls_replicas_behind_by_their_own_word_or_their_leaders(monk
 
 def test_the_share_of_the_fast_path_covers_all_replicas():
     rows = [{"coord_entries_total": "10", "coord_entries_by_votes_total": n} for n in "28"]
-    assert ": 50 % of" in _share_by_votes([*rows, {"fault": "refused"}])
-    assert _share_by_votes([{"coord_entries_total": "10"}]) == ""
+    assert ": 50 % of" in _share_by_votes(reports([*rows, {"fault": "refused"}]))
+    assert _share_by_votes(reports([{"coord_entries_total": "10"}])) == ""

@@ -9,6 +9,7 @@ from coord.cli.ensemble import status_queries
 from coord.cli.ensemble.status_queries import one_per_replica
 from coord.host.dns import served_family
 from coord.wire.address import Address
+from tests.status.rows import report, reports
 
 MEMBERS = {1: "zk-1:2181", 2: "zk-2:2181", 3: "zk-3:2181"}
 OWNERS = {"a": 1, "b": 2, "c": 3, "also a": 1}
@@ -32,13 +33,14 @@ def test_each_replica_behind_a_name_has_one_row(answers, shown):
         {"address": ip, **({"coord_replica": str(replica)} if replica else {"fault": "refused"})}
         for ip, replica in answers.items()
     ]
-    found = one_per_replica(Address("zk", 2181), rows, MEMBERS, OWNERS)
-    assert [row["address"] for row in found] == shown
+    found = one_per_replica(Address("zk", 2181), reports(rows), MEMBERS, OWNERS)
+    assert [row.address for row in found] == shown
 
 
 def test_replicas_with_the_same_id_in_different_ensembles_get_separate_status_rows():
     rows = [{"address": each, "coord_replica": "1", "coord_ensemble": each} for each in "ab"]
-    assert one_per_replica(Address("zk", 2181), rows, MEMBERS, {}) == rows
+    found = one_per_replica(Address("zk", 2181), reports(rows), MEMBERS, {})
+    assert [each.raw for each in found] == rows
 
 
 def test_a_family_of_addresses_at_which_nobody_listens_is_left_out():
@@ -57,7 +59,7 @@ def replying(*answers):
     def monitor(*_):
         if isinstance(answer := left.pop(0), Exception):
             raise answer
-        return answer
+        return report(answer) if isinstance(answer, dict) else answer
 
     return monitor
 
@@ -71,12 +73,12 @@ def replying(*answers):
             "it accepts connections, but reports no status; if it uses TLS, set COORD_TLS_CA",
         ),
         (ConnectionRefusedError(111, "Connection refused"), "Connection refused"),
-        ({"server_state": "leader"}, None),
+        ({"server_state": "leader"}, ""),
     ],
 )
 def test_a_failed_query_is_reported_in_plain_words(monkeypatch, answer, fault):
     monkeypatch.setattr(status_queries, "monitor", replying(answer))
-    assert status_queries._answer(Address("a", 1), "", None).get("fault") == fault
+    assert status_queries._answer(Address("a", 1), "", None).fault == fault
 
 
 @pytest.mark.parametrize(
@@ -89,9 +91,10 @@ def test_a_failed_query_is_reported_in_plain_words(monkeypatch, answer, fault):
 )
 def test_a_replica_is_asked_without_tls_and_then_with_it(monkeypatch, answers, said):
     monkeypatch.setattr(connecting, "monitor", replying(*answers))
-    assert connecting.said_by(Address("a", 1), tls=object()) == said
+    found = connecting.said_by(Address("a", 1), tls=object())
+    assert (found and found.raw) == said
 
 
 def test_an_older_replica_is_asked_with_mntr_and_control_characters_are_dropped(monkeypatch):
     monkeypatch.setattr(connecting, "_ask", replying(ConnectionResetError(), "zk_a\tb\x1bc\n"))
-    assert connecting.monitor("a", 1) == {"a": "b c"}
+    assert connecting.monitor("a", 1).raw == {"a": "b c"}

@@ -65,7 +65,7 @@ async def test_all_pages_share_one_answer(nursery, tmp_path, monkeypatch, is_enc
         for _ in range(3):
             pages.start_soon(neighbours.ask_for_rows)
     assert (answering.asked, neighbours.answers.committed) == (["tell"], 9)
-    assert neighbours.answers.rows[2]["server_state"] == "follower"
+    assert neighbours.answers.rows[2].mode == "follower"
 
 
 async def test_an_older_release_gets_mntr_and_is_not_pestered_with_tell(nursery, monkeypatch):
@@ -73,7 +73,7 @@ async def test_an_older_release_gets_mntr_and_is_not_pestered_with_tell(nursery,
     neighbours = await neighbours_of(answering := Answering(mntr=ROW), nursery)
     for _ in range(2):
         await neighbours.ask_for_rows()
-        assert neighbours.answers.rows[2]["coord_applied_index"] == "7"
+        assert neighbours.answers.rows[2].applied_index == 7
     assert answering.asked == ["tell", "mntr", "mntr"]
 
 
@@ -88,7 +88,7 @@ async def test_an_answer_that_is_not_the_replicas_replaces_its_figures(
     await neighbours.ask_for_rows()
     answering.answers = {"tell": answer}
     await neighbours.ask_for_rows()
-    assert neighbours.answers.rows[2].keys() == {"address", "fault"}
+    assert neighbours.answers.rows[2].raw.keys() == {"address", "fault"}
 
 
 async def test_clients_are_known_only_while_their_replica_lists_them(nursery, monkeypatch):
@@ -120,11 +120,11 @@ async def test_a_replica_that_does_not_answer_in_time_has_a_fault(nursery, monke
 
     neighbours = await neighbours_of(too_late, nursery)
     await neighbours.ask_for_rows()
-    assert neighbours.answers.rows[2]["fault"].startswith("no answer within 60 s; check")
+    assert neighbours.answers.rows[2].fault.startswith("no answer within 60 s; check")
 
 
 async def test_the_asking_connection_is_not_counted_as_a_client(nursery):
     answering = Answering(tell=ROW + b"zk_num_alive_connections\t5\n")
     neighbours = await neighbours_of(answering, nursery)
     await neighbours.ask_for_rows()
-    assert neighbours.answers.rows[2]["num_alive_connections"] == "4"
+    assert neighbours.answers.rows[2].connections == 4
