@@ -10,9 +10,10 @@ from coord.operations.grant_checks import require_grant, rights_of
 from coord.operations.queries import readable
 from coord.operations.reconfiguration import is_readable, sets_any, usual_election_port
 from coord.operations.request_fields import BODY_AT, RequestLayout, decoded
-from coord.state.access import TO_WRITE
+from coord.state.access import TO_WRITE, AccessTable
 from coord.state.genesis import CONFIG_PATH, ELECTION_PORTS_LEVEL, Settings, configuration_version
 from coord.state.permissions import SUPER, masked_acl, permits
+from coord.state.record import acl_of
 from coord.wire.errors import BadArguments, BadVersion, NoAuth, NoNode, Unimplemented
 from coord.wire.numbers import Permission
 from coord.wire.records import Id
@@ -78,11 +79,22 @@ def alter(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 def _require_right_to_change(
     view: ReadView, caller: Caller, needs: int, wanted: ReconfigRequest
 ) -> None:
-    require_grant(view, caller, CONFIG_PATH, TO_WRITE)
-    readable(view, caller, needs, CONFIG_PATH)
-    needs_super = ("access", "super_digest") if view.access_table.is_used else ("access",)
-    if SUPER not in caller.identities and sets_any(wanted, needs_super):
+    require_grant(view, caller, CONFIG_PATH, TO_WRITE)  # counts a refusal, or a warning
+    record = readable(view, caller, needs, CONFIG_PATH)
+    if not may_change(view.access_table, record, caller.identities, wanted):
         raise NoAuth
+
+
+def may_change(
+    access: AccessTable, record: bytes, identities: tuple[Id, ...], wanted: ReconfigRequest
+) -> bool:
+    """Tell whether a client may make a change. `record` is that of /zookeeper/config."""
+    needs_super = ("access", "super_digest") if access.is_used else ("access",)
+    return (
+        access.serves(access.rights_of(identities), CONFIG_PATH, TO_WRITE)
+        and permits(acl_of(record), identities, int(Permission.WRITE))
+        and (SUPER in identities or not sets_any(wanted, needs_super))
+    )
 
 
 def backup(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:

@@ -90,8 +90,10 @@ class Report:
     """The sender's disk is nearly full."""
     idle_ms: jute.AddedLong = 0
     """How long an idle sender can go without a heartbeat; 0: it is not idle."""
-    room_bytes: jute.TrailingLong = 0
+    room_bytes: jute.AddedLong = 0
     """How many more bytes of writes the sender can store after entry `index`; 0 if unknown."""
+    settled_index: jute.TrailingLong = 0
+    """The sender has no write left that it took before this entry (`bans`); 0 if unknown."""
 
 
 @record
@@ -193,7 +195,12 @@ class ChangeRequest:
     token: jute.Long
     opcode: jute.Int
     request: jute.Bytes
-    """The encoded request; the client's permission is already checked."""
+    """The encoded request. The sender has checked the client's permission in its own state."""
+    index: jute.AddedLong = 0
+    """The newest entry that the sender has applied."""
+    identities: jute.Rest = b""
+    """The client's, so that the leader can check again. Empty in a request of the replica itself,
+    and from older releases."""
 
 
 @record

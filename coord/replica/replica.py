@@ -427,6 +427,7 @@ class Replica:
     def _peer_lost(self, peer: int) -> None:
         self.idleness.link_changed(peer, self.now_ms)
         self.node.disconnected(peer)
+        self.sessions.link_lost(peer)
         self.placement.round_trips.peer_lost(peer)
         self.transfers.peer_lost(peer)
         if peer == self._leader:
@@ -626,7 +627,7 @@ class Replica:
         if (token := self._barriers.ask(self.now_ms)) is not None:
             self._tell(self._leader, BarrierRequest(token, self.node.epoch, self.node.disk[1]))
         if self.clients.pending_changes.are_new:
-            for message in self.clients.pending_changes.take():
+            for message in self.clients.pending_changes.take(self.applied.index):
                 self._tell(self._leader, message)
 
     def _barrier_asked(self, peer: int, message: BarrierRequest) -> None:

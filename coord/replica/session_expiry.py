@@ -110,6 +110,10 @@ class SessionExpiry:
             if session in reporter.unknown:
                 reporter.claims[session] = reporter.sent_ms
 
+    def attached_index(self, session: int) -> int:
+        """Return an entry at or after the one that last attached or barred a session."""
+        return self._sessions[session].attached_index
+
     def __contains__(self, session: int) -> bool:
         return session in self._sessions
 

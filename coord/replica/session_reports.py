@@ -14,8 +14,10 @@ from coord.consensus import checks
 from coord.consensus.node import Node
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import ExpireRequest, Internal, ReapRequest
+from coord.replica.bans import Bans, is_banned
 from coord.replica.clients.connections import SessionActivity
 from coord.replica.clients.leases import ReplicaLease
+from coord.replica.clients.local_sessions import home_of
 from coord.replica.clients.origin import Origin
 from coord.replica.disk_reserve import DiskReserve
 from coord.replica.messages import Echo, Report
@@ -67,6 +69,7 @@ class SessionTracker:
         self._disk_reserve = disk_reserve
         self._activity = activity
         self._wall_ms = wall_ms
+        self._bans = Bans(origin)
         self._reaper = Reaper(origin)
         self.timekeeper = Timekeeper(origin)
         self._leadership: Leadership | None = None
@@ -111,12 +114,17 @@ class SessionTracker:
 
     def link_renewed(self, peer: int, now_ms: int) -> None:
         """Forget a peer's clock and state: it may have restarted. A leader forgets ours, too."""
+        self._bans.linked.add(peer)
         if peer == self._node.leader:
             self._activity.hear_all(now_ms)
         if self._leadership is not None:
             self._leadership.divergence.forget(peer)
             self._leadership.early.pop(peer, None)
             self._leadership.expiry.link_replaced(peer)
+
+    def link_lost(self, peer: int) -> None:
+        """Note that nothing more can arrive from a peer before its next link."""
+        self._bans.linked.discard(peer)
 
     def tick(self, machine: StateMachine, now_ms: int) -> None:
         """Note the ages of recent writes; a leader also reaps znodes and expires sessions."""
@@ -133,7 +141,7 @@ class SessionTracker:
             return
         self._watch_all(leadership.expiry, machine, now_ms)
         if has_lease:  # else the leader may be back from a pause that it has not noticed yet
-            self._expire(leadership.expiry, machine, now_ms)
+            self._expire(leadership, machine, now_ms)
 
     # --------------------------------------------------------------------------- every replica
 
@@ -154,6 +162,7 @@ class SessionTracker:
             is_short=self._disk_reserve.is_short,
             idle_ms=idle_ms,
             room_bytes=self._disk_reserve.room_bytes,
+            settled_index=self._bans.settled_index(self._applied_index),
         )
 
     def echoed(self, echo: Echo, now_ms: int) -> None:
@@ -288,14 +297,27 @@ class SessionTracker:
                 return room_bytes
         return min(rooms)[0] if rooms else 0
 
-    def _expire(self, expiry: SessionExpiry, machine: StateMachine, now_ms: int) -> None:
+    def _expire(self, leadership: Leadership, machine: StateMachine, now_ms: int) -> None:
+        expiry = leadership.expiry
         room = max(EXPIRED_AT_LEAST, EXPIRED_AT_ONCE - len(self._origin.pending))
         for session in islice(expiry.overdue(now_ms, self._node.contact_ms), room):
             known = machine.session(session)
             if known is None:
                 expiry.ended(session)
-            else:
+            elif not (
+                is_banned(session, machine)
+                and self._ban_lasts(leadership, session, known.timeout_ms, now_ms)
+            ):
                 self._origin.submit(Internal.EXPIRE, ExpireRequest(session, known.attachment))
+
+    def _ban_lasts(
+        self, leadership: Leadership, session: int, timeout_ms: int, now_ms: int
+    ) -> bool:
+        home = home_of(session)
+        at_ms, report = leadership.reports.get(home, (self._led_since_ms, None))
+        is_silent = now_ms - at_ms > timeout_ms + self._lease.duration_ms
+        ban_index = leadership.expiry.attached_index(session)
+        return self._bans.lasts(home, ban_index, report, is_silent=is_silent)
 
     def _watch_all(self, expiry: SessionExpiry, machine: StateMachine, now_ms: int) -> None:
         """Let `expiry` watch exactly the sessions of the state."""

@@ -12,9 +12,9 @@ Rules:
 4. A client that resumes waits until all earlier writes of this replica are applied: it must see its
    own writes.
 5. A client that moves to another replica is told there that its session has expired, so its pending
-   writes must not take effect later. That replica logs a ban on the session's writes, which lasts
-   for the session timeout. When the ban ends, this replica knows that the client has left: if it
-   sends those writes again, it marks them to be refused.
+   writes must not take effect later. That replica logs a ban on the session's writes. The ban lasts
+   for the session timeout, and until this replica has none of them left (`bans`). If this replica
+   sends a write again after its client has left, it marks the write to be refused.
 
 Source: org/apache/zookeeper/server/quorum: UpgradeableSessionTracker, QuorumZooKeeperServer
 (checkUpgradeSession).
@@ -41,6 +41,8 @@ KEEP: Final = "keep"
 MODES: Final = (OFF, UPGRADE, KEEP)
 """OFF: no session is local. UPGRADE: until it owns a znode. KEEP: for good; it may own nothing."""
 
+HOME_SHIFT: Final = 53
+"""A local session's id has its replica's id above this many bits."""
 INTRODUCTION_BYTES_MAX: Final = 300
 LOOK_EVERY_MS: Final = 1000
 AWAY_MS: Final = 2 * LOOK_EVERY_MS
@@ -107,7 +109,7 @@ class LocalSessions:
 
     def _new_id(self, state: StateMachine) -> int:
         origin = self._origin
-        begin = LOCAL_IDS.start | origin.replica << 53 | (origin.start & 0x1FFFFF) << 32
+        begin = LOCAL_IDS.start | origin.replica << HOME_SHIFT | (origin.start & 0x1FFFFF) << 32
         while True:
             self._numbered += 1
             session_id = begin | self._numbered & 0xFFFFFFFF
@@ -167,6 +169,11 @@ def for_connection(connection: Connection, session_id: int, opcode: int, request
     """Encode an ATTACH or an UPGRADE, with the client's address."""
     head = operation_head(session_id, 0, (Id(ADDRESS, connection.address),))
     return encode_operation(head, encode_request(opcode, jute.encode(request)))
+
+
+def home_of(session_id: int) -> int:
+    """Return the replica at which a local session began."""
+    return (session_id - LOCAL_IDS.start) >> HOME_SHIFT
 
 
 def is_withdrawn(request: InFlightRequest) -> bool:

@@ -20,6 +20,7 @@ from typing import Final
 
 from coord.replica.clients.connections import Connection, InFlightRequest
 from coord.replica.messages import ChangeReply, ChangeRequest
+from coord.state.permissions import encode_identities
 from coord.wire.errors import ConnectionLoss
 
 PAUSE_MS: Final = 50
@@ -43,13 +44,16 @@ class PendingChanges:
         self._unsent.append((request, body))
         self.are_new = True
 
-    def take(self) -> list[ChangeRequest]:
+    def take(self, applied_index: int = 0) -> list[ChangeRequest]:
         """Return the messages for the leader; `passed` or `lose` return the requests later."""
         messages = []
         for request, body in self._unsent:
             self._token += 1
             self._sent[self._token] = request, body
-            messages.append(ChangeRequest(self._token, request.opcode, body))
+            identities = encode_identities(request.connection.caller.identities)
+            messages.append(
+                ChangeRequest(self._token, request.opcode, body, applied_index, identities)
+            )
         self._unsent.clear()
         self.are_new = False
         return messages

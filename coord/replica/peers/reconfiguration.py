@@ -14,6 +14,10 @@ One change at a time, the leader:
 
 These changes are safe at any time. They wait while a member runs, or is away and may run, coord's
 first release, which cannot apply them. A member that is away can be removed.
+
+A client's replica may lag, and know nothing of a removed user or grant. So the leader checks the
+client's permission again. It first applies all that it or that replica knew to be committed when
+the request arrived: an older state would miss a removal too, or refuse a user who was just added.
 """
 
 import contextlib
@@ -29,7 +33,7 @@ from coord.consensus.configuration import Configuration, EnsembleMember, MemberR
 from coord.consensus.leader import ChangeRefusedError
 from coord.consensus.node import Backlogged, Node, NotLeading
 from coord.consensus.role import Flow
-from coord.operations.ensemble import is_for_listening, server_line
+from coord.operations.ensemble import is_for_listening, may_change, server_line
 from coord.operations.machine import StateMachine
 from coord.operations.reconfiguration import (
     WrongChangeError,
@@ -43,12 +47,14 @@ from coord.quorums import parse
 from coord.replica.driver_interface import ReplicaSettings
 from coord.replica.messages import ChangeReply, ChangeRequest, MemberAddresses
 from coord.replica.peers.links import Links
-from coord.state.genesis import FORMAT_LEVEL, RECONFIGURATION_LEVEL, Settings
+from coord.state.genesis import CONFIG_PATH, FORMAT_LEVEL, RECONFIGURATION_LEVEL, Settings
+from coord.state.permissions import identities_of
 from coord.wire.errors import (
     BadArguments,
     BadVersion,
     ConnectionLoss,
     NewConfigNoQuorum,
+    NoAuth,
     ReconfigDisabled,
     ReconfigInProgress,
     ZooKeeperError,
@@ -112,7 +118,8 @@ class Changes:
 
     def ask(self, replica: int, request: ChangeRequest, now_ms: int) -> None:
         """Queue the request of a client at `replica`."""
-        self._asked.append((replica, request, now_ms))
+        committed = max(request.index, self._node.commit_index)
+        self._asked.append((replica, attrs.evolve(request, index=committed), now_ms))
 
     def answers(
         self, machine: StateMachine, applied_index: int, now_ms: int
@@ -141,10 +148,18 @@ class Changes:
             is_patient = request.opcode == OpCode.RECONFIG and now_ms - since_ms < self._silence_ms
             if is_patient and not self._node.may_change:
                 return
-            if _is_change(request) and not self._node.want_log():
+            if _is_change(request) and (applied_index < request.index or not self._node.want_log()):
                 return
             self._asked.popleft()
-            yield replica, self._answer(request, now_ms, version, levels)
+            if _is_change(request) and not _is_permitted(request, machine):
+                self._tell(
+                    f"refused a change of the ensemble: a client of replica {replica} has lost the"
+                    " right to it, which that replica does not know yet. If that is not wanted,"
+                    " check `coord user list`"
+                )
+                yield replica, ChangeReply(request.token, 0, NoAuth.code, b"")
+            else:
+                yield replica, self._answer(request, now_ms, version, levels)
 
     @property
     def _newest(self) -> Configuration:
@@ -469,6 +484,17 @@ def _dialable(ruling: str, own: str) -> str:
     """Return the configuration's address, or `own` if the former is only for listening on."""
     is_better = own and is_for_listening(ruling) and not is_for_listening(own)
     return own if is_better else ruling
+
+
+def _is_permitted(request: ChangeRequest, machine: StateMachine) -> bool:
+    if not request.identities:
+        return True
+    if request.opcode == OpCode.RECONFIG:
+        wanted = jute.decode(ReconfigRequest, request.request)[0]
+    else:
+        wanted = jute.decode(AlterRequest, request.request)[0].wanted
+    record = machine.store.get(CONFIG_PATH) or b""
+    return may_change(machine.access, record, identities_of(request.identities), wanted)
 
 
 def _is_change(request: ChangeRequest) -> bool:

@@ -7,7 +7,14 @@ from coord import jute
 from coord.consensus.configuration import MemberRole
 from coord.consensus.messages import HeartbeatReply
 from coord.replica.driver_interface import ReplicaSettings
-from coord.replica.messages import ChangeReply, ChangeRequest, Hello, MemberAddresses
+from coord.replica.messages import (
+    ChangeReply,
+    ChangeRequest,
+    Hello,
+    MemberAddresses,
+    decode,
+    encode,
+)
 from coord.replica.peers.reconfiguration import Changes, news_in
 from coord.state.genesis import FORMAT_LEVEL
 from coord.state.permissions import digest_id
@@ -15,10 +22,20 @@ from coord.status.admin_pages import page
 from coord.status.status import Status
 from coord.wire.errors import BadVersion, ConnectionLoss, NoAuth, ReconfigInProgress
 from coord.wire.opcodes import OpCode
-from coord.wire.requests import AlterReply, AlterRequest, ReconfigRequest
+from coord.wire.records import Acl, Id
+from coord.wire.requests import (
+    AlterReply,
+    AlterRequest,
+    AuthRequest,
+    GetDataRequest,
+    ReconfigRequest,
+    SetAclRequest,
+)
 from tests.consensus.scripted import ScriptedNode
 from tests.operations.server import grant
+from tests.operations.shell import user_change
 from tests.replica.ensemble import ServedEnsemble, superuser
+from tests.replica.narrow_lines import BURSTS, NarrowEnsemble
 
 FOURTH = "server.4=p4:1:1001:participant;c4:1"
 
@@ -190,6 +207,115 @@ def test_a_file_names_the_super_user_while_the_ensemble_has_none():
     for replica in (1, 2, 3):  # the one in the file means nothing any more
         late = superuser(ensemble, replica)
         assert asked(ensemble, late, request, OpCode.ALTER) == (NoAuth.code, b"")
+
+
+def change_user(ensemble, text):
+    request = user_change(*text.split())
+    admin = superuser(ensemble, ensemble.leader)
+    assert asked(ensemble, admin, request, OpCode.CHANGE_USER) == (0, bytes(4))
+
+
+def with_operator(access):
+    """Return an ensemble, and a client of its far replica whose user may change the members."""
+    ensemble = NarrowEnsemble()
+    change_user(ensemble, "add ops pw w:/zookeeper/config")
+    change_user(ensemble, "grant anyone w:/large")
+    admin = superuser(ensemble, ensemble.leader)
+    anybody = SetAclRequest("/zookeeper/config", (Acl(31, Id("world", "anyone")),), -1)
+    assert asked(ensemble, admin, anybody, OpCode.SET_ACL)[0] == 0
+    assert alter(ensemble, admin, f"access={access}").refusal == ""
+    operator = ensemble.pinging(ensemble.far)
+    operator.send(OpCode.AUTH, AuthRequest(0, "digest", b"ops:pw"), xid=-4)
+    ensemble.run(200)
+    return ensemble, operator
+
+
+def error_of(ensemble, client, opcode, request):
+    xid = client.send(opcode, request)
+    ensemble.run(300)
+    return {each: error for each, error, _body in client.replies()}.get(xid)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("burst", "access", "loss"),
+    [
+        (BURSTS[0], "closed", "remove ops"),
+        (BURSTS[1], "open", "remove ops"),
+        (BURSTS[2], "closed", "revoke ops w:/zookeeper/config"),
+        (BURSTS[0], "warn", "the ACL"),
+    ],
+    ids=str,
+)
+def test_a_user_who_has_lost_the_right_changes_nothing_through_a_replica_that_lags(
+    burst, access, loss
+):
+    ensemble, operator = with_operator(access)
+    leader = ensemble.leader
+    ensemble.narrow(ensemble.far, burst.mbit)
+    ensemble.overfill(burst, seconds=9)
+    if loss == "the ACL":
+        nobody = SetAclRequest("/zookeeper/config", (Acl(1, Id("world", "anyone")),), -1)
+        assert asked(ensemble, superuser(ensemble, leader), nobody, OpCode.SET_ACL)[0] == 0
+    else:
+        change_user(ensemble, loss)
+    ensemble.run(3000)
+    removal = ReconfigRequest(None, str(ensemble.far), None, -1)
+    move = ReconfigRequest(f"leader={ensemble.near[0]}", None, None, -1)
+    for opcode, request in (
+        (OpCode.RECONFIG, removal),
+        (OpCode.ALTER, AlterRequest(removal, is_trial=False)),
+        (OpCode.ALTER, AlterRequest(move, is_trial=False)),
+    ):
+        assert error_of(ensemble, operator, opcode, request) == NoAuth.code
+    assert not ensemble.is_level(ensemble.far)
+    assert (ensemble.leader, len(voters(ensemble))) == (leader, 3)
+
+
+@pytest.mark.costly
+def test_a_removed_user_reads_at_a_replica_that_lags_for_15_s_at_most():
+    ensemble, operator = with_operator("closed")
+    ensemble.narrow(ensemble.far, BURSTS[0].mbit)
+    ensemble.overfill(BURSTS[0], seconds=25)
+    change_user(ensemble, "remove ops")
+    assert error_of(ensemble, operator, OpCode.GET_DATA, GetDataRequest("/large", False)) == 0
+    assert ensemble.run(15_000, lambda: operator.is_cut)
+    assert not ensemble.is_level(ensemble.far)
+
+
+def test_a_leader_applies_the_removal_of_a_user_before_it_judges_a_later_change():
+    ensemble, operator = with_operator("closed")
+    admin = superuser(ensemble, ensemble.near[0])
+    fan_out = ensemble[ensemble.leader].replica.clients.back_pressure.fan_out
+    ensemble.network.starved_until[ensemble.far] = ensemble.timeline.now + 900_000
+    fan_out.is_behind = True
+    assert asked(ensemble, admin, user_change("remove", "ops"), OpCode.CHANGE_USER)[0] == 0
+    assert (
+        error_of(ensemble, operator, OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
+        is None
+    )
+    fan_out.is_behind = False
+    ensemble.run(2000)
+    assert ensemble.node(ensemble.leader).configuration.member(4) is None
+
+
+def test_a_user_with_the_right_changes_the_ensemble_and_a_missing_grant_is_counted_once():
+    ensemble, operator = with_operator("warn")
+    change_user(ensemble, "revoke ops w:/zookeeper/config")
+    assert (
+        error_of(ensemble, operator, OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1)) == 0
+    )
+    warned = [ensemble[n].replica.machine.refusals.warned for n in (ensemble.far, ensemble.leader)]
+    assert warned == [1, 0]
+
+
+def test_a_change_from_an_older_release_has_no_identities_and_is_not_checked_again(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    body = jute.encode(ReconfigRequest(FOURTH, None, None, -1))
+    older = decode(encode(ChangeRequest(1, OpCode.RECONFIG, body))[:-8])
+    leader.changes.ask(ensemble.followers[0], older, leader.now_ms)
+    ensemble.run(300)
+    assert leader.node.configuration.member(4) is not None
 
 
 def test_a_leader_stays_while_nobody_else_could_be_elected():
