@@ -111,7 +111,8 @@ EXPECTED = {
         *(f"fault {fault.value}" for fault in Fault),
         *("fault lost segment", "planned stop", "drain", "client moved"),
         *("hand-over for a site", "hand-over for links"),
-        *(f"premise {number}" for number in range(90, 94)),
+        *("far behind", "change during lag", "change during lag: refused"),
+        *(f"premise {number}" for number in range(90, 95)),
     ),
 }
 """For each kind of run, the events that many seeds should cover. The summary lists missing ones."""

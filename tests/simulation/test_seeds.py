@@ -143,6 +143,8 @@ def test_leadership_moves_to_a_preferred_site_and_away_from_slow_links_under_fau
         (4, Fault.STALLS, {"client moved"}),
         (25, Fault.SLOW_LINKS, {"hand-over for links"}),
         (16, Fault.ONE_SERVER, {"drain"}),
+        (58, Fault.NARROW_LINE, {"far behind", "planned stop", "premise 94"}),
+        (138, Fault.NARROW_LINE, {"far behind", "change during lag", "premise 94"}),
     ],
 )
 def test_nobody_loses_a_lock_under_a_fault_that_never_heals(seed, fault, met):

@@ -151,6 +151,7 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     liveness.heartbeats_wait_behind_a_large_entry: _has(Fault.LARGE_WRITES),
     liveness.near_replicas_that_refuse_win_each_race: _has(Fault.SITES_CUT),
     liveness.a_replica_without_a_leader_keeps_its_clients: _has(Fault.SITES_CUT),
+    liveness.a_replica_that_is_far_behind_keeps_its_clients: _has(Fault.NARROW_LINE),
     liveness.a_drain_shuts_holders_out_first: _has(Fault.ONE_SERVER),
 }
 """What a seed must bring along for a bug to show, or to show often; other seeds are passed over."""

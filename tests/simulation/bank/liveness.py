@@ -5,6 +5,7 @@ import pytest
 from coord.client._network.server_choice import ServerList
 from coord.consensus.node import Node
 from coord.driver import draining
+from coord.replica import lag
 from coord.replica.clients.leaderless import Leaderless
 from coord.replica.peers import links
 
@@ -21,6 +22,10 @@ def near_replicas_that_refuse_win_each_race(patch: pytest.MonkeyPatch) -> None:
 
 def a_replica_without_a_leader_keeps_its_clients(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leaderless, "tick", lambda _leaderless, _now_ms: None)
+
+
+def a_replica_that_is_far_behind_keeps_its_clients(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(lag, "FAR_MS", 1 << 40)
 
 
 def a_drain_shuts_holders_out_first(patch: pytest.MonkeyPatch) -> None:

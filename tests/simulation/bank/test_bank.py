@@ -62,6 +62,7 @@ FIRST_SEED = {
     shards.a_hand_over_releases_before_the_work_ends: 1,
     shards.a_lost_shard_is_not_taken_again: 9,
     liveness.near_replicas_that_refuse_win_each_race: 29,
+    liveness.a_replica_that_is_far_behind_keeps_its_clients: 98,
     liveness.a_drain_shuts_holders_out_first: 16,
     client.an_export_leaves_the_lifeline_armed: 138,
     client.a_guard_guards_nothing: 140,

@@ -57,10 +57,10 @@ class ClientMachine:
         self.servers = tuple(servers)
         self._world = world
 
-    def connect(self):
+    def connect(self, **options):
         hosts = ",".join(f"{ip_of(number)}:{CLIENT_PORT}" for number in self.servers)
         clock = self._world.clock.current_time
-        return client.connect(hosts, open_stream=self.open_stream, clock=clock)
+        return client.connect(hosts, open_stream=self.open_stream, clock=clock, **options)
 
     async def open_stream(self, host: str, port: int) -> trio.abc.Stream:
         stream, _round_trip = await self._timed_connect(host, port)

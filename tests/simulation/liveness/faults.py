@@ -115,6 +115,10 @@ class FaultInjector:
         number = self._random.choice(spare + [world.leader] * (2 * (world.leader in spare)))
         if self.plan.fault is Fault.ONE_SERVER:
             number = self._programs.only_server
+        await self._restart(number, nursery)
+
+    async def _restart(self, number: int, nursery: trio.Nursery) -> None:
+        world = self.world
         life = world.hosts[number].life
         world.trace("planned stop", number)
         world.counts["planned stop"] += 1

@@ -6,7 +6,7 @@ The class of faults, which `docs/operating/sites.md` also states:
   Mbit/s, and lose up to 1% of their packets.
 - One `Fault` begins at a random time, and never ends.
 - Before or after it, one replica is stopped as planned and started again, if the others can serve
-  every program meanwhile.
+  every program meanwhile. With a narrow line, the restarts or a change of members come during it.
 
 A holder survives an outage of 4.4 s. These combinations take longer, and are left out:
 
@@ -14,7 +14,9 @@ A holder survives an outage of 4.4 s. These combinations take longer, and are le
   site takes up to 4.1 s, and TCP repeats a lost SYN only after 1 s.
 - A restart during a large write. To resume a session is a write, which waits up to 10 s behind it.
 - A holder that proves its session by `sync`, and writes during a large write: replies come in
-  order. Such holders use `prove="ping"` here.
+  order. Such holders use `prove="ping"` here. While a line is narrow, no holder writes.
+- A narrow line with packet loss, or a restart that leaves only quorums with a replica that lags.
+  Writes are then slow, and so is resuming a session.
 """
 
 import random
@@ -41,6 +43,8 @@ SLOW_LINKS_MS = 100
 """The further delay of every packet to or from a machine whose links are slow."""
 SILENT_SERVER_BOUND_S = 10
 """The longest write at a server that falls silent. The client leaves it after 6.7 s."""
+WATCH_BOUND_S = 20
+"""The longest that a client of a replica that lags may wait for an event, or for a write."""
 ANY_TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
 _DEFAULTS = attrs.fields(Config)
 
@@ -60,9 +64,11 @@ class Fault(Enum):
     """The leader's machine gets SLOW_LINKS_MS."""
     ONE_SERVER = "programs with one server"
     """Some programs know only the replica that is stopped."""
+    NARROW_LINE = "narrow line"
+    """A line of the leader's site narrows as a `Burst` begins, so that replicas fall far behind."""
 
 
-FAULTS = (*Fault, Fault.LARGE_WRITES, Fault.SITES_CUT, Fault.SITES_CUT)
+FAULTS = (*list(Fault)[:7], Fault.LARGE_WRITES, Fault.NARROW_LINE, Fault.SITES_CUT)
 """The last digit of a seed picks one."""
 DURATIONS_MS = {
     Fault.LARGE_WRITES: 22_000,
@@ -71,6 +77,17 @@ DURATIONS_MS = {
     Fault.ONE_SERVER: 0,
 }
 """How long a run goes on after these faults have begun; after the others, 14 s."""
+
+
+@attrs.frozen(kw_only=True)
+class Burst:
+    narrow_mbit: float
+    seconds: int
+    """How long the narrow line needs to carry the values to each replica behind it."""
+    value_bytes: int
+    writers: int
+    changes_members: bool
+    """Whether the operator changes the members meanwhile, instead of restarting replicas."""
 
 
 @attrs.frozen(kw_only=True)
@@ -83,12 +100,15 @@ class LivenessPlan(Plan):
     has_tls: bool
     crowd: int
     """The further connections of a replica that is stopped: they decide how long it drains."""
+    narrowing: Burst | None = None
 
     @property
     def bound_s(self) -> float:
         """The longest that a small write may take."""
         if self.fault is Fault.LARGE_WRITES:
             return 15
+        if self.fault is Fault.NARROW_LINE:
+            return WATCH_BOUND_S
         if self.fault in (Fault.DEATH, Fault.STALLS):
             return SILENT_SERVER_BOUND_S
         return 7 if self.distance == "continents" else 5
@@ -127,5 +147,14 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         has_tls=rng.random() < 0.75,
         crowd=rng.choice((0, 150, 900, 900)),
     )
+    if fault is Fault.NARROW_LINE:
+        burst = Burst(
+            narrow_mbit=rng.choice((1, 2, 4)),
+            seconds=rng.choice((8, 25, 40)),
+            value_bytes=rng.choice((30_000, 200_000, LARGE_BYTES)),
+            writers=rng.choice((1, 3, 8)),
+            changes_members=rng.random() < 0.5,
+        )
+        return attrs.evolve(plan, loss=0.0, narrowing=burst)
     is_tight = fault is Fault.SITES_CUT and plan.distance == "continents"
     return attrs.evolve(plan, loss=0.0) if is_tight else plan

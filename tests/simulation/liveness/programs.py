@@ -23,6 +23,7 @@ from tests.simulation.liveness.plan import (
     SILENT_SERVER_BOUND_S,
     Fault,
 )
+from tests.simulation.liveness.watches import WatchedZnode
 from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.tcp import Machine
 
@@ -53,11 +54,13 @@ class Programs:
         self.longest_s = 0.0
         """The longest that a small write has taken."""
         self.is_over = trio.Event()
+        self.watched = WatchedZnode(world)
         self._working = 0
 
     async def start(self, nursery: trio.Nursery) -> None:
         """Return when all programs have their sessions and holds."""
         world = self.world
+        self._nursery = nursery
         everybody = world.replicas
         wanted = [(self._write, site, everybody) for site in "AB"]
         wanted += [(self._hold, site, everybody) for site in "AB" * HOLDERS]
@@ -105,6 +108,11 @@ class Programs:
         pause_s = self._random.choice(HOLDERS_WRITE_EVERY_S)
         # A sync waits behind the holder's own write, and so behind any large one. A ping does not.
         prove = "ping" if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf else None
+        if self.plan.fault is Fault.NARROW_LINE:
+            pause_s = math.inf
+            # A late sync makes its client leave. A client that only pings has to be sent away.
+            prove = self._random.choice((None, "ping"))
+            self._nursery.start_soon(self.watched.watch, name, zk)
         async with zk.lead(f"/leaders/{name}", b"", prove=prove) as term:
             task_status.started()
             try:

@@ -5,6 +5,7 @@
 92. Every write of a program is answered within the plan's bound. At the end every program writes.
 93. No election but a hand-over begins while the leader's data keep arriving at a replication
     quorum: see `elections`.
+94. While a line is narrow, every holder's watch shows each change within WATCH_BOUND_S.
 
 The invariants of the replicas, 1 to 5 and 7 to 14, are checked as well.
 """
@@ -26,9 +27,8 @@ from tests.simulation.liveness.clients import (
     put_clients_on_tcp,
 )
 from tests.simulation.liveness.faults import FaultInjector
-from tests.simulation.liveness.plan import (
-    draw_liveness_plan,
-)
+from tests.simulation.liveness.narrow_line import NarrowLine
+from tests.simulation.liveness.plan import Fault, draw_liveness_plan
 from tests.simulation.liveness.programs import Programs
 from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.run import Run
@@ -45,7 +45,8 @@ class LivenessRun(Run):
         super().__init__(plan, is_traced=is_traced)
         rng = random.Random(f"events {plan.seed}")
         self._programs = Programs(self.world, rng)
-        self._injector = FaultInjector(self.world, self._programs, rng)
+        injector = NarrowLine if plan.fault is Fault.NARROW_LINE else FaultInjector
+        self._injector = injector(self.world, self._programs, rng)
 
     def to_the_end(self) -> None:
         clock = self.world.clock
@@ -85,8 +86,10 @@ class LivenessRun(Run):
 
     def __str__(self) -> str:
         plan = self.plan
+        late_s = self._programs.watched.longest_s
+        watches = f", events {late_s:.1f} s" if late_s else ""
         return (
             f"{plan.fault.value}, {plan.distance}, {plan.loss:.1%} loss, {plan.mbit} Mbit/s"
-            f"{', TLS' * plan.has_tls}: writes took up to {self._programs.longest_s:.1f} s;"
-            f" {super().__str__()}"
+            f"{', TLS' * plan.has_tls}: writes took up to {self._programs.longest_s:.1f} s"
+            f"{watches}; {super().__str__()}"
         )

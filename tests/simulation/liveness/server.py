@@ -12,6 +12,7 @@ from coord.driver.net.poller import Poller
 from coord.driver.net.readiness import READ, WRITE
 from coord.driver.net.sockets import ATTEMPT_EVERY_S, DIAL_TIMEOUT_S
 from coord.driver.net.tls import HandshakeError, MuteError, timeout_text
+from coord.replica.clients.lag_refusals import FAR_BEHIND
 from coord.status.event_log import Line
 from coord.status.four_letter_words import _isro
 from coord.status.status import _mode
@@ -168,6 +169,10 @@ class ServerLife(Life):
             self._tell,
             signals,
         )
+
+    def warn(self, line: str) -> None:
+        super().warn(line)
+        self.host.world.counts["far behind"] += FAR_BEHIND in line
 
     def _tell(self, line: Line) -> None:
         self.warn(line.text)

@@ -1,0 +1,97 @@
+"""A line narrows as a burst of writes begins, and an operator works on the ensemble meanwhile.
+
+The line joins the leader's site and a site with programs, and stays narrow. The replicas behind it
+lag, while the others commit quickly. The operator does one of two things:
+
+* restarts a replica that lags and then any other, and waits before the second restart until no
+  replica is behind, as the manual says;
+* asks to remove a follower, or to make it an observer. The leader may refuse.
+"""
+
+import trio
+
+from coord.admin_requests import alter
+from coord.wire.errors import ConnectionLoss
+from coord.wire.requests import ReconfigRequest
+from tests.simulation.administrator import CREDENTIAL
+from tests.simulation.invariants import require
+from tests.simulation.liveness.clients import PROGRAM, ClientMachine
+from tests.simulation.liveness.faults import SETTLE_S, FaultInjector
+
+UNNOTICED_S = 2
+"""The operator waits this long: the leader cannot foresee the lag of a burst that just began."""
+CATCH_UP_S = 120
+
+
+class NarrowLine(FaultInjector):
+    async def inject(self, nursery: trio.Nursery) -> None:
+        """Return when the operator is done, and all replicas have caught up."""
+        world, rng, burst = self.world, self._random, self.plan.narrowing
+        await trio.sleep(rng.uniform(0, 4))
+        await self._until(lambda: world.leader, "no replica leads")
+        near = world.machines[world.leader].site
+        far = rng.choice("AB".replace(near, ""))
+        behind = [number for number in world.replicas if world.machines[number].site == far]
+        program = ClientMachine(world, "the operator", near, world.replicas)
+        async with program.connect(auth=[("digest", CREDENTIAL.decode())]) as zk:
+            PROGRAM.set(program.machine.name)
+            async with trio.open_nursery() as tasks:
+                tasks.start_soon(self._programs.watched.keep_changing, zk)
+                tasks.start_soon(self._programs.watched.keep_checking)
+                await trio.sleep(1)
+                self._narrow(near, far)
+                async with trio.open_nursery() as writing:
+                    size = burst.narrow_mbit * 125_000 * burst.seconds / len(behind)
+                    values = iter(range(int(size / burst.value_bytes) + 1))
+                    for _ in range(burst.writers):
+                        writing.start_soon(self._write, near, values)
+                    await trio.sleep(UNNOTICED_S + rng.uniform(0, 0.6 * burst.seconds))
+                    if burst.changes_members:
+                        await self._change_members(zk)
+                    else:
+                        await self._restart(rng.choice(behind), nursery)
+                await self._until(self._are_all_current, "a replica is behind")
+                if not burst.changes_members:
+                    await self._stop_and_start(nursery)
+                await trio.sleep(SETTLE_S)
+                tasks.cancel_scope.cancel()
+
+    def _narrow(self, near: str, far: str) -> None:
+        world = self.world
+        world.trace("fault: the line between", near, "and", far, self.plan.narrowing)
+        world.counts[f"fault {self.plan.fault.value}"] += 1
+        for way in (near, far), (far, near):
+            world.tcp.lines[way].mbit = self.plan.narrowing.narrow_mbit
+
+    async def _write(self, site: str, values) -> None:
+        """Write at the leader, as long as the iterator that all writers share has values."""
+        program = ClientMachine(self.world, "a writer", site, [self.world.leader])
+        async with program.connect() as zk:
+            for _ in values:
+                await zk.put("/burst", bytes(self.plan.narrowing.value_bytes), idempotent=True)
+
+    async def _change_members(self, zk) -> None:
+        world = self.world
+        number = self._random.choice([each for each in world.replicas if each != world.leader])
+        observer = f"server.{number}=p{number}:1:1001:observer;c{number}:1"
+        joining, leaving = self._random.choice(((observer, None), (None, str(number))))
+        if self.plan.quorums != "majority":
+            joining = ",".join(filter(None, (joining, "quorums=majority")))
+        try:
+            refusal = (await alter(zk, ReconfigRequest(joining, leaving, None, -1))).refusal
+        except ConnectionLoss:  # the operator's own replica was removed
+            refusal = ""
+        world.trace("change:", joining, leaving, refusal or "is made")
+        world.counts["change during lag"] += 1
+        world.counts["change during lag: refused"] += bool(refusal)
+
+    def _are_all_current(self) -> bool:
+        """Whether `coord status --strict` would exit with 0."""
+        replicas = [host.life.replica for host in self.world.hosts.values()]
+        return all(each.serves and not each.lag.is_behind for each in replicas)
+
+    async def _until(self, condition, fault: str) -> None:
+        with trio.move_on_after(CATCH_UP_S) as limit:
+            while not condition():  # noqa: ASYNC110 - the world has no event for it
+                await trio.sleep(0.2)
+        require(not limit.cancelled_caught, f"92: {fault} after {CATCH_UP_S} s")
