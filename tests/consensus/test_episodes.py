@@ -20,12 +20,11 @@ MAY_GROW = {
     **because("what the leader has stored", "FollowerRole.<tuple>"),
 }
 MAY_DIFFER = {
-    "overdue_index": "an index that follows the commits",
     **because("clocks, counters and indexes", "<running>"),
     **because("a clock", "now_ms deadline_ms contact_ms excused_ms"),
     **because("the leader's last word", "FollowerRole.<Heartbeat>"),
     **because("a counter", "number stored_number counts answered_beat window_counts"),
-    **because("an index", "commit_index durable_index last reach"),
+    **because("an index", "commit_index durable_index overdue_index last reach"),
     **because("an index", "Progress.next Progress.stored told_commit told_stored"),
     **because("once learned, true for good", "has_met_ensemble seen_epoch handed_over"),
 }
