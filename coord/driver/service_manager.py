@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from typing import Final
 
 PATIENCE_S: Final = 60
-"""Until a replica serves, it keeps extending its start timeout by this much. It may be waiting for
-a quorum, and the others need it alive for that."""
+"""Until a replica is ready, it keeps extending its start timeout by this much. It may be catching
+up, or waiting for a quorum, and the others need it alive for that."""
 
 
 class ServiceManager:

@@ -227,6 +227,21 @@ def test_a_replica_that_catches_up_after_an_election_is_behind_and_healthy(needs
     assert "this replica has caught up with its leader" in [line.text for line in log.due_lines()]
 
 
+def test_a_replica_that_fetches_its_state_again_is_behind_and_healthy_without_any_write():
+    ensemble = NarrowEnsemble(flush_every=1)
+    far = ensemble.far
+    ensemble.writer.set("/large", bytes(500_000))
+    ensemble.narrow(far, 1)
+    ensemble.run(6000)
+    ensemble.stop(far)
+    ensemble.hosts[far].disk.distrust_tree()
+    ensemble.start(far)
+    ensemble.run(2000)
+    assert ensemble[far].replica.reload.is_needed
+    assert (ensemble.passes(far, "/health"), ensemble.passes(far, "/ready")) == (True, False)
+    ensemble.until(lambda: ensemble.passes(far, "/ready"), 10_000)
+
+
 def test_status_knows_at_once_that_a_replica_is_behind_when_it_is_back_from_a_cut():
     ensemble = NarrowEnsemble()
     ensemble.network.isolate({ensemble.far})
