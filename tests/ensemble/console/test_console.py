@@ -610,7 +610,11 @@ def test_a_folder_of_many_locks_is_summarised_by_holder_and_listed_on_request(en
         blue.lock_all(paths[:12], b"blue"),
         green.lock_all(paths[12:], b"green"),
     ):
+        blue.put("/sharded/definition", b'{"shards": 21}')
+        blue.create("/sharded/members/blue", ephemeral=True, makepath=True)
         tab.open(ensemble.console(1, "locks"))
+        tab.shows('[data-key="shards"]', "20 of 21 shards held")
+        assert tab.rows('[data-key="shards"]') == [["/sharded", "20 of 21 shards held", "1", "20"]]
         card = '[data-key="folder /sharded/locks"]'
         tab.shows(card, "20 locks")
         assert [row[:2] for row in tab.rows(card)] == [["12", "blue"], ["8", "green"]]
