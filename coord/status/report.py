@@ -6,16 +6,16 @@ or for a server that has not answered.
 
 import re
 from collections.abc import Callable, Mapping
-from typing import TypeVar
-
-import attrs
+from functools import cached_property
+from typing import TypeVar, cast
 
 T = TypeVar("T")
 Pairs = frozenset[tuple[int, int]]
 
 
 def _field(read: Callable[[Mapping[str, str]], T]) -> T:
-    return attrs.field(init=False, default=attrs.Factory(lambda e: read(e.raw), takes_self=True))
+    """Declare a field. A class of attrs with this many would slow each command's start by 3 ms."""
+    return cast(T, cached_property(lambda report: read(report.raw)))
 
 
 def _key(key: str, parse: Callable[[str], T], default: T) -> T:
@@ -50,12 +50,9 @@ def _by_index(text: str) -> dict[int, str]:
     return {int(index): told for index, told in re.findall(r"(\d+):(\S+)", text)}
 
 
-@attrs.frozen(eq=False, slots=False)
 class Report:
     """What one replica has reported, or the fault that kept it from answering."""
 
-    raw: Mapping[str, str]
-    """The figures without the prefix `zk_`, with `address` and `fault`. Only for output."""
     address: str = _key("address", str, "")
     fault: str = _key("fault", str, "")
     replica: int = _key("coord_replica", int, 0)
@@ -121,6 +118,13 @@ class Report:
     flushes_ms: int | None = _key("sum_fsynctime", int, None)
     least_flush_ms: float = _key("min_fsynctime", float, 0.0)
     mean_flush_ms: float = _key("avg_fsynctime", float, 0.0)
+
+    def __init__(self, raw: Mapping[str, str]) -> None:
+        """Parse every field now. Raise ValueError if a figure is malformed."""
+        self.raw = raw
+        """The figures without the prefix `zk_`, with `address` and `fault`. Only for output."""
+        for name in Report.__annotations__:
+            getattr(self, name)
 
     @property
     def has_leader(self) -> bool:

@@ -1,6 +1,5 @@
 """A replica's status is parsed once, and each key that the parser knows is really sent."""
 
-import attrs
 import pytest
 
 from coord.status.report import Report, report_in
@@ -26,7 +25,7 @@ def test_a_leader_sends_each_key_that_is_parsed():
     row = Asked(row_of(status))
     report = Report(row)
     assert asked - row.keys() == {"address", "fault"}
-    numbered = [each.name for each in attrs.fields(Report) if str(each.type).startswith("dict")]
+    numbered = [name for name, kind in Report.__annotations__.items() if "dict[" in str(kind)]
     assert numbered
     assert [name for name in numbered if not getattr(report, name)] == []
 
