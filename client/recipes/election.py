@@ -6,10 +6,12 @@ time as the leader; it has nothing to do with the epochs of the servers.
 
 import math
 import random
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from inspect import isawaitable
+from itertools import takewhile
 from typing import Any, TypeVar, cast
 
 import attrs
@@ -19,7 +21,7 @@ from attrs.validators import ge, gt
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._requests.calls import until_answered
 from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
-from coord.client.recipes._locking.layouts import ELECTIONS
+from coord.client.recipes._locking.layouts import ELECTIONS, leaves_nothing
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.queue_head import head_holds, until_event_or_poll
 from coord.client.recipes._writes import multi
@@ -28,6 +30,7 @@ from coord.client.watches import ZnodeWatch
 from coord.frozen import define, frozen
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode
+from coord.wire.locks.names import Contender
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import OpCode, WatcherType
 from coord.wire.requests import SetDataRequest
@@ -74,6 +77,9 @@ Result = TypeVar("Result")
 
 RESIGNED_SECONDS = 1.0
 """How long a leader that has resigned waits before it rejoins the election."""
+
+SUCCESSORS_TRIED = 2
+"""An observer lists the queue again after it has found this many contenders gone."""
 
 _log = LibraryLog("recipes.election")
 
@@ -217,7 +223,8 @@ class Observation(ZnodeWatch[Leader]):
     """Yields the leader after each change; None while there is none.
 
     It watches one znode at a time: the first contender's, or the parent while the queue is empty.
-    Contenders that join or leave further back therefore wake nobody.
+    Contenders that join or leave further back therefore wake nobody. When the leader has gone, it
+    tries the next contenders of its last listing before it lists the queue again.
     """
 
     _kind = WatcherType.CHILDREN
@@ -226,6 +233,8 @@ class Observation(ZnodeWatch[Leader]):
         super().__init__(queue.calls, queue.parent)
         self._queue = queue
         self._node: str | None = None
+        self._successors: deque[Contender] = deque()
+        """The contenders that are certain to come first next, if they are still there."""
         self._awaits_grant = False
 
     async def _until_changed(self) -> None:
@@ -236,6 +245,7 @@ class Observation(ZnodeWatch[Leader]):
 
     async def _read(self) -> tuple[Leader | None, object]:
         self._awaits_grant = False
+        tries = SUCCESSORS_TRIED
         while True:
             if self._node and (znode := await self._calls.find(self._node, watch=True)):
                 if await head_holds(self._calls, self._node, znode.stat):
@@ -247,8 +257,11 @@ class Observation(ZnodeWatch[Leader]):
                     self._awaits_grant = True
                     return None, ()
             self._node = None
-            if contenders := await self._queue.contenders():
-                self._node = f"{self._path}/{contenders[0].name}"
+            tries -= 1
+            if tries < 0 or not self._successors:
+                self._successors = _succession(await self._queue.contenders())
+            if self._successors:
+                self._node = f"{self._path}/{self._successors.popleft().name}"
                 self._turn_to(self._node, WatcherType.DATA)
                 continue
             self._turn_to(self._path, WatcherType.CHILDREN)
@@ -261,6 +274,15 @@ class Observation(ZnodeWatch[Leader]):
         self._waiter = self._calls.watches.wait_for(path, kind)
         self._waiter.lower_flag()
         self._leave = partial(self._calls.watches.leave, self._waiter)
+
+
+def _succession(contenders: list[Contender]) -> deque[Contender]:
+    """Return the contenders up to the first one of another library.
+
+    That one may leave a new znode ahead of the rest, as Curator's writer does when it downgrades.
+    """
+    ours = sum(1 for _ in takewhile(leaves_nothing, contenders))
+    return deque(contenders[: ours + 1])
 
 
 async def run_leader(

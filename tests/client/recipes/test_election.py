@@ -331,3 +331,34 @@ async def test_run_leader_passes_its_data_layout_and_prove_to_the_election(fake,
 
     found = await zk.run_leader("/svc", work, b"me", layout="curator", prove="ping")
     assert found == ("_c_", b"me", "ping")
+
+
+def candidate(fake, number, name="c002d000{0:024x}-{0:016x}-{0:010d}"):
+    """Put the znode of a candidate whose data are its number; return its path."""
+    path = f"/svc/{name.format(number)}"
+    fake.tree.put(path, b"%d" % number, owner=77)
+    return path
+
+
+async def test_an_observer_lists_the_candidates_again_only_after_several_have_gone(fake, zk):
+    await zk.create("/svc")
+    paths = [candidate(fake, number) for number in range(10)]
+    async with zk.observe("/svc") as leaders:
+        assert (await anext(leaders)).data == b"0"
+        for gone, listings in ([0], 0), ([1], 0), ([3, 2], 0), ([6, 5, 4], 1), ([7], 0):
+            fake.requests.clear()
+            for number in gone:
+                fake.tree.delete(paths[number])
+            assert (await anext(leaders)).data == b"%d" % (max(gone) + 1)
+            assert fake.requests[OpCode.GET_CHILDREN2] == listings
+
+
+async def test_an_observer_sees_the_reader_that_a_writer_of_curator_leaves_behind(fake, zk):
+    await zk.create("/svc")
+    writer = candidate(fake, 0, "_c_a-__WRIT__{:010d}")
+    candidate(fake, 1)
+    async with zk.observe("/svc") as leaders:
+        await anext(leaders)
+        reader = candidate(fake, 0, "_c_b-__READ__{:010d}")
+        fake.tree.delete(writer)
+        assert (await anext(leaders)).token == (await zk.exists(reader)).czxid
