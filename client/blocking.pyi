@@ -664,8 +664,8 @@ class Client(Operations):
             and makes go-zookeeper's Lock fail. Any other layout is seen by that library and by
             coord; "zk" is go-zookeeper. ValueError if that library has no such recipe.
         timeout: the seconds after which to stop waiting, even if no server has answered. None waits
-            for ever. Zero or less tries once, and allows the servers 10 s for that. Leaving the
-            queue takes up to 1 s more if the server is silent.
+            for ever. Zero or less tries once, and allows the servers 10 s for that. A caller that
+            nobody blocks by then still gets the lock. The call enters or raises at most 1 s late.
         wait: an older form of `timeout`, which raises WouldBlock.
         prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 

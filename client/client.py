@@ -26,7 +26,15 @@ from coord.client._network.near_servers import NearServers, servers_for
 from coord.client._network.server_choice import open_any
 from coord.client._process.exit_and_fork import PROCESS
 from coord.client._requests.calls import Calls
-from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for, with_wait_limit
+from coord.client._requests.waiting import (
+    deadlines_of,
+    seconds_to_wait,
+    time_limit,
+    wait_and_limit,
+    waiting_for,
+    with_deadlines,
+    with_wait_limit,
+)
 from coord.client._runtime.spawning import spawn, supervised, without
 from coord.client._session.returning import Returning
 from coord.client._session.session_loop import SessionLoop
@@ -132,7 +140,7 @@ class Client(Operations):
         super().__init__(calls)
         self._nursery = nursery
         self._janitor = janitor
-        self._lines = Lines()
+        self._lines = Lines(self._janitor.timers)
         self._queues = Queues(calls, nursery, janitor)
         self._reservations = Reservations(calls, nursery)
         self._members: set[str] = set()
@@ -367,8 +375,8 @@ class Client(Operations):
             and makes go-zookeeper's Lock fail. Any other layout is seen by that library and by
             coord; "zk" is go-zookeeper. ValueError if that library has no such recipe.
         timeout: the seconds after which to stop waiting, even if no server has answered. None waits
-            for ever. Zero or less tries once, and allows the servers 10 s for that. Leaving the
-            queue takes up to 1 s more if the server is silent.
+            for ever. Zero or less tries once, and allows the servers 10 s for that. A caller that
+            nobody blocks by then still gets the lock. The call enters or raises at most 1 s late.
         wait: an older form of `timeout`, which raises WouldBlock.
         prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
@@ -452,7 +460,7 @@ class Client(Operations):
             raise ValueError(f"paths must name each lock only once, not {sorted(paths)!r:.200}")
         chosen = layout_of(LOCKS, layout, "lock")
         queues = [(path, self._queue(path, chosen, data, prove)) for path in sorted(paths)]
-        return with_wait_limit(wait, partial(hold_all, queues), timeout)
+        return with_deadlines(wait, partial(hold_all, queues), timeout)
 
     def semaphore(  # noqa: PLR0913
         self,
@@ -854,7 +862,7 @@ class Client(Operations):
         refuse_no_number("seconds", seconds)
         door = attrs.evolve(self._queue(path, LEASE_DOOR, data, None), purpose="a lease")
         leasing = LeaseContender(*self._shared(None), door, seconds)
-        return with_wait_limit(wait, partial(leased, leasing, path), timeout)
+        return with_deadlines(wait, partial(leased, leasing, path), timeout)
 
     async def reserve(
         self, path: str, seconds: float, data: bytes = b"", *, timeout: float | None = None
@@ -869,9 +877,10 @@ class Client(Operations):
         refuse_odd_data(data)
         refuse_no_number("seconds", seconds)
         reserver = self._reserver(path)
-        limit = seconds_to_wait(timeout)
-        with time_limit(limit):
-            return await reserver.reserve(seconds, bytes(data or b""), wait=limit > 0)
+        waits, limit = wait_and_limit(wait=True, timeout=timeout)
+        deadlines = deadlines_of(limit, waits=waits)
+        with time_limit(seconds_to_wait(timeout), deadline=deadlines.turn):
+            return await reserver.reserve(seconds, bytes(data or b""), deadlines)
 
     def reservation(
         self,

@@ -17,7 +17,6 @@ Most steps are compiled, and so must not wait inside an `except` or `finally` bl
 import math
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
-from functools import partial
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, Generic, TypeVar
 
@@ -51,14 +50,6 @@ class Flag:
     def when_settled(self, function: Callable[[], object] | None) -> None:
         """Set the function that `set` calls, instead of waking a task."""
         self._wake = function
-
-    def until(self, deadline: float) -> "Step":
-        """Return the step that waits for the flag, but not beyond a time of Trio's clock."""
-        return self if deadline == math.inf else partial(self._settled_by, deadline)
-
-    async def _settled_by(self, deadline: float) -> None:
-        with trio.move_on_at(deadline):
-            await park(self)
 
     def _abandon(self, _raise_cancel: object) -> trio.lowlevel.Abort:
         if self._is_shielded:
@@ -217,6 +208,18 @@ class Timers:
             elif len(self._heap) > 2 * len(self._functions) + _DISCARDED_MAX:
                 self._heap[:] = [each for each in self._heap if each[1] in self._functions]
                 heapify(self._heap)
+
+    def waiting(self, flag: Flag, until: float) -> Steps[None]:
+        """Wait for a flag, but not beyond a time of Trio's clock."""
+        if until == math.inf:
+            yield flag
+            return
+        wake = flag.set
+        self.add(until, wake)
+        try:
+            yield flag
+        finally:
+            self.discard(wake)
 
     async def _run(self) -> None:
         while self._sleep is not None:

@@ -2,19 +2,27 @@
 
 The timeouts of Trio and asyncio raise their own errors, which the library never sees. The library
 sees only the cancellation, and adds the notes there. A traceback shows them above the timeout.
+
+A queue serves its oldest waiter, which under overload is the one whose timeout is about to end. If
+the timeout cancelled that waiter, nobody would get in. Recipes that queue follow `Deadlines`:
+
+1. The timeout ends the wait for other callers. The recipe then raises WaitOver.
+2. A caller that nobody blocks goes on, and its body may begin after the timeout.
+3. The client cancels the call TURN_SECONDS after the timeout, in case the server is silent.
+4. The call waits for its znodes to be deleted until LATE_SECONDS after the timeout, and no longer.
 """
 
 import math
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from datetime import timedelta
-from functools import cache
+from functools import cache, partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._diagnosis.scopes import scope
+from coord.client._diagnosis.scopes import Scope, scope
 from coord.client._inputs.arguments import refuse_odd_flags
 from coord.client._session.session_loop import SessionLoop
 from coord.client.errors import TimedOut, WouldBlock
@@ -29,9 +37,54 @@ TRY_SECONDS: Final = 10.0
 """The time limit of a single try, which needs a server's answer. Without one, a deadline that has
 just passed would wait for ever during an outage."""
 
+TURN_SECONDS: Final = 0.7
+"""Enough for the three round trips of a semaphore between continents."""
+
+LATE_SECONDS: Final = 0.95
+"""The manual promises 1 s. The rest is for waking the caller's thread or task."""
+
+_NEAR_SECONDS: Final = 0.01
+
 _REPLY: Final = "a server to answer"
 
 _log = LibraryLog("waiting")
+
+
+class WaitOver(WouldBlock):
+    """Others still blocked the caller at its timeout. `time_limit` raises the user's error."""
+
+
+class Deadlines(NamedTuple):
+    """When the stages of one call that queues end, by Trio's clock."""
+
+    waiting: float
+    """The end of the wait for other callers; minus infinity for a single try."""
+    turn: float = math.inf
+    """When the call is cancelled."""
+    cleanup: float = math.inf
+    """The end of the wait for deletes. The janitor goes on with them."""
+
+    @property
+    def waits(self) -> bool:
+        """Whether the call is more than a single try."""
+        return self.waiting > -math.inf
+
+    def cleanup_from_now(self) -> float:
+        """Return `cleanup`. If the process has stood still beyond it, let a near server reply."""
+        return max(self.cleanup, trio.current_time() + _NEAR_SECONDS)
+
+    async def wait(self, waiting: Callable[[], Awaitable[Value]]) -> Value:
+        """Wait for other callers; raise WaitOver at the timeout."""
+        with trio.move_on_at(self.waiting):
+            return await waiting()
+        raise WaitOver
+
+
+NO_LIMIT: Final = Deadlines(math.inf)
+SINGLE_TRY: Final = Deadlines(-math.inf)
+
+INTERRUPTIONS: Final = (trio.Cancelled, BaseExceptionGroup, WaitOver)
+"""The exceptions that end a wait, and get a note of what the call waited for."""
 
 
 def note_wait(cancelled: BaseException, what: str, loop: SessionLoop) -> None:
@@ -56,7 +109,7 @@ class _Noting:
         pass
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        if error is not None and isinstance(error, trio.Cancelled | BaseExceptionGroup):
+        if error is not None and isinstance(error, INTERRUPTIONS):
             note_wait(error, self._what, self._loop)
 
 
@@ -96,22 +149,24 @@ def time_limit(
     With `seconds` of 0 or less the block must try only once. It lifts the limit by setting the
     scope's deadline to infinity.
 
-    deadline: when the seconds end, if they have begun before the block.
+    deadline: when to cancel the block, if not after `seconds` from now.
     """
-    told, seconds = "", _allowed(seconds)
+    told, seconds, is_over = "", _allowed(seconds), False
     if deadline is None:
         deadline = trio.current_time() + seconds
     with trio.CancelScope(deadline=deadline) as limit:
         try:
             yield limit
-        except (trio.Cancelled, BaseExceptionGroup) as cancelled:
-            told = "; ".join(getattr(cancelled, "__notes__", ()))
-            raise
+        except INTERRUPTIONS as interruption:
+            told = "; ".join(getattr(interruption, "__notes__", ()))
+            is_over = isinstance(interruption, WaitOver)
+            if not is_over:
+                raise
         except trio.WouldBlock as refusal:
             if limit.deadline == math.inf:
                 raise
             raise late(*refusal.args) from None
-    if limit.cancelled_caught:
+    if is_over or limit.cancelled_caught:
         raise late(f"timed out after {seconds:g} s: {told}".removesuffix(": "))
 
 
@@ -148,12 +203,32 @@ def wait_and_limit(wait: object, timeout: object) -> tuple[bool, WaitLimit | Non
     return bool(wait), None
 
 
+def deadlines_of(limit: WaitLimit | None, *, waits: bool) -> Deadlines:
+    """Return the deadlines of a call that begins now, for the results of `wait_and_limit`."""
+    if limit is None:
+        return NO_LIMIT if waits else SINGLE_TRY
+    end = trio.current_time() + limit.seconds
+    if not waits:
+        return Deadlines(-math.inf, end)
+    return Deadlines(end, end + TURN_SECONDS, end + LATE_SECONDS)
+
+
+def with_deadlines(
+    wait: object, make: Callable[[Deadlines], AbstractAsyncContextManager[Value]], timeout: object
+) -> AbstractAsyncContextManager[Value]:
+    """Return the block of a recipe that queues, whose entry a user's `timeout` or `wait` limits."""
+    waits, limit = wait_and_limit(wait, timeout)
+    if limit is None:
+        return make(deadlines_of(None, waits=waits))
+    return _entered_in_turn(limit, make, waits=waits)
+
+
 def with_wait_limit(
     wait: object, make: Callable[..., AbstractAsyncContextManager[Value]], timeout: object = None
 ) -> AbstractAsyncContextManager[Value]:
-    """Return the block of `make(wait=…)`, whose entry a user's `timeout` or `wait` limits."""
+    """Return the block of `make(wait=…)`, whose entry a user's `timeout` or `wait` cancels."""
     waits, limit = wait_and_limit(wait, timeout)
-    return make(wait=waits) if limit is None else _entered_within(limit, make, wait=waits)
+    return make(wait=waits) if limit is None else _entered_within(limit, partial(make, wait=waits))
 
 
 def _allowed(seconds: float) -> float:
@@ -165,12 +240,27 @@ def _tell_of_one() -> None:
     _log.warning("wait=1 means True, and waits without a limit: for one second write timeout=1")
 
 
+def _entered_in_turn(
+    allowed: WaitLimit,
+    make: Callable[[Deadlines], AbstractAsyncContextManager[Value]],
+    *,
+    waits: bool,
+) -> Scope[Value]:
+    def block() -> AbstractAsyncContextManager[Value]:
+        deadlines = deadlines_of(allowed, waits=waits)
+        return _entered_within(allowed, partial(make, deadlines), deadlines.turn).unwrap()
+
+    return Scope(block)
+
+
 @scope
 async def _entered_within(
-    allowed: WaitLimit, make: Callable[..., AbstractAsyncContextManager[Value]], *, wait: bool
+    allowed: WaitLimit,
+    make: Callable[[], AbstractAsyncContextManager[Value]],
+    deadline: float | None = None,
 ) -> AsyncIterator[Value]:
-    with time_limit(allowed.seconds, allowed.late) as limit:
-        async with make(wait=wait) as value:
+    with time_limit(allowed.seconds, allowed.late, deadline) as limit:
+        async with make() as value:
             limit.deadline = math.inf
             if limit.cancel_called:  # the limit has just passed: do not begin the body
                 await trio.lowlevel.checkpoint()

@@ -41,6 +41,7 @@ import trio
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.steps import Run, Steps
+from coord.client._requests.waiting import Deadlines, WaitOver
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
@@ -164,37 +165,41 @@ class LeaseContender(Acquirer):
         """The data of our term's znode."""
         return f"{self.seconds!r}\n".encode() + self.door.data
 
-    async def acquire(self, *, wait: bool) -> LeaseTerm:
+    async def acquire(self, deadlines: Deadlines) -> LeaseTerm:
         """Begin a term once no other term is running."""
 
         def beginning(_position: object) -> Steps[Place]:
-            term: Place = yield partial(self._acquire, wait=wait)
+            term: Place = yield partial(self._acquire, deadlines)
             return term
 
-        until = math.inf if wait else -math.inf
+        until = deadlines.waiting
         steps = in_line(self.lines, f"{self.parent} (lease)", beginning, alone=True, until=until)
         return cast(LeaseTerm, await Run(steps).finish())
 
-    async def _acquire(self, *, wait: bool) -> LeaseTerm:
+    async def _acquire(self, deadlines: Deadlines) -> LeaseTerm:
         self._ends.clear()  # a decorated function reuses this object for each call
-        session = await self.calls.loop.attached()
+        session = await self.attached(deadlines)
         marker = new_marker()
         path = f"{self.parent}/term-{marker}"
         term = LeaseTerm(session, self.parent, marker, path, is_owned=False)
+        term.remove_by = deadlines.cleanup
         try:
             with WatchSet(self.calls.watches) as watched:
-                begin = partial(self._begin, term, watched, wait=wait)
+                begin = partial(self._begin, term, watched, deadlines)
                 while (token := await once_permitted(begin)) is None:
                     pass
+            await trio.lowlevel.checkpoint_if_cancelled()  # leaving the door cannot be cancelled
+        except WaitOver:
+            raise  # the latest read has shown that our term has not begun
         except BaseException:
             await self.janitor.remove(term)
             raise
         term.token = token
         return term
 
-    async def _begin(self, term: LeaseTerm, watched: WatchSet, *, wait: bool) -> int | None:
+    async def _begin(self, term: LeaseTerm, watched: WatchSet, deadlines: Deadlines) -> int | None:
         """Begin the term and return its token; or return None, maybe after a wait, for a retry."""
-        if not wait:
+        if not deadlines.waits:
             await self.calls.sync()  # a replica that lags may show a term that has ended
         watched.begin()
         watched.expect(self.parent, WatcherType.DATA)
@@ -206,15 +211,15 @@ class LeaseContender(Acquirer):
             if theirs := await self.calls.find(kazoo_lease.path_below(self.parent)):
                 left = kazoo_lease.seconds_left(theirs, await self._now_ms() / 1000)
             if left <= 0:
-                return await self._replace_in_door(term, root, ends, wait=wait)
-        if not wait:
+                return await self._replace_in_door(term, root, ends, deadlines)
+        if not deadlines.waits:
             path = self.calls.user_path(self.parent)
             raise WouldBlock(
                 f"another client holds the lease {path} for {left:.1f} s more: try later, or pass"
                 " a longer timeout"
             )
         with trio.move_on_after(min(left, PAUSE_SECONDS_MAX)):
-            await watched.wait()
+            await deadlines.wait(watched.wait)
         return None
 
     async def _term_before(
@@ -230,10 +235,11 @@ class LeaseContender(Acquirer):
         return 0.0, []
 
     async def _replace_in_door(
-        self, term: LeaseTerm, root: Znode, ends: list[MultiOperation], *, wait: bool
+        self, term: LeaseTerm, root: Znode, ends: list[MultiOperation], deadlines: Deadlines
     ) -> int | None:
         """Begin the term under the lock (rule 5), unless kazoo has taken the lease meanwhile."""
-        entry = await self.door.acquire(wait=wait)
+        entry = await self.door.acquire(deadlines)
+        entry.remove_by = deadlines.cleanup
         try:
             path = kazoo_lease.path_below(self.parent)
             if theirs := await self.calls.find(path):
@@ -283,14 +289,14 @@ class LeaseContender(Acquirer):
 
 
 @scope
-async def leased(source: LeaseContender, path: str, *, wait: bool) -> AsyncIterator[Lease]:
+async def leased(source: LeaseContender, path: str, deadlines: Deadlines) -> AsyncIterator[Lease]:
     """Take a lease, and hold it while the body runs."""
     loop = source.calls.loop
     with (
         source.calls.waiting_for("the lease", source.parent),
         loop.instruments.waiting(path, "lease", loop.clock),
     ):
-        place = await source.acquire(wait=wait)
+        place = await source.acquire(deadlines)
     lease = Lease(
         path,
         place.token,

@@ -14,7 +14,13 @@ import trio
 
 from coord.client._diagnosis.scopes import Scope, scope
 from coord.client._requests.steps import Steps
-from coord.client._requests.waiting import note_wait, wait_and_limit
+from coord.client._requests.waiting import (
+    INTERRUPTIONS,
+    Deadlines,
+    deadlines_of,
+    note_wait,
+    wait_and_limit,
+)
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import DELETED, ClientClosed
 from coord.client.instruments import Instrument
@@ -215,30 +221,37 @@ def hold(
     wait, timeout: as the user has passed them to `Client.lock`.
     """
     waits, limit = wait_and_limit(wait, timeout)
-    return Scope(lambda: HoldBlock(_entering(cls, path, source, wait=waits), limit))
+
+    def block() -> HoldBlock[AnyHeld]:
+        deadlines = deadlines_of(limit, waits=waits)
+        return HoldBlock(_entering(cls, path, source, deadlines), limit, deadlines)
+
+    return Scope(block)
 
 
-def _entering(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) -> Steps[AnyHeld]:
+def _entering(
+    cls: type[AnyHeld], path: str, source: Acquirer, deadlines: Deadlines
+) -> Steps[AnyHeld]:
     loop = source.calls.loop
     try:
         if loop.instruments:
-            place = yield from _acquiring_observed(path, source, wait=wait)
+            place = yield from _acquiring_observed(path, source, deadlines)
         else:
-            place = yield from source.acquiring(wait=wait)
-    except (trio.Cancelled, BaseExceptionGroup) as cancelled:
-        note_wait(cancelled, f"its turn to acquire {path}", loop)
+            place = yield from source.acquiring(deadlines)
+    except INTERRUPTIONS as interruption:
+        note_wait(interruption, f"its turn to acquire {path}", loop)
         raise
     held = cls(path, place.token, source=source, place=place)
     return (yield from held._entering())
 
 
-def _acquiring_observed(path: str, source: Acquirer, *, wait: bool) -> Steps[Place]:
+def _acquiring_observed(path: str, source: Acquirer, deadlines: Deadlines) -> Steps[Place]:
     loop = source.calls.loop
     began = loop.clock()
     place: Place | None = None
     try:
         with loop.instruments.waiting(path, "lock", loop.clock):
-            place = yield from source.acquiring(wait=wait)
+            place = yield from source.acquiring(deadlines)
         loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
     except BaseException:
         if place is not None:  # an instrument has raised SystemExit, and `__exit__` will not run
@@ -249,12 +262,20 @@ def _acquiring_observed(path: str, source: Acquirer, *, wait: bool) -> Steps[Pla
 
 @scope
 async def hold_all(
-    queues: Sequence[tuple[str, LockQueue]], *, wait: bool
+    queues: Sequence[tuple[str, LockQueue]], deadlines: Deadlines
 ) -> AsyncIterator[tuple[Held, ...]]:
     """Hold several locks, acquired in the order given: all of them, or none.
 
     If one is lost before all are held, the others are released and LockLost is raised.
     """
-    locks = (hold(Held, *each, wait=wait) for each in queues)
+    holds: list[Held] = []
     async with AsyncExitStack() as stack:
-        yield tuple([await stack.enter_async_context(each) for each in locks])
+        try:
+            for path, queue in queues:
+                block = HoldBlock(_entering(Held, path, queue, deadlines))
+                holds.append(await stack.enter_async_context(block))
+        except BaseException:
+            for held in holds:
+                held._place.remove_by = deadlines.cleanup  # noqa: SLF001
+            raise
+        yield tuple(holds)

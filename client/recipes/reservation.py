@@ -15,6 +15,7 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
+from coord.client._requests.waiting import Deadlines
 from coord.client._session.watch_registry import Waiter
 from coord.client.errors import LockLost, WouldBlock
 from coord.client.operations import Operations
@@ -108,30 +109,37 @@ class Reserver(Acquirer):
     reservations: Reservations
     parent: str
 
-    async def reserve(self, seconds: float, data: bytes, *, wait: bool) -> Ticket:
+    async def reserve(self, seconds: float, data: bytes, deadlines: Deadlines) -> Ticket:
         """Reserve the lock and return its ticket. A failed or cancelled call leaves no znode."""
         path = self.calls.user_path(self.parent)
         ms_of(seconds)
         refuse_long_data(data)
         loop = self.calls.loop
         with loop.instruments.waiting(path, "reservation", loop.clock):
-            return await self._reserve(path, seconds, data, wait=wait)
+            return await self._reserve(path, seconds, data, deadlines)
 
-    async def _reserve(self, path: str, seconds: float, data: bytes, *, wait: bool) -> Ticket:
-        take = self.reservations.take
+    async def _reserve(
+        self, path: str, seconds: float, data: bytes, deadlines: Deadlines
+    ) -> Ticket:
+        reservations = self.reservations
         while True:  # join again if our waiter has expired, or `resign_to` has removed it
             secret = new_marker()
             with self.calls.waiting_for("its turn to reserve", self.parent):
-                key = await self.reservations.key(self.parent, secret)
-                place = ReservedPlace(await self.calls.loop.attached(), key)
+                session = await self.attached(deadlines)
+                key = await reservations.key(self.parent, secret)
+                place = ReservedPlace(session, key)
+                place.remove_by = deadlines.cleanup
                 try:
-                    got = await take(self.parent, secret, seconds, data, wait=wait and math.inf)
+                    if deadlines.waits:
+                        got = await reservations.take_in_turn(key, seconds, data, deadlines.waiting)
+                    else:
+                        got = await reservations.take(self.parent, secret, seconds, data, wait=0)
                 except BaseException:
                     await self.janitor.remove(place)
                     raise
             if got is not None:
                 return Ticket(path, secret, got.token, got.znode)
-            if not wait:
+            if not deadlines.waits:
                 raise WouldBlock(
                     f"{path} is held by another client: try later, or pass a longer timeout"
                 )

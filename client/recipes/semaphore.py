@@ -17,7 +17,6 @@ that check just before; kazoo's overcount leaves room for its permit. We also ra
 find Curator's permits, but Curator does not see ours and may exceed the limit.
 """
 
-import math
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -25,6 +24,7 @@ import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.pipeline import Pending
+from coord.client._requests.waiting import Deadlines, WaitOver
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import rivals
@@ -92,28 +92,32 @@ class Semaphore(Acquirer):
         """The parent of the permits."""
         return self.layout.permits.format(path=self.root)
 
-    async def acquire(self, *, wait: bool) -> Place:
+    async def acquire(self, deadlines: Deadlines) -> Place:
         """Pass the door and take a permit."""
-        if not wait:
+        at_door = deadlines
+        if not deadlines.waits:
             await self._refuse_if_full()
-        until = math.inf if wait else trio.current_time() + DOOR_SECONDS
+            at_door = Deadlines(trio.current_time() + DOOR_SECONDS)
         while True:
             try:
-                entry = await self.door.acquire(wait=True, until=until)
-            except trio.WouldBlock:
+                entry = await self.door.acquire(at_door)
+            except WaitOver:
+                if deadlines.waits:
+                    raise
                 raise WouldBlock(
                     f"could not check the semaphore {self.calls.user_path(self.root)} for a free"
                     f" permit within {DOOR_SECONDS:g} s, because other clients were ahead: try"
                     " again, or pass a longer timeout"
                 ) from None
+            entry.remove_by = deadlines.cleanup
             try:
-                return await self._enter(entry, wait=wait)
+                return await self._enter(entry, deadlines)
             except (SessionExpired, Displaced):
                 continue
             finally:
                 await self.door.release(entry)
 
-    async def _enter(self, entry: Place, *, wait: bool) -> Place:
+    async def _enter(self, entry: Place, deadlines: Deadlines) -> Place:
         session = entry.session
         count = await self._count(session)
         with WatchSet(self.calls.watches) as watched:
@@ -125,13 +129,14 @@ class Semaphore(Acquirer):
                     await self._store_limit(count, session)
                 elif count.taken < limit:
                     break
-                elif not wait:
+                elif not deadlines.waits:
                     raise self._would_block()
                 elif is_watched:
-                    await watched.wait()
+                    await deadlines.wait(watched.wait)
                 is_watched = limit is not None and not is_watched  # news are mostly a free permit
                 count = await self._count(session, watched if is_watched else None)
         place = Place(session, self.permits, self.door.layout.marker())
+        place.remove_by = deadlines.cleanup
         if self.layout.twin is not None:
             name = self.layout.name(place.marker, session.id)
             place.twins = (f"{self.root}/{self.layout.twin.format(name=name)}",)

@@ -20,6 +20,9 @@ The children of the queue's znode, where a marker is a random id:
    `dead`, and cannot delete it, because `dead` always has a bucket. Its LockingQueue sees each
    bucket as an entry that is claimed already, because we create `taken/BUCKET` before the bucket.
    We raise ValueError if kazoo has entries of its own in the queue.
+6. A claim uses up an attempt even if no body runs, so a timeout must not interrupt its multi. A
+   worker sends none later than LATEST_CLAIM_SECONDS after its timeout. An attempt is never given
+   back: with a lower version, a worker that has lost its claim could finish the entry (rule 3).
 
 Limits: this is no message broker. Each put and each released claim wakes all waiting workers, which
 read again. That suits dozens of workers and hundreds of entries per second, not more. The oldest
@@ -35,11 +38,18 @@ from functools import partial
 from typing import Any
 
 import attrs
+import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
-from coord.client._requests.waiting import waiting_for, with_wait_limit
+from coord.client._requests.waiting import (
+    TURN_SECONDS,
+    Deadlines,
+    WaitOver,
+    waiting_for,
+    with_deadlines,
+)
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking.holding import Acquirer
@@ -70,6 +80,9 @@ BUCKET_ENTRIES = 1000
 
 SWEEP_EVERY = 100
 """A client deletes abandoned children of `marks` once in this many puts."""
+
+LATEST_CLAIM_SECONDS = TURN_SECONDS / 2
+"""The other half of a late turn is for the server's reply."""
 
 TRIES_MAX = 8
 """A worker lists a bucket again after it has lost the race for this many entries."""
@@ -294,39 +307,44 @@ class Claims(Acquirer):
             where,
         )
 
-    async def acquire(self, *, wait: bool) -> Claimed:
+    async def acquire(self, deadlines: Deadlines) -> Claimed:
         """Claim an entry. One task of a client looks for work; the others wait in line."""
-        if not wait:
-            return await self._acquire({}, wait=False)
-        with await self.lines.take(f"{self.root} (claim)", alone=True, wait=True) as position:
-            return await self._acquire(position.notes, wait=True)
+        if not deadlines.waits:
+            return await self._acquire({}, deadlines)
+        line, until = f"{self.root} (claim)", deadlines.waiting
+        with await self.lines.take(line, alone=True, wait=True, until=until) as position:
+            return await self._acquire(position.notes, deadlines)
 
-    async def _acquire(self, untried: dict[str, list[str]], *, wait: bool) -> Claimed:
+    async def _acquire(self, untried: dict[str, list[str]], deadlines: Deadlines) -> Claimed:
         """Claim an entry. untried: the free entries that earlier tasks in the line have listed."""
         with WatchSet(self.calls.watches) as watched:
             while True:
-                session = await self.calls.loop.attached()
+                session = await self.attached(deadlines)
                 try:
-                    if not wait:
+                    if not deadlines.waits:
                         await self.calls.sync(session)  # a replica that lags may lack an entry
-                    claimed = await self._claim_next(session, watched, untried)
+                    claimed = await self._claim_next(session, watched, untried, deadlines)
                 except SessionExpired:
                     continue
                 if claimed is not None:
                     return claimed
-                if not wait:
+                if not deadlines.waits:
                     path = self.calls.user_path(self.root)
                     raise WouldBlock(
                         f"the queue {path} has no entry to claim: try later, or pass a longer"
                         " timeout"
                     )
-                await watched.wait()
+                await deadlines.wait(watched.wait)
 
     async def _claim_next(
-        self, session: Session, watched: WatchSet, untried: dict[str, list[str]]
+        self,
+        session: Session,
+        watched: WatchSet,
+        untried: dict[str, list[str]],
+        deadlines: Deadlines,
     ) -> Claimed | None:
         for bucket, free in untried.items():
-            if claimed := await self._claim_one(session, bucket, free):
+            if claimed := await self._claim_one(session, bucket, free, deadlines):
                 return claimed
         untried.clear()
         while True:
@@ -352,7 +370,7 @@ class Claims(Acquirer):
                         await self.calls.delete(folder)
                         await self.calls.delete(f"{self.root}/taken/{bucket}")
                 free = sorted((each for each in names if each not in taken), key=_by_age)
-                if claimed := await self._claim_one(session, bucket, free):
+                if claimed := await self._claim_one(session, bucket, free, deadlines):
                     untried[bucket] = free
                     return claimed
                 is_any_untried = is_any_untried or bool(free)
@@ -363,15 +381,19 @@ class Claims(Acquirer):
         watched.expect(path, WatcherType.CHILDREN)
         return (await self.calls.children(path, watch=True, session=session))[0]
 
-    async def _claim_one(self, session: Session, bucket: str, free: list[str]) -> Claimed | None:
+    async def _claim_one(
+        self, session: Session, bucket: str, free: list[str], deadlines: Deadlines
+    ) -> Claimed | None:
         """Claim the oldest entry, or a random one after a lost race. Shortens `free`."""
         for _ in range(min(TRIES_MAX, len(free))):
-            if claimed := await self._claim(session, bucket, free.pop(0)):
+            if claimed := await self._claim(session, bucket, free.pop(0), deadlines):
                 return claimed
             random.shuffle(free)
         return None
 
-    async def _claim(self, session: Session, bucket: str, name: str) -> Claimed | None:
+    async def _claim(
+        self, session: Session, bucket: str, name: str, deadlines: Deadlines
+    ) -> Claimed | None:
         entry = f"{self.root}/entries/{bucket}/{name}"
         taken = f"{self.root}/taken"
         znode = await self.calls.find(entry, session=session)
@@ -380,17 +402,31 @@ class Claims(Acquirer):
         if znode.stat.version >= self.attempts:
             await self._bury(session, bucket, name, znode)
             return None
+        if deadlines.waits and trio.current_time() > deadlines.waiting + LATEST_CLAIM_SECONDS:
+            raise WaitOver  # rule 6
         claimed = Claimed(session, f"{taken}/{name}", bucket, entry, znode)
+        claimed.remove_by = deadlines.cleanup
         try:
             if await self._take(claimed):
                 await self._prove(session)
                 return claimed
         except SessionExpired:
+            self._warn_of_unused(claimed, "its session ended")
             raise
-        except BaseException:
+        except BaseException as error:
+            if not isinstance(error, Exception):
+                self._warn_of_unused(claimed, "it was cancelled, or the server answered too late")
             await self.janitor.remove(claimed)
             raise
         return None
+
+    def _warn_of_unused(self, claimed: Claimed, why: str) -> None:
+        _log.warning(
+            "a claim ended before its block began, because %s. It may have used up attempt %d of %d"
+            " of the entry %s. Pass claim() a timeout that is shorter than any outer deadline, and"
+            " allow more than one attempt",
+            *(why, claimed.attempt, self.attempts, self.calls.user_path(claimed.entry)),
+        )
 
     async def _take(self, claimed: Claimed) -> bool:
         """Create the znode of a claim; return False if another worker was faster."""
@@ -442,10 +478,10 @@ class Claims(Acquirer):
 
 
 @scope
-async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim]:
+async def claim(claims: Claims, path: str, deadlines: Deadlines) -> AsyncIterator[Claim]:
     """Claim an entry and run the body; then finish the entry, or give it back."""
     with waiting_for(f"an entry of the queue {path}", claims.calls.loop):
-        claimed = await claims.acquire(wait=wait)
+        claimed = await claims.acquire(deadlines)
     async with Claim(path, claimed.token, source=claims, place=claimed)._block() as held:
         try:
             try:
@@ -520,7 +556,7 @@ class WorkQueue:
         raised. After its last attempt the entry is dead. Raises ValueError if kazoo has entries in
         the queue.
         """
-        return with_wait_limit(wait, partial(claim, self._claims, self.path), timeout)
+        return with_deadlines(wait, partial(claim, self._claims, self.path), timeout)
 
     async def size(self) -> int:
         """Return the number of entries, claimed or not; dead ones are not counted."""

@@ -64,6 +64,9 @@ class Witness(Audience):
         self._queue: dict[str, int] = {}
         """The czxid of each child of the lock."""
         self._requests: dict[tuple[int, int, int], object] = {}
+        self._multis: set[tuple[int, int, int]] = set()
+        self._withdrew: set[int] = set()
+        """The tokens of waiters that have deleted their znodes at their timeout."""
         self._events: Counter[tuple[int, int]] = Counter()
         """Counts the watch events of the current write, by event type and fencing token."""
         self._leaders = 0
@@ -84,6 +87,8 @@ class Witness(Audience):
                     if opcode in (OpCode.RESERVE, OpCode.CHANGE_RESERVATION):
                         request, _ = jute.decode(EXCHANGES[opcode][0], entry.payload, at)
                         self._requests[bundle.replica, bundle.start, n] = request
+                    elif opcode == OpCode.MULTI:
+                        self._multis.add((bundle.replica, bundle.start, n))
             self._machine.apply(entry.payload, self)
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
@@ -105,7 +110,10 @@ class Witness(Audience):
             self._require(count == len(ENDINGS), f"84: a write has {count} znodes of {token}")
             if event == EventType.NODE_DELETED and (promised := self.living.pop(token, None)):
                 early = promised.earliest - self._world.timeline.now
-                self._require(early <= 0, f"81: {token} has ended {early // MS} ms early")
+                if (replica, start, n) in self._multis and promised.stage == Stage.WAITING:
+                    self._withdrew.add(token)
+                else:
+                    self._require(early <= 0, f"81: {token} has ended {early // MS} ms early")
 
     def _answered(self, request, reply: ReservationReply) -> None:
         token = reply.token
@@ -117,6 +125,8 @@ class Witness(Audience):
         elif isinstance(request, ReserveRequest):
             self._promise(token, reply.stage, request.time_ms if is_held else request.wait_ms)
             self.living[token].asks += 1
+        elif token in self._withdrew:
+            self._require(not is_held, f"80: {token} holds without its znodes")
         elif token not in self.living:
             self._require(reply.stage == Stage.OVER, f"83: a request has revived {token}")
         elif request.act == Act.RELEASE or (request.act == Act.LEAVE and not is_held):

@@ -19,6 +19,9 @@ round trip, because the listing travels behind the create. These rules keep the 
 6. A waiter watches only the two nearest groups ahead, so a release wakes few clients. A group is
    one writer or a run of readers. When one group ends, the waiter lists while the other holds.
 7. WouldBlock needs a listing that was sent behind a sync or our create, because a replica may lag.
+8. At its timeout a waiter *withdraws*: one multi deletes its znodes and checks that a blocker, the
+   *witness*, still exists. A waiter therefore never leaves while it is first, and an overloaded
+   lock stays in use. If the witness is gone, the waiter enters or withdraws with another witness.
 """
 
 import math
@@ -32,6 +35,7 @@ import trio
 from coord import jute
 from coord.client._network.pipeline import Pending
 from coord.client._requests.steps import Flag, Steps
+from coord.client._requests.waiting import Deadlines
 from coord.client._session.sender import AnySender
 from coord.client._session.watch_registry import WatchRegistry
 from coord.client.errors import WouldBlock
@@ -87,10 +91,7 @@ def in_line(
 
 
 class Acquisition:
-    """Joins a queue for one call, and waits for the lock. See `LockQueue` for the arguments.
-
-    until: when to stop waiting for others; minus infinity for a single try.
-    """
+    """Joins a queue for one call, and waits for the lock. See `LockQueue` for the arguments."""
 
     def __init__(  # noqa: PLR0913
         self,
@@ -101,7 +102,7 @@ class Acquisition:
         kind: Kind,
         base: Place | None,
         purpose: str,
-        until: float,
+        deadlines: Deadlines,
     ) -> None:
         self._source = source
         self._queues: Queues = source.queues
@@ -112,8 +113,9 @@ class Acquisition:
         self._kind: Kind = kind
         self._base = base
         self._purpose = purpose
-        self._until = until
-        self._waits = until > -math.inf
+        self._deadlines = deadlines
+        self._until: float = deadlines.waiting
+        self._waits = self._until > -math.inf
 
     def steps(self) -> Steps[Place]:
         """Wait for this client's other tasks, and then for the other clients."""
@@ -131,7 +133,7 @@ class Acquisition:
         while True:
             session = base.session if base else self._sender.attached_now
             if session is None:
-                session = yield queues.calls.loop.attached
+                session = yield partial(self._source.attached, self._deadlines)
             if not (self._waits or self._is_one_of_many(session, sweeps=sweeps)):
                 yield partial(self._refuse_if_held, session)
             yield None  # a cancelled task sends nothing
@@ -147,6 +149,7 @@ class Acquisition:
                 failure = error
             if failure is None:
                 return place
+            place.remove_by = self._deadlines.cleanup_from_now()
             try:
                 yield from queues.janitor.removing(place)
                 is_over = base is not None and session.ended is not None  # nothing to upgrade
@@ -252,10 +255,10 @@ class Acquisition:
                     queues.busy = self._parent if is_busy else None
                 if not blockers:
                     break
-                is_late = self._sender.now() >= self._until
-                if is_late and place.is_in(listing):  # rule 7: else the listing is an older one
+                if not self._waits and place.is_in(listing):  # rule 7: else it is an older one
                     raise self._would_block()
-                if listing.foreign and self._layout.misleads(self._kind, blockers):
+                is_late = self._sender.now() >= self._until
+                if listing.foreign and not is_late and self._layout.misleads(self._kind, blockers):
                     raise Misread
                 # A sole blocker has probably left already. One listing costs less than its watches.
                 is_outdated = wait is None and len(blockers) == 1 and place.has_seen_change
@@ -264,15 +267,25 @@ class Acquisition:
                     yield from wait.for_all(blockers, self._until)
                 ):
                     break
-                listing = yield from view.listed(again=True, is_busy=is_busy)
-                if not place.is_in(listing):
-                    # Also if only a twin is gone: the znode by which kazoo or Curator sees us.
-                    raise Displaced
+                witness = wait.witness_among(blockers)
+                listing = yield from self._listed_again(place, witness, is_busy=is_busy)
             yield from self._proving(place.session)
         finally:
             if wait is not None:
                 wait.close()
         self._enter(place)
+
+    def _listed_again(self, place: QueuePlace, witness: str, *, is_busy: bool) -> Steps[Listing]:
+        """Return a new listing. After the timeout, withdraw instead if `witness` still exists."""
+        listing: Listing
+        if witness and self._waits and self._sender.now() >= self._until:
+            listing = yield partial(place.withdraw, self._queues.calls, witness)
+        else:
+            listing = yield from place.view.listed(again=True, is_busy=is_busy)
+        if not place.is_in(listing):
+            # Also if only a twin is gone: the znode by which kazoo or Curator sees us.
+            raise Displaced
+        return listing
 
     def _proving(self, session: Session) -> Steps[None]:
         if not self._sender.is_proved(session, self._source.prove):
@@ -336,11 +349,26 @@ class _Wait:
         if questions:
             yield from place.view.reading(questions)
         if not (self._is_over or own.gone or own.is_blind or ahead.is_blind):
-            yield self._news.until(until)
+            yield from place.view.janitor.timers.waiting(self._news, until)
         if own.gone:
             raise Displaced
         is_sure = self._sees_all and not own.is_blind and all(leaves_nothing(it) for it in blockers)
         return is_sure and self._is_over
+
+    def witness_among(self, blockers: Sequence[Contender]) -> str:
+        """Return the path of a blocker that is not known to be gone; "" for none.
+
+        It is the nearest writer, if any. A reader ahead withdraws sooner, so with that witness only
+        writers would stay beyond their timeouts, and would crowd the readers out.
+        """
+        reader = ""
+        for each in reversed(blockers):
+            path = f"{self._place.parent}/{each.name}"
+            if path not in self._ahead.gone:
+                if each.kind != "read":
+                    return path
+                reader = reader or path
+        return reader
 
     def close(self) -> None:
         """Stop watching the blockers."""

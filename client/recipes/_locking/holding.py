@@ -31,13 +31,14 @@ from coord.client._diagnosis.standstill import watch_end
 from coord.client._diagnosis.usage_errors import OF_A_HOLD
 from coord.client._requests.calls import Calls
 from coord.client._requests.steps import Run, Steps, TaskStep
-from coord.client._requests.waiting import WaitLimit, time_limit
+from coord.client._requests.waiting import NO_LIMIT, Deadlines, WaitLimit, time_limit
 from coord.client.errors import (
     BLOCK_ENDED,
     LockLost,
     NothingToGuard,
     SessionChanged,
 )
+from coord.client.instruments import State
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.local_waiters import Lines
 from coord.client.recipes._locking.queue_view import Queues
@@ -58,16 +59,16 @@ class Acquirer:
     prove: Prove
     """Which replies count as proofs: "ping" accepts those to pings too, "sync" does not."""
 
-    async def acquire(self, *, wait: bool) -> Place:
-        """Wait until a place can be held; without `wait`, raise WouldBlock instead.
+    async def acquire(self, deadlines: Deadlines) -> Place:
+        """Wait until a place can be held. Raise WaitOver at the timeout, or WouldBlock for a try.
 
         A cancellation at any point leaves nothing behind.
         """
         raise NotImplementedError
 
-    def acquiring(self, *, wait: bool) -> Steps[Place]:
+    def acquiring(self, deadlines: Deadlines) -> Steps[Place]:
         """Run `acquire` as a generator of steps. This default delegates to a Trio task."""
-        place: Place = yield partial(self.acquire, wait=wait)
+        place: Place = yield partial(self.acquire, deadlines)
         return place
 
     async def release(self, place: Place) -> bool:
@@ -80,6 +81,13 @@ class Acquirer:
             return (yield from self.janitor.removing(place))
         finally:
             place.leave_line()
+
+    async def attached(self, deadlines: Deadlines) -> Session:
+        """Return the session once it has a connection. Without one, a call does not run late."""
+        loop = self.calls.loop
+        if loop.state is State.CONNECTED or deadlines.cleanup == math.inf:
+            return await loop.attached()
+        return await deadlines.wait(loop.attached)
 
     @asynccontextmanager
     async def _attempt(self, place: Place) -> AsyncIterator[None]:
@@ -207,6 +215,7 @@ class BaseHold(Curated):
         except BaseException as error:
             yield from self._leaving(error, has_begun=False)
             raise
+        self._place.remove_by = math.inf
         return self
 
     def _begin_in_task(self) -> None:
@@ -298,13 +307,18 @@ class HoldBlock(Generic[AnyHold]):
     Ctrl-C arrives only where the steps wait. Between two steps it would leave them unfinished.
     """
 
-    __slots__ = ("_held", "deadline", "entry", "limit")
+    __slots__ = ("_held", "deadlines", "entry", "limit")
 
-    def __init__(self, entering: Steps[AnyHold], limit: WaitLimit | None = None) -> None:
+    def __init__(
+        self,
+        entering: Steps[AnyHold],
+        limit: WaitLimit | None = None,
+        deadlines: Deadlines = NO_LIMIT,
+    ) -> None:
         self.entry = Run(entering)
         self.limit = limit
         """The user's `timeout`. `LockBlock` clears it when it begins the body without a task."""
-        self.deadline = math.inf if limit is None else trio.current_time() + limit.seconds
+        self.deadlines = deadlines
         self._held: AnyHold | None = None
 
     @trio.lowlevel.enable_ki_protection
@@ -315,9 +329,10 @@ class HoldBlock(Generic[AnyHold]):
         return held
 
     async def _enter_within(self, limit: WaitLimit) -> AnyHold:
-        with time_limit(limit.seconds, limit.late, self.deadline) as scope:
+        with time_limit(limit.seconds, limit.late, self.deadlines.turn) as scope:
             held = await self.entry.finish()
             if scope.cancel_called:  # the limit has just passed: do not begin the body
+                held._place.remove_by = self.deadlines.cleanup_from_now()
                 await Run(held._leaving(None, has_begun=False)).finish()
                 await trio.lowlevel.checkpoint()
         return held

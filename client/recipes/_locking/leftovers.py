@@ -9,6 +9,7 @@ session anyway, unless the session was exported for another process to resume. A
 deletes nothing: the client that resumes its session releases what it held.
 """
 
+import math
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -77,6 +78,8 @@ class Place:
         """Knows whether somebody else has deleted it, once it is watched."""
         self.is_unwanted = False
         """Whether its release has begun. A hold then reports that it has ended."""
+        self.remove_by = math.inf
+        """Until when the caller may wait for the delete, by Trio's clock: see `Deadlines`."""
         self.is_done = False
         """Whether the release has ended: the znode is gone, or the client has stopped retrying."""
         self.was_missing = False
@@ -201,10 +204,11 @@ class Janitor:
         self._leaving[place] = None
         sender = self._sender
         is_first = True
+        patience_ends = sender.now() + min(PATIENCE_SECONDS, place.session.proofs.timeout / 3)
+        until = min(patience_ends, place.remove_by)
         try:
             if self._is_stuck or sender.is_forked:
                 return False
-            until = sender.now() + min(PATIENCE_SECONDS, place.session.proofs.timeout / 3)
             # Other clients wait for this delete, so it does not queue for room.
             connection = sender.connection_of(place.session)
             if connection is not None and (delete := place.usual_delete()) is not None:
@@ -227,7 +231,8 @@ class Janitor:
             yield attempt
         finally:
             if not place.is_done:
-                self._is_stuck = True
+                if until == patience_ends:  # a shorter wait says nothing about the servers
+                    self._is_stuck = True
                 self.remove_soon(place, is_first=is_first)
         return place.is_done
 

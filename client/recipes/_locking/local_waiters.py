@@ -18,7 +18,8 @@ import trio
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, PARENTS, Asker, TrioAsker, note_parent
-from coord.client._requests.steps import Flag, Run, Steps
+from coord.client._requests.steps import Flag, Run, Steps, Timers
+from coord.client._requests.waiting import WaitOver
 from coord.client.errors import WouldBlock
 
 _log = LibraryLog("recipes.lines")
@@ -154,7 +155,8 @@ class Position:
 class Lines:
     """The lines of one client, by path. An empty line is removed."""
 
-    def __init__(self) -> None:
+    def __init__(self, timers: Timers) -> None:
+        self._timers = timers
         self._lines: dict[str, _Line] = {}
 
     async def take(
@@ -163,7 +165,7 @@ class Lines:
         """Join the line for `path`. With `alone`, wait until earlier tasks with `alone` have left.
 
         Raises RuntimeError when this task would wait for itself. Raises WouldBlock instead of
-        waiting without `wait`, or beyond the time `until`.
+        waiting without `wait`, and WaitOver at the time `until`.
         """
         return await Run(self.taking(path, alone=alone, wait=wait, until=until)).finish()
 
@@ -185,14 +187,15 @@ class Lines:
         line.by_asker.setdefault(asker.key, []).append(position)
         if line.waiting or not line.admits(position):
             try:
-                if wait:
-                    admitted = line.waiting[position] = Flag()
-                    yield admitted.until(until)
-                if not position.is_through:
+                if not wait:
                     raise WouldBlock(  # noqa: TRY301
                         f"another thread or task of this client holds or waits for {path}: try"
                         " later, or pass a longer timeout"
                     )
+                admitted = line.waiting[position] = Flag()
+                yield from self._timers.waiting(admitted, until)
+                if not position.is_through:
+                    raise WaitOver  # noqa: TRY301
             except BaseException:
                 position.leave()
                 raise

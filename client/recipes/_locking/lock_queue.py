@@ -1,9 +1,9 @@
 """The arguments of a call such as `zk.lock`, and the start of its acquisition and its release."""
 
-import math
 from collections.abc import Sequence
 
 from coord.client._requests.steps import Run, Steps
+from coord.client._requests.waiting import Deadlines
 from coord.client.recipes._locking.acquiring import Acquisition
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.layouts import Layout
@@ -29,20 +29,17 @@ class LockQueue(Acquirer):
     purpose: str = "a lock"
     """What the user has asked for: "a lock", "a lease", or "" for the door of a semaphore."""
 
-    async def acquire(self, *, wait: bool, until: float = math.inf) -> Place:
-        """Join and wait for the lock. Without `wait`, list first: a failed try costs no write.
+    async def acquire(self, deadlines: Deadlines) -> Place:
+        """Join and wait for the lock. A single try lists first, so its refusal costs no write.
 
         One of many readers joins at once even so: a listing for each would take quadratic time.
-
-        until: when, by Trio's clock, to stop waiting for others and raise WouldBlock.
         """
-        return await Run(self.acquiring(wait=wait, until=until)).finish()
+        return await Run(self.acquiring(deadlines)).finish()
 
-    def acquiring(self, *, wait: bool, until: float = math.inf) -> Steps[Place]:
+    def acquiring(self, deadlines: Deadlines) -> Steps[Place]:
         """Acquire the lock as a generator of steps, which usually runs without a Trio task."""
-        until = until if wait else -math.inf
         return Acquisition(
-            self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose, until
+            self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose, deadlines
         ).steps()
 
     def releasing(self, place: Place) -> Steps[bool]:

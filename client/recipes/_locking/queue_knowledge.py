@@ -11,6 +11,7 @@
    release checks that the sweeper still exists. Otherwise, if the queue may have changed, it swaps
    its znode for a *stand-in* and lists the queue. The stand-in blocks no contender of ours, and
    makes Go fail until the sweep is done. Either way the lock passes with the first round trip.
+   A waiter that withdraws leaves the strays to its witness, if that is another client's sweeper.
 """
 
 from functools import partial
@@ -134,6 +135,12 @@ class QueueKnowledge:
             if each.name.startswith(SWEEPS) and each.name not in own:
                 return f"{self.parent}/{each.name}"
         return None
+
+    def must_sweep_despite(self, witness: str) -> bool:
+        """Whether a waiter that leaves while `witness` exists has to look for strays (rule 4)."""
+        is_own = any(each.path == witness for each in self.places)
+        is_sweeper = witness.rpartition("/")[2].startswith(SWEEPS) and not is_own
+        return self.sweeps and len(self.staying) == 1 and not is_sweeper
 
     def begin_leaving(self, place: Place) -> None:
         """Stop counting a contender as queued. After the last one, stop the cleanup task."""

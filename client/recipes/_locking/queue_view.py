@@ -16,12 +16,12 @@ import trio
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import ANSWERS, Calls
 from coord.client._requests.steps import Steps
-from coord.client._requests.waiting import note_wait
+from coord.client._requests.waiting import WaitOver, note_wait
 from coord.client._requests.watch_set import WatchSet
 from coord.client._runtime.spawning import spawn
 from coord.client._session.introduction import Introduction
 from coord.client._session.sender import AnySender
-from coord.client.errors import ClientClosed
+from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied
 from coord.client.recipes._locking.leftovers import Janitor, Place
@@ -33,6 +33,7 @@ from coord.client.znodes import read_stat
 from coord.wire.errors import ZooKeeperError
 from coord.wire.locks.names import Contender, Kind, contender_named, is_doubtful
 from coord.wire.locks.strays import SHIELD
+from coord.wire.multi import MultiOperation
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import DeleteRequest, ExistsRequest
 
@@ -119,6 +120,32 @@ class QueuePlace(Place):
                 return
         await Place.take_away(self, calls)
 
+    async def withdraw(self, calls: Calls, witness: str) -> Listing:
+        """Leave the queue and raise WaitOver; but if `witness` is gone, stay and return a listing.
+
+        The caller must give the place to the janitor afterwards, which deletes whatever is left.
+        """
+        view = self.view
+        behind = view.question(is_busy=True)
+        with suppress(ReplyLost):
+            if view.must_sweep_despite(witness):
+                has_left = await self._swap(calls, [], [behind], multi.check(witness))
+                if has_left:
+                    self._has_checked_strays = True
+                    view.begin_leaving(self)
+                    await self._sweep(again=behind.error != 0)
+            else:
+                delete = deletes(self.paths, witness)
+                await calls.exchange_all([delete, behind], self.session)
+                if has_left := is_applied(delete):
+                    self.finish()
+            if not has_left:
+                listing = await view.listing(again=behind.error != 0, is_busy=True)
+                # If the witness is still there, the servers have refused for another reason.
+                if witness.rpartition("/")[2] not in listing.names:
+                    return listing
+        raise WaitOver
+
     async def _marked(self, calls: Calls) -> list[str]:  # noqa: ARG002
         return await self.view.marked(self.marker)
 
@@ -149,29 +176,44 @@ class QueuePlace(Place):
             await calls.exchange_all(before, self.session)
             if is_applied(before.pop()):
                 return True
+        is_swapped = await self._swap(calls, before, [] if before else [view.question()])
+        if before and is_applied(before[0]):
+            return True
+        await self._sweep(again=bool(before))
+        if not (is_swapped and view.sweeper_behind(self)):
+            return False
+        # The lock is taken again anyway, so the block need not wait for the rest.
+        rest = Place(self.session, self.parent, self.marker, self.path)
+        rest.twins = self.twins
+        view.janitor.remove_soon(rest)
+        return True
+
+    async def _swap(
+        self,
+        calls: Calls,
+        before: list[Pending],
+        after: list[Pending],
+        check: MultiOperation | None = None,
+    ) -> bool:
+        """Replace our znode by a stand-in, between other requests; return whether that was done."""
         twins = self.twins
-        number = self.contender.number
-        stand_in = f"{self.parent}/{self.marker}-{0:016x}-leaving-{number:010d}"
+        stand_in = f"{self.parent}/{self.marker}-{0:016x}-leaving-{self.contender.number:010d}"
         create = multi.create(calls, stand_in, b"", CreateFlag.EPHEMERAL)
-        swap = multi.pending(multi.delete(self.path), create)
-        after = [] if before else [view.question()]
-        # If the reply is lost, the cleanup must delete the placeholder too.
+        writes = [multi.delete(self.path), create]
+        swap = multi.pending(*writes) if check is None else multi.pending(*writes, check)
+        # If the reply is lost, the cleanup must delete the stand-in too.
         self.twins = (*twins, stand_in)
         await calls.exchange_all([*before, swap, *after], self.session)
         if before and is_applied(before[0]):
-            return True
+            return False  # our znodes were gone, so the swap has failed
         if is_applied(swap):
             self.path = stand_in
         self.twins = twins
+        return self.path == stand_in
+
+    async def _sweep(self, *, again: bool) -> None:
         with suppress(ZooKeeperError):  # our znodes must go even if the sweep fails
-            await view.listing(again=bool(before))
-        if self.path != stand_in or not view.sweeper_behind(self):
-            return False
-        # The lock is taken again anyway, so the block need not wait for the rest.
-        rest = Place(self.session, self.parent, self.marker, stand_in)
-        rest.twins = twins
-        view.janitor.remove_soon(rest)
-        return True
+            await self.view.listing(again=again)
 
     def finish(self) -> None:
         """End the release, and stop tracking this contender in the client's state of the queue."""

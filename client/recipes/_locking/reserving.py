@@ -7,6 +7,7 @@ The servers track the TTL (see `coord.operations.reservations`). The client foll
 3. Of the client's waiters at one path, only the first lists the queue and watches its predecessor.
 4. A holder counts its TTL from the moment before it sent the request.
 5. A gateway keeps callers that give up from blocking a free lock: see `departures`.
+6. A caller of `Client.reserve` withdraws at its timeout as a lock's waiter does: see `acquiring`.
 
 Each request names the reservation by its id, and may be repeated by any client in any session.
 """
@@ -20,11 +21,13 @@ from typing import Final
 import trio
 
 from coord.client._requests.calls import Calls, once_permitted, until_answered
+from coord.client._requests.waiting import WaitOver
 from coord.client._runtime.proofs import DRIFT, MARGIN
 from coord.client._runtime.spawning import spawn
 from coord.client._session.watch_registry import Waiter
 from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
+from coord.client.recipes._locking.contender_requests import deletes, is_applied
 from coord.client.recipes._locking.departures import Departed, Departures, OpenTake, Refused
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
@@ -218,6 +221,34 @@ class Reservations:
         if await key.reserve(data, time_ms, self._wait_ms()) == Stage.WAITING:
             await self._wait(key, time_ms, until)
         return key.granted
+
+    async def take_in_turn(
+        self, key: ReservationKey, seconds: float, data: bytes, until: float
+    ) -> Granted | None:
+        """Reserve the lock for `seconds`; return None if the waiter was dequeued.
+
+        Raises WaitOver if a contender is still ahead at the time `until`. The caller must then
+        release the reservation.
+        """
+        time_ms = ms_of(seconds)
+        if await key.reserve(data, time_ms, self._wait_ms()) == Stage.WAITING:
+            with self._in_line(key) as first:
+                if not await self._await_turn(key, first, until):
+                    await self._withdraw_unless_first(key)
+                if key.reply.stage != Stage.OVER:
+                    await key.change(Act.GRANT, time_ms)
+        return key.granted
+
+    async def _withdraw_unless_first(self, key: ReservationKey) -> None:
+        """Delete a waiter's znodes and raise WaitOver, or return once no contender is ahead."""
+        tried = ""
+        while key.reply.stage == Stage.WAITING and (witness := await self._blocker(key)):
+            if witness == tried:  # it is still there, so the servers refused for another reason
+                raise WaitOver
+            tried = witness
+            await self._calls.exchange_all([delete := deletes(key.paths, witness)])
+            if delete.is_lost or is_applied(delete):
+                raise WaitOver
 
     async def take_for_caller(
         self, path: str, secret: str, seconds: float, data: bytes, *, wait: float

@@ -17,6 +17,7 @@ from coord.client._diagnosis.self_deadlock import TrioAsker
 from coord.client._flavours.bridge import LOOK_SECONDS, Abandoned, Body, awaited_by, is_abandoned
 from coord.client._flavours.lock_blocks import new_block
 from coord.client._flavours.mailbox import Mailbox
+from coord.client._requests.waiting import TURN_SECONDS
 from coord.wire.numbers import OpCode
 from tests.client import conftest
 from tests.client.cancelling import ephemerals, leaves_nothing, leaving_soon
@@ -126,6 +127,24 @@ async def test_a_lock_with_a_time_limit_gives_up_in_time(zk, other, call):
         assert isinstance(caller.entered[0].error, client.TimedOut)
 
 
+@pytest.mark.parametrize("silent_after", [0, 1])
+async def test_a_lock_raises_within_a_second_of_its_timeout_at_a_silent_server(
+    fake, zk, other, call, silent_after
+):
+    async with other.lock("/x"):
+        if not silent_after:
+            fake.mute.add(OpCode.MULTI)
+        caller = call(zk.lock, timeout=2)
+        await trio.sleep(1)
+        fake.mute.add(OpCode.MULTI)
+        await trio.sleep(2)
+        assert str(caller.entered[0].error).startswith("timed out after 2 s: waited for its turn")
+        fake.mute.clear()
+        fake.cut()
+        await trio.sleep(1)
+        assert await zk.get_ephemerals() == []
+
+
 async def test_a_time_limit_counts_from_the_call_also_if_a_task_takes_over(fake, zk, other, call):
     async with other.lock("/x"):
         caller = call(zk.lock, timeout=3)
@@ -180,7 +199,7 @@ async def test_a_timeout_at_any_step_leaves_no_znode(fake, zk, call, way, is_hel
         await caller.ended.first()
 
     async def late_at(number, attempt):
-        trio.lowlevel.add_instrument(jump := JumpAt(number, timeout))
+        trio.lowlevel.add_instrument(jump := JumpAt(number, timeout + TURN_SECONDS))
         with suppress(client.TimedOut):
             async with attempt:
                 trio.lowlevel.remove_instrument(jump)
@@ -200,10 +219,10 @@ async def test_a_timeout_at_any_step_leaves_no_znode(fake, zk, call, way, is_hel
 
 
 @pytest.mark.parametrize("way", ["Trio", "callbacks"])
-async def test_a_grant_just_after_the_time_limit_begins_no_body(fake, call, way, autojump_clock):
+async def test_a_grant_too_long_after_the_timeout_begins_no_body(fake, call, way, autojump_clock):
     class Pause(client.Instrument):
         def lock_waited(self, *_about):
-            autojump_clock.jump(1)
+            autojump_clock.jump(1 + TURN_SECONDS)
 
     async with fake.connect(instruments=[Pause()]) as zk:
         with pytest.raises(client.TimedOut, match="timed out after 1 s"):

@@ -1,7 +1,5 @@
 """Steps do the same whether a task runs them or callbacks do; and the timers of callbacks."""
 
-import math
-
 import pytest
 import trio
 
@@ -123,13 +121,12 @@ async def test_a_cancelled_task_goes_on_waiting_for_a_shielded_flag(nursery, aut
     assert trio.current_time() == 5
 
 
-async def test_a_wait_for_a_flag_ends_at_its_deadline(autojump_clock):
+async def test_a_wait_for_a_flag_ends_at_its_deadline(autojump_clock, nursery):
     flag = Flag()
-    await Run(taking(flag.until(3))).finish()
+    await Run(Timers(nursery).waiting(flag, 3)).finish()
     flag.set()  # wakes nobody
     await trio.sleep(1)
     assert trio.current_time() == 4
-    assert flag.until(math.inf) is flag
 
 
 # Timers.

@@ -26,7 +26,7 @@ from coord.wire.locks.names import may_be_go
 from coord.wire.locks.stored_names import contender
 from coord.wire.locks.strays import SHIELD
 from coord.wire.numbers import OpCode
-from tests.client.waiting import is_taken, is_waited_for, until_quiet
+from tests.client.waiting import enter, is_taken, is_waited_for, until_quiet
 from tests.console.queues import QueueStage
 
 SURELY_GO = "f" * 28
@@ -107,6 +107,24 @@ async def released_lock(zk, parent):
             with trio.CancelScope(shield=True), suppress(NoNode):
                 for own in await zk.get_ephemerals(path):
                     await zk.delete(own)
+
+
+@pytest.mark.parametrize("layout", ["coord", "kazoo"])
+async def test_a_stray_that_comes_as_a_waiter_times_out_blocks_nobody(fake, zk, other, layout):
+    def arrive():
+        number = fake.tree["/x"].creates
+        fake.tree.put(f"/x/_c_{SURELY_GO}0000-lock-{number:010d}", b"", owner=77)
+
+    async def plan():
+        await trio.sleep(0.5)
+        fake.before(OpCode.MULTI, arrive)
+
+    async with other.lock("/x", layout=layout):
+        fake.start_soon(plan)
+        with pytest.raises(TimeoutError):
+            await enter(zk.lock("/x", timeout=1))
+    await until_quiet()
+    assert fake.tree.names("/x") == [SHIELD]
 
 
 # Never both inside.

@@ -4,6 +4,7 @@ import pytest
 import trio
 import trio.testing
 
+from coord.client._requests.steps import Timers
 from coord.client.recipes._locking.local_waiters import Lines
 from tests.client.waiting import contenders, is_taken, is_waited_for, until_quiet
 
@@ -82,19 +83,19 @@ async def test_a_task_that_gives_up_in_line_lets_the_others_through(fake, zk):
     assert zk._lines._lines == {}
 
 
-async def test_a_busy_line_keeps_nothing_of_the_tasks_that_have_left_it():
+async def test_a_busy_line_keeps_nothing_of_the_tasks_that_have_left_it(nursery):
     async def pass_through():
         (await lines.take("/x", alone=False, wait=False)).leave()
 
-    lines = Lines()
+    lines = Lines(Timers(nursery))
     staying = await lines.take("/x", alone=False, wait=False)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(pass_through)
+    async with trio.open_nursery() as tasks:
+        tasks.start_soon(pass_through)
     assert list(lines._lines["/x"].by_asker.values()) == [[staying]]
 
 
-async def test_a_turn_that_was_taken_without_waiting_keeps_the_next_out():
-    lines = Lines()
+async def test_a_turn_that_was_taken_without_waiting_keeps_the_next_out(nursery):
+    lines = Lines(Timers(nursery))
     await lines.take("/x", alone=True, wait=False)
     with pytest.raises(trio.WouldBlock):
         await lines.take("/x", alone=True, wait=False)

@@ -1,0 +1,135 @@
+"""Callers that keep coming to one recipe, over links on which every request takes time."""
+
+import random
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import count, cycle
+from math import inf
+
+import attrs
+import trio
+
+from coord import client
+from tests.client.fake import Fake
+
+
+class DelayedLink(trio.abc.Stream):
+    """A connection whose requests arrive after a delay, in order. Replies arrive at once."""
+
+    def __init__(self, fake: Fake, stream: trio.abc.Stream, seconds: float) -> None:
+        self._stream = stream
+        self._seconds = seconds
+        self._stall = (inf, 0.0)
+        self._sent, self._under_way = trio.open_memory_channel(inf)
+        fake.start_soon(self._carry)
+
+    def stall_after(self, sends: int, seconds: float) -> None:
+        """Let so many sends pass, then hold the next and all behind it back for `seconds`."""
+        self._stall = (sends, seconds)
+
+    async def _carry(self) -> None:
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            async for due, data in self._under_way:
+                await trio.sleep_until(due)
+                await self._stream.send_all(data)
+
+    async def send_all(self, data: bytes) -> None:
+        sends, seconds = self._stall
+        self._stall = (sends - 1, seconds)
+        delay = seconds if sends == 0 else self._seconds
+        self._sent.send_nowait((trio.current_time() + delay, bytes(data)))
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        return await self._stream.receive_some(max_bytes)
+
+    async def wait_send_all_might_not_block(self) -> None:
+        await trio.lowlevel.checkpoint()
+
+    async def aclose(self) -> None:
+        await self._stream.aclose()
+
+
+@asynccontextmanager
+async def distant_clients(
+    fake: Fake, number: int, trip: float, links: list[DelayedLink] | None = None
+) -> AsyncIterator[list[client.Client]]:
+    """Yield clients whose round trips take `trip` seconds. Add their connections to `links`."""
+
+    async def dial(host: str, port: int) -> DelayedLink:
+        link = DelayedLink(fake, await fake.open_stream(host, port), trip)
+        if links is not None:
+            links.append(link)
+        return link
+
+    async with AsyncExitStack() as stack:
+        blocks = (fake.connect(open_stream=dial, session_timeout=40) for _ in range(number))
+        yield [await stack.enter_async_context(each) for each in blocks]
+
+
+@attrs.define
+class Crowd:
+    """The callers of one recipe. They use the clients in turn."""
+
+    clients: list[client.Client]
+    block: Callable
+    """Returns the block for a client, the call's number and a timeout."""
+    hold: float
+    """The seconds that a body takes."""
+    entries: list[float] = attrs.Factory(list)
+    inside: int = 0
+    most_inside: int = 0
+    most_late: float = 0.0
+    """The most seconds by which a call has outlasted its timeout."""
+    _numbers: count = attrs.Factory(count)
+
+    async def call(self, zk: client.Client, timeout: float | None) -> bool:
+        """Ask once; return whether the body ran."""
+        began = trio.current_time()
+        try:
+            async with self.block(zk, next(self._numbers), timeout):
+                self._note_wait(began, timeout)
+                self.entries.append(trio.current_time())
+                self.inside += 1
+                self.most_inside = max(self.most_inside, self.inside)
+                await trio.sleep(self.hold)
+                self.inside -= 1
+        except client.TimedOut:
+            self._note_wait(began, timeout)
+            return False
+        return True
+
+    async def insist(self, zk: client.Client, timeout: float) -> None:
+        """Ask again after each timeout."""
+        while not await self.call(zk, timeout):
+            pass
+
+    async def capacity(self, callers: int, entries: int) -> float:
+        """Return the entries a second of callers without a timeout, who ask again at once."""
+
+        async def keep_calling(zk: client.Client) -> None:
+            while len(self.entries) <= first + entries:
+                await self.call(zk, None)
+
+        first = len(self.entries) + callers
+        async with trio.open_nursery() as nursery:
+            for _, zk in zip(range(callers), cycle(self.clients)):
+                nursery.start_soon(keep_calling, zk)
+        return entries / (self.entries[first + entries] - self.entries[first])
+
+    async def arrive(self, caller: Callable, timeout: float, rate: float, seconds: float) -> None:
+        """Start `rate` callers a second for so long, then wait for their end."""
+        clients = cycle(self.clients)
+        start = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            for number in range(round(rate * seconds)):
+                await trio.sleep_until(start + (number + random.random()) / rate)
+                nursery.start_soon(caller, next(clients), timeout)
+
+    async def goodput(self, timeout: float, rate: float, seconds: float) -> float:
+        """Return the entries a second during `seconds`, once the first callers have given up."""
+        start = trio.current_time() + 1.25 * timeout
+        await self.arrive(self.call, timeout, rate, 1.25 * timeout + seconds)
+        return sum(start < each <= start + seconds for each in self.entries) / seconds
+
+    def _note_wait(self, began: float, timeout: float | None) -> None:
+        self.most_late = max(self.most_late, trio.current_time() - began - (timeout or inf))
