@@ -1,9 +1,10 @@
 """Run seeds: `python -m tests.simulation --seeds A:B` runs A to B - 1, one line for each run.
 
-A seed has five runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
+A seed has six runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
 members, and clients that check every reply. `library` is short: real storage on simulated devices,
 under the real client library and its recipes. `reservations` is like it, and longer.
 `shards` has the faults of `reservations`, and workers of `run_shards` that come and go.
+`timeouts` is like `library`, with callers that time out and are cancelled at any step.
 `liveness` has only faults that coord must survive, on links like TCP: nobody may lose a lock.
 """
 
@@ -15,6 +16,7 @@ import traceback
 from collections import Counter
 
 from tests.simulation.crashing import FATES
+from tests.simulation.impatience import ImpatientRun
 from tests.simulation.library import LibraryRun
 from tests.simulation.liveness.plan import Fault
 from tests.simulation.liveness.run import LivenessRun
@@ -78,6 +80,7 @@ PARTS = {
     "library": LibraryRun,
     "reservations": ReservingRun,
     "shards": ShardingRun,
+    "timeouts": ImpatientRun,
     "liveness": LivenessRun,
 }
 ON_SLOW_LINKS = {"Piece", "Padding", "PaddingReply", "TrialRequest", "TrialReply"}
@@ -106,6 +109,10 @@ EXPECTED = {
         *("fault power cut", "fault pause", "fault silent client", "flavour asyncio"),
         *("a worker stops", "a last batch is written"),
         *(f"premise {number}" for number in range(87, 90)),
+    ),
+    "timeouts": (
+        *("a caller times out", "a caller is cancelled", "a body begins after its timeout"),
+        *(f"premise {number}" for number in (50, 55, 59, 75, 76, 77)),
     ),
     "liveness": (
         *(f"fault {fault.value}" for fault in Fault),

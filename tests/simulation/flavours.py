@@ -124,6 +124,12 @@ class TrioFlavour:
     async def run(self, program: Callable[[], Awaitable[None]]) -> None:
         await program()
 
+    async def is_cancelled_after(self, seconds: float, call: Callable[[], Awaitable[None]]) -> bool:
+        """Cancel a call after so long; return whether it had not ended by then."""
+        with trio.move_on_after(seconds) as limit:
+            await call()
+        return limit.cancelled_caught
+
     async def stand_still(self, seconds: float) -> None:
         """Wait without heeding a cancellation."""
         with trio.CancelScope(shield=True):
@@ -150,6 +156,13 @@ class AsyncioFlavour:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 60):
                 await ended.wait()
         task.result()
+
+    async def is_cancelled_after(self, seconds: float, call: Callable[[], Awaitable[None]]) -> bool:
+        """Cancel a call after so long; return whether it had not ended by then."""
+        task = asyncio.Task(call(), loop=self._loop)
+        self._loop.call_later(seconds, task.cancel)
+        await asyncio.wait([task])
+        return task.cancelled() or bool(task.result())
 
     async def stand_still(self, seconds: float) -> None:
         """Wait without heeding a cancellation."""

@@ -4,6 +4,7 @@ import attrs
 import pytest
 
 from tests.simulation.device import needs_device
+from tests.simulation.impatience import ImpatientRun
 from tests.simulation.library import PROGRAMS, LibraryRun
 from tests.simulation.liveness.plan import Fault
 from tests.simulation.liveness.run import LivenessRun
@@ -91,6 +92,14 @@ def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
     run = ReservingRun.of(seed)
     run.to_the_end()
     assert run.world.counts["fault clock jump"] > 0 < run.world.counts["premise 81"]
+
+
+@needs_device
+@pytest.mark.parametrize("seed", [1, 4, 9])
+def test_callers_that_time_out_or_are_cancelled_leave_no_znode_and_lose_no_entry(seed):
+    run = ImpatientRun.of(seed)
+    run.to_the_end()
+    assert run.world.counts["a caller times out"] > 0 < run.world.counts["premise 76"]
 
 
 @needs_device

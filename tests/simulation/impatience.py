@@ -1,0 +1,180 @@
+"""Callers of every recipe that queues, who time out and are cancelled at any step.
+
+The invariants 50, 55 and 59 of programs.py apply. In addition:
+
+75. A call enters its block or raises at most 1 s after its timeout.
+76. Once the faults have ended, no znode of a caller stays, although its session lives.
+77. Without faults and cancellations, no entry of a queue dies, even with a single attempt.
+"""
+
+import random
+from collections import Counter
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+import attrs
+
+from coord import client
+from tests.simulation.library import LibraryRun, draw_library_plan
+from tests.simulation.plan import Faults, Plan
+from tests.simulation.programs import CONVERGENCE_SECONDS, LEASE_SECONDS, Queueing
+
+RECIPES = {
+    "lock": lambda zk, timeout: zk.lock("/a", timeout=timeout),
+    "kazoo's lock": lambda zk, timeout: zk.lock("/a", layout="kazoo", timeout=timeout),
+    "read_lock": lambda zk, timeout: zk.read_lock("/a", timeout=timeout),
+    "lock_all": lambda zk, timeout: zk.lock_all(["/a", "/b"], timeout=timeout),
+    "lead": lambda zk, timeout: zk.lead("/a", timeout=timeout),
+    "semaphore": lambda zk, timeout: zk.semaphore("/permit", 1, timeout=timeout),
+    "lease": lambda zk, timeout: zk.lease("/lease", LEASE_SECONDS, timeout=timeout),
+}
+GROUPS = (
+    ("lock", "kazoo's lock", "read_lock", "lock_all", "lead"),
+    ("lock", "reserve", "reserve"),
+    ("semaphore",),
+    ("lease",),
+    ("claim",),
+)
+"""The recipes that contend with each other. A seed uses one group."""
+FOLDERS = ("/a", "/b", "/permit/door", "/permit/permits", "/lease", "/queue/taken")
+NAME_LETTERS = 32
+"""The names of waiters and holders are longer than this, and no others in these folders."""
+CALLS_A_STEP = 6
+
+
+class Impatient(Queueing):
+    """Timeouts and cancellations come after 0.1 ms to 0.3 s, so they hit each step of a call."""
+
+    attempts = 1000
+    cancels = True
+
+    def __init__(self, rng: random.Random, counts: Counter[str], group: tuple[str, ...]) -> None:
+        super().__init__(rng, counts)
+        self._group = group
+        self._inside: list[tuple[str, client.Held]] = []
+        self._users = 0
+        self._tickets: dict[object, str] = {}
+        """The ticket of each client that has not released it yet."""
+
+    def _queue(self, zk: client.Client):
+        return zk.queue("/queue", attempts=self.attempts, bucket_entries=3)
+
+    def _moment(self) -> float:
+        return 10 ** self.rng.uniform(-4, -0.5)
+
+    async def work(self, user, zk: client.Client) -> None:
+        self._users += 1
+        await super().work(user, zk)
+        self._users -= 1
+        while self._users:
+            await user.flavour.sleep(0.1)
+        for _ in range(10 * CONVERGENCE_SECONDS):
+            if not (left := await self._leftovers(zk)):
+                break
+            await user.flavour.sleep(0.1)
+        self.require(not left, f"76: {left} stay behind")
+
+    async def _leftovers(self, zk: client.Client) -> list[str]:
+        names: list[str] = []
+        for folder in FOLDERS:
+            with suppress(client.NoNode):
+                names += await zk.get_children(folder)
+        return [name for name in names if len(name) > NAME_LETTERS]
+
+    async def step(self, user, zk: client.Client) -> None:
+        if "claim" in self._group:
+            name = self.new_name()
+            await self._queue(zk).put(name.encode())
+            self._put.append(name)
+        for _ in range(CALLS_A_STEP):
+            call = partial(self._call, user, zk, self.rng.choice(self._group))
+            await self._release_ticket(zk)
+            if not self.cancels or self.rng.random() < 0.6:
+                await call()
+            elif await user.flavour.is_cancelled_after(self._moment(), call):
+                self._counts["a caller is cancelled"] += 1
+        await self._release_ticket(zk)
+
+    async def _call(self, user, zk: client.Client, recipe: str) -> None:
+        now = user.line.world.clock.current_time
+        timeout = self._moment()
+        deadline = now() + timeout
+
+        def check_time() -> None:
+            late = now() - deadline
+            self.require(late <= 1, f"75: {recipe} has outlasted its timeout by {late:.3f} s")
+
+        try:
+            async with self._block(zk, recipe, timeout, check_time) as held:
+                self._counts["a body begins after its timeout"] += now() > deadline
+                if recipe == "claim":
+                    await self._finish(held)
+                else:
+                    await self._hold(user, recipe, held[0] if recipe == "lock_all" else held)
+        except client.TimedOut:
+            check_time()
+            self._counts["a caller times out"] += 1
+
+    @asynccontextmanager
+    async def _block(self, zk: client.Client, recipe: str, timeout: float, check_time):
+        if recipe == "reserve":
+            self._tickets[zk] = (await zk.reserve("/a", 600, timeout=timeout)).id
+            check_time()
+            async with zk.reservation("/a", self._tickets[zk], timeout=None, takeover=1) as held:
+                yield held
+            return
+        take = self._queue(zk).claim if recipe == "claim" else partial(RECIPES[recipe], zk)
+        async with take(timeout=timeout) as held:
+            check_time()
+            yield held
+
+    async def _release_ticket(self, zk: client.Client) -> None:
+        """A block that is lost, or cancelled before it begins, leaves the release to its caller."""
+        while zk in self._tickets:
+            try:
+                async with zk.reservation("/a", self._tickets[zk], timeout=None, takeover=1):
+                    pass
+            except client.LockLost as lost:
+                if "no reservation has this id" in lost.reason:
+                    del self._tickets[zk]
+
+    async def _hold(self, user, recipe: str, held: client.Held) -> None:
+        beside = {kind for kind, each in self._inside if each.seconds_left()}
+        may_share = {recipe} & {"read_lock"}
+        self.require(beside <= may_share, f"50: {recipe} holds beside {beside}")
+        self._inside.append((recipe, held))
+        try:
+            await user.flavour.sleep(self._moment())
+        finally:
+            self._inside.remove((recipe, held))
+
+    async def audit(self, zk: client.Client) -> None:
+        await super().audit(zk)
+        dead = await self._queue(zk).dead()
+        self.require(not dead, f"77: {dead} have died")
+
+
+class ImpatientRun(LibraryRun):
+    """Every tenth seed has claims with one attempt, and neither faults nor cancellations."""
+
+    def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        super().__init__(plan, is_traced=is_traced)
+        group = GROUPS[plan.seed % len(GROUPS)]
+        self.program = Impatient(self.program.rng, self.world.counts, group)
+        if _is_calm(plan.seed):
+            self.program.attempts, self.program.cancels = 1, False
+
+    @staticmethod
+    def draw_plan(seed: int) -> Plan:
+        """Take the faults of a library plan that the group does not decide."""
+        plan = draw_library_plan(seed)
+        faults = Faults() if _is_calm(seed) else attrs.evolve(plan.faults, access=Faults().access)
+        return attrs.evolve(plan, clients=4, faults=faults)
+
+    def _cut_power(self) -> None:
+        if not _is_calm(self.plan.seed):
+            super()._cut_power()
+
+
+def _is_calm(seed: int) -> bool:
+    return seed % (2 * len(GROUPS)) == 2 * len(GROUPS) - 1
