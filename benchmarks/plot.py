@@ -1,4 +1,4 @@
-"""The table of `ensemble` as a drawing: a panel for each figure, a line for each row."""
+"""Drawings: the table of `ensemble`, with a panel for each figure, and the goodput of `uses`."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -85,4 +85,22 @@ def draw(table: Sequence[Mapping[str, Any]], title: str, file: Path) -> None:
         ]
         whole.suptitle(title, fontsize=11)
         whole.legend(handles=points, loc="outside lower center", ncols=3, frameon=False)
+        whole.savefig(file, format="svg", metadata={"Date": None})
+
+
+def draw_goodput(curves: Mapping[str, Mapping[float, float]], file: Path) -> None:
+    """Write the holds a second against the callers a second, with a line for each library."""
+    with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": "coord"}):
+        whole = Figure(figsize=(6.5, 3.2), layout="constrained")
+        axes = whole.subplots()
+        axes.set(xscale="log", xlabel="callers a second", ylabel="holds a second")
+        for label, curve in curves.items():
+            style = STYLES[label.split()[-1].lower()]
+            axes.plot([*curve], [*curve.values()], label=label, clip_on=False, **style)
+            axes.set_xticks([*curve], [short(each) for each in curve])
+        axes.set_ylim(bottom=0)
+        axes.minorticks_off()
+        axes.grid(axis="y", color="#eeeeee")
+        axes.spines[["top", "right"]].set_visible(False)
+        axes.legend(frameon=False)
         whole.savefig(file, format="svg", metadata={"Date": None})

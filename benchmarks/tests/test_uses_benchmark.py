@@ -167,3 +167,13 @@ def test_a_target_rate_is_capped_at_80_percent_of_the_baseline(plain, ours, want
     line, found = verdict(ROWS["one"], {PLAIN: plain, Coord.label: ours, Kazoo.label: 100})
     assert f"wanted: {wanted:.2f}" in line
     assert found == is_met
+
+
+@needs_compiler
+def test_the_overload_row_reports_the_goodput_at_each_load(tmp_path):
+    change = "from benchmarks.uses import overload as it"
+    change += "; it.LOADS = it.JUDGED; it.LENGTH = 1; it.TIMEOUT_S = it.SETTLING_S = 0.1"
+    rows, _ = run(tmp_path, "--rows", "overload", "--peers", change=change)
+    curve = rows["overload"]["figures"]["coord"]["curve"]
+    assert list(curve) == ["25.0", "125.0"]
+    assert all(rate > 0 for rate in curve.values())

@@ -5,6 +5,7 @@
     python -m benchmarks uses --rows http
     python -m benchmarks uses --secure --rows costs one two sixteen
     python -m benchmarks uses --secure --rows watchers --samples 100
+    python -m benchmarks uses --secure --rows overload --plot overload.svg
 
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
 nothing, are there for orientation. A peer that is not installed is skipped. The rounds of a rate
@@ -13,7 +14,7 @@ when a measurement fails or coord misses a goal. --secure skips etcd, PostgreSQL
 """
 
 import argparse
-import importlib
+import importlib.util
 import json
 import resource
 import statistics
@@ -22,6 +23,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import Any
 
 import attrs
 
@@ -125,7 +127,8 @@ def median(rounds: Sequence[Figure]) -> Figure:
         label: statistics.median(each.details[label] for each in rounds)
         for label in rounds[0].details
     }
-    return Figure(statistics.median(each.value for each in rounds), details, rounds[-1].notes)
+    value = statistics.median(each.value for each in rounds)
+    return attrs.evolve(rounds[-1], value=value, details=details)
 
 
 def reported(
@@ -160,6 +163,15 @@ def reported(
     }
 
 
+def draw(table: Sequence[Mapping[str, Any]], file: Path) -> None:
+    """Draw the row overload."""
+    # Imported late: matplotlib starts threads, and the clients are forks of this process.
+    from benchmarks import plot
+
+    [figures] = (row["figures"] for row in table if row["row"] == "overload")
+    plot.draw_goodput({label: each["curve"] for label, each in figures.items()}, file)
+
+
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
     """Read the command line."""
     listed = "".join(f"\n  {name:<11}{row.title.format(row.count)}" for name, row in ROWS.items())
@@ -183,15 +195,21 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         add(option, type=ensemble.delay_ms, default=0.0, metavar="MS", help=ensemble.SLOWER[option])
     add("--data", type=Path, help="where the servers keep their data while it runs")
     add("--json", type=Path, metavar="FILE", help="also write the table there")
+    add("--plot", type=Path, metavar="FILE", help="draw the row overload there, as SVG")
     parser.set_defaults(replicas=3, quorums="majority", jitter_ms=0.0)
     options = parser.parse_args(arguments)
     for name in ("rounds", "seconds", "samples", "scale"):
         if not 0 < getattr(options, name) <= 1000:
             parser.error(f"--{name} must be above 0, and at most 1000")
-    for folder in filter(None, (options.data, options.json and options.json.parent)):
+    files = filter(None, (options.json, options.plot))
+    for folder in filter(None, (options.data, *(each.parent for each in files))):
         if not folder.is_dir():
             parser.error(f"there is no folder {folder}")
     options.rows = [*dict.fromkeys(n for word in options.rows for n in GROUPS.get(word, [word]))]
+    if options.plot and "overload" not in options.rows:
+        parser.error("--plot draws the row overload: add it to --rows")
+    if options.plot and importlib.util.find_spec("matplotlib") is None:
+        parser.error("--plot needs matplotlib: pip install -e '.[benchmarks]'")
     return options
 
 
@@ -214,6 +232,8 @@ def main(arguments: Sequence[str]) -> int:
             if found:
                 count = count_of(ROWS[name], options)
                 table.append(reported(name, count, found, is_secure=options.secure))
+    if options.plot:
+        draw(table, options.plot)
     if options.json:
         options.json.write_text(json.dumps({"options": vars(options), "table": table}, default=str))
     return int(any(row["failures"] or not row["met"] for row in table))

@@ -7,7 +7,7 @@ from functools import partial
 
 import attrs
 
-from benchmarks.uses import costs, over_http, rates, releases, shards, trips, waits
+from benchmarks.uses import costs, over_http, overload, rates, releases, shards, trips, waits
 from benchmarks.uses.libraries import (
     LIBRARIES,
     Coord,
@@ -127,6 +127,13 @@ ROWS = {
         "shard-seconds",
         10,
         count=8,
+        libraries=(Coord, Kazoo),
+    ),
+    "overload": UseRow(
+        "a lock's goodput while twice and ten times too many threads ask with timeout=",
+        overload.goodput,
+        "% of capacity",
+        math.inf,
         libraries=(Coord, Kazoo),
     ),
     "enter": _trips("entering a free lock", trips.entering(lambda zk, path: zk.lock(path)), 1),

@@ -63,6 +63,8 @@ class Figure:
     """Further numbers, by their labels."""
     notes: list[str] = attrs.field(factory=list)
     """Lines to print below the figure."""
+    curve: dict[float, float] = attrs.field(factory=dict)
+    """What --plot draws: the holds a second, by the callers a second."""
 
 
 Measure = Callable[[UseStage, int], Figure]
