@@ -12,7 +12,7 @@ Rules
 from typing import Final
 
 from coord.state.paths import ROOT, parent_of
-from coord.state.unwritten_changes import spans_in
+from coord.state.unwritten_changes import spans_in, time_at
 
 DEPTH: Final = 4
 PATH_BYTES_MAX: Final = 512
@@ -80,17 +80,17 @@ class Eviction:
             for each in _path_and_ancestors(debtor):
                 used[each] -= step
 
-    def evict(self, changes: bytes, time_ms: int, evictions: dict[str, tuple[int, int]]) -> bytes:
+    def evict(self, changes: bytes, evictions: dict[str, tuple[int, int]]) -> bytes:
         """Return the encoded changes without the evicted transactions.
 
-        For each affected subtree, record the newest evicted zxid and `time_ms` in `evictions`.
+        For each affected subtree, record the newest evicted zxid and its time in `evictions`.
         """
         if not self._debts:
             return changes
         spans = spans_in(changes)
         first = 0
         kept: list[bytes] = []
-        lost: dict[bytes, int] = {}
+        lost: dict[bytes, tuple[int, int]] = {}
         while first < len(spans):
             zxid = spans[first][0]
             end = first
@@ -99,16 +99,17 @@ class Eviction:
                 is_evicted = is_evicted or bool(self._debtor_of(spans[end][1]))
                 end += 1
             if is_evicted:
+                time_ms = time_at(changes, spans[first][2])
                 payers = [self._debtor_of(spans[at][1]) for at in range(first, end)]
                 for at in range(first, end):
                     payer = payers[at - first]
-                    lost[payer or subtree_of(spans[at][1])] = zxid
+                    lost[payer or subtree_of(spans[at][1])] = zxid, time_ms
                     self._pay(payer, spans[at][3] - spans[at][2])
             else:
                 kept.append(changes[spans[first][2] : spans[end - 1][3]])
             first = end
-        for subtree, zxid in lost.items():
-            _record_eviction(evictions, subtree.decode(), (zxid, time_ms))
+        for subtree, newest in lost.items():
+            _record_eviction(evictions, subtree.decode(), newest)
         _merge_evictions(evictions)
         return b"".join(kept)
 

@@ -94,7 +94,7 @@ def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory
         query.folder, top.encode(), request.is_recursive, since, query.zxid, query.marks
     )
     buffer = _AnswerBuffer(top)
-    for each in reader.events():
+    for each in reader.events(until, FLEETING_BYTES_MAX // CHANGE_BYTES):
         buffer.take(each, since, until)
     latest = ZnodeVersion.of(query.record) if query.record else None
     changes = buffer.changes()
@@ -108,9 +108,10 @@ def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory
     live = {} if SUPER in query.who else look_up(sorted(paths))
     visibility = Visibility(query.who, top, live)
     visibility.learn(buffer.gaps)
-    visibility.learn(
-        _changes_for_acl_check(paths, changes, reader.events()) if buffer.is_partial else changes
-    )
+    if SUPER not in query.who and (buffer.is_partial or until != WantedState()):
+        visibility.learn(_changes_for_acl_check(paths, changes, reader.events_of(paths)))
+    else:
+        visibility.learn(changes)
     if visibility.is_closed(top):
         raise NoAuth
     shown = []

@@ -16,18 +16,21 @@ Rules
 1. Each batch begins at the zxid where the previous one ends. Otherwise readers report a gap.
 2. Readers stop at a segment's first damaged batch, so corruption and torn writes become gaps.
 3. The replica opens new segments at each start. Only `coord.history.tidying` rewrites segments.
+4. A range of zxids without a lasting change still gets a batch, or rule 1 would make it a gap. So
+   lock traffic appends several small batches a second to both shares, and compaction merges them.
 """
 
 import json
 import os
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from struct import Struct
 from typing import Final
 
 import attrs
 
+from coord.host import unix
 from coord.state.record import crc32
 from coord.state.unwritten_changes import ChangeBatch, spans_in
 from coord.storage.flushes import flush_data, flush_file
@@ -91,6 +94,29 @@ def batches_in(segment: Path) -> Iterator[tuple[int, ChangeBatch]]:
             if crc32(changes, crc32(head)) != int.from_bytes(checksum):
                 return
             yield ensemble, ChangeBatch(after, last, first_ms, last_ms, changes)
+
+
+def has_more_batches(segment: Path, count: int) -> bool:
+    """Return whether a segment has more than `count` batches. Only their headers are read."""
+    with segment.open("rb", buffering=0) as file:
+        size = os.fstat(file.fileno()).st_size
+        for _ in range(count + 1):
+            head = file.read(_CHECKSUM_BYTES + _HEAD.size)[_CHECKSUM_BYTES:]
+            if len(head) < _HEAD.size or not 0 <= (length := _HEAD.unpack(head)[-1]) <= size:
+                return False
+            file.seek(length, os.SEEK_CUR)
+    return True
+
+
+@contextmanager
+def locked(folder: Path) -> Iterator[None]:
+    """Wait until no other process rewrites or deletes the folder's files, and keep others out."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        unix.flock(descriptor, unix.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def replace(path: Path, content: bytes) -> None:
@@ -247,12 +273,13 @@ def append(
     """
     is_reset = bool(taken) and lasting.overlaps_other_ensemble(ensemble, taken[0][0].after)
     if is_reset:
-        for each in older_files_in(lasting.folder):
-            each.unlink()
-        (lasting.folder / OLDER_DROPPED).unlink(missing_ok=True)
-        Removed().write(lasting.folder)
-        fleeting.clear()
-        lasting.clear()
+        with locked(lasting.folder):  # a running compaction would bring the old segments back
+            for each in older_files_in(lasting.folder):
+                each.unlink()
+            (lasting.folder / OLDER_DROPPED).unlink(missing_ok=True)
+            Removed().write(lasting.folder)
+            fleeting.clear()
+            lasting.clear()
     # Write the persistent znodes' changes last. Their last zxid marks how far the history is
     # complete, so it must not be ahead of the other files after a crash.
     fleeting.append(ensemble, [each for _, each in taken])

@@ -1,6 +1,7 @@
-"""The subprocess that compacts a replica's history: it evicts changes and applies `forget`.
+"""The subprocess that compacts a replica's history.
 
-It reads its job as JSON from standard input. It is safe to kill at any moment:
+It merges small batches, evicts changes and applies `forget`. It reads its job as JSON from standard
+input. It is safe to kill at any moment:
 
 1. It records an eviction before it removes the changes, and records `forget` requests as applied
    only after it has rewritten all files.
@@ -10,10 +11,10 @@ It reads its job as JSON from standard input. It is safe to kill at any moment:
 """
 
 import json
-import os
 import shutil
 import sys
 from collections.abc import Sequence
+from itertools import dropwhile
 from pathlib import Path
 from typing import Final
 
@@ -27,13 +28,14 @@ from coord.history.segments import (
     Removed,
     batches_in,
     encoded,
+    has_more_batches,
+    locked,
     older_files_in,
     replace,
     segments_in,
     size_of,
 )
 from coord.history.stored_changes import after_forgetting
-from coord.host import unix
 from coord.state.forget_marks import ForgetMark
 from coord.state.unwritten_changes import BATCH_BYTES, ChangeBatch
 from coord.storage.errors import StorageError
@@ -69,7 +71,7 @@ class Bounds:
 def compact(
     folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[ForgetMark]
 ) -> None:
-    """Compact the history: evict changes if it is too large, and apply `forget` requests.
+    """Compact the history: merge small batches, evict changes if it is too large, apply `forget`.
 
     `sealed` has the number of the last closed segment of each share. Later segments are left alone,
     because the replica appends to them.
@@ -89,12 +91,29 @@ def compact(
             for _ensemble, batch in batches_in(segment):
                 eviction.count(batch.changes)
         eviction.make_room(eviction.total - bounds.lasting_compacted)
+    elif not marks:
+        lasting = _unmerged(lasting, bounds)
+    if not marks:
+        fleeting = _unmerged(fleeting, bounds)
     _Rewriter(folder, removed, eviction, marks).rewrite(lasting, bounds.segment)
+    _Rewriter(folder, removed, Eviction(), marks).rewrite(fleeting, bounds.segment)
     if marks:
-        _Rewriter(folder, removed, Eviction(), marks).rewrite(fleeting, bounds.segment)
         sync_folder(folder)
         removed.forgotten_zxid = marks[-1].zxid
         removed.write(folder)
+
+
+def _unmerged(segments: list[Path], bounds: Bounds) -> list[Path]:
+    """Return the segments from the first one that is short or has many small batches."""
+
+    def is_merged(segment: Path) -> bool:
+        size = size_of([segment])
+        # Two neighbours that stay apart have `BATCH_BYTES` together. The factor allows for gaps.
+        return size > bounds.segment // 2 and not has_more_batches(
+            segment, 4 * (size // BATCH_BYTES + 1)
+        )
+
+    return list(dropwhile(is_merged, segments))
 
 
 def _remove_leftovers(folder: Path) -> None:
@@ -137,8 +156,9 @@ class _Rewriter:
                 self._store()
 
     def _take(self, ensemble: int, batch: ChangeBatch) -> None:
-        changes = self._eviction.evict(batch.changes, batch.last_ms, self._removed.evictions)
-        batch.changes = after_forgetting(changes, self._marks)
+        if batch.changes:
+            changes = self._eviction.evict(batch.changes, self._removed.evictions)
+            batch.changes = after_forgetting(changes, self._marks)
         self._last = batch.last
         if self._kept:
             previous_ensemble, before = self._kept[-1]
@@ -170,12 +190,10 @@ def marks_in(texts: list[str]) -> list[ForgetMark]:
 def main() -> None:
     """Run the compaction job that arrives on standard input."""
     job = json.load(sys.stdin)
+    folder = Path(job["folder"])
     try:
-        # The lock is held until this process exits.
-        unix.flock(os.open(job["folder"], os.O_RDONLY), unix.LOCK_EX)
-        compact(
-            Path(job["folder"]), Bounds(job["bytes_max"]), job["sealed"], marks_in(job["marks"])
-        )
+        with locked(folder):
+            compact(folder, Bounds(job["bytes_max"]), job["sealed"], marks_in(job["marks"]))
     except (OSError, StorageError, ValueError) as error:
         sys.exit(str(error))
 

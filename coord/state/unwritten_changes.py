@@ -165,6 +165,12 @@ def without_value(record: bytes) -> bytes:
     return znode.with_text(record, b"", b"") if record else record
 
 
+def time_at(changes: bytes, start: int) -> int:
+    """Return the time of the encoded change that begins at `start`."""
+    time_ms: int = read_i64_be(changes, start + 12)
+    return time_ms
+
+
 def spans_in(changes: bytes) -> list[tuple[int, bytes, int, int]]:
     """Return zxid, path, start and end of each encoded change."""
     spans = []

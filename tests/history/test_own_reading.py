@@ -5,12 +5,16 @@ import random
 
 import pytest
 
+from coord.backups.replay import WantedState
 from coord.history import queries, recorder
 from coord.history.changes import Action, ZnodeChange
+from coord.history.own_reading import OwnReader
 from coord.history.reading import read_history
 from coord.history.segments import LASTING, Removed, older_files_in, segments_in
+from coord.history.stored_changes import StoredChange
 from coord.operations.slices import BUDGET, Budget
 from coord.state import unwritten_changes
+from coord.state.permissions import SUPER
 from tests.history.folders import FollowedNight
 from tests.history.own_folders import OwnFolder, own
 from tests.history.test_random_workloads import live_through
@@ -197,3 +201,30 @@ def test_an_oversized_answer_omits_its_oldest_whole_transactions_and_reports_a_g
     own.run("multi set /a 2 + set /a/b 2")
     assert [each.zxid for each in own.changes("/a")] == [cut + 1] * 2
     assert own.gaps("/a")[-1].zxids == (-1, cut)
+
+
+@pytest.mark.parametrize("bound", ["none", "since", "until", "until a zxid"])
+def test_a_query_decodes_few_changes_of_locks_beyond_those_in_its_answer(own, monkeypatch, bound):
+    monkeypatch.setattr(queries, "FLEETING_BYTES_MAX", 10 * queries.CHANGE_BYTES)
+    own.run("create /app one; create /app/locks")
+    for _ in range(100):
+        own.run("wait 5; create:1 /app/locks/a; delete /app/locks/a")
+    own.run("set /app two")
+    last, early = own.changes("/app")[-1], own.changes("/app")[1]
+    bounds = {
+        "none": {},
+        "since": {"since": WantedState(time_ms=last.time_ms - 1)},
+        "until": {"until": WantedState(time_ms=early.time_ms + 1)},
+        "until a zxid": {"until": WantedState(zxid=early.zxid + 50)},
+    }[bound]
+    with monkeypatch.context() as exhaustive:
+        exhaustive.setattr(OwnReader, "_fleeting_zxids", lambda *_: (0, last.zxid))
+        expected = [own.history("/app", who, **bounds) for who in ((SUPER,), ())]
+    decoded = []
+    decode = StoredChange.to_znode_change
+    monkeypatch.setattr(
+        StoredChange, "to_znode_change", lambda each: decoded.append(each) or decode(each)
+    )
+    assert own.history("/app", **bounds) == expected[0]
+    assert len(decoded) < 20
+    assert own.history("/app", (), **bounds) == expected[1]

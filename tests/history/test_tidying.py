@@ -1,12 +1,14 @@
 """Compaction of the history: eviction when it is full, and erasing values with `forget`."""
 
 import json
+import threading
 
 import pytest
 
-from coord.history import eviction, queries
+from coord.history import eviction, queries, tidying
 from coord.history.reading import NoSuchVersion
-from coord.history.segments import LASTING, Removed, segments_in
+from coord.history.segments import FLEETING, LASTING, Removed, batches_in, locked, segments_in
+from coord.state.unwritten_changes import ChangeBatch
 from tests.history.own_folders import own
 
 __all__ = ["own"]
@@ -77,6 +79,62 @@ def test_eviction_removes_whole_transactions_oldest_first(own):
     assert history[0] == history[1] == zxids[-len(history[0]) :]
     assert 20 < len(history[0]) < 100
     assert own.gaps("/b")[-1].zxids == (-1, history[0][0] - 1)
+
+
+def lock_often(own, count):
+    for _ in range(count):
+        own.run("create:1 /lock; delete /lock")
+
+
+def batch_count(own, share):
+    return sum(1 for each in segments_in(own.folder, share) for _ in batches_in(each))
+
+
+def test_compaction_merges_the_batches_of_lock_traffic_and_keeps_every_change_and_gap(own):
+    own.run("create /app one")
+    lock_often(own, 30)
+    own.miss("set /app missed")
+    own.restart()
+    lock_often(own, 30)
+    own.run("set /app two")
+    own.miss("set /app missed")
+    history = own.history("/")
+    own.compact()
+    assert (batch_count(own, LASTING), batch_count(own, FLEETING)) == (2, 1)
+    assert own.history("/") == history
+    assert [gap.until_ms is None for gap in own.gaps("/app")][-2:] == [False, True]
+
+
+def test_compaction_does_not_rewrite_the_segments_that_it_has_merged(own, monkeypatch):
+    for number in range(60):
+        own.run(f"create /a{number} {KILO}")
+    own.compact()
+    first = segments_in(own.folder, LASTING)[0]
+    lock_often(own, 3)
+    read = []
+    monkeypatch.setattr(tidying, "batches_in", lambda each: read.append(each) or batches_in(each))
+    own.compact()
+    assert read
+    assert first not in read
+
+
+def test_the_history_of_another_ensemble_is_not_deleted_under_a_running_compaction(own):
+    own.run("create /old")
+    other = ChangeBatch(0, 1, 1, 1, b"")
+    writer = threading.Thread(target=own.write, args=([(other, other)], 8))
+    with locked(own.folder):
+        writer.start()
+        writer.join(0.1)
+        assert own.holds(b"/old")
+    writer.join()
+    assert not own.holds(b"/old")
+
+
+def test_an_eviction_has_the_time_of_its_change_and_not_of_the_merged_batch(own):
+    own.run("create /a")
+    for _ in range(100):
+        own.run(f"wait 5; set /a {KILO * 5}")
+    assert own.gaps("/a")[-1].until_ms < own.changes("/a")[0].time_ms
 
 
 def test_segments_left_by_an_interrupted_compaction_cause_no_duplicate_changes(own):

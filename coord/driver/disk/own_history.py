@@ -5,6 +5,7 @@ Rules
    times a second. Checkpoints wait briefly for that, so log replay restores the rest after a crash.
 2. For non-persistent znodes, the oldest segments are deleted to free space. A compaction subprocess
    evicts changes of persistent znodes and applies `forget` requests. No query runs meanwhile.
+   To keep queries quick, it also runs after a start and then regularly, and merges small batches.
 3. An error in the history never stops the replica. Recording pauses, and queries report why.
 4. A subprocess answers each query into a temporary file, which the client fetches in chunks. An
    abandoned query is dropped.
@@ -55,6 +56,10 @@ from coord.wire.requests import HistoryRequest
 CHECK_EVERY_S: Final = 0.25
 POLL_S: Final = 0.02
 PAUSE_S: Final = 30.0
+MERGE_EVERY: Final = 10_000
+"""Compaction runs after this many batches: every 40 minutes under steady writes."""
+MERGE_BYTES_MIN: Final = 512 << 10
+"""A smaller history is read quickly, however small its batches are."""
 PIECE_BYTES: Final = 256 << 10
 LOOKUPS_AT_ONCE: Final = 200
 QUERIES_MAX: Final = 8
@@ -99,6 +104,9 @@ class HistoryKeeper:
         """The batches of changes that are being written. They are kept for a retry after an
         error."""
         self._written_index = self._forgotten_zxid = self._older_bytes = 0
+        self._unmerged = MERGE_EVERY
+        """How many batches were appended since the last compaction. Earlier runs of the replica may
+        have left any number, so a compaction is due at the start."""
         self._wake = trio.Event()
         self._is_compacting = False
         self._is_stale = False
@@ -192,17 +200,25 @@ class HistoryKeeper:
                 is_retry = bool(self._taken)
                 self._taken = self._taken or unwritten.take()
                 await self._write(self._taken, lasting, fleeting)
+                self._unmerged += len(self._taken)
                 self._taken = []
                 if is_retry:
                     continue
                 self._checkpointer.history_index = self._written_index = index
                 self._fault = ""
-            bytes_max = min(bounds.lasting, bounds.lasting_with_older - self._older_bytes)
-            if (marks or lasting.size > bytes_max) and not (self._is_compacting or self._is_stale):
+            is_due = marks or self._needs_compaction(lasting, fleeting)
+            if is_due and not (self._is_compacting or self._is_stale):
                 self._is_compacting = True
+                self._unmerged = 0
                 sealed = {LASTING: lasting.seal(), FLEETING: fleeting.seal()}
                 nursery.start_soon(self._compact, sealed, marks)
             await self._wake.wait()
+
+    def _needs_compaction(self, lasting: ShareWriter, fleeting: ShareWriter) -> bool:
+        bounds = self._bounds
+        if lasting.size > min(bounds.lasting, bounds.lasting_with_older - self._older_bytes):
+            return True
+        return self._unmerged >= MERGE_EVERY and lasting.size + fleeting.size > MERGE_BYTES_MIN
 
     async def _write(
         self,

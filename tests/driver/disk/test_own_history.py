@@ -13,7 +13,7 @@ import trio
 from coord.driver.disk import own_history
 from coord.driver.disk.own_history import HistoryKeeper, HistoryQueries
 from coord.history.queries import request_for
-from coord.history.segments import LASTING, Removed, segments_in, size_of
+from coord.history.segments import LASTING, Removed, batches_in, segments_in, size_of
 from coord.host import unix
 from coord.replica.disk_reserve import DiskReserve
 from coord.state.permissions import SUPER
@@ -147,3 +147,26 @@ async def test_compaction_waits_for_the_folder_lock_held_by_an_earlier_compactio
         os.close(earlier)
         await until(keeper, lambda: not keeper.new_marks())
         assert not own.holds(b"secret")
+
+
+async def test_small_batches_are_merged_after_a_start_and_then_regularly(
+    keeper, own, held, monkeypatch
+):
+    def batch_count():
+        return sum(1 for each in segments_in(own.folder, LASTING) for _ in batches_in(each))
+
+    monkeypatch.setattr(own_history, "MERGE_BYTES_MIN", 0)
+    own.folder.mkdir()
+    own.restart()
+    for _ in range(20):
+        own.shell.run("create:1 /lock; delete /lock")
+        own.write(own.unwritten.take(), ensemble=0)
+    async with running(keeper):
+        await until(keeper, lambda: batch_count() == 1)
+        monkeypatch.setattr(own_history, "MERGE_EVERY", 5)
+        for count in range(1, 6):
+            assert batch_count() == count
+            own.shell.run("create:1 /lock; delete /lock")
+            apply(held, 1)
+            await keeper.wait_until_written()
+        await until(keeper, lambda: batch_count() == 1)
