@@ -20,7 +20,7 @@ from coord.state.tree import DataTree
 from coord.storage.mapped_memory import unmap_pages, unmapping
 from coord.storage.scratch import scratch_folder
 from coord.storage.tree import TreeStore
-from coord.zookeeper.tree import CONTAINER_OWNER, StoredZnode, ZnodeTree, is_session, ttl_of
+from coord.zookeeper.tree import CONTAINER_OWNER, StoredZnode, ZnodeTree, ttl_of
 
 FLUSHED_BYTES: Final = 16 << 20
 """The memtable is written to the tree's file when it reaches this size."""
@@ -74,7 +74,8 @@ def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> Non
 
 def record_of(path: bytes, znode: StoredZnode) -> bytes:
     """Encode a znode as coord stores it."""
-    ttl_ms, is_ephemeral = ttl_of(znode.owner), is_session(znode.owner)
+    is_ephemeral = znode.is_ephemeral
+    ttl_ms = 0 if is_ephemeral else ttl_of(znode.owner)
     kind = NodeKind.TTL if ttl_ms else NodeKind.PERSISTENT
     if is_ephemeral:
         kind = NodeKind.EPHEMERAL

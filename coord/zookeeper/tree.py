@@ -9,6 +9,9 @@ in a temporary SQLite file, so they take no memory beyond its cache.
 2. Replaying a create or a delete removes the znode's descendants, since it had none then. Those in
    the snapshot come from later transactions, which will create them again.
 3. A change of a missing znode is skipped: a later transaction has deleted the znode.
+4. A session id begins with its server's id, so those of servers 128 and 255 can look like the mark
+   of a TTL. An owner is a session if it is in the table of sessions, or if an ephemeral create has
+   named it.
 
 Source: processTxn, createNode and deleteNode in server/DataTree.java; server/EphemeralType.java.
 """
@@ -89,6 +92,8 @@ class StoredZnode:
     pzxid: int
     children: int = 0
     """Counted by `ZnodeTree.znodes`."""
+    is_ephemeral: bool = False
+    """Whether `owner` is a session. `ZnodeTree.put` also tells that by rule 4."""
 
 
 class ZnodeTree:
@@ -119,7 +124,7 @@ class ZnodeTree:
                 SELECT count(*) FROM znodes AS child WHERE child.name > x'' AND child.parent =
                 CASE znodes.name WHEN x'' THEN x''
                 ELSE CAST(znodes.parent || '/' || znodes.name AS BLOB) END
-            ) FROM znodes ORDER BY parent, name
+            ), session IS NOT NULL FROM znodes ORDER BY parent, name
         """)
         for parent, name, *fields in rows:
             yield parent + b"/" + name, StoredZnode(*fields)
@@ -136,7 +141,8 @@ class ZnodeTree:
     @property
     def has_ttl(self) -> bool:
         """Whether any znode has a time to live."""
-        return any(ttl_of(owner) for (owner,) in self._run("SELECT owner FROM znodes WHERE owner"))
+        marks = self._run("SELECT owner FROM znodes WHERE owner AND session IS NULL")
+        return any(ttl_of(owner) for (owner,) in marks)
 
     def owners(self) -> Iterator[tuple[int, int]]:
         """Yield each session that owns ephemeral znodes, with its timeout in ms or 0."""
@@ -170,8 +176,13 @@ class ZnodeTree:
 
     def put(self, path: bytes, znode: StoredZnode) -> None:
         """Store a znode whose parent exists."""
-        session = znode.owner if is_session(znode.owner) else None
+        session = znode.owner if znode.is_ephemeral or self._is_session(znode.owner) else None
         self._run(_PUT, (*_key(path), session, *_fields_of(znode)))
+
+    def _is_session(self, owner: int) -> bool:
+        if owner != CONTAINER_OWNER and not ttl_of(owner):
+            return owner != 0
+        return self._run("SELECT 1 FROM sessions WHERE id = ?", (owner,)).fetchone() is not None
 
     def put_empty(self, path: bytes) -> None:
         """Store an empty znode with the open ACL."""
@@ -219,6 +230,7 @@ class ZnodeTree:
         self._remove_descendants(path)
         acl = stored_acl(created.acl)
         born = StoredZnode(created.data, acl, zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, zxid)
+        born.is_ephemeral = isinstance(created, Create) and created.is_ephemeral
         self.put(path, born)
 
     def _delete(self, path: bytes, zxid: int) -> None:
@@ -273,13 +285,8 @@ def stored_acl(acl: tuple[Acl, ...] | None) -> bytes:
     return OPEN_ACL if acl is None else jute.encode(AclList(acl))
 
 
-def is_session(owner: int) -> bool:
-    """Whether the owner of a znode is a session, and the znode ephemeral."""
-    return owner not in (0, CONTAINER_OWNER) and not ttl_of(owner)
-
-
 def ttl_of(owner: int) -> int:
-    """Return the TTL in ms that an `owner` value encodes, or 0.
+    """Return the TTL in ms that an `owner` value that is no session encodes, or 0.
 
     ZooKeeper 3.5.3 marks it with other high bits than later versions.
     """

@@ -7,15 +7,16 @@ import pytest
 
 from coord.cli.data.importing import _algorithms
 from coord.state.genesis import settings_of
-from coord.state.record import OPEN_ACL
+from coord.state.record import OPEN_ACL, stat_of
 from coord.state.sessions import SessionTable
 from coord.state.tree import DataTree
+from coord.wire.numbers import OpCode
 from coord.zookeeper.backup import converted
 from coord.zookeeper.export import state_in
 from coord.zookeeper.snapshots import read_snapshot
-from coord.zookeeper.transactions import DamagedFile
+from coord.zookeeper.transactions import DamagedFile, Header, LoggedTransaction
 from coord.zookeeper.tree import TTL_OWNER, StoredZnode, scratch_tree
-from tests.zookeeper.files import snapshot_of
+from tests.zookeeper.files import create, snapshot_of
 
 
 @pytest.mark.parametrize(("logged", "mzxid", "pzxid"), [(50, 7, 8), (5, 50, 8), (5, 7, 50)])
@@ -59,3 +60,26 @@ def test_an_import_warns_of_hashes_that_no_password_fits(capsys, monkeypatch):
     monkeypatch.setattr("coord.cli.data.importing.hash_sizes", lambda _acl: {20})
     assert _algorithms(SimpleNamespace(acls=lambda: [b""]), ("SHA-256",)) == ("SHA-256",)
     assert "no password matches those entries" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("server", [1, 128, 255])
+@pytest.mark.parametrize("source", ["snapshot", "log"])
+def test_the_session_of_any_server_is_not_taken_for_a_ttl(tmp_path, server, source):
+    """The rest of the id is the uptime of the server's host, which begins with zeros."""
+    session = int.from_bytes((server << 56 | 60_000 << 16).to_bytes(8), signed=True)
+    with scratch_tree(tmp_path) as tree:
+        tree.begin_as_new_server()
+        if source == "snapshot":
+            tree.open_session(session, 9000)
+            tree.put(b"/lock", StoredZnode(b"", OPEN_ACL, 1, 1, 0, 0, 0, 0, 0, session, 1))
+        else:
+            kind, body = create(b"/lock", is_ephemeral=True)
+            tree.apply(LoggedTransaction(Header(session, 0, 1, 0, kind), body, 0))
+        with converted(tree, tmp_path) as pieces:
+            backup = io.BytesIO(b"".join(pieces))
+        tree.apply(LoggedTransaction(Header(session, 0, 2, 0, OpCode.CLOSE_SESSION), b"", 0))
+        assert not tree.has(b"/lock")
+    with state_in(backup, tmp_path, print) as store:
+        assert stat_of(store.get(b"/lock")).ephemeral_owner == session
+        assert [*SessionTable(DataTree(store))._timeouts_ms] == [session]
+        assert not settings_of(DataTree(store)).ttl_nodes
