@@ -147,16 +147,16 @@ class LostWrite:
             found, stat = znode
             if self._is_old(stat.mzxid):
                 return None
-            is_as_wanted = found == data and version in (-1, stat.version - 1)
+            is_as_wanted = found == data and (version == -1 or _ahead(stat.version, version) == 1)
             if is_as_wanted and (self._idempotent or version == -1):
                 return stat
             if version == -1 and self._idempotent:
                 return None
             if version != -1 and self._is_old(stat.czxid):
                 # The znode has been there all the time, so its versions tell what happened to it.
-                if stat.version <= version:
+                if _ahead(stat.version, version) <= 0:
                     return None
-                if stat.version == version + 1 and found != data:
+                if _ahead(stat.version, version) == 1 and found != data:
                     raise BadVersion(calls.user_path(self._path)) from self._lost
             raise _Undecided
 
@@ -166,7 +166,7 @@ class LostWrite:
             stat = await calls.exists(self._path)
             if version == -1 or stat is None:
                 raise _Undecided
-            if not self._is_old(stat.czxid) or stat.aversion > version:
+            if not self._is_old(stat.czxid) or _ahead(stat.aversion, version) > 0:
                 raise _Undecided
 
     async def delete(self, version: int) -> bool:
@@ -193,3 +193,8 @@ def _doubting(owner: Session | None, path: str) -> Iterator[None]:
     finally:
         if owner is not None and is_known:
             owner.doubts -= Counter([path])
+
+
+def _ahead(present: int, expected: int) -> int:
+    """Return by how much a version is ahead of the expected one. Versions wrap at 32 bits."""
+    return (present - expected + 2**31) % 2**32 - 2**31

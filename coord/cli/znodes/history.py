@@ -85,6 +85,7 @@ from coord.publishing.reverts.znode_revert import (
 from coord.publishing.subtree import read_subtree
 from coord.state.genesis import NewerReleaseError
 from coord.state.paths import is_path
+from coord.state.record import next_version
 from coord.storage.errors import StorageError
 from coord.text.difference import difference, first_few, visible
 from coord.text.duration import seconds_of
@@ -338,7 +339,8 @@ def revert(
         confirm("Revert?")
     edit = ZnodeEdit(path, live, wanted.data, acl)
     in_session(hosts, settings, lambda zk: commit(zk, [edit]))
-    show(f"reverted: {path} is at version {0 if live is None else live.stat.version + 1}")
+    version = 0 if live is None else next_version(live.stat.version)
+    show(f"reverted: {path} is at version {version}")
 
 
 history.add_command(forget)

@@ -18,11 +18,23 @@ if TYPE_CHECKING:
 VALUE_BYTES_MAX: Final = 2**20
 """No request is longer, so no more input is read."""
 _LIKE_AN_OPTION: Final = r"-[a-zA-Z]|--[a-z][\w-]*(=.*)?"
+
+
+def _one_version(
+    _context: click.Context, _option: click.Parameter, value: int | None
+) -> int | None:
+    """Refuse -1, which servers take for "any version". Other versions are negative after a wrap."""
+    if value == -1:
+        raise click.BadParameter("no znode has the version -1. For any version, omit this option")
+    return value
+
+
 _if_version = option(
     "--if-version",
     "version",
     metavar="N",
-    type=click.IntRange(0, 2**31 - 1),
+    type=click.IntRange(-(2**31), 2**31 - 1),
+    callback=_one_version,
     help="Only if the znode exists and has this version: the dataVersion of `coord get --json`.",
 )
 

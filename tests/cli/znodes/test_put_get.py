@@ -107,6 +107,9 @@ def test_rm_deletes_a_subtree_only_when_asked(kit):
         (put, ["/app/rate", "6", "--file"], 2, "requires an argument"),
         (put, ["/app/rate", "6", "--file", __file__], 2, "exclude each other"),
         (put, ["/app/rate", "6", "--if-version", "3"], 1, "BadVersion"),
+        (put, ["/app/rate", "6", "--if-version", "-2147483648"], 1, "expected version -2147483648"),
+        (rm, ["/app/rate", "--if-version", "-5"], 1, "expected version -5"),
+        (put, ["/app/rate", "6", "--if-version", "-1"], 2, "no znode has the version -1"),
         (put, ["/app//rate", "6"], 2, "'/app/rate'"),
     ],
 )
