@@ -3,6 +3,7 @@
 # other namespaces write coord-0.coord-replicas.NAMESPACE:2181 there, and so on.
 # A pod that has lost its volume begins with an empty one: it fetches the state from the others, and
 # votes again by itself.
+# Before an update, run `coord status --strict`: an update may stop a pod while another is down.
 apiVersion: v1
 kind: ConfigMap
 metadata:

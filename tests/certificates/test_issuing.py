@@ -3,6 +3,7 @@
 import contextlib
 import shutil
 import ssl
+import subprocess
 import time
 from datetime import timedelta
 from pathlib import Path
@@ -145,3 +146,17 @@ def test_gateway_certificates_are_renewed_and_do_not_verify_against_the_replicas
         assert days_left(verified(*names, *own, "http-authority.pem")) == 9
         with pytest.raises(ssl.SSLCertVerificationError):
             verified(*names, *own)
+
+
+def test_a_renewal_keeps_the_authority_that_has_replaced_the_first_as_the_manual_says():
+    page = Path(__file__).parents[2] / "docs/operating/access.md"
+    steps = page.read_text().partition("To replace the authority")[2]
+    script = steps.partition("```sh\n")[2].partition("```")[0]
+    hosts = ("A.example.", "192.0.2.2", "2001:db8::3", "bücher.example")
+    coord_here("init", "--secure", "--output", "new", *hosts)
+    coord_here("certificates", "--folder", "new", "192.0.2.2", "--also", "b.example")
+    subprocess.run(["sh", "-ec", script], check=True)
+    assert coord_here("certificates", "--days", "5").returncode == 0
+    new = Path("new/authority.pem")
+    assert days_left(verified("192.0.2.2", "b.example", trusted=new.absolute())) == 5
+    assert {each.read_text() for each in OUTPUT.glob("*/coord-authority.pem")} == {new.read_text()}
