@@ -133,7 +133,8 @@ class Handshakes:
         if granting:
             complaint = (
                 f"it does not know this client's session, which {name_of(granting[0])} has, so"
-                " it belongs to another ensemble: remove it from the connection string"
+                " the client keeps the session. That is normal if the servers are ZooKeeper with"
+                " local sessions. Otherwise check that both belong to the same ensemble"
             )
             servers.warn_once(f"{name_of(doubted)}: {complaint}")
             raise ConnectionBroken(complaint)

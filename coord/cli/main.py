@@ -67,7 +67,7 @@ GROUPS = {
 COMMANDS = {name: entry for group in GROUPS.values() for name, entry in group.items()}
 GUESSES = {
     "put PATH VALUE": "set create write add publish update store",
-    "get PATH": "read cat show stat fetch",
+    "get PATH": "read cat show stat",
     "ls PATH": "list dir tree keys children",
     "rm PATH": "delete del remove rmr rmdir deleteall",
     "put, get, ls or rm": "kv key znode",
@@ -76,6 +76,11 @@ GUESSES = {
     "locks": "holders who leaders observe lease leases semaphore",
     "unlock PATH": "release break",
     "watch PATH": "follow tail subscribe",
+    "history revert PATH": "revert rollback undo",
+    "history forget PATH": "forget",
+    "config apply FOLDER PATH": "apply deploy push",
+    "config diff FOLDER PATH": "diff plan",
+    "get PATH, or for a subtree coord config fetch FOLDER PATH": "fetch pull",
     "dev, or in production coord serve FILE": "start run up server agent",
     "status": "health info endpoint ping",
     "member list": "members cluster peers nodes",
