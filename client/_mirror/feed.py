@@ -71,7 +71,11 @@ QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]]
 async def add_watch(calls: Calls, listener: EventListener) -> None:
     """Ask once for a listener's persistent watch. Its `has_watch` tells whether that worked."""
     mode = AddWatchMode.PERSISTENT_RECURSIVE if listener.recursive else AddWatchMode.PERSISTENT
-    with suppress(ReplyLost), calls.watches.asking(listener, calls.loop.will_watch) as then:
+    # A watch on the children does not replace a recursive one (see `WatchRegistry.arms`). Each
+    # reply to addWatch makes its waiter read again, so giving way to that read would never end.
+    listings = (OpCode.GET_CHILDREN, OpCode.GET_CHILDREN2) if listener.recursive else ()
+    will_watch = partial(calls.loop.will_watch, ignored=listings)
+    with suppress(ReplyLost), calls.watches.asking(listener, will_watch) as then:
         await calls.loop.call(OpCode.ADD_WATCH, AddWatchRequest(listener.path, mode), then=then)
 
 

@@ -368,11 +368,13 @@ class SessionLoop(Sender[SessionConnection]):
     def _forget(self, path: str) -> Callable[[Reply], None]:
         return lambda reply: None if reply.error in _PASSING else self._discarded.discard(path)
 
-    def will_watch(self, path: str) -> bool:
+    def will_watch(self, path: str, ignored: tuple[OpCode, ...] = ()) -> bool:
         """Whether a request without an outcome sets a one-time watch on this znode."""
         sent = () if self._connection is None else self._connection.requests()
         return any(
-            getattr(each.request, "watch", False) and each.path == path
+            getattr(each.request, "watch", False)
+            and each.path == path
+            and each.opcode not in ignored
             for each in chain(sent, *(waiting.requests for waiting in self._waiting))
         )
 
