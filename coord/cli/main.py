@@ -76,7 +76,7 @@ GUESSES = {
     "locks": "holders who leaders observe lease leases semaphore",
     "unlock PATH": "release break",
     "watch PATH": "follow tail subscribe",
-    "history revert PATH": "revert rollback undo",
+    "history revert PATH": "revert rollback undo undelete",
     "history forget PATH": "forget",
     "config apply FOLDER PATH": "apply deploy push",
     "config diff FOLDER PATH": "diff plan",
@@ -84,14 +84,15 @@ GUESSES = {
     "dev, or in production coord serve FILE": "start run up server agent",
     "status": "health info endpoint ping",
     "member list": "members cluster peers nodes",
+    "member --help": "join leave",
     "user --help": "users auth acl role roles grant revoke passwd password token",
     "certificates": "cert certs tls renew",
     "backup FILE": "snapshot save dump",
-    "shell": "cli zkcli repl connect",
+    "shell": "cli zkcli repl connect getacl setacl quota",
     "dev": "console ui",
     "http": "gateway rest api",
     "--version": "version",
-    "--help": "help",
+    "--help": "help restart stop reload",
 }
 """What to type -> the words that people try instead, often from other tools."""
 SERVICES = frozenset({"dev", "elect", "http", "lock", "migrate", "serve", "watch"})
@@ -202,7 +203,7 @@ def _refuse_guess(context: click.Context, args: list[str]) -> None:
     word = following if name == "kv" and following in ways else name.lower()
     swapped = [each for each in ways if sorted(each) == sorted(word) and each in COMMANDS]
     near = [word] if word in ways else swapped or get_close_matches(word, COMMANDS, 1, 0.7)
-    near = near or get_close_matches(word, ways, 1, 0.65)
+    near = near or get_close_matches(word, ways, 1, 0.8)
     advice = f" Did you mean: coord {ways[near[0]]}" if near else ""
     context.fail(f"No such command {name!r}.{advice}")
 

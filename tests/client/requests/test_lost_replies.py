@@ -13,6 +13,7 @@ import trio
 
 from coord import client
 from coord.client import OPEN_ACL
+from coord.state.record import STAT_SIZE, VERSION
 from coord.wire.numbers import OpCode
 from tests.client.mishaps import KINDS, interfere
 
@@ -118,6 +119,16 @@ async def test_a_set_is_sent_again_after_that_of_another(fake, zk, options):
     await zk.create("/a", b"1")
     fake.drop_request(SET, lambda: interfere(fake, b"theirs"))
     assert (await zk.set("/a", b"2", **options)).version == 2
+
+
+async def test_a_lost_set_is_not_sent_again_after_its_version_has_wrapped(fake, zk):
+    await zk.create("/a", b"1")
+    store = fake.tree.machine.store
+    record = store.get(b"/a")
+    at = len(record) - STAT_SIZE + VERSION
+    store.put(b"/a", record[:at] + (2**31 - 1).to_bytes(4) + record[at + 4 :])
+    fake.drop_reply(SET)
+    assert (await zk.set("/a", b"2", 2**31 - 1, idempotent=True)).version == -(2**31)
 
 
 async def test_a_limit_is_set_again_after_that_of_another(fake, zk):

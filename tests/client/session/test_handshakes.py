@@ -227,6 +227,8 @@ async def test_a_granted_resume_overrules_another_ensembles_expired(world, caplo
         misled += drill.handshakes > 0
     name = "all:0 at the address all:2" if world.kind == "one name" else "server:2"
     assert caplog.text.count(f"{name}: it does not know this client's session") == misled > 0
+    # ZooKeeper with local sessions answers the same, so the client cannot know that it is misled.
+    assert ("local sessions" in caplog.text, "remove it" in caplog.text) == (True, False)
 
 
 async def test_a_hung_server_does_not_keep_the_client_from_asking_the_others(world):
