@@ -989,7 +989,12 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
     * A field that this client may not read raises NoAuth, even if it has a default. No event tells
       that an ACL has closed a file. Until a check finds that, within 5 s for each eight znodes, a
       release may still have that file's old data.
-    * A subtree without any data is refused, unless `allow_empty` is set or the codec is `TOML`."""
+    * A suffix that puts a file aside, such as `.disabled`, `.bak`, `.old` or `.example`, makes its
+      name an unknown key. Other suffixes are dropped: `certificate.pem` is the field `certificate`.
+    * A subtree without any data is refused, unless `allow_empty` is set. With the codec `TOML` a
+      reader starts on it with a warning, but keeps the settings that it already has. Likewise it
+      refuses a `.toml` file that has become empty. To publish TOML's defaults, write a comment.
+    * YAML that has only comments counts as empty, except that it is None for a field that may be."""
 
     def __enter__(self) -> Self:
         ...
@@ -1000,7 +1005,8 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
 
         Read it once for each piece of work: the next read may give the next release. Before the
         first valid one it raises NotReady, or the servers' error, such as NoAuth. After an error
-        has ended the client, it raises ClientClosed."""
+        has ended the client, it raises ClientClosed. After the block it keeps its last value, and
+        logs one warning."""
 
     def ready(self, *, timeout: float | None=None) -> _Settings:
         """Wait for the first valid configuration, and return `current`.

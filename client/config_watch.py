@@ -9,13 +9,15 @@
 6. A report says that the program has accepted a release only once `on_change` has returned for it,
    and only if the znode's data hide no files below it. A refusal names the release of `current` as
    the one in use, even if `on_change` has raised for that release.
+7. An empty document can be valid, and a program may start on it. But a failed pipeline publishes
+   one too. So without `allow_empty`, an empty znode or `.toml` file never replaces settings that
+   the reader has, in memory or in its cache file.
 """
 
 # ruff: noqa: SLF001  (in a fork, a watch and its reader take over from those of the parent)
 
 import os
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from inspect import isawaitable, isroutine
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
@@ -24,7 +26,7 @@ import trio
 
 from coord.client import conversion
 from coord.client._configuration.cache_file import CacheFile
-from coord.client._configuration.file_fields import FileFields, fields_among
+from coord.client._configuration.file_fields import FileFields, fields_among, is_empty_document
 from coord.client._configuration.readers import ReleaseReporter
 from coord.client._conversion.settings_sources import without_local_words
 from coord.client._diagnosis.logs import LibraryLog
@@ -62,6 +64,14 @@ _KEEPS = (
 _EMPTY = (
     "there are no data at or below %s: publish some, or pass allow_empty=True to zk.config() if"
     " that means the defaults"
+)
+_EMPTIED = (
+    "%s: the file has become empty. Publish its settings again; if you mean the defaults, write a"
+    " comment into it, or pass allow_empty=True to zk.config()"
+)
+_STARTS_EMPTY = (
+    "the configuration at %s is empty, so the program starts with its defaults: publish settings,"
+    " or pass allow_empty=True to zk.config() if you mean the defaults"
 )
 _IGNORES = (
     "the reader ignores the files below %s, because that znode has data itself: empty the znode, or"
@@ -117,11 +127,23 @@ class ConfigOptions(NamedTuple):
 PLAIN = ConfigOptions()
 
 
+class Decoded(NamedTuple):
+    """The object that a release gives, and what rule 7 needs to know of its documents."""
+
+    value: Any
+    empty: frozenset[str]
+    """The paths of the empty documents that `allow_empty` does not cover; "/" is the whole."""
+    filled: frozenset[str]
+    """The other paths; none if the whole is empty."""
+
+
 class ValidRelease(NamedTuple):
     """A release that the program uses."""
 
     value: Any
     release: Release
+    filled: frozenset[str]
+    """See `Decoded`."""
     is_from_file: bool = False
 
 
@@ -327,7 +349,8 @@ class ConfigReader:
         release = release_of(znodes, is_subtree=is_subtree, unreadable=unreadable)
         files = {path: znode.data for path, znode in znodes.items()}
         try:
-            value = await run_users_code(self._decode, {**files, **dict.fromkeys(unreadable)})
+            decoded = await run_users_code(self._decode, {**files, **dict.fromkeys(unreadable)})
+            await self._refuse_emptied(decoded.empty)
         except BadData as error:
             reasons = await run_users_code(without_local_words, error.problems, self._cls)
             await self._recall()
@@ -341,30 +364,57 @@ class ConfigReader:
             return
         if self._file is not None:
             await run_blocking(self._file.store, release, files)
-        self._use(ValidRelease(value, release))
+        self._use(ValidRelease(decoded.value, release, decoded.filled))
 
-    def _decode(self, files: Mapping[str, bytes | None]) -> Any:
+    async def _refuse_emptied(self, empty: frozenset[str]) -> None:
+        """Raise BadData if rule 7 forbids these empty documents."""
+        if empty:
+            await self._recall(if_filled=empty)
+        if self.valid is None:
+            if "/" in empty:
+                _log.warning(_STARTS_EMPTY, self.path)
+        elif emptied := sorted(empty & self.valid.filled):
+            raise BadData(
+                [_EMPTY % self.path if each == "/" else _EMPTIED % each[1:] for each in emptied]
+            )
+
+    def _decode(self, files: Mapping[str, bytes | None]) -> Decoded:
         if "/" not in files:
             raise BadData([f"the configuration's znode {self.path} does not exist"])
-        codec = self._codec
         data = files["/"] or b""
-        fields = FileFields(files, codec, self.path)
-        make = partial(
-            conversion.structured, codec, cls=self._cls, ignore_unknown=self._options.ignore_unknown
+        fields = FileFields(files, self._codec, self.path)
+        if any(each != b"" for path, each in files.items() if path != "/"):
+            value = self._made_of(fields.read(self._cls))
+            empty = frozenset(fields.empty_toml_files)
+        else:
+            value = self._decode_znode(data, fields)
+            empty = frozenset(["/"] if is_empty_document(self._codec, data) else ())
+        if self._options.allow_empty:
+            empty = frozenset()
+        return Decoded(value, empty, frozenset(() if "/" in empty else files) - empty)
+
+    def _made_of(self, raw: Any) -> Any:
+        return conversion.structured(
+            self._codec, raw, self._cls, ignore_unknown=self._options.ignore_unknown
         )
-        has_files = any(each != b"" for path, each in files.items() if path != "/")
-        if has_files or (self._options.allow_empty and not data):
-            return make(fields.read(self._cls))
+
+    def _decode_znode(self, data: bytes, fields: FileFields) -> Any:
+        """Return the object for a znode below which no file has data."""
+        codec = self._codec
+        if self._options.allow_empty and not data:
+            return self._made_of(fields.read(self._cls))
         try:
             if self._options.ignore_unknown:
-                return make(conversion.parsed(codec, data, self._cls))
+                return self._made_of(conversion.parsed(codec, data, self._cls))
             return codec.decode(data, self._cls)
         except BadData as error:
-            if not data:
-                raise BadData([_EMPTY % self.path]) from error
-            if (plain := fields.plain_value(self._cls)) is None:
+            if not data or is_empty_document(codec, data):
+                if not self._options.allow_empty:
+                    raise BadData([_EMPTY % self.path]) from error
+                raw = fields.read(self._cls)
+            elif (raw := fields.plain_value(self._cls)) is None:
                 raise
-        return make(plain)
+        return self._made_of(raw)
 
     def _use(self, valid: ValidRelease) -> None:
         self.valid = valid
@@ -446,15 +496,19 @@ class ConfigReader:
                 await trio.sleep(0.05)
         await self._recall()
 
-    async def _recall(self) -> None:
-        """Use the release in the cache file, if rule 4 allows it."""
+    async def _recall(self, if_filled: frozenset[str] | None = None) -> None:
+        """Use the release in the cache file, if rule 4 allows it.
+
+        if_filled: only if that release has settings at one of these paths.
+        """
         async with self._recalling:
             if self._file is None or not self._may_recall:
                 return
             try:
                 if (kept := await run_blocking(self._file.load)) is not None:
-                    value = await run_users_code(self._decode, kept[1])
-                    if self._may_recall:  # the servers may have answered meanwhile
+                    value, _, filled = await run_users_code(self._decode, kept[1])
+                    is_wanted = if_filled is None or if_filled & filled
+                    if is_wanted and self._may_recall:  # the servers may have answered meanwhile
                         _log.warning(
                             "the servers have given no valid configuration for %s, so the program"
                             " starts from the older copy in %s. It switches by itself when they"
@@ -462,7 +516,7 @@ class ConfigReader:
                             self.path,
                             self._file.file,
                         )
-                        self._use(ValidRelease(value, kept[0], is_from_file=True))
+                        self._use(ValidRelease(value, kept[0], filled, is_from_file=True))
                         self._announce()
             except Exception as error:  # noqa: BLE001  (the servers may still have a valid one)
                 _log.warning(
@@ -524,7 +578,12 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
     * A field that this client may not read raises NoAuth, even if it has a default. No event tells
       that an ACL has closed a file. Until a check finds that, within 5 s for each eight znodes, a
       release may still have that file's old data.
-    * A subtree without any data is refused, unless `allow_empty` is set or the codec is `TOML`.
+    * A suffix that puts a file aside, such as `.disabled`, `.bak`, `.old` or `.example`, makes its
+      name an unknown key. Other suffixes are dropped: `certificate.pem` is the field `certificate`.
+    * A subtree without any data is refused, unless `allow_empty` is set. With the codec `TOML` a
+      reader starts on it with a warning, but keeps the settings that it already has. Likewise it
+      refuses a `.toml` file that has become empty. To publish TOML's defaults, write a comment.
+    * YAML that has only comments counts as empty, except that it is None for a field that may be.
     """
 
     _outlives_references = False
@@ -546,6 +605,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         self._reader = ConfigReader(calls, full, cls, codec, options)
         super().__init__(calls, full, self._reader.stop)
         self._seen = 0
+        self._has_warned = False
         self._needs_task = options._replace(ignore_unknown=False, allow_empty=False) != PLAIN
         if options.on_change is not None:
             self._outlives_references = True
@@ -574,8 +634,20 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
 
         Read it once for each piece of work: the next read may give the next release. Before the
         first valid one it raises NotReady, or the servers' error, such as NoAuth. After an error
-        has ended the client, it raises ClientClosed.
+        has ended the client, it raises ClientClosed. After the block it keeps its last value, and
+        logs one warning.
         """
+        value = self._latest()
+        if self._reader.has_ended and not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "config.current for %s was read after its `with` block or its client had ended, so"
+                " it will never change again: keep both open for as long as you use the settings",
+                self._reader.path,
+            )
+        return value
+
+    def _latest(self) -> Settings:
         reader = self._reader
         valid = reader.valid
         refused = reader.refused
@@ -665,4 +737,4 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         self._calls.loop.refuse_if_aborted()
         if reader.failure is not None:
             raise reader.failure.with_traceback(None)
-        return reader.refused or self.current
+        return reader.refused or self._latest()

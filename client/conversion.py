@@ -642,6 +642,8 @@ TOML = _built_in("TOML", from_toml, to_toml)
 """The codec for TOML, with the classes of `JSON`. It leaves out a field that is None.
 
     assert TOML.decode(b'host = "a"', Service) == Service("a", 80)
+
+If all fields are None, it writes a comment, because a running `zk.config` refuses empty data.
 """
 
 YAML = _built_in("YAML", from_yaml, to_yaml)

@@ -1,5 +1,6 @@
 """Reads the files of a subtree as the fields of a class. `ConfigWatch` states the rules."""
 
+import re
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
@@ -9,6 +10,8 @@ from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_
 
 from coord.client import conversion
 from coord.client._conversion.field_types import Preprocessed, alternatives, has_fields
+from coord.client._conversion.formats import is_empty_toml
+from coord.client._conversion.yaml_format import is_empty_yaml
 from coord.client._conversion.yaml_typing import has_times
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client.conversion import JSON, TOML, YAML, BadData, Codec, is_many, is_mapping, is_model
@@ -19,6 +22,13 @@ from coord.wire.errors import NoAuth
 FORMATS = {"json": JSON, "toml": TOML}
 YAML_SUFFIXES = ("yaml", "yml")
 """A file with such a suffix is parsed as YAML only if its field rejects it as text or as JSON."""
+
+SWITCHED_OFF = (
+    r"(?i)(backup|bak|bck|bk|bkp|copy|deactivated|deleted|disable|disabled|dist|dpkg|example|ignore"
+    r"|ignored|inactive|obsolete|off|old|orig|original|prev|previous|rej|removed|rpmnew|rpmorig"
+    r"|rpmsave|sample|save|saved|skip|swo|swp|temp|tmp|ucf|unused)([-_\d].*)?|.*~"
+)
+"""The suffixes with which people and their tools put a file aside, such as `bak` or `old-2`."""
 
 _log = LibraryLog("readers")
 
@@ -48,6 +58,8 @@ class FileFields:
         self._problems: list[str] = []
         self._shapes: dict[int, Shape] = {}
         self._yaml_files: set[str] = set()
+        self.empty_toml_files: set[str] = set()
+        """The paths of the empty `.toml` files that were read as tables without keys."""
         self._is_in_model = False
         """Whether pydantic validates the current file, instead of the codec's converter."""
         self._is_in_extra = False
@@ -170,7 +182,9 @@ class FileFields:
         is_yaml_file = suffix in YAML_SUFFIXES and (data or path not in self._names)
         if is_yaml_file and self._codec.loads is YAML.loads and _is_container(cls):
             self._yaml_files.add(path)
-        if not data and suffix != "json" and (path in self._names or is_nested):
+        if suffix == "toml" and path not in self._names and is_empty_toml(data):
+            self.empty_toml_files.add(path)
+        if self._is_folder(path, suffix, data, self._shape(cls)):
             return self._folder(path, cls)
         if needed is bytes:
             return data if self._is_in_model else self._codec.converter.unstructure(data)
@@ -186,6 +200,16 @@ class FileFields:
                 return data
             self._problems.append(f"{path[1:]}: {error}")
             return None
+
+    def _is_folder(self, path: str, suffix: str, data: bytes, shape: Shape) -> bool:
+        """Whether a znode is read as a folder. An empty file is a folder without files."""
+        if not data:
+            return suffix != "json" and (path in self._names or shape.is_nested)
+        is_yaml = suffix in YAML_SUFFIXES or (
+            self._codec.loads is YAML.loads and suffix not in FORMATS
+        )
+        # For a field that may be None, YAML without a value is that None.
+        return is_yaml and shape.is_nested and shape.needed is shape.given and is_empty_yaml(data)
 
     def _parsed(self, codec: Codec, data: bytes, cls: Any) -> Any:
         return conversion.parsed(codec, data, cls, is_in_model=self._is_in_model)
@@ -264,6 +288,13 @@ class FileFields:
         return text
 
 
+def is_empty_document(codec: Codec, data: bytes) -> bool:
+    """Return whether a znode's data say nothing, although the codec parses them."""
+    if codec.loads is TOML.loads:
+        return is_empty_toml(data)
+    return codec.loads is YAML.loads and is_empty_yaml(data)
+
+
 def _is_container(cls: Any) -> bool:
     """Whether a type takes only classes, dicts and lists, apart from None."""
     kinds = [each for each in alternatives(cls) if each not in (NoneType, Preprocessed)]
@@ -319,5 +350,7 @@ def _key_of(name: str, fields: Mapping[str, Any] | None) -> str:
     stem, dot, suffix = name.rpartition(".")
     if fields is None:
         return stem if dot and suffix.lower() in FORMATS else name
-    spellings = (name, name.replace("-", "_").replace(".", "_"), stem, stem.replace("-", "_"))
+    spellings = [name, name.replace("-", "_").replace(".", "_")]
+    if not re.fullmatch(SWITCHED_OFF, suffix):
+        spellings += stem, stem.replace("-", "_")
     return next((each for each in spellings if each in fields), name)

@@ -55,14 +55,25 @@ def from_toml(data: bytes) -> Any:
         raise ValueError(str(error).removeprefix("not TOML: ")) from None
 
 
+def is_empty_toml(data: bytes) -> bool:
+    """Return whether a document has only white space. A comment is TOML's way to write `{}`."""
+    try:
+        return not decoded(data).strip()
+    except ValueError:
+        return False
+
+
 def to_toml(raw: Any) -> bytes:
-    """Return TOML. It has no null, so keys whose value is None are left out."""
+    """Return TOML. It has no null, so keys whose value is None are left out.
+
+    An empty table becomes a comment, because running readers refuse an empty document.
+    """
     if not isinstance(raw, dict):
         raise ValueError(  # noqa: TRY004
             f"TOML needs a table at the top level, not {raw!r:.40}: use a class or a dict, or the"
             " JSON codec"
         )
-    return "".join(_table(raw, "")).lstrip("\n").encode()
+    return "".join(_table(raw, "")).lstrip("\n").encode() or b"# no values\n"
 
 
 def _table(table: dict[Any, Any], prefix: str) -> Iterator[str]:

@@ -57,6 +57,15 @@ def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> An
         raise ValueError(f"a character or a value is invalid: {error}") from None
 
 
+def is_empty_yaml(data: bytes) -> bool:
+    """Return whether a document has only white space, comments and the marks `---` and `...`."""
+    try:
+        lines = decoded(data).splitlines()
+    except ValueError:
+        return False
+    return all(each.partition("#")[0].strip() in ("", "---", "...") for each in lines)
+
+
 def to_yaml(raw: Any) -> bytes:
     """Serialize to YAML; raise ValueError for a value that JSON cannot represent."""
     _require_pyyaml()

@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from coord import client
+from coord.client import testing
 from coord.client._configuration.readers import read_reports
 from coord.client._mirror.mirror import FEW_FOLDERS
 from coord.wire.numbers import OpCode
@@ -434,3 +435,83 @@ async def test_an_unreadable_file_created_in_an_empty_folder_raises_no_auth(fake
             release.create("/app/empty/rate", b"9", acl=MINE)
         with pytest.raises(client.NoAuth):
             await anext(config)
+
+
+@dataclass
+class Rate:
+    rate: int | None = None
+
+
+@pytest.mark.parametrize(
+    ("codec", "cls", "full", "empty"),
+    [
+        (client.TOML, Rate, b"rate = 500", b""),
+        (client.TOML, Rate, b"rate = 500", b"\xef\xbb\xbf\r\n"),
+        (client.YAML, Rate | None, b"rate: 500", b""),
+        (client.YAML, Rate | None, b"rate: 500", b"---\n# rate: 500\n"),
+    ],
+)
+async def test_a_reader_starts_on_an_empty_document_but_never_returns_to_one(
+    zk, caplog, codec, cls, full, empty
+):
+    await zk.put("/app", empty)
+    async with zk.config("/app", cls, codec=codec, name="web") as config:
+        assert await config.ready() in (Rate(), None)
+        assert "starts with its defaults" in caplog.text
+        for data, rate, is_refused in ((b" ", None, False), (full, 500, False), (empty, 500, True)):
+            await zk.put("/app", data)
+            await until_quiet()
+            assert ((config.current or Rate()).rate, bool(config.refused)) == (rate, is_refused)
+        assert "allow_empty=True" in config.refused.problems[0]
+
+
+@pytest.mark.parametrize("empty", [b"", b"\n"])
+async def test_an_emptied_toml_file_is_refused_unless_the_program_allows_it(zk, empty):
+    await zk.put_many({"/app/a.toml": b"rate = 500", "/app/b.toml": b"rate = 1"})
+    async with (
+        zk.config("/app", dict[str, Rate], allow_empty=True) as lenient,
+        zk.config("/app", dict[str, Rate]) as strict,
+    ):
+        await zk.put("/app/new.toml", empty)
+        await until_quiet()
+        assert strict.current["new"] == Rate()
+        await zk.put("/app/a.toml", empty)
+        await until_quiet()
+        assert (lenient.current["a"], strict.current["a"]) == (Rate(), Rate(500))
+        assert "a.toml: the file has become empty" in strict.refused.problems[0]
+
+
+async def test_a_toml_object_whose_fields_are_all_none_arrives(zk):
+    typed = zk.typed("/app", Rate, codec=client.TOML)
+    await typed.put(Rate(500))
+    async with typed.watch() as states:
+        assert await anext(states) == Rate(500)
+        await typed.put(Rate())
+        assert await anext(states) == Rate()
+
+
+async def test_yaml_with_only_comments_is_an_empty_znode(zk):
+    await zk.put("/app", b"# rate: 500\n")
+    assert await anext(zk.config("/app", Rate, codec=client.YAML, allow_empty=True)) == Rate()
+    refused = await anext(zk.config("/app", Rate, codec=client.YAML))
+    assert "allow_empty=True" in refused.problems[0]
+
+
+async def test_reading_the_settings_after_their_block_warns_once(zk, caplog):
+    await zk.put("/app", b"5")
+    async with zk.config("/app", int) as config:
+        assert await config.ready() == config.current == 5
+    assert not caplog.text
+    assert config.current == config.current == 5
+    assert caplog.text.count("will never change again") == 1
+
+
+async def test_a_named_reader_comes_to_rest_after_its_znode_has_lost_its_data(autojump_clock):
+    """The reader then adds a recursive watch beside its watch on the znode's children."""
+    async with testing.ensemble(1) as kit, kit.connect() as zk:
+        await zk.put("/app", b'{"rate": 500}')
+        async with zk.config("/app", Rate, name="web") as config:
+            for data in (b'{"rate": 500}', b"") * 10:  # the order of the two requests varies
+                await zk.put("/app", data)
+                await trio.sleep(0.1)
+            assert (kit.requests[OpCode.ADD_WATCH], config.refused.last_good) == (10, Rate(500))

@@ -12,7 +12,7 @@ from coord.client.config_watch import START_SECONDS
 from coord.wire.numbers import OpCode
 from tests.client.configuration.test_readers import ANN, MINE
 from tests.client.limits import Limits
-from tests.client.waiting import cut_off, leave, says_nothing
+from tests.client.waiting import cut_off, leave, says_nothing, until_quiet
 
 
 @pytest.fixture
@@ -102,3 +102,16 @@ async def test_a_file_that_cannot_be_written_is_only_logged(zk, started, file, c
     async with started() as config:
         assert await config.ready() == Limits(1)
     assert "cannot write" in caplog.text
+
+
+async def test_an_empty_toml_znode_does_not_replace_the_settings_in_the_file(zk, file):
+    async def start_on(data):
+        await zk.put("/app", data)
+        async with zk.config("/app", dict[str, int], codec=client.TOML, cache_file=file) as config:
+            await config.ready()
+            await until_quiet()
+            return config.current, config.refused is not None
+
+    assert await start_on(b"") == await start_on(b"") == ({}, False)
+    assert await start_on(b"rate = 500") == ({"rate": 500}, False)
+    assert await start_on(b"") == await start_on(b"") == ({"rate": 500}, True)

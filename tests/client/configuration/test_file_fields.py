@@ -225,3 +225,36 @@ def test_a_warning_is_logged_if_only_some_yaml_files_keep_their_suffix_as_dict_k
     files = {"north.yaml": b"- a", "south.yaml": b"[3.10]"}
     assert read(dict[str, list[str]], files) == {"north": ["a"], "south.yaml": ["3.10"]}
     assert "south.yaml. With codec=client.YAML" in caplog.text
+
+
+@attrs.frozen
+class Switches:
+    maintenance: bool = False
+    rates: dict[str, int] = attrs.field(factory=dict)
+    fallback: Limits | None = None
+
+
+def switches(files, codec=client.JSON, **options):
+    raw = FileFields({"/": b"", **files}, codec, "/app").read(Switches)
+    return structured(codec, raw, Switches, **options)
+
+
+@pytest.mark.parametrize(
+    "suffix", ["disabled", "bak", "OLD", "example", "bak-2026", "dpkg-dist", "txt~", "txt.off"]
+)
+def test_a_file_that_is_put_aside_is_an_unknown_key(suffix):
+    files = {f"/maintenance.{suffix}": b"true"}
+    with pytest.raises(client.BadData, match=f"unknown keys: maintenance.{suffix}"):
+        switches(files)
+    assert switches(files, ignore_unknown=True) == Switches()
+
+
+@pytest.mark.parametrize("suffix", ["txt", "conf", "template", "offset"])
+def test_any_other_suffix_is_dropped(suffix):
+    assert switches({f"/maintenance.{suffix}": b"true"}).maintenance
+
+
+@pytest.mark.parametrize(("suffix", "codec"), [(".yaml", client.JSON), ("", client.YAML)])
+@pytest.mark.parametrize("text", [b"# a: 1\n", b"\n", b"--- # none\n  # a: 1\n...\n"])
+def test_a_yaml_file_with_only_comments_is_empty(suffix, codec, text):
+    assert switches({f"/rates{suffix}": text, f"/fallback{suffix}": text}, codec) == Switches()
