@@ -15,8 +15,9 @@ A holder survives an outage of 4.4 s. These combinations take longer, and are le
 - A restart during a large write. To resume a session is a write, which waits up to 10 s behind it.
 - A holder that proves its session by `sync`, and writes during a large write: replies come in
   order. Such holders use `prove="ping"` here. While a line is narrow, no holder writes.
-- A narrow line with packet loss, or a restart that leaves only quorums with a replica that lags.
-  Writes are then slow, and so is resuming a session.
+- A narrow line with packet loss, with several large writes at once between continents, or with a
+  restart that leaves only quorums with a replica that lags. Writes are then slow, and so is
+  resuming a session.
 """
 
 import random
@@ -155,6 +156,8 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
             writers=rng.choice((1, 3, 8)),
             changes_members=rng.random() < 0.5,
         )
+        if plan.distance == "continents" and burst.value_bytes == LARGE_BYTES:
+            burst = attrs.evolve(burst, writers=1)
         return attrs.evolve(plan, loss=0.0, narrowing=burst)
     is_tight = fault is Fault.SITES_CUT and plan.distance == "continents"
     return attrs.evolve(plan, loss=0.0) if is_tight else plan
