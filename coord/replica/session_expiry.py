@@ -36,8 +36,8 @@ The remaining rules only delay an expiry, so that a client has time to resume it
 11. Silence counts only while a client could have been heard. If the leader was paused or had no
     quorum for a time P > L, it shortens every silence by 2P: once for the pause, and once more
     because clients that failed meanwhile have backed off. A gap in a replica's reports does the
-    same for its claims. Restarting all timeouts instead would let the sessions of dead clients live
-    for ever on a machine that often pauses briefly.
+    same for the sessions that it claims. Restarting all timeouts instead would let the sessions of
+    dead clients live for ever on a machine that often pauses briefly.
 
 Clocks may drift by 1%. That must never let a connection outlive its claim, since the client could
 then go on for as long as its replica lags. Rule 3 and the first end of a claim use the same clock,
@@ -93,6 +93,7 @@ class SessionExpiry:
         """The leader then calls `attached` for every existing session."""
         self._lease_ms = lease_ms
         self._begun_ms = now_ms
+        self._contact_ms = -1
         self._reporters: dict[int, _Reporter] = {}
         self._sessions: dict[int, _Watched] = {}
         self._due: list[tuple[int, int]] = []
@@ -137,7 +138,7 @@ class SessionExpiry:
         if reporter is None:
             reporter = self._reporters[replica] = _Reporter(sent_ms, now_ms, index, {}, set())
         if sent_ms - reporter.sent_ms > self._lease_ms:
-            self._replica_was_away(reporter, sent_ms)
+            self._replica_was_away(reporter, sent_ms, now_ms)
         reporter.sent_ms, reporter.received_ms, reporter.index = sent_ms, now_ms, index
         reporter.unknown.clear()
         for session in sessions:
@@ -159,14 +160,18 @@ class SessionExpiry:
             if self._claim_left_ms(reporter, session, watched, reporter.received_ms) > 0:
                 watched.heard_ms = max(watched.heard_ms, answered_ms)
 
-    def _replica_was_away(self, reporter: _Reporter, back_ms: int) -> None:
-        """Apply rule 11 to the claims that have not ended; `back_ms` is of the replica's clock."""
+    def _replica_was_away(self, reporter: _Reporter, back_ms: int, now_ms: int) -> None:
+        """Apply rule 11 to the sessions that a replica claims; `back_ms` is of its own clock.
+
+        The claims are not extended. A replica that keeps stalling would hold them for ever, even
+        those of clients that left it long ago.
+        """
         credit_ms = 2 * (back_ms - reporter.sent_ms)
-        reporter.claims = {
-            session: min(listed_ms + credit_ms, back_ms)
-            for session, listed_ms in reporter.claims.items()
-            if reporter.sent_ms - listed_ms < self._sessions[session].timeout_ms
-        }
+        for session, listed_ms in reporter.claims.items():
+            watched = self._sessions[session]
+            if reporter.sent_ms - listed_ms < watched.timeout_ms:
+                silent_ms = max(0, back_ms - listed_ms - credit_ms)
+                watched.heard_ms = max(watched.heard_ms, now_ms - silent_ms)
 
     def was_away(self, now_ms: int, away_ms: int) -> None:
         """Apply rule 11: the leader is back from a pause, or has a quorum again."""
@@ -178,8 +183,10 @@ class SessionExpiry:
     def overdue(self, now_ms: int, contact_ms: int) -> Iterator[int]:
         """Return the sessions to expire now; each at most once per timeout.
 
-        `contact_ms` is the last time at which certainly no newer leader existed.
+        `contact_ms` is the last time at which certainly no newer leader existed. It falls back when
+        a voter's disk is replaced, but what was certain stays so.
         """
+        contact_ms = self._contact_ms = max(self._contact_ms, contact_ms)
         while self._due and self._due[0][0] <= now_ms:
             look_ms, session = heapq.heappop(self._due)
             watched = self._sessions.get(session)

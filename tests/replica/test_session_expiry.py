@@ -75,6 +75,14 @@ def test_silence_counts_only_while_no_newer_leader_can_exist():
     assert list(expiry.overdue(end_ms + 1600, contact_ms=end_ms)) == [7]
 
 
+def test_a_contact_that_the_leader_forgets_for_a_moment_delays_no_expiry():
+    expiry = SessionExpiry(LEASE_MS, 900_000)
+    expiry.attached(7, TIMEOUT_MS, 1_000_000, 20)
+    due_ms = 1_000_000 + TIMEOUT_MS
+    assert not is_overdue(expiry, due_ms - 100)
+    assert list(expiry.overdue(due_ms, contact_ms=-1)) == [7]
+
+
 def test_a_report_of_one_replica_does_not_end_the_claim_of_another():
     expiry = expiry_with_claim()
     for now_ms in range(0, TIMEOUT_MS + LEASE_MS, 100):

@@ -128,6 +128,22 @@ def test_a_lagging_replica_delays_that_until_two_timeouts_and_a_tick_after_the_h
     assert 0 <= holder.fall_silent() <= holder.timeout_ms + 2 * LEASE_MS + REPORTING_MS
 
 
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_a_replica_that_keeps_stalling_does_not_keep_a_dead_holders_lock(has_moved):
+    ensemble = five()
+    stalling, other = ensemble.followers[:2]
+    holder = Holder(ensemble, stalling)
+    if has_moved:
+        holder.resume(other)
+    holder.ping()
+    for _ in range(5):
+        ensemble.pause(stalling)
+        ensemble.run(1500)
+        ensemble.resume()
+        ensemble.run(1000)
+    assert 0 <= holder.fall_silent() <= 2 * holder.timeout_ms
+
+
 def test_pings_at_a_lagging_replica_count_after_an_abandoned_handshake_has_committed():
     ensemble = five()
     home, other = ensemble.followers[:2]
