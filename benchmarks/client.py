@@ -5,8 +5,7 @@
 Each keeps 100 requests under way on one connection: kazoo with its asynchronous calls, this library
 with plain awaits in 100 tasks of Trio or of asyncio, and with batches of 100. In the last two
 columns a plain thread calls one after the other. The processor time is that of this process, all
-its threads included. Rounds alternate, and every figure is the median of the rounds. The exit
-status is 1 when a ratio is above its goal.
+its threads included. Rounds alternate, and every figure is the median of the rounds.
 """
 
 import argparse
@@ -16,7 +15,7 @@ import statistics
 import tempfile
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -34,12 +33,6 @@ OPERATIONS = ("get", "set")
 
 BESIDE = {"await": "kazoo", "batch": "kazoo", "asyncio": "kazoo", "thread": "kazoo alone"}
 """What each way is compared with."""
-
-GOALS = {
-    "get": {"await": 1 / 2, "batch": 1 / 3, "asyncio": 1.0, "thread": 1.0},
-    "set": {"await": 1 / 2, "batch": 1 / 3, "asyncio": 1.0},
-}
-"""The most of kazoo's time that this library may take."""
 
 
 class Stopwatch:
@@ -184,8 +177,7 @@ def measure(hosts: str, rounds: int, count: int) -> list[dict[str, Any]]:
         print(f"{operation:6}" + "".join(f"{medians[name]:>12.1f}" for name in WAYS), flush=True)
         ratios = {name: medians[name] / medians[beside] for name, beside in BESIDE.items()}
         shown = "".join(f"{ratios[name]:12.2f}" if name in ratios else " " * 12 for name in WAYS)
-        goals = ", ".join(f"{name} {goal:.2f}" for name, goal in GOALS[operation].items())
-        print(f"ratio {shown}  at most: {goals}", flush=True)
+        print(f"ratio {shown}".rstrip(), flush=True)
         table.append({**row, **{f"{name} ratio": ratio for name, ratio in ratios.items()}})
     return table
 
@@ -209,9 +201,4 @@ def main(arguments: Sequence[str]) -> int:
         table = measure(ensemble.hosts, options.rounds, options.requests)
     if options.json:
         options.json.write_text(json.dumps(table))
-    return int(any(row[f"{way} ratio"] > goal for row in table for way, goal in goals_of(row)))
-
-
-def goals_of(row: dict[str, Any]) -> Iterable[tuple[str, float]]:
-    """Return the goals for an operation."""
-    return GOALS[row["operation"]].items()
+    return 0

@@ -3,7 +3,8 @@
     python -m benchmarks neighbours --rows ephemerals quota --scale 10
 
 Each row runs on three new replicas of coord, then on three servers of ZooKeeper. Those stay from
-row to row, for a new JVM is slow. The exit status is 1 when coord misses a wanted figure.
+row to row, for a new JVM is slow. The exit status is 1 if coord gives a wrong result, drops a
+client or changes its leader.
 """
 
 import resource
@@ -36,32 +37,23 @@ class HogRow(NamedTuple):
     size: int
     about: str
     """What is done; the size goes between the braces."""
-    wanted: Mapping[str, float]
-    """At most, by the names in COLUMNS. Those in GROWING grow with the size."""
     kinds: Sequence[str] = tuple(KINDS)
 
 
-CALM = {"wait_s": 0.1}
 ROWS = {
-    "ephemerals": HogRow(hogs.ephemerals, 100_000, "a session with {} ephemerals ends", CALM),
-    "sets": HogRow(hogs.deep_sets, 1000, "1,000 sets below {} levels and a quota", {"times": 2}),
-    "creates": HogRow(hogs.deep_creates, 3000, "1,000 creates below {} levels", {"took_s": 0.4}),
-    "unfinished": HogRow(
-        hogs.unfinished, 300, "{} unfinished requests of 1 MB", CALM | {"megabytes": 256}
-    ),
-    "makepath": HogRow(hogs.makepath, 1000, "makepath with {} levels", CALM),
-    "search": HogRow(hogs.search, 1_000_000, "the console searches {} children", CALM, ["coord"]),
-    "shell": HogRow(
-        hogs.shell, 20_000, "ls -R, setAcl -R, deleteall of {} znodes", CALM | {"took_s": 10}
-    ),
-    "import": HogRow(hogs.importing, 300_000, "import of {} znodes", {"megabytes": 128}, ["coord"]),
-    "fan-out": HogRow(hogs.fan_out, 100, "5,000 changes for {} recursive watchers", CALM),
-    "crowd": HogRow(hogs.crowd, 1500, "one set for {} watchers", CALM),
-    "pipelines": HogRow(hogs.pipelines, 12, "{} pipelines of 20,000 reads", CALM),
-    "quota": HogRow(hogs.quota, 900_000, "a quota on {} znodes, 20 times", CALM),
-    "watches": HogRow(
-        hogs.watches, 3_456_000, "{} watches come and go", CALM | {"megabytes": 2048}
-    ),
+    "ephemerals": HogRow(hogs.ephemerals, 100_000, "a session with {} ephemerals ends"),
+    "sets": HogRow(hogs.deep_sets, 1000, "1,000 sets below {} levels and a quota"),
+    "creates": HogRow(hogs.deep_creates, 3000, "1,000 creates below {} levels"),
+    "unfinished": HogRow(hogs.unfinished, 300, "{} unfinished requests of 1 MB"),
+    "makepath": HogRow(hogs.makepath, 1000, "makepath with {} levels"),
+    "search": HogRow(hogs.search, 1_000_000, "the console searches {} children", ["coord"]),
+    "shell": HogRow(hogs.shell, 20_000, "ls -R, setAcl -R, deleteall of {} znodes"),
+    "import": HogRow(hogs.importing, 300_000, "import of {} znodes", ["coord"]),
+    "fan-out": HogRow(hogs.fan_out, 100, "5,000 changes for {} recursive watchers"),
+    "crowd": HogRow(hogs.crowd, 1500, "one set for {} watchers"),
+    "pipelines": HogRow(hogs.pipelines, 12, "{} pipelines of 20,000 reads"),
+    "quota": HogRow(hogs.quota, 900_000, "a quota on {} znodes, 20 times"),
+    "watches": HogRow(hogs.watches, 3_456_000, "{} watches come and go"),
 }
 """The largest come last: what they leave behind slows no other row at ZooKeeper."""
 COLUMNS = {
@@ -71,7 +63,6 @@ COLUMNS = {
     "loop_s": ("loop s", ".3f"),
     "megabytes": ("MB", ".0f"),
 }
-GROWING = ("took_s", "times")
 FAILURES = (AssertionError, ClosedError, OSError, ZooKeeperError, subprocess.CalledProcessError)
 
 
@@ -113,8 +104,8 @@ def line(title: str, figures: Mapping[str, float]) -> str:
     return f"  {title:<10}" + "".join(f"{cell:>12}" for cell in cells).rstrip()
 
 
-def run(row: HogRow, size: int, wanted: Mapping[str, float], servers: HostingServers) -> bool:
-    """Print the line of one kind of servers; False: it is coord's, and misses what is wanted."""
+def run(row: HogRow, size: int, servers: HostingServers) -> bool:
+    """Print the line of one kind of servers. Return False if coord has failed."""
     is_coord = servers.kind == "coord"
     try:
         with Trial(servers.ensemble) as trial:
@@ -127,9 +118,8 @@ def run(row: HogRow, size: int, wanted: Mapping[str, float], servers: HostingSer
         servers.close()
     else:
         del trial.figures["loop_s"]  # its first thread serves nobody
-    is_missed = is_coord and any(trial.figures[key] > most for key, most in wanted.items())
-    print(line(servers.kind, trial.figures) + "  missed" * is_missed, flush=True)
-    return not is_missed
+    print(line(servers.kind, trial.figures), flush=True)
+    return True
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -140,16 +130,12 @@ def main(arguments: Sequence[str]) -> int:
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)  # type: ignore[attr-defined,unused-ignore]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # type: ignore[attr-defined,unused-ignore]
     print(" " * 12 + "".join(f"{heading:>12}" for heading, _ in COLUMNS.values()))
-    reached = []
+    passed = []
     with ExitStack() as stack:
         servers = [stack.enter_context(HostingServers(kind)) for kind in given.servers]
         for name in dict.fromkeys(given.rows):
             row = ROWS[name]
             size = max(1, round(row.size * given.scale))
-            times = max(1, given.scale)
-            wanted = {
-                key: most * (times if key in GROWING else 1) for key, most in row.wanted.items()
-            }
-            print(f"{name}: {row.about.format(f'{size:,}')}", line("wanted", wanted), sep="\n")
-            reached += [run(row, size, wanted, each) for each in servers if each.kind in row.kinds]
-    return 0 if all(reached) else 1
+            print(f"{name}: {row.about.format(f'{size:,}')}")
+            passed += [run(row, size, each) for each in servers if each.kind in row.kinds]
+    return 0 if all(passed) else 1

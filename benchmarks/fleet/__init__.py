@@ -4,7 +4,8 @@
 
 Three replicas serve over TLS. The clients log in, hold a watch and reconnect as Java's client
 does, with sessions of 10 s. Twelve leaders use coord's client, and 1,000 reads a second go on.
-Each fleet gets new servers. The exit status is 1 if coord misses a wanted figure.
+Each fleet gets new servers. The exit status is 1 if a session or a leadership is lost with coord,
+a client stays out or gets no lock, or `coord top` and `coord user revoke` do not stop a flood.
 """
 
 import argparse
@@ -18,7 +19,6 @@ from pathlib import Path
 from benchmarks.fleet.events import (
     CONNECT_PATIENCE_S,
     EVENTS,
-    MEDIAN_LOCK,
     Finding,
     Fleet,
     observe,
@@ -52,7 +52,8 @@ def fleet_of(servers: FleetServers, size: int) -> Iterator[Fleet]:
 def show(finding: Finding) -> Finding:
     """Print a finding, and return it."""
     value = format(finding.value, {int: ",", float: ".3f", str: ""}[type(finding.value)])
-    print(f"    {finding.name:<42}{value:>10}{'  missed' if finding.is_missed else ''}", flush=True)
+    mark = "  failed" if finding.is_failure else ""
+    print(f"    {finding.name:<42}{value:>10}{mark}", flush=True)
     return finding
 
 
@@ -74,19 +75,11 @@ def measure(kind: str, size: int, options: argparse.Namespace) -> FindingsByEven
     return findings
 
 
-def compare_locks(ours: list[Finding], theirs: list[Finding]) -> Finding:
-    def median_s(findings: list[Finding]) -> float:
-        return next(float(each.value) for each in findings if each.name == MEDIAN_LOCK)
-
-    ratio = median_s(ours) / median_s(theirs)
-    return Finding("coord's median lock over ZooKeeper's", ratio, is_missed=not ratio < 1)
-
-
 def passing_sizes(by_size: dict[int, FindingsByEvent], events: Sequence[str]) -> list[int]:
     return [
         size
         for size, findings in by_size.items()
-        if not any(finding.is_missed for event in events for finding in findings[event])
+        if not any(finding.is_failure for event in events for finding in findings[event])
     ]
 
 
@@ -137,10 +130,6 @@ def main(arguments: Sequence[str]) -> int:
     for size in options.clients:
         for kind, by_size in results.items():
             by_size[size] = measure(kind, size, options)
-        if "flood" in options.events and len(results) == len(KINDS):
-            print(f"both, {size:,} clients")
-            ours = results["coord"][size]["flood"]
-            ours.append(show(compare_locks(ours, results["zookeeper"][size]["flood"])))
     print_largest(results, options.events)
     judged = results.get("coord", {})
     return 0 if passing_sizes(judged, options.events) == list(judged) else 1

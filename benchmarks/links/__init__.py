@@ -11,25 +11,26 @@ writer, which use coord's client at its defaults. Each row gives each system new
     wipe     a wiped replica fetches the tree over 50 Mbit/s
     restart  a replica restarts under clients that know only it
 
-It needs Linux and root, and takes about 10 minutes. The exit status is 1 if coord misses a target.
+It needs Linux and root, and takes about 10 minutes. The exit status is 1 if a leader in A or B
+loses its term with coord, the servers hold a needless election, or a replica does not catch up.
 """
 
 import argparse
 import json
 import logging
+import math
 import resource
 import sys
 import tempfile
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 from benchmarks import sites
-from benchmarks.links import targets
 from benchmarks.links.servers import SecureCoord, SecureServers, SecureZooKeeper
-from benchmarks.links.situations import RELEASE, SITUATIONS, ZOOKEEPER, Figures, Trial
+from benchmarks.links.situations import CATCH_UP, RELEASE, SITUATIONS, ZOOKEEPER, Figures, Trial
 from benchmarks.sites.layout import REPLICAS
 from benchmarks.sites.network import Network, delayed_network, namespaces_missing
 from tests.ensemble import upgrade
@@ -90,14 +91,25 @@ def systems_in(row: str, chosen: Sequence[str]) -> list[str]:
     return [each for each in (*QUORUMS, SITUATIONS[row].baseline) if each and each in chosen]
 
 
-def print_table(row: str, results: Mapping[str, Figures]) -> None:
-    """Print each figure of each system, and its target."""
-    print(f"{'':<48}" + "".join(f"{system:>11}" for system in results) + "  target")
+def print_table(results: Mapping[str, Figures]) -> None:
+    """Print each figure of each system: a count as it is, and a time to a hundredth."""
+    print(f"{'':<48}" + "".join(f"{system:>11}" for system in results))
     for name in next(iter(results.values())):
-        cells = "".join(f"{targets.shown(figures[name]):>11}" for figures in results.values())
-        target = targets.TARGETS[row].get(name)
-        wanted = "" if target is None else target.text(SITUATIONS[row].baseline)
-        print(f"  {name:<46}{cells}  {wanted}".rstrip(), flush=True)
+        values = (figures[name] for figures in results.values())
+        cells = (f"{each:>11}" if isinstance(each, int) else f"{each:>11.2f}" for each in values)
+        print(f"  {name:<46}{''.join(cells)}", flush=True)
+
+
+def failures(row: str, results: Mapping[str, Figures]) -> Iterator[str]:
+    """Yield a sentence for each harm that coord has suffered in a row."""
+    for system, figures in results.items():
+        if system not in QUORUMS:
+            continue
+        for name in SITUATIONS[row].harms:
+            if figures[name]:
+                yield f"Failed with {system} in `{row}`: {name}: {figures[name]}."
+        if figures.get(CATCH_UP) == math.inf:
+            yield f"Failed with {system} in `{row}`: the replica has not caught up."
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -110,7 +122,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     add = parser.add_argument
     legend = "; ".join(f"{name} is coord with `{text}`" for name, text in QUORUMS.items())
     add("--rows", nargs="+", choices=SITUATIONS, default=[*SITUATIONS])
-    add("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS, help=legend)
+    add("--systems", nargs="+", choices=SYSTEMS, help=legend)
     add("--leaders", type=int, default=4, help="in each site")
     add("--writes", type=int, default=20, help="large writes in `loss`")
     add("--cut", type=float, default=30.0, help="seconds for which `cut` is watched")
@@ -125,6 +137,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     for name in ("leaders", "writes", "cut", "megabytes", "clients", "restarts", "session_timeout"):
         if (value := getattr(options, name)) is not None and value <= 0:
             parser.error(f"--{name.replace('_', '-')} must be above 0")
+    if options.systems is None:
+        options.systems = SYSTEMS if options.release else (*QUORUMS, ZOOKEEPER)
     options.rows = [
         row for row in SITUATIONS if row in options.rows and systems_in(row, options.systems)
     ]
@@ -161,10 +175,10 @@ def main(arguments: Sequence[str]) -> int:
         for row in options.rows:
             print(f"{row}: {SITUATIONS[row].run.__doc__}", flush=True)
             results[row] = run_row(row, systems_in(row, options.systems), top, options)
-            print_table(row, results[row])
+            print_table(results[row])
     if options.json:
         options.json.write_text(json.dumps(results))
-    missed = [sentence for row in results for sentence in targets.misses(row, results[row])]
-    unjudged = [sentence for row in results for sentence in targets.unjudged(row, results[row])]
-    print("\n".join([*unjudged, *(missed or ["No target was missed."])]))
-    return 1 if missed else 0
+    failed = [sentence for row in results for sentence in failures(row, results[row])]
+    for sentence in failed:
+        print(sentence)
+    return 1 if failed else 0

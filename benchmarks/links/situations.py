@@ -212,6 +212,8 @@ class Situation:
     delays: Delays
     baseline: str | None
     """The system that runs it too, for comparison."""
+    harms: tuple[str, ...]
+    """The figures that must be 0 with coord."""
     is_side_by_side: bool = True
     """Whether its systems run at the same time. They do not if they need much processor time."""
 
@@ -220,8 +222,8 @@ ZOOKEEPER = "zookeeper"
 RELEASE = "0.5"
 
 SITUATIONS = {
-    "loss": Situation(large_writes, REGIONS, ZOOKEEPER),
-    "cut": Situation(cut, CONTINENTS, ZOOKEEPER),
-    "wipe": Situation(wipe, CONTINENTS, None),
-    "restart": Situation(restart, REGIONS, RELEASE, is_side_by_side=False),
+    "loss": Situation(large_writes, REGIONS, ZOOKEEPER, (ELECTIONS, LOST)),
+    "cut": Situation(cut, CONTINENTS, ZOOKEEPER, (LOST, STILL_OUT)),
+    "wipe": Situation(wipe, CONTINENTS, None, (ELECTIONS, LOST)),
+    "restart": Situation(restart, REGIONS, RELEASE, (LOST,), is_side_by_side=False),
 }

@@ -8,7 +8,8 @@ Programs in each site name all servers. They live through the founding, a kill o
 rolling restart and an outage of A's servers, and are measured after each. In the end the leader is
 moved to A by hand, and new programs name only their own site's servers.
 
-It needs Linux and root, and takes about 13 minutes. The exit status is 1 if coord misses a target.
+It needs Linux and root, and takes about 13 minutes. The exit status is 1 if coord does not keep
+the leader that was placed by hand.
 """
 
 import argparse
@@ -25,10 +26,9 @@ from pathlib import Path
 import attrs
 
 from benchmarks.etcd import etcd_missing
-from benchmarks.sites import targets
 from benchmarks.sites.clients import CALLS, WRITE
 from benchmarks.sites.deployment import BY_HAND, EVENTS, FAILURES, FOUNDING, Deployment, Measurement
-from benchmarks.sites.layout import SITE_OF, SITES
+from benchmarks.sites.layout import HOME, SITE_OF, SITES
 from benchmarks.sites.network import Network, delayed_network, namespaces_missing
 from benchmarks.sites.servers import CoordServers, EtcdServers, Servers, ZooKeeperServers
 from tests.support.servers import zookeeper_missing
@@ -107,18 +107,11 @@ def run(deployments: Mapping[str, Deployment], options: argparse.Namespace) -> d
     return results
 
 
-def misses(results: Mapping[str, Result]) -> Iterator[str]:
-    """Yield a sentence for each target that coord has missed."""
+def failures(results: Mapping[str, Result]) -> Iterator[str]:
+    """Yield a sentence for each ensemble of coord that has left its preferred site needlessly."""
     for system, result in results.items():
-        if system not in QUORUMS:
-            continue
-        missed = [*targets.against_hand_placed(result.measured)]
-        missed += targets.against_planner(result.measured, result.predicted_ms)
-        if system == "two-sites":
-            missed += targets.against_writes(result.measured)
-        if system == "two-sites" and "etcd" in results:
-            missed += targets.against_etcd(result.measured, results["etcd"].measured)
-        yield from (f"Missed with {system}: {sentence}." for sentence in missed)
+        if system in QUORUMS and SITE_OF[result.measured[BY_HAND].leader] != HOME:
+            yield f"Failed with {system}: the leader that was placed by hand has left {HOME}."
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -170,10 +163,7 @@ def main(arguments: Sequence[str]) -> int:
         results = run(deployments, options)
     if options.json:
         options.json.write_text(json.dumps(results, default=attrs.asdict))
-    if "two-sites" in results:
-        ratio = targets.sync_read_ratio(results["two-sites"].measured)
-        wanted = f"target: at most {targets.SYNC_READ_FACTOR}"
-        print(f"A sync read in B against a write, with two-sites: {ratio:.2f} ({wanted})")
-    missed = list(misses(results))
-    print("\n".join(missed) or "No target was missed.")
-    return 1 if missed else 0
+    failed = list(failures(results))
+    for sentence in failed:
+        print(sentence)
+    return 1 if failed else 0

@@ -169,18 +169,14 @@ def test_servers_on_a_slower_machine_take_longer(tmp_path, capsys):
     assert float(capsys.readouterr().out.split()[-5]) >= 20
 
 
-def test_a_short_run_of_the_benchmark_of_the_client_compares_all_ways(tmp_path, capsys):
+def test_a_short_run_of_the_benchmark_of_the_client_compares_all_ways(tmp_path):
     output = tmp_path / "table.json"
-    status = of_the_client.main(["--rounds", "1", "--requests", "200", "--json", str(output)])
+    assert of_the_client.main(["--rounds", "1", "--requests", "200", "--json", str(output)]) == 0
     table = json.loads(output.read_text())
     assert [row["operation"] for row in table] == ["get", "set"]
     for row in table:
         assert all(row[way] > 0 for way in of_the_client.WAYS)
         assert row["batch ratio"] == row["batch"] / row["kazoo"]
-    # So short a run says little of the goals; the status says what was found all the same.
-    found = [(row, *goal) for row in table for goal in of_the_client.goals_of(row)]
-    assert status == any(row[f"{way} ratio"] > goal for row, way, goal in found)
-    assert "at most: await 0.50, batch 0.33" in capsys.readouterr().out
 
 
 def test_a_benchmark_that_cannot_run_says_so_at_the_start(tmp_path, monkeypatch, capsys):

@@ -1,18 +1,19 @@
-"""`benchmarks links` spoils real packets as it says, and judges its figures by their targets."""
+"""`benchmarks links` spoils real packets as it says, and fails on lost terms and elections."""
 
+import math
 import socket
 import time
 from contextlib import ExitStack
 
 import pytest
 
-from benchmarks.links import targets
+from benchmarks.links import failures, parse
 from benchmarks.links.programs import Record
-from benchmarks.links.situations import ELECTIONS, LOST, LOST_IN_C, median_pause
+from benchmarks.links.situations import CATCH_UP, ELECTIONS, LOST, LOST_IN_C, median_pause
 from benchmarks.sites.layout import ip_of
 from benchmarks.sites.network import delayed_network, namespaces_missing
 from benchmarks.sites.router import QUEUE_S, Link
-from tests.support.processes import PATIENCE_S
+from tests.support.processes import PATIENCE_S, REPOSITORY
 
 
 @pytest.fixture
@@ -96,12 +97,25 @@ def test_a_writer_that_never_writes_again_pauses_until_now():
     assert Record(acknowledged=[[9], [11, 39]]).longest_pause_s(10, 40, now=40) == 30
 
 
-def test_only_coord_in_a_and_b_is_judged_and_only_against_a_baseline_that_has_run():
-    theirs = {ELECTIONS: 1, LOST: 1, LOST_IN_C: 0} | {median_pause(site): 2.0 for site in "ABC"}
-    ours = theirs | {ELECTIONS: 0, LOST_IN_C: 4, median_pause("B"): 2.5, median_pause("C"): 9.0}
-    assert list(targets.misses("loss", {"majority": ours, "zookeeper": theirs})) == [
-        "Missed with majority in `loss`: median pause of writes in B, s: 2.50,"
-        " but the limit is 2.40."
+def test_only_an_election_of_coord_or_a_term_lost_in_a_or_b_fails_a_run():
+    slow = {ELECTIONS: 0, LOST: 0, LOST_IN_C: 4, median_pause("B"): 9.0}
+    harmed = slow | {ELECTIONS: 1, LOST: 2}
+    results = {"majority": slow, "two-sites": harmed, "zookeeper": harmed}
+    assert list(failures("loss", results)) == [
+        "Failed with two-sites in `loss`: elections: 1.",
+        "Failed with two-sites in `loss`: leaderships lost in A and B: 2.",
     ]
-    assert list(targets.misses("loss", {"majority": ours})) == []
-    assert len(list(targets.unjudged("loss", {"majority": ours}))) == 3
+
+
+def test_a_replica_that_never_catches_up_fails_a_run():
+    slow = {ELECTIONS: 0, LOST: 0, CATCH_UP: 200.0}
+    results = {"majority": slow, "two-sites": slow | {CATCH_UP: math.inf}}
+    assert list(failures("wipe", results)) == [
+        "Failed with two-sites in `wipe`: the replica has not caught up."
+    ]
+
+
+def test_an_old_release_runs_only_on_request():
+    assert "0.5" not in parse([]).systems
+    assert "0.5" in parse([f"--release={REPOSITORY}"]).systems
+    assert parse(["--systems", "0.5"]).rows == ["restart"]

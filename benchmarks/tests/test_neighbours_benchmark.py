@@ -31,14 +31,14 @@ def test_each_row_measures_all_of_its_figures(name, servers):
         row.load(trial, max(1, row.size // 1000))
     assert trial.figures["took_s"] > 0
     assert trial.figures["megabytes"] > 0
-    assert set(row.wanted) <= set(trial.figures)
 
 
-def test_a_figure_that_is_missed_is_marked_and_gives_status_1(monkeypatch, capsys):
-    row = neighbours.ROWS["creates"]._replace(wanted={"took_s": 0})
-    monkeypatch.setitem(neighbours.ROWS, "creates", row)
+def test_a_wrong_result_is_printed_and_gives_status_1(monkeypatch, capsys):
+    def wrong(_trial, _size):
+        raise AssertionError("the znode is missing")
+
+    monkeypatch.setitem(neighbours.ROWS, "creates", neighbours.ROWS["creates"]._replace(load=wrong))
     assert neighbours.main(["--rows", "creates", "--scale", "0.001", "--servers", "coord"]) == 1
-    _, title, wanted, measured = capsys.readouterr().out.splitlines()
+    _, title, outcome = capsys.readouterr().out.splitlines()
     assert title == "creates: 1,000 creates below 3 levels"
-    assert wanted.split() == ["wanted", "0.00"]
-    assert measured.endswith("missed")
+    assert outcome.endswith("fails: AssertionError('the znode is missing')")

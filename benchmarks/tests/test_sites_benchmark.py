@@ -1,15 +1,15 @@
-"""`benchmarks sites` delays packets between sites, and detects a client at a far server."""
+"""`benchmarks sites` delays packets between sites, and detects a needless election."""
 
 import socket
 import time
 
 import pytest
 
-from benchmarks.sites.clients import LOCK, SYNC_READ, WRITE
+from benchmarks.sites import Result, failures
+from benchmarks.sites.clients import LOCK
 from benchmarks.sites.deployment import BY_HAND, Measurement
-from benchmarks.sites.layout import ip_of
+from benchmarks.sites.layout import ip_of, replicas_in
 from benchmarks.sites.network import delayed_network, namespaces_missing
-from benchmarks.sites.targets import against_hand_placed, against_writes
 from tests.support.processes import PATIENCE_S
 
 
@@ -26,20 +26,15 @@ def test_the_tcp_handshake_takes_a_round_trip_between_the_sites():
                     assert time.monotonic() - begun >= round_trip_s
 
 
-def test_one_client_left_at_a_far_server_fails_the_latency_target():
-    def locks(*in_a):
-        return Measurement(1, {LOCK: {"A": list(in_a), "B": [90.0]}})
+def test_one_client_left_at_a_far_server_shows_in_the_figure_of_its_site():
+    assert Measurement(1, {LOCK: {"A": [4, 4, 172]}}).mean_ms(LOCK, "A") == 60
 
-    measured = {"kill": locks(9, 9, 9), "outage": locks(4, 4, 172), BY_HAND: locks(4, 4, 4)}
-    assert list(against_hand_placed(measured)) == [
-        "after the outage, a lock in A took 60.0 ms; the hand-placed time allows 9.8 ms"
+
+def test_only_a_leader_of_coord_that_leaves_the_preferred_site_fails_the_run():
+    def led_from(site):
+        return Result({BY_HAND: Measurement(replicas_in(site)[0], {})})
+
+    results = {"majority": led_from("A"), "two-sites": led_from("B"), "etcd": led_from("B")}
+    assert list(failures(results)) == [
+        "Failed with two-sites: the leader that was placed by hand has left A."
     ]
-
-
-def test_a_sync_read_that_takes_two_round_trips_fails_its_target():
-    def misses(read_ms):
-        measurement = Measurement(1, {WRITE: {"B": [47.0]}, SYNC_READ: {"B": [read_ms]}})
-        return list(against_writes({BY_HAND: measurement}))
-
-    assert misses(51.0) == []
-    assert misses(85.0) == ["a sync read in B took 1.81 times as long as a write"]

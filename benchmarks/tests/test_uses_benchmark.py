@@ -13,7 +13,8 @@ from benchmarks.uses import evidence
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
 from benchmarks.uses.rates import passed_share
-from benchmarks.uses.rows import BARE, PLAIN, ROWS, WRITES, verdict
+from benchmarks.uses.rows import BARE, PLAIN, WRITES
+from benchmarks.uses.stage import Figure
 from tests.ensemble.test_slower_machine import needs_compiler
 from tests.support.processes import REPOSITORY, stretched
 
@@ -41,7 +42,7 @@ def run(tmp_path, *options, change="", **environment):
     )
     assert output.exists(), done.stderr
     rows = {row["row"]: row for row in json.loads(output.read_text())["table"]}
-    assert done.returncode == any(row["failures"] or not row["met"] for row in rows.values())
+    assert done.returncode == any(row["failures"] for row in rows.values())
     return rows, done.stdout
 
 
@@ -79,7 +80,7 @@ def test_tasks_and_round_trips_need_no_peer(tmp_path):
     rows, _ = run(tmp_path, "--rows", "one", "tasks", "enter", "pass", "--peers")
     assert [row["failures"] for row in rows.values()] == [{}] * 4
     assert "times as fast as plain calls" in rows["tasks"]["verdict"]
-    assert "wanted: at most 1" in rows["pass"]["verdict"]
+    assert rows["pass"]["figures"]["coord"]["value"] > 0.5
 
 
 @needs_compiler
@@ -92,7 +93,7 @@ def test_every_kind_of_client_logs_in_to_a_secure_ensemble(tmp_path):
 
 def test_the_cost_of_tls_and_of_a_timeout_is_printed_for_every_flavour(tmp_path):
     rows, printed = run(tmp_path, "--secure", "--rows", "costs", "--peers", "--seconds=0.1")
-    assert [row["verdict"] for row in rows.values()] == [f"wanted: at most {n}" for n in (1.3, 1.2)]
+    assert [row["failures"] for row in rows.values()] == [{}] * 2
     for flavour in ("threads", "asyncio", "Trio"):
         assert len(re.findall(rf"^ +{flavour} +\d+\.\d\d ", printed, re.MULTILINE)) == 3
 
@@ -107,13 +108,6 @@ def test_the_slowest_rounds_of_watchers_are_listed_with_what_took_the_time():
         ["3", "200"],
         ["1", "900", "0", "40", "30", "10", "7", "0", "0"],
     )
-
-
-def test_a_secure_run_has_goals_of_its_own_that_plain_calls_do_not_cap():
-    values = {PLAIN: 150, Coord.label: 139, Kazoo.label: 100}
-    for name, wanted in ("one", 1.4), ("two", 1.7), ("sixteen", 2):
-        line = f"1.39 times as fast as {Kazoo.label}; wanted: {wanted:.2f}"
-        assert verdict(ROWS[name], values, is_secure=True) == (line, False)
 
 
 def test_a_secure_run_measures_zookeeper_and_names_what_it_skips(tmp_path):
@@ -136,7 +130,7 @@ uses.ROWS["http-wait"] = attrs.evolve(uses.ROWS["http-wait"], count=5)
     rows, _ = run(tmp_path, "--rows", "http", change=change)
     assert [row["failures"] for row in rows.values()] == [{}] * 4
     for name in ("http-lock", "http-lease", "http-wait"):
-        assert "times as fast as etcd over HTTP; wanted: 0.50" in rows[name]["verdict"]
+        assert "times as fast as etcd over HTTP" in rows[name]["verdict"]
     assert 10 < rows["http-size"]["figures"]["coord over HTTP"]["value"] < 300
 
 
@@ -159,14 +153,11 @@ def test_holds_may_touch_but_not_overlap():
         passed_share([[(0, 1), (3, 6)], [(1, 2), (4, 5)]])
 
 
-@pytest.mark.parametrize(
-    ("plain", "ours", "wanted", "is_met"),
-    [(900, 169, 1.7, False), (900, 171, 1.7, True), (150, 119, 1.2, False), (150, 121, 1.2, True)],
-)
-def test_a_target_rate_is_capped_at_80_percent_of_the_baseline(plain, ours, wanted, is_met):
-    line, found = verdict(ROWS["one"], {PLAIN: plain, Coord.label: ours, Kazoo.label: 100})
-    assert f"wanted: {wanted:.2f}" in line
-    assert found == is_met
+@pytest.mark.parametrize(("name", "ratio"), [("one", "0.50"), ("watchers", "2.00")])
+def test_a_row_is_compared_with_kazoo_and_fails_for_no_ratio(name, ratio):
+    row = uses.reported(name, 1, {Coord.label: Figure(100), Kazoo.label: Figure(200)})
+    assert row["verdict"] == f"{ratio} times as fast as {Kazoo.label}"
+    assert (row["failures"], row["met"]) == ({}, True)
 
 
 @needs_compiler

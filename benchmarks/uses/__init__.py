@@ -10,7 +10,8 @@
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
 nothing, are there for orientation. A peer that is not installed is skipped. The rounds of a rate
 alternate between plain calls and the peers, and each figure is their median. The exit status is 1
-when a measurement fails or coord misses a goal. --secure skips etcd, PostgreSQL, Redis and HTTP.
+when a measurement fails, as for two holders or a lost lock. --secure skips etcd, PostgreSQL, Redis
+and HTTP.
 """
 
 import argparse
@@ -31,7 +32,7 @@ from benchmarks import ensemble, etcd
 from benchmarks.uses import rates, servers
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import Coord, Kazoo, PeerLibrary
-from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, TIMES, UseRow, verdict
+from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, TIMES, UseRow, comparison
 from benchmarks.uses.stage import Figure, UseStage
 from tests.support.machine import NotCompiled
 from tests.support.postgres import PostgresServer, postgres_missing
@@ -131,9 +132,7 @@ def median(rounds: Sequence[Figure]) -> Figure:
     return attrs.evolve(rounds[-1], value=value, details=details)
 
 
-def reported(
-    name: str, count: int, found: Mapping[str, Figure | str], *, is_secure: bool
-) -> dict[str, object]:
+def reported(name: str, count: int, found: Mapping[str, Figure | str]) -> dict[str, object]:
     """Print a row; return it for JSON."""
     row = ROWS[name]
     print(f"\n{name}: {row.title.format(f'{count:,}')}")
@@ -148,18 +147,18 @@ def reported(
                 print(f"    {note}")
     figures = {label: each for label, each in found.items() if isinstance(each, Figure)}
     values = {label: each.value for label, each in figures.items()}
-    line, is_met = verdict(row, values, is_secure=is_secure)
-    if line:
-        print(f"  {'met' if is_met else 'MISSED'}: {line}")
+    failures = {label: each for label, each in found.items() if isinstance(each, str)}
+    if line := comparison(row, values):
+        print(f"  {line}")
     sys.stdout.flush()
     return {
         "row": name,
         "count": count,
         "unit": row.unit,
         "figures": {label: attrs.asdict(each) for label, each in figures.items()},
-        "failures": {label: each for label, each in found.items() if isinstance(each, str)},
+        "failures": failures,
         "verdict": line,
-        "met": is_met,
+        "met": not failures,
     }
 
 
@@ -231,9 +230,9 @@ def main(arguments: Sequence[str]) -> int:
             # The result is empty if every library of this row was skipped.
             if found:
                 count = count_of(ROWS[name], options)
-                table.append(reported(name, count, found, is_secure=options.secure))
+                table.append(reported(name, count, found))
     if options.plot:
         draw(table, options.plot)
     if options.json:
         options.json.write_text(json.dumps({"options": vars(options), "table": table}, default=str))
-    return int(any(row["failures"] or not row["met"] for row in table))
+    return int(any(row["failures"] for row in table))

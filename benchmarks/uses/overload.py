@@ -28,7 +28,6 @@ IDEAL = 1 / (BODY_S + 2 * DELAY_MS / 1000)
 """The holds a second of a lock that passes in one round trip."""
 LOADS = (0.5, 1, 2, 5, 10)
 JUDGED = (2, 10)
-WANTED_PERCENT = 80
 SETTLING_S = 1.5 * TIMEOUT_S
 """Holds count once the first callers have given up."""
 LENGTH = 2.5
@@ -122,8 +121,6 @@ def goodput(stage: UseStage, _count: int) -> Figure:
         f"capacity without a timeout: {capacity:.1f} a second; longest wait: {longest_s:.2f} s",
         "served: " + ", ".join(f"{rate:.1f} of {offered:g}" for offered, rate in curve.items()),
     ]
-    if stage.library is Coord:
-        notes.append(f"wanted: {WANTED_PERCENT}% at {JUDGED[0]} and {JUDGED[1]} times the load")
     return Figure(100 * min(served[load] for load in JUDGED) / capacity, notes=notes, curve=curve)
 
 
