@@ -467,7 +467,7 @@ def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
             disk_id=disk_id,
             members=config.members,
             quorums=config.quorums,
-            heartbeat_ms=config.heartbeat_ms,
+            heartbeat_ms=config.heartbeat_in_force_ms,
             election_ms=config.election_ms,
             genesis=jute.encode(_genesis(config)),
             new_ensemble=ensemble_number(wall_ms, secrets.randbits(CHANCE_BITS)),

@@ -178,6 +178,14 @@ class Config:
         return least_ms, max(self.session_max_ms or 20 * self.tick_ms, least_ms)
 
     @property
+    def heartbeat_in_force_ms(self) -> int:
+        """The time between heartbeats. Each renews a replica's lease, which lasts half a tick.
+
+        With longer gaps, a leader would seem paused all the time, and expire no session.
+        """
+        return min(self.heartbeat_ms, self.tick_ms // 3)
+
+    @property
     def digest_algorithms(self) -> Algorithms:
         """The algorithms that the file names; raises ValueError."""
         return algorithms_in(self.digest_algorithm) if self.digest_algorithm else ()
@@ -327,7 +335,7 @@ class Config:
             ("minSessionTimeout", str(least_ms)),
             ("maxSessionTimeout", str(greatest_ms)),
             ("serverId", str(self.id)),
-            ("heartbeatMs", str(self.heartbeat_ms)),
+            ("heartbeatMs", str(self.heartbeat_in_force_ms)),
             ("electionMs", str(self.election_ms)),
             ("quorums", self.quorums),
         )

@@ -3,13 +3,16 @@
 Each test lets a holder fall silent in the end. Its lock must then become free, and not too early.
 """
 
+import attrs
 import pytest
 
 from coord import jute
 from coord.consensus.settings import Limits
 from coord.operations.sessions import Internal, SessionRequest
+from coord.server import _settings_of
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.records import ConnectRequest
+from tests.backups.restores import config
 from tests.replica.ensemble import ServedEnsemble, WakingClient
 
 pytestmark = pytest.mark.usefixtures("lagging_replicas_keep_their_clients")
@@ -118,6 +121,19 @@ def test_on_a_healthy_ensemble_a_silent_holders_lock_is_free_right_after_its_tim
         holder.resume(ensemble.followers[1])
     holder.ping()
     assert 0 <= holder.fall_silent() <= REPORTING_MS
+
+
+@pytest.mark.parametrize(("tick_ms", "heartbeat_ms"), [(200, 100), (2000, 1000)])
+def test_that_holds_too_if_the_file_asks_for_heartbeats_as_rare_as_leases(
+    tmp_path, tick_ms, heartbeat_ms
+):
+    file = attrs.evolve(config(tmp_path), tick_ms=tick_ms, heartbeat_ms=heartbeat_ms)
+    node = _settings_of(file, 7, 0).node
+    ensemble = five(tick_ms=tick_ms, heartbeat_ms=node.heartbeat_ms, election_ms=2 * heartbeat_ms)
+    holder = Holder(ensemble, ensemble.followers[0])
+    holder.keep_pinging(5000)
+    assert not holder.client.is_cut
+    assert 0 <= holder.fall_silent() <= tick_ms
 
 
 def test_a_lagging_replica_delays_that_until_two_timeouts_and_a_tick_after_the_handshake():
