@@ -183,25 +183,38 @@ class Nemesis:
         return int(self.random.uniform(least, most) * self.world.plan.tick_ms * MS)
 
     def _congest(self) -> None:
-        """Hold back a follower's entries and snapshots, or its forwarded writes, or both."""
-        leader = self.world.leader
-        followers = [each for each in self.world.replicas if each != leader]
-        if leader is None or not followers:
+        """Hold back a follower's entries and snapshots, or forwarded writes, or both.
+
+        Congestions seldom overlap, because clients need a replica at which they can still connect.
+        """
+        world = self.world
+        leader = world.leader
+        followers = [each for each in world.replicas if each != leader]
+        is_overlapping = bool(world.network.congested_until)
+        if leader is None or not followers or (is_overlapping and world.chance(0.9)):
             return
         self._count("congestion")
         self.random.shuffle(followers)
-        kind = self.random.choice(("entries", "forwards", "forwards", "forwards", "both"))
+        kind = self.random.choice(("entries", "both", *["forwards"] * 4))
         if kind != "forwards":
             self._lag(followers[0])
         if kind != "entries":
-            duration_us = self._ticks_us(1, CONGESTION_TICKS_MAX / 2)
-            self.world.network.congest(followers[0], leader, duration_us)
-            # Clients give up their handshakes at that follower, and resume elsewhere. Another
-            # follower then misses what those late handshakes do to its clients' sessions.
-            for client in self.world.clients:
-                if self.world.chance(0.4):
-                    client.cut()
-            self.world.timeline.after(duration_us, self._lag, followers[-1])
+            self._hold_forwards(followers, leader)
+
+    def _hold_forwards(self, followers: list[int], leader: int) -> None:
+        """Hold back the writes of all followers but the last, while many clients reconnect.
+
+        Those clients give up their handshakes, and resume elsewhere. The last follower then lags,
+        and so misses what the late handshakes do to its clients' sessions.
+        """
+        world = self.world
+        duration_us = self._ticks_us(2, CONGESTION_TICKS_MAX / 2)
+        for follower in followers[:-1] or followers:
+            world.network.congest(follower, leader, duration_us)
+        for client in world.clients:
+            if world.chance(0.7):
+                client.cut()
+        world.timeline.after(duration_us, self._lag, followers[-1])
 
     def _lag(self, victim: int) -> None:
         """Hold back what any leader sends to a replica, so that its lag outlasts a hand-over.

@@ -340,8 +340,8 @@ def idle_crowd_plan(seed: int) -> Plan:
     if rng.random() < 0.3:
         quorums = with_fast(rng, quorums, range(1, voters + 1))
     faults = Faults(
-        congestion=rng.choice((1200, 2000)),
-        blackout=sometimes(rng, 0.6, 2500),
+        congestion=rng.choice((400, 800)),
+        blackout=sometimes(rng, 0.5, 2500),
         late_expiry=rng.choice((0.0, 1.0)),
         client_cut=rng.choice((150, 400)),
         client_death=sometimes(rng, 0.4, 2000),
@@ -358,7 +358,7 @@ def idle_crowd_plan(seed: int) -> Plan:
         tick_ms=300,
         clients=40,
         burst=1,
-        think_us=5_000_000,
+        think_us=10_000_000,
         operations=0,
         faulty_ms=10_000,
         sleeps=True,

@@ -48,6 +48,13 @@ def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
     assert {"access: read refused", "access: ping at a replica without the bar"} <= met
 
 
+def test_sessions_last_as_promised_while_entries_and_handshakes_are_held_back():
+    run = Run.of(47)
+    run.to_the_end()
+    met = {name for name, count in run.world.counts.items() if count}
+    assert {"held back: Propose", "held back: Forward", "premise 29"} <= met
+
+
 @needs_device
 def test_an_evicted_holder_gets_lock_lost_before_another_client_acquires_the_lock():
     run = LibraryRun.of(20)

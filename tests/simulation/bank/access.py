@@ -6,7 +6,7 @@ from coord.operations import machine, multi
 from coord.operations.grant_checks import check_read, check_write
 from coord.operations.sessions import ExpireRequest, Internal
 from coord.replica.clients.connections import Connection
-from coord.replica.session_expiry import SessionExpiry
+from tests.simulation.bank.sessions import a_late_handshake_silences_a_lagging_replica
 from tests.simulation.life import Life
 
 LAX = 2
@@ -61,11 +61,4 @@ def a_removal_passes_a_lock_on_at_once(patch: pytest.MonkeyPatch) -> None:
 
 def pings_at_a_lagging_replica_do_not_count(patch: pytest.MonkeyPatch) -> None:
     """Make the leader ignore a session's pings at a replica that has not applied its eviction."""
-    kept = SessionExpiry.reported
-
-    def reported(expiry, replica, sent_ms, sessions, now_ms, index):
-        watched = expiry._sessions
-        counted = [s for s in sessions if s not in watched or index >= watched[s].attached_index]
-        kept(expiry, replica, sent_ms, counted, now_ms, index)
-
-    patch.setattr(SessionExpiry, "reported", reported)
+    a_late_handshake_silences_a_lagging_replica(patch)

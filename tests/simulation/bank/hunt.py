@@ -24,6 +24,7 @@ from tests.simulation.bank import (
     replicas,
     requests,
     reservations,
+    sessions,
     shards,
     storage,
 )
@@ -52,7 +53,7 @@ OF_ACCESS = _bugs_of(access)
 OF_RESERVATIONS = _bugs_of(reservations)
 OF_SHARDS = _bugs_of(shards)
 OF_LIVENESS = _bugs_of(liveness)
-BANK += OF_RESERVATIONS + OF_SHARDS + OF_LIVENESS + _bugs_of(requests)
+BANK += OF_RESERVATIONS + OF_SHARDS + OF_LIVENESS + _bugs_of(requests) + _bugs_of(sessions)
 OF_LIBRARY_RUNS += OF_RESERVATIONS + OF_SHARDS
 
 OF_SWEEPS = (
@@ -110,6 +111,10 @@ def _loses_power_after_a_snapshot(plan: Plan) -> bool:
     return is_trimmed and plan.voters > 2 and plan.faults.cut_in_flush > 0.01
 
 
+def _has_congestion(plan: Plan) -> bool:
+    return bool(plan.faults.congestion)
+
+
 def _has(fault: Fault) -> Callable[[LivenessPlan], bool]:
     return lambda plan: plan.fault is fault
 
@@ -129,6 +134,7 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     replicas.a_leader_takes_its_own_pause_for_silence: lambda plan: bool(plan.faults.pause),
     replicas.a_hello_counts_that_was_overtaken: lambda plan: bool(plan.faults.second_link),
     **dict.fromkeys(OF_ACCESS, lambda plan: bool(plan.faults.access)),
+    sessions.a_late_handshake_silences_a_lagging_replica: _has_congestion,
     storage.a_received_tree_is_named_before_its_flush: _loses_power_after_a_snapshot,
     client.a_lease_counts_from_the_reply: _runs(programs.Leasing),
     client.a_session_is_proved_from_the_reply: _runs(programs.Locking),
@@ -183,15 +189,17 @@ def _run_of(bug: Bug) -> type[Run]:
 def _plan_of(seed: int, bug: Bug) -> Plan:
     """Return the simulation plan with which to search for a bug.
 
-    A bug of `Rounds` or of liveness meets the seed's ordinary plan. The others need no waits for
-    the disk.
+    A bug of `Rounds`, of liveness or of late handshakes meets the seed's ordinary plan. The others
+    need no waits for the disk.
     """
     if bug is disks.writes_are_reported_durable_while_in_flight:
         return draw_plan(seed)
     if bug in OF_LIVENESS:
         return LivenessRun.draw_plan(seed)
-    if bug in requests.PLANS:
-        return requests.PLANS[bug](seed)
+    if bug is sessions.a_late_handshake_silences_a_lagging_replica:
+        return Run.draw_plan(seed)
+    if draw := (requests.PLANS | sessions.PLANS).get(bug):
+        return draw(seed)
     plan = _focused_plan(seed, bug)
     return attrs.evolve(
         plan, flushes_inline=False, memtable_bytes_max=0, checkpoints_in_slices=False

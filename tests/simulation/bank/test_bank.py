@@ -10,6 +10,7 @@ from tests.simulation.bank import (
     liveness,
     quorums,
     replicas,
+    sessions,
     shards,
     storage,
 )
@@ -53,6 +54,7 @@ FIRST_SEED = {
     replicas.the_end_of_a_session_is_seen_in_slices: 42,
     replicas.expired_is_said_before_the_sweep: 8,
     replicas.a_write_meets_what_a_sweep_has_left: 8,
+    sessions.a_late_handshake_silences_a_lagging_replica: 47,
     access.one_replica_skips_the_check_of_writes: 6,
     access.one_replica_skips_the_check_of_reads: 6,
     access.a_watch_outlives_its_grant: 6,
