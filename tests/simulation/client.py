@@ -4,7 +4,6 @@ from collections import deque
 
 from coord import jute
 from coord.state.permissions import digest_id
-from coord.state.sessions import LOCAL_IDS
 from coord.wire.connection import ClientConnection, Notification, Reply
 from coord.wire.errors import AuthFailed
 from coord.wire.numbers import EventType, OpCode, Permission, Xid
@@ -91,8 +90,7 @@ class SimulatedClient:
         if not running or not self._take_password():
             return
         host = world.random.choice(running)
-        # Another replica knows a local session's timeout only from this request.
-        if world.faults.congestion and self.session not in LOCAL_IDS and world.chance(0.2):
+        if world.faults.congestion and world.chance(0.2):
             self._asked_ms = self._draw_timeout_ms()
         self._sent = Sent(self.number, self._who)
         world.pipes_made += 1

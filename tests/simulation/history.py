@@ -13,6 +13,7 @@
 28. Watches, resumable: setWatches tells what has changed since the zxid that it names.
 29. If a handshake, ping, sync or write that was sent at t succeeds, the session does not time out
     before t + T, less 1% for the drift of clocks. T is the timeout that the client was last told.
+    A local session is exempt once a handshake at another replica has ended it: it owns nothing.
 30. Replies come in the order of requests.
 31. At no time do two clients have reason to believe that they hold the lock.
 32. In the end every replica holds the model's tree, and no session of a client that is gone.
@@ -121,6 +122,8 @@ class ObservedHistory:
         self.access = AccessHistory(self.model, world.counts)
         self.bars: dict[int, tuple[int, int]] = {}
         """For each session barred (evicted) after losing access: the zxid and time of the bar."""
+        self._banned: set[int] = set()
+        """Local sessions that a handshake at another replica has ended before any upgrade."""
         self._logins: dict[int, Login] = {}
         """The login of each session, as recorded in the log."""
         self.configuration: Configuration | None = None
@@ -284,12 +287,15 @@ class ObservedHistory:
                 self._world.counts["session resumed"] += 1
         elif session in LOCAL_IDS:
             self.sessions[session] = (BARRED, request.timeout_ms)
+            self._banned.add(session)
             self._world.counts["session barred"] += 1
 
     def _upgrade(self, request: UpgradeRequest) -> None:
         """The connection of a session that one replica knew goes on as its first attachment."""
         session = request.session_id
         self.sessions.setdefault(session, (1, request.timeout_ms))  # unless it is barred
+        if self.lives(session):
+            self._banned.discard(session)
         self._writers[session, 1] = self._writers[session, 0]
         self._world.counts["session upgraded"] += 1
 
@@ -365,7 +371,7 @@ class ObservedHistory:
 
     def _check_expiry(self, session: int) -> None:
         held_until_us = self.held_until_us.get(session)
-        if held_until_us is None:
+        if held_until_us is None or session in self._banned:
             return
         ended_us = self.ended_us[session]
         require(
