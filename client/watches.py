@@ -78,7 +78,7 @@ class Iteration(Curated, Generic[Item]):
         raise StopAsyncIteration
 
     def _take_back(self, item: Item) -> None:
-        """Yield again an item that did not reach the caller."""
+        """Yield again an item that did not reach the caller. Any thread may call this."""
         self._returned.append(item)
 
     async def aclose(self) -> None:

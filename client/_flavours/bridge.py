@@ -197,7 +197,12 @@ def is_body_error(outcome: Outcome[Any], error: BaseException | None) -> bool:
 
 def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
     """Undo a result whose caller was cancelled: requeue a watch's change, or release a ticket."""
-    if function.func in (Iteration.__anext__, Client.reserve) and isinstance(outcome, Value):
+    if not isinstance(outcome, Value):
+        return
+    if function.func is Iteration.__anext__:
+        # At once, because the caller may next read a stream's `zxid` to resume from it.
+        function.args[0]._take_back(outcome.value)
+    elif function.func is Client.reserve:
         thread.soon(function.args[0]._take_back, outcome.value)
 
 

@@ -1,5 +1,6 @@
 """Threads and asyncio read a property without waiting for the client's thread."""
 
+import asyncio
 import inspect
 import sys
 import threading
@@ -76,6 +77,33 @@ def test_every_property_of_every_object_is_read_while_the_clients_thread_is_busy
     wanted = {each for cls in handed_out if is_remote(cls) for each in properties_of(cls)}
     assert len(wanted) > 20
     assert {each.__qualname__ for each in wanted - read} == set(), "add an object of that class"
+
+
+def test_a_streams_zxid_does_not_pass_a_change_whose_consumer_was_cancelled():
+    async def consume(stream, thread):
+        waiting = asyncio.create_task(anext(stream))
+        await asyncio.sleep(0)
+        while stream._target._reader.fetched:  # blocks the loop, so the task does not get it
+            thread.ask(int)
+        zk.sync()
+        with kept_busy(thread):
+            waiting.cancel()
+            await asyncio.wait([waiting])
+            assert waiting.cancelled()
+            return stream.zxid
+
+    with (
+        blocking.entered(testing.ensemble(replicas=1)) as servers,
+        servers.connect(session_timeout=40, clock=boottime) as zk,
+    ):
+        zk.create("/a")
+        since = zk.exists("/a").mzxid
+        written = [zk.set("/a", b"").mzxid for _ in range(2)]
+        with zk.changes("/a", since=since) as stream:
+            assert next(stream).zxid == written[0]
+            same = ASYNCIO.remote_class(type(stream._target))(stream._target, zk._thread)
+            assert asyncio.run(consume(same, zk._thread)) < written[1]
+            assert next(stream).zxid == written[1]
 
 
 async def test_no_zxid_runs_ahead_of_its_changes_wherever_the_clients_thread_is_interrupted(
