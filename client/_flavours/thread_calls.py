@@ -71,6 +71,11 @@ def seconds_left() -> float | None:
     return max(0.0, min(deadlines) - monotonic()) if deadlines else None
 
 
+def _is_callers_timeout(outcome: Outcome[Any]) -> bool:
+    """Whether a callback has ended because of the `fail_after` around the call that runs it."""
+    return isinstance(getattr(outcome, "error", None), TimeoutError) and seconds_left() == 0
+
+
 class ThreadBody:
     """A body that runs in the calling thread while a Trio task waits for its end."""
 
@@ -118,6 +123,9 @@ class ThreadBody:
                 self.body.end(Error(lost))
             else:
                 outcome = capture(function, *self.begin(arguments))
+                if _is_callers_timeout(outcome):
+                    self.end(Error(Abandoned()))
+                    outcome.unwrap()  # it ends the caller's call, which must not log it or retry
                 is_stopped = self.body.has_resigned and not self.has_resigned_itself
                 # A thread that `on_lost` has stopped returns, where a task would be cancelled.
                 self.end(Error(Abandoned()) if is_stopped and type(outcome) is Value else outcome)

@@ -88,3 +88,14 @@ def test_a_task_is_told_that_no_server_answered(dead):
     with pytest.raises(TimeoutError) as caught:
         asyncio.run(asyncio.wait_for(enter(client.asyncio.connect(dead)), 0.3))
     assert "waited for a session\nno server answered: " in told(caught.value)
+
+
+def test_a_time_limit_around_run_leader_is_no_failure_of_the_work(caplog):
+    with (
+        client.blocking.entered(testing.ensemble(replicas=1)) as servers,
+        servers.connect() as zk,
+        zk.barrier("/b").closed(),
+    ):
+        with pytest.raises(TimeoutError, match="has passed"), client.blocking.fail_after(0.3):
+            zk.run_leader("/a", lambda _term: zk.barrier("/b").wait(), restart=client.Backoff())
+        assert (zk.get_ephemerals("/a"), caplog.messages) == ([], [])
