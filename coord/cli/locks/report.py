@@ -38,7 +38,8 @@ class LockReport:
         self._summarises = summarises
         self._path = path
         self._output = output
-        self._shown: dict[str, Lock] = {}
+        self._shown: dict[str, list[Lock]] = {}
+        """By path. A path has several if a lock is taken where a lease has expired."""
         self._widths: list[int] = []
         self._changed: set[str] | None = None
         """The queues whose contenders have changed since the last read; None: rescan everything."""
@@ -90,7 +91,7 @@ class LockReport:
 
         The grant of a reservation does not always fire an event.
         """
-        polled = {path for path, lock in self._shown.items() if lock.awaits_grant}
+        polled = {e.path for locks in self._shown.values() for e in locks if e.awaits_grant}
         with trio.move_on_after(GRANT_POLL_SECONDS if polled else math.inf):
             await self._news.wait()
         if self._changed is not None:
@@ -137,22 +138,26 @@ class LockReport:
             elif is_queued(event.path.rpartition("/")[2]):
                 self._changed.add(parent_of(event.path))
             elif event.path in self._shown:  # the limit stored in a semaphore may have changed
-                self._changed |= self._shown[event.path].parents
+                self._changed |= _parents(self._shown[event.path])
             else:
                 continue
             self._news.set()
 
     def _differences(self, found: list[Lock], changed: set[str] | None) -> list[Lock]:
         """Remember the locks just read. Return the locks that have changed or become free."""
-        now = {each.path: each for each in found}
+        now: dict[str, list[Lock]] = {}
+        for each in found:
+            now.setdefault(each.path, []).append(each)
         news = [
-            each._replace(holders=[], waiting=[], failed=())
-            for path, each in self._shown.items()
-            if path not in now and (changed is None or each.parents & changed)
+            locks[0]._replace(holders=[], waiting=[], failed=())
+            for path, locks in self._shown.items()
+            if path not in now and (changed is None or _parents(locks) & changed)
         ]
         for each in news:
             del self._shown[each.path]
-        news += [each for each in found if _key(each) != _key(self._shown.get(each.path))]
+        for path, locks in now.items():
+            if [*map(_key, locks)] != [*map(_key, self._shown.get(path, ()))]:
+                news += locks
         self._shown |= now
         if not news and not self._widths:
             return [Lock(self._path, "", [], [], frozenset())]
@@ -161,7 +166,10 @@ class LockReport:
     def _print(self, locks: Sequence[Lock], replaced: Mapping[str, list[Row]]) -> None:
         if not locks:
             return
-        rows = [row for each in locks for row in replaced.get(each.path, _rows(each))]
+        rows: list[Row] = []
+        for each in locks:
+            is_replaced = each.kind == "lock" and each.path in replaced
+            rows += replaced[each.path] if is_replaced else _rows(each)
         rows.insert(0, ("",) * len(HEADINGS) if self._widths else HEADINGS)
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         self._widths = [*map(max, widths, self._widths or widths)]
@@ -173,10 +181,12 @@ class LockReport:
             self._output.show(None, [*lines])
 
 
-def _key(lock: Lock | None) -> object:
+def _parents(locks: list[Lock]) -> set[str]:
+    return {parent for each in locks for parent in each.parents}
+
+
+def _key(lock: Lock) -> object:
     """Return the value that --watch compares to detect a change. Lease renewals do not alter it."""
-    if lock is None:
-        return None
     parties = [
         (each.path, each.znode and each.znode.data, each.has_expired) for each in lock.parties
     ]

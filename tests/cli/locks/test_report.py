@@ -162,3 +162,34 @@ async def test_a_folder_of_many_locks_is_summarised_by_holder_only_for_a_person(
         assert len(await printed(summarises=False)) == 1 + 15 + 17 + 1
         assert len(json.loads((await printed(summarises=True, as_json=True))[0])) == 32
         nursery.cancel_scope.cancel()
+
+
+async def expired_lease(zk, path):
+    await zk.put(f"{path}/lease_holder", b'{"holder": "gone", "end": "1971-01-01T00:00:00"}')
+
+
+async def test_watch_prints_the_release_of_a_lock_where_a_lease_has_expired(
+    servers, autojump_clock, capfd
+):
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        await expired_lease(zk, "/x")
+        nursery.start_soon(report("/", as_json=False).follow, zk)
+        await trio.sleep(1)
+        await zk.create(contender := f"/x/{'a' * 32}__lock__0000000001", ephemeral=True)
+        await trio.sleep(1)
+        await zk.delete(contender)
+        await trio.sleep(1)
+        nursery.cancel_scope.cancel()
+    _heading, *lines = filter(None, capfd.readouterr().out.splitlines())
+    rows = [" ".join(line.split()[1:3]) for line in lines]
+    assert rows == ["lease expired", "lock holds", "lease expired", "lease expired"]
+
+
+async def test_a_summary_leaves_the_expired_leases_beside_its_locks_listed(servers, capfd):
+    async with servers.connect() as zk:
+        for number in range(20):
+            await expired_lease(zk, f"/x/{number}")
+            await zk.create(f"/x/{number}/{'a' * 32}__lock__0000000001", ephemeral=True)
+        await LockReport("/", Output(as_json=False, colours=False), summarises=True).show(zk)
+    printed = capfd.readouterr().out
+    assert (printed.count("/x/*"), printed.count("expired")) == (1, 20)
