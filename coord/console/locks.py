@@ -65,7 +65,7 @@ class LockView:
             summaries.append(self._folder(each))
             yield
         groups: list[dict[str, Any]] = []
-        if summarises and kind in ("", "lock"):
+        if summarises and kind in ("", "lock") and census.is_complete:
             groups = yield from shard_counts(self._tree, census, text.lower())
         return {
             **totals,

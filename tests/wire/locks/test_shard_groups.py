@@ -7,7 +7,7 @@ from coord.cli.holders.breaking import blockers, evict
 from coord.cli.holders.survey import Survey
 from coord.cli.locks.report import LockReport
 from coord.cli.shell.output import Output
-from coord.client import Acl, Id, Permission, testing
+from coord.client import Acl, Id, Permission, Shard, testing
 from coord.wire.locks.shard_groups import shards_in
 from tests.console.visitors import Visitor, console
 
@@ -66,6 +66,18 @@ async def test_a_group_without_workers_is_shown_to_those_who_may_read_it(servers
         assert [(each["held"], each["workers"]) for each in in_console(servers)] == [(0, 0)]
         await zk.set_acls("/g/definition", [Acl(Permission.ALL, Id("digest", "ann:x"))])
         assert (await printed(zk, capfd, "/"), in_console(servers)) == ([], [])
+
+
+async def test_the_console_calls_no_shard_unowned_after_a_count_that_was_cut_off(
+    servers, monkeypatch
+):
+    monkeypatch.setattr("coord.console.scans.SCANNED_MAX", 3)
+    async with servers.connect() as zk, servers.connect() as other, trio.open_nursery() as nursery:
+        for each in (zk, other):
+            nursery.start_soon(each.run_shards, "/g", 8, Shard.wait_stopping)
+        await trio.sleep(2)
+        assert in_console(servers) == []
+        nursery.cancel_scope.cancel()
 
 
 async def test_a_list_of_shards_is_found_below_a_chroot(servers, capfd):
