@@ -767,6 +767,7 @@ class Client(Operations):
         make = partial(Member, self._calls, own, self._full(own), data, self._members)
         if check is not None:
             refuse_no_function("check", check)
+            refuse_no_number("check_seconds", check_seconds)
         health = None if check is None else HealthCheck(check, check_seconds)
         return partial(membership, make, self._nursery, self._janitor, health)
 

@@ -358,7 +358,7 @@ class Worker:
         return names
 
     async def _reassign(self, member: Member) -> None:
-        if self._members is None or self._shards is None:
+        if self._members is None or self._shards is None or not member._is_admitted:  # noqa: SLF001
             return
         # A member whose znode was deleted registers again at once, so its shards need not move.
         workers = {*self._members, member.name}
@@ -366,7 +366,7 @@ class Worker:
             owners = assign(self._shards, workers, self._rankings)
         else:
             owners = await run_blocking(assign, self._shards, workers, self._rankings)
-        if member._is_admitted:  # noqa: SLF001  (rule 7)
+        if member._is_admitted:  # noqa: SLF001  (rule 7: it may have changed meanwhile)
             self._own([name for name, owner in owners.items() if owner == member.name])
 
     def _own(self, names: Collection[str]) -> None:

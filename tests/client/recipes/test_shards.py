@@ -441,6 +441,7 @@ async def test_a_worker_ends_with_its_client(fake):
         *(({"name": each}, "name must be") for each in ("a/b", 7)),
         ({"check": True}, "check must be a function"),
         ({"check": print, "check_seconds": 0}, "seconds' must be > 0"),
+        ({"check": print, "check_seconds": "10"}, "check_seconds must be"),
         ({"grace": -1}, "grace must be"),
         ({"restart": 3}, "restart must be"),
         *(({"stop": each}, "stop must be an Event") for each in (True, trio.Event)),
