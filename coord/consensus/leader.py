@@ -227,14 +227,7 @@ class LeaderRole(Role):
         be taken back, and once it has begun nothing is committed without that quorum.
         """
         voters = Electorate(configuration.members, configuration.quorums, is_founding=False)
-        caught_up = {
-            disk
-            for disk in self._in_contact()
-            if self._stored.get(disk, -1) >= self._initial
-            if disk[0] in self.progress and self.progress[disk[0]].flow is Flow.ENTRIES
-            if max(self._stored[disk], self.progress[disk[0]].voted) >= self._node.overdue_index
-        }
-        missing = voters.system.missing_for_replication(voters.among({self._node.disk, *caught_up}))
+        missing = voters.system.missing_for_replication(voters.among(self._nearly_current()))
         return (
             (
                 f"the changed ensemble could not commit writes: {missing} is missing or behind."
@@ -243,6 +236,23 @@ class LeaderRole(Role):
             if missing
             else ""
         )
+
+    @property
+    def has_current_quorum(self) -> bool:
+        """Whether the next write can commit without a voter that lags or is about to stop."""
+        staying = {disk for disk in self._nearly_current() if disk[0] not in self._node.stopping}
+        return checks.keeps_leading(self._node.membership, staying)
+
+    def _nearly_current(self) -> set[Disk]:
+        """Return the disks that answer and lack no overdue entry. The leader's own can lag too."""
+        own = {self._node.disk} if self._node.overdue_index <= self._log.durable_index else set()
+        return own | {
+            disk
+            for disk in self._in_contact()
+            if self._stored.get(disk, -1) >= self._initial
+            if disk[0] in self.progress and self.progress[disk[0]].flow is Flow.ENTRIES
+            if max(self._stored[disk], self.progress[disk[0]].voted) >= self._node.overdue_index
+        }
 
     def _track(self, entry: LogEntry) -> int:
         size = len(entry.payload) + ENTRY_OVERHEAD

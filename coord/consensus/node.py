@@ -430,6 +430,11 @@ class Node:
         """Let no change count on a member that lacks this entry, which was committed long ago."""
         self._state.overdue_index = index
 
+    @property
+    def has_current_quorum(self) -> bool:
+        """Whether this replica leads, and can commit without a voter that lags or is stopping."""
+        return isinstance(self._role, LeaderRole) and self._role.has_current_quorum
+
     def why_not(self, configuration: Configuration) -> str:
         """Say which missing voters would make `change` refuse; "" for none. Closes no window."""
         if not isinstance(self._role, LeaderRole):

@@ -17,7 +17,8 @@ its leader. The leader reads each member's lag from what that member has stored.
 5. A replica that has sent its clients away is unready until it is nearly current. No other lag
    makes it unready, or an overload would make all replicas unready at once.
 6. The leader's echoes say that writes are *quick* when for CALM_MS no write has waited CURRENT_MS
-   there, and the leader has not been busy. An older leader never says so.
+   there, and the leader has not been busy. Its quorum must also have been nearly current: without
+   any write, nothing else shows that the next one would wait. An older leader never says so.
 7. Lag never withholds the lease. But a follower gets its first lease of an epoch only when it has
    the leader's initial history. Until then it counts as behind, not as leaderless.
 """
@@ -178,7 +179,8 @@ class WritePace:
         if self._index < 0 and (taken >= self._place or not waiting):
             self._index = self._node.last_index
         is_waiting = not 0 <= self._index <= applied
-        if is_busy or (is_waiting and now_ms - self._joined_ms >= CURRENT_MS):
+        has_waited_long = is_waiting and now_ms - self._joined_ms >= CURRENT_MS
+        if is_busy or has_waited_long or not self._node.has_current_quorum:
             self._slow_ms = now_ms
 
     def are_writes_quick(self, now_ms: int) -> bool:

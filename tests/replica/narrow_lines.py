@@ -85,11 +85,13 @@ class NarrowEnsemble(ServedEnsemble):
         self.keep_pinging(client)
         return client
 
-    def resuming(self, number: int, former: WakingClient | None = None) -> WakingClient:
+    def resuming(
+        self, number: int, former: WakingClient | None = None, *, zxid: int = 0
+    ) -> WakingClient:
         """Return a client that has just asked for the session of `former`, or for a new one."""
         session = (former.session.session_id, former.session.password) if former else (0, b"")
         client = WakingClient(self[number])
-        client.send_frame(jute.encode(ConnectRequest(0, 0, 10_000, *session, None)))
+        client.send_frame(jute.encode(ConnectRequest(0, zxid, 10_000, *session, None)))
         return client
 
     def keep_pinging(self, client: WakingClient) -> None:

@@ -90,7 +90,7 @@ def test_writes_are_quick_unless_the_leader_is_busy_or_its_queue_holds_a_second_
     waiting, is_busy, is_quick
 ):
     """The leader takes one write every 100 ms, and has applied it 100 ms later."""
-    node = SimpleNamespace(last_index=0)
+    node = SimpleNamespace(last_index=0, has_current_quorum=True)
     pace = WritePace(node, 0)
     said = []
     for node.last_index in range(1, 200):

@@ -132,6 +132,17 @@ def test_a_holder_does_not_wait_for_its_session_at_a_second_replica_that_lags(bu
     assert returned.welcome().session_id == holder.session.session_id
 
 
+def test_a_client_may_wait_even_after_a_long_back_off_unless_it_was_served_elsewhere_meanwhile():
+    ensemble = NarrowEnsemble()
+    holder = ensemble.pinging(ensemble.leader)
+    left_behind(ensemble, seconds=11)
+    ensemble.run(700)
+    assert ensemble.resuming(ensemble.far, holder, zxid=1).is_cut
+    ensemble.run(7000)
+    assert not ensemble.resuming(ensemble.far, holder, zxid=1).is_cut
+    assert ensemble.resuming(ensemble.far, holder, zxid=2).is_cut
+
+
 def test_a_client_that_waits_for_its_session_is_turned_away_when_the_replica_begins_to_lag():
     ensemble = NarrowEnsemble()
     holder = ensemble.pinging(ensemble.leader)
@@ -173,6 +184,31 @@ def test_a_replica_keeps_its_clients_and_stays_ready_while_writes_are_slow():
     assert holder.xids().count(-2) >= 5
     assert not holder.is_cut
     assert ensemble.run(9000, lambda: holder.is_cut)
+
+
+@pytest.mark.parametrize("is_gone", [False, True], ids=["stopping", "gone"])
+def test_a_replica_keeps_its_idle_holders_if_the_next_write_would_wait_for_that_replica(is_gone):
+    ensemble = NarrowEnsemble()
+    holder = ensemble.pinging(ensemble.far)
+    left_behind(ensemble)
+    ensemble.run(7000)
+    if is_gone:
+        ensemble.stop(ensemble.near[0])
+    else:
+        ensemble[ensemble.near[0]].replica.announce_stop()
+    assert not ensemble.run(8000, lambda: holder.is_cut)
+    assert ensemble[ensemble.far].replica.lag.is_behind
+
+
+def test_no_change_of_the_ensemble_counts_on_a_leader_whose_own_disk_lags():
+    ensemble = NarrowEnsemble()
+    with ensemble.stuck_disk(ensemble.leader):
+        ensemble.write_ms()
+        ensemble.run(1200)
+        assert "behind" in alter(ensemble, leaving=str(ensemble.far)).refusal
+        assert ensemble.write_ms() < 100
+    ensemble.run(200)
+    assert alter(ensemble, leaving=str(ensemble.far)).refusal == ""
 
 
 def test_a_replica_whose_line_is_narrower_than_the_writes_never_gets_ready():

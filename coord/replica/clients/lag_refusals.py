@@ -2,8 +2,10 @@
 
 1. A replica that trails turns a resuming client away, also one that already waits for its ATTACH.
    That write can take longer to arrive here than a holder may wait.
-2. A client that returns within RETURN_MS has found no better replica, and may wait. A local session
-   is not turned away: no other replica knows it, and it needs no write.
+2. A client that returns within its session's timeout has found no better replica, and may wait. It
+   can take seconds to return, if it backs off or dials a dead host. But a client that has seen a
+   newer zxid was served elsewhere meanwhile, and is turned away once more. A local session is not
+   turned away: no other replica knows it, and it needs no write.
 3. A replica that is far behind accepts no client, and closes the connections of its sessions over
    SPREAD_MS. Each client resumes by a write, and together they must not flood the leader.
 4. Closing ends no session. The replica closes the whole socket, so it never sees the client's own
@@ -18,8 +20,6 @@ from coord.replica.clients.connections import Connection, SessionActivity
 from coord.replica.clients.local_sessions import LocalSessions
 from coord.replica.clients.refusal_log import RefusalLog
 
-RETURN_MS: Final = 3000
-"""Longer than the pause of ZooKeeper's clients after they have tried all servers."""
 SPREAD_MS: Final = 5000
 TRAILS: Final = (
     "clients are sent to other replicas: a committed entry is slow to arrive here. If this recurs,"
@@ -42,8 +42,8 @@ class LagRefusals:
         self._refusals = refusals
         self._turns_away = False
         self._sends_away = False
-        self._turned_away_ms: dict[int, int] = {}
-        """By session: when its client was turned away; oldest first."""
+        self._may_wait_until_ms: dict[tuple[int, int], int] = {}
+        """By session and zxid: the clients that were turned away (rule 2); oldest first."""
         self._sending_since_ms = self._to_send = self._sent = 0
         """When rule 3 began to apply, the sessions here then, and how many were sent away since."""
 
@@ -54,9 +54,10 @@ class LagRefusals:
             return True
         if not (self._turns_away and session_id) or session_id in self._local:
             return False
-        if session_id in self._turned_away_ms:
+        client = session_id, connection.resumed_zxid
+        if client in self._may_wait_until_ms:
             return False  # rule 2
-        self._turned_away_ms[session_id] = now_ms
+        self._may_wait_until_ms[client] = now_ms + connection.timeout_ms
         self._refusals.turn_away(connection, TRAILS)
         return True
 
@@ -71,12 +72,11 @@ class LagRefusals:
             self._sent = 0
         self._turns_away = turns_away
         self._sends_away = sends_away
-        turned_away_ms = self._turned_away_ms
-        while turned_away_ms:
-            session_id, at_ms = next(iter(turned_away_ms.items()))
-            if now_ms - at_ms <= RETURN_MS:
+        while self._may_wait_until_ms:
+            client, until_ms = next(iter(self._may_wait_until_ms.items()))
+            if now_ms <= until_ms:
                 break
-            del turned_away_ms[session_id]
+            del self._may_wait_until_ms[client]
         if has_worsened:
             for connection in connections:
                 if connection.queue and not (connection.session_id or connection.ending):
