@@ -18,7 +18,7 @@ from coord.history.segments import FLEETING, LASTING, Removed, batches_in, segme
 from coord.history.stored_changes import StoredChange
 from coord.state.forget_marks import ForgetMark
 from coord.state.paths import child_of
-from coord.state.unwritten_changes import ChangeBatch, spans_in
+from coord.state.unwritten_changes import ChangeBatch, spans_in, time_at
 
 FLEETING_LOST: Final = (
     "those of ephemeral znodes, TTL nodes and containers have made room for newer ones"
@@ -48,8 +48,8 @@ class OwnReader:
     def events(self, until: WantedState, fleeting_max: int) -> Iterator[ZnodeChange | Gap]:
         """Yield the changes oldest first, and the gaps in any order.
 
-        Locks make too many fleeting changes to decode them all. Those may be left out that lie
-        outside `since` and `until`, or before the newest `fleeting_max` inside.
+        Locks make too many changes to decode them all. Changes before `since` may be left out, and
+        so may fleeting changes after `until` or before the newest `fleeting_max`.
         """
         zxids = cache(partial(self._fleeting_zxids, until, fleeting_max))
 
@@ -131,6 +131,10 @@ class OwnReader:
     ) -> Iterator[ZnodeChange | Gap]:
         """Yield the changes and gaps after the zxid `known` from one series of segment files."""
         last = known
+        since_ms = self.since.time_ms or 0
+        # Leases write persistent znodes, so both shares may be full of changes before `since`. Only
+        # the leading ones are skipped: after a clock was set back, a later one may close an ACL.
+        is_early = True
         for segment in segments_in(self.folder, share):
             for _ensemble, batch in batches_in(segment):
                 if batch.last <= last:
@@ -139,7 +143,8 @@ class OwnReader:
                     yield _gap(share, time_ms, batch.first_ms, batch.after)
                 if batch.last >= (self.since.zxid or 0) and self._may_be_in(batch):
                     for zxid, _path, start, _end in spans_of(share, batch):
-                        if last < zxid <= self.last_zxid:
+                        is_early = is_early and time_at(batch.changes, start) < since_ms
+                        if last < zxid <= self.last_zxid and not is_early:
                             stored = StoredChange.at(batch.changes, start)
                             yield (
                                 stored.forgetting(self.marks) if self.marks else stored

@@ -228,3 +228,19 @@ def test_a_query_decodes_few_changes_of_locks_beyond_those_in_its_answer(own, mo
     assert own.history("/app", **bounds) == expected[0]
     assert len(decoded) < 20
     assert own.history("/app", (), **bounds) == expected[1]
+
+
+def test_a_query_decodes_no_change_of_a_lease_from_before_its_time(own, monkeypatch):
+    own.run("create /app one; create /app/clock")
+    for _ in range(100):
+        own.run("wait 5; set /app/clock tick")
+    own.run("wait 5; set /app two")
+    own.compact()
+    last = own.changes("/app")[-1]
+    decoded = []
+    decode = StoredChange.to_znode_change
+    monkeypatch.setattr(
+        StoredChange, "to_znode_change", lambda each: decoded.append(each) or decode(each)
+    )
+    assert own.changes("/app", since=WantedState(time_ms=last.time_ms)) == [last]
+    assert len(decoded) == 1
