@@ -10,7 +10,7 @@
    and only if the znode's data hide no files below it. A refusal names the release of `current` as
    the one in use, even if `on_change` has raised for that release.
 7. An empty document can be valid, and a program may start on it. But a failed pipeline publishes
-   one too. So without `allow_empty`, an empty znode or `.toml` file never replaces settings that
+   one too. So without `allow_empty`, an empty znode or document never replaces settings that
    the reader has, in memory or in its cache file.
 """
 
@@ -385,7 +385,7 @@ class ConfigReader:
         fields = FileFields(files, self._codec, self.path)
         if any(each != b"" for path, each in files.items() if path != "/"):
             value = self._made_of(fields.read(self._cls))
-            empty = frozenset(fields.empty_toml_files)
+            empty = frozenset(fields.empty_files)
         else:
             value = self._decode_znode(data, fields)
             empty = frozenset(["/"] if is_empty_document(self._codec, data) else ())

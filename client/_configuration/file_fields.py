@@ -10,7 +10,7 @@ from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_
 
 from coord.client import conversion
 from coord.client._conversion.field_types import Preprocessed, alternatives, has_fields
-from coord.client._conversion.formats import is_empty_toml
+from coord.client._conversion.formats import is_blank
 from coord.client._conversion.yaml_format import is_empty_yaml
 from coord.client._conversion.yaml_typing import has_times
 from coord.client._diagnosis.logs import LibraryLog
@@ -24,11 +24,13 @@ YAML_SUFFIXES = ("yaml", "yml")
 """A file with such a suffix is parsed as YAML only if its field rejects it as text or as JSON."""
 
 SWITCHED_OFF = (
-    r"(?i)(backup|bak|bck|bk|bkp|copy|deactivated|deleted|disable|disabled|dist|dpkg|example|ignore"
-    r"|ignored|inactive|obsolete|off|old|orig|original|prev|previous|rej|removed|rpmnew|rpmorig"
-    r"|rpmsave|sample|save|saved|skip|swo|swp|temp|tmp|ucf|unused)([-_\d].*)?|.*~"
+    r"(?i)(archived|back|backup|bak|bck|bk|bkp|bkup|copy|deactivated|deleted|deprecated|disable"
+    r"|disabled|dist|dpkg|draft|example|hidden|ignore|ignored|inactive|obsolete|off|old|orig"
+    r"|original|pacnew|pacsave|paused|prev|previous|rej|removed|retired|rpmnew|rpmorig|rpmsave"
+    r"|sample|save|saved|skip|swo|swp|temp|tmp|ucf|unused)([-_\d].*)?"
+    r"|20\d\d-?\d\d-?\d\d([-_T\d].*)?|.*~"
 )
-"""The suffixes with which people and their tools put a file aside, such as `bak` or `old-2`."""
+"""The suffixes with which people and their tools put a file aside, such as `old-2` or a date."""
 
 _log = LibraryLog("readers")
 
@@ -58,8 +60,8 @@ class FileFields:
         self._problems: list[str] = []
         self._shapes: dict[int, Shape] = {}
         self._yaml_files: set[str] = set()
-        self.empty_toml_files: set[str] = set()
-        """The paths of the empty `.toml` files that were read as tables without keys."""
+        self.empty_files: set[str] = set()
+        """The paths of the empty documents that have given a field its defaults."""
         self._is_in_model = False
         """Whether pydantic validates the current file, instead of the codec's converter."""
         self._is_in_extra = False
@@ -162,12 +164,14 @@ class FileFields:
     def _unknown(self, path: str) -> Any:
         """Read a file that matches no field, but only if a model's validator may rename its key."""
         count = len(self._problems)
+        empty_files, self.empty_files = self.empty_files, set()
         try:
             return self._value(path, Any) if self._is_in_model else None
         except NoAuth:
             return None
         finally:
             del self._problems[count:]
+            self.empty_files = empty_files
 
     def _has_data(self, path: str) -> bool:
         below = (child_of(path, name) for name in self._names.get(path, ()))
@@ -182,8 +186,8 @@ class FileFields:
         is_yaml_file = suffix in YAML_SUFFIXES and (data or path not in self._names)
         if is_yaml_file and self._codec.loads is YAML.loads and _is_container(cls):
             self._yaml_files.add(path)
-        if suffix == "toml" and path not in self._names and is_empty_toml(data):
-            self.empty_toml_files.add(path)
+        if path not in self._names and self._is_empty(suffix, data, self._shape(cls)):
+            self.empty_files.add(path)
         if self._is_folder(path, suffix, data, self._shape(cls)):
             return self._folder(path, cls)
         if needed is bytes:
@@ -200,6 +204,14 @@ class FileFields:
                 return data
             self._problems.append(f"{path[1:]}: {error}")
             return None
+
+    def _is_empty(self, suffix: str, data: bytes, shape: Shape) -> bool:
+        """Whether a file is TOML or YAML with only white space, as a failed pipeline writes it."""
+        if suffix == "toml":
+            return shape.needed is not bytes and is_blank(data)
+        # Any other znode without data is a folder without files.
+        is_parsed = suffix in YAML_SUFFIXES or self._codec.loads in (TOML.loads, YAML.loads)
+        return bool(data) and shape.is_nested and is_parsed and is_blank(data)
 
     def _is_folder(self, path: str, suffix: str, data: bytes, shape: Shape) -> bool:
         """Whether a znode is read as a folder. An empty file is a folder without files."""
@@ -291,7 +303,7 @@ class FileFields:
 def is_empty_document(codec: Codec, data: bytes) -> bool:
     """Return whether a znode's data say nothing, although the codec parses them."""
     if codec.loads is TOML.loads:
-        return is_empty_toml(data)
+        return is_blank(data)  # a comment is TOML's way to write `{}`
     return codec.loads is YAML.loads and is_empty_yaml(data)
 
 

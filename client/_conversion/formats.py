@@ -55,8 +55,8 @@ def from_toml(data: bytes) -> Any:
         raise ValueError(str(error).removeprefix("not TOML: ")) from None
 
 
-def is_empty_toml(data: bytes) -> bool:
-    """Return whether a document has only white space. A comment is TOML's way to write `{}`."""
+def is_blank(data: bytes) -> bool:
+    """Return whether a document has only white space."""
     try:
         return not decoded(data).strip()
     except ValueError:

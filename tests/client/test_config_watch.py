@@ -481,6 +481,38 @@ async def test_an_emptied_toml_file_is_refused_unless_the_program_allows_it(zk, 
         assert "a.toml: the file has become empty" in strict.refused.problems[0]
 
 
+@pytest.mark.parametrize(
+    ("codec", "name", "full"),
+    [
+        (client.JSON, "a.yaml", b"rate: 500"),
+        (client.YAML, "a", b"rate: 500"),
+        (client.TOML, "a", b"rate = 500"),
+    ],
+)
+async def test_a_file_that_now_has_only_a_line_end_is_refused(zk, codec, name, full):
+    await zk.put(f"/app/{name}", full)
+    async with zk.config("/app", dict[str, Rate], codec=codec) as config:
+        await config.ready()
+        for data, rate, is_refused in ((b"\n", 500, True), (b"# none\n", None, False)):
+            await zk.put(f"/app/{name}", data)
+            await until_quiet()
+            assert [*config.current.values()] == [Rate(rate)]
+            assert bool(config.refused) == is_refused
+
+
+async def test_an_emptied_toml_file_arrives_if_it_is_read_as_bytes_or_ignored(zk):
+    model = pytest.importorskip("pydantic").create_model("Model", rate=(int, 0))
+    await zk.put_many({"/app/rate": b"1", "/app/other.toml": b"a = 1"})
+    async with (
+        zk.config("/app", dict[str, bytes]) as files,
+        zk.config("/app", model, ignore_unknown=True) as config,
+    ):
+        await until_quiet()
+        await zk.put_many({"/app/rate": b"2", "/app/other.toml": b"\n"})
+        await until_quiet()
+        assert (files.current["other"], config.current.rate) == (b"\n", 2)
+
+
 async def test_a_toml_object_whose_fields_are_all_none_arrives(zk):
     typed = zk.typed("/app", Rate, codec=client.TOML)
     await typed.put(Rate(500))

@@ -240,7 +240,11 @@ def switches(files, codec=client.JSON, **options):
 
 
 @pytest.mark.parametrize(
-    "suffix", ["disabled", "bak", "OLD", "example", "bak-2026", "dpkg-dist", "txt~", "txt.off"]
+    "suffix",
+    [
+        *("disabled", "bak", "OLD", "example", "bak-2026", "dpkg-dist", "txt~", "txt.off"),
+        *("archived", "20261229", "2026-12-29T10"),
+    ],
 )
 def test_a_file_that_is_put_aside_is_an_unknown_key(suffix):
     files = {f"/maintenance.{suffix}": b"true"}
