@@ -414,7 +414,9 @@ class Claims(Acquirer):
             self._warn_of_unused(claimed, "its session ended")
             raise
         except BaseException as error:
-            if not isinstance(error, Exception):
+            if isinstance(error, ClientClosed):
+                self._warn_of_unused(claimed, "the client was closed")
+            elif not isinstance(error, Exception):
                 self._warn_of_unused(claimed, "it was cancelled, or the server answered too late")
             await self.janitor.remove(claimed)
             raise
