@@ -20,13 +20,15 @@ Rules
    lock traffic appends several small batches a second to both shares, and compaction merges them.
 """
 
+import io
 import json
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from struct import Struct
-from typing import Final
+from typing import IO, Final
 
 import attrs
 
@@ -43,6 +45,13 @@ OLDER_DROPPED: Final = "older-dropped"
 _REMOVED: Final = "removed.json"
 _HEAD: Final = Struct(">qqqqqq")
 _CHECKSUM_BYTES: Final = 4
+_EMPTY_RUN: Final = re.compile(
+    rb"""(?:
+        (?P<ensemble>.{8}) .{8} (?P<last>.{8}) .{16} \x00{8}  # a header with the length 0
+        .{4} (?= (?P=ensemble) (?P=last) )                    # the next batch begins where it ends
+    ){1,1000}""",
+    re.DOTALL | re.VERBOSE,
+)
 
 
 def segments_in(folder: Path, share: str) -> list[Path]:
@@ -83,17 +92,36 @@ def batches_in(segment: Path) -> Iterator[tuple[int, ChangeBatch]]:
     """Yield (ensemble id, batch of changes) from a segment, up to the first damaged batch."""
     # The segment may have been evicted since it was listed.
     with suppress(FileNotFoundError), segment.open("rb") as file:
-        size = os.fstat(file.fileno()).st_size
-        while True:
-            checksum = file.read(_CHECKSUM_BYTES)
-            head = file.read(_HEAD.size)
-            if len(head) < _HEAD.size:
-                return
-            ensemble, after, last, first_ms, last_ms, length = _HEAD.unpack(head)
-            changes = file.read(length) if 0 <= length <= size else b""
-            if crc32(changes, crc32(head)) != int.from_bytes(checksum):
-                return
-            yield ensemble, ChangeBatch(after, last, first_ms, last_ms, changes)
+        yield from _batches_from(file, os.fstat(file.fileno()).st_size)
+
+
+def joined_batches_in(segment: Path) -> Iterator[tuple[int, ChangeBatch]]:
+    """Yield as `batches_in` does, but join runs of empty batches. That is much quicker.
+
+    Inside a run no checksum is computed, because each batch confirms its neighbour's zxid.
+    """
+    with suppress(FileNotFoundError):
+        content = segment.read_bytes()
+        file = io.BytesIO(content)
+        for ensemble, batch in _batches_from(file, len(content)):
+            if not batch.changes and (run := _EMPTY_RUN.match(content, file.tell() - _HEAD.size)):
+                end = run.end() - _CHECKSUM_BYTES
+                _, _, batch.last, _, batch.last_ms, _ = _HEAD.unpack_from(content, end - _HEAD.size)
+                file.seek(end)
+            yield ensemble, batch
+
+
+def _batches_from(file: IO[bytes], size: int) -> Iterator[tuple[int, ChangeBatch]]:
+    while True:
+        checksum = file.read(_CHECKSUM_BYTES)
+        head = file.read(_HEAD.size)
+        if len(head) < _HEAD.size:
+            return
+        ensemble, after, last, first_ms, last_ms, length = _HEAD.unpack(head)
+        changes = file.read(length) if 0 <= length <= size else b""
+        if crc32(changes, crc32(head)) != int.from_bytes(checksum):
+            return
+        yield ensemble, ChangeBatch(after, last, first_ms, last_ms, changes)
 
 
 def has_more_batches(segment: Path, count: int) -> bool:
@@ -180,7 +208,7 @@ class ShareWriter:
 
     def _end(self) -> tuple[int, int]:
         for segment in reversed(segments_in(self.folder, self._share)):
-            if ends := [(ensemble, each.last) for ensemble, each in batches_in(segment)]:
+            if ends := [(ensemble, each.last) for ensemble, each in joined_batches_in(segment)]:
                 return ends[-1]
         return 0, 0
 

@@ -26,9 +26,9 @@ from coord.history.segments import (
     FLEETING,
     LASTING,
     Removed,
-    batches_in,
     encoded,
     has_more_batches,
+    joined_batches_in,
     locked,
     older_files_in,
     replace,
@@ -88,7 +88,7 @@ def compact(
     _evict_old_backups(folder, bounds.lasting_with_older - size)
     if size > bounds.lasting:
         for segment in lasting:
-            for _ensemble, batch in batches_in(segment):
+            for _ensemble, batch in joined_batches_in(segment):
                 eviction.count(batch.changes)
         eviction.make_room(eviction.total - bounds.lasting_compacted)
     elif not marks:
@@ -148,7 +148,7 @@ class _Rewriter:
     def rewrite(self, segments: list[Path], segment_bytes: int) -> None:
         for segment in segments:
             self._sources.append(segment)
-            for ensemble, batch in batches_in(segment):
+            for ensemble, batch in joined_batches_in(segment):
                 if batch.last > self._last:
                     self._take(ensemble, batch)
             size = sum(len(each.changes) for _, each in self._kept)

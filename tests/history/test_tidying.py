@@ -7,7 +7,16 @@ import pytest
 
 from coord.history import eviction, queries, tidying
 from coord.history.reading import NoSuchVersion
-from coord.history.segments import FLEETING, LASTING, Removed, batches_in, locked, segments_in
+from coord.history.segments import (
+    FLEETING,
+    LASTING,
+    Removed,
+    batches_in,
+    encoded,
+    joined_batches_in,
+    locked,
+    segments_in,
+)
 from coord.state.unwritten_changes import ChangeBatch
 from tests.history.own_folders import own
 
@@ -105,6 +114,38 @@ def test_compaction_merges_the_batches_of_lock_traffic_and_keeps_every_change_an
     assert [gap.until_ms is None for gap in own.gaps("/app")][-2:] == [False, True]
 
 
+def test_a_run_of_empty_batches_ends_at_a_change_a_gap_or_another_ensemble(tmp_path):
+    def batches(ensemble, zxids, changes=b""):
+        return [encoded(ensemble, ChangeBatch(z, z + 1, z, z + 1, changes)) for z in zxids]
+
+    written = [
+        *batches(7, range(50)),
+        *batches(7, [50], b"change"),
+        *batches(7, range(51, 100)),
+        *batches(7, range(101, 150)),
+        *batches(8, range(150, 200)),
+    ]
+    (segment := tmp_path / "segment").write_bytes(b"".join(written))
+    found = [(e, each.after, each.last, each.changes) for e, each in joined_batches_in(segment)]
+    assert found == [
+        *[(7, 0, 50, b""), (7, 50, 51, b"change"), (7, 51, 99, b""), (7, 99, 100, b"")],
+        *[(7, 101, 149, b""), (7, 149, 150, b""), (8, 150, 199, b""), (8, 199, 200, b"")],
+    ]
+
+
+def test_no_damage_makes_a_run_of_empty_batches_hide_a_change(tmp_path):
+    whole = b"".join(
+        encoded(7, ChangeBatch(zxid, zxid + 1, 1, 1, b"change" * (zxid == 3))) for zxid in range(6)
+    )
+    for at in range(len(whole)):
+        torn, rest = whole[:at], whole[at + 1 :]
+        for content in (torn, torn + bytes(200), torn + b"\0" + rest, torn + b"\4" + rest):
+            (segment := tmp_path / "segment").write_bytes(content)
+            for _ensemble, each in joined_batches_in(segment):
+                assert each.after < each.last <= 6
+                assert each.changes == b"change" * (each.after <= 3 < each.last)
+
+
 def test_compaction_does_not_rewrite_the_segments_that_it_has_merged(own, monkeypatch):
     for number in range(60):
         own.run(f"create /a{number} {KILO}")
@@ -112,7 +153,9 @@ def test_compaction_does_not_rewrite_the_segments_that_it_has_merged(own, monkey
     first = segments_in(own.folder, LASTING)[0]
     lock_often(own, 3)
     read = []
-    monkeypatch.setattr(tidying, "batches_in", lambda each: read.append(each) or batches_in(each))
+    monkeypatch.setattr(
+        tidying, "joined_batches_in", lambda each: read.append(each) or batches_in(each)
+    )
     own.compact()
     assert read
     assert first not in read
