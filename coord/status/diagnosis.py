@@ -166,7 +166,7 @@ def _exit_status(rows: Sequence[Report], *, is_degraded: bool) -> int:
         return NOT_SERVING
     if any(row.refuses_writes for row in told):
         return DISK_FULL
-    return VOTER_LOST if is_degraded or any(row for row in told if row.has_lost_files) else WELL
+    return VOTER_LOST if is_degraded or any(row.has_lost_files for row in told) else WELL
 
 
 def comparable_to(row: Report, rows: Sequence[Report]) -> list[Report]:
@@ -202,9 +202,8 @@ def _disk_troubles(told: Sequence[Report]) -> Iterator[str]:
         )
     if refusing := _ids(row for row in told if row.refuses_writes):
         cure = "delete znodes, or free space on the volume"
-        if logs := _ids(
-            row for row in told if row.is_log_disk_short
-        ):  # deletes do not shorten the log
+        # Deletes do not shorten the log.
+        if logs := _ids(row for row in told if row.is_log_disk_short):
             cure = f"free space on the log's own volume at {named(logs)}"
         yield (
             f"the disk is nearly full, so writes that need space are refused by {named(refusing)}:"

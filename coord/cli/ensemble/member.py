@@ -49,8 +49,6 @@ SILENCE_S: Final = 30.0
 """The command stops waiting for a new member that has had no leader for this long."""
 STARTS_WITHIN_S: Final = 30.0
 
-"""The ensemble id that a replica reports before it belongs to an ensemble."""
-
 
 @attrs.frozen
 class NewMember:

@@ -202,6 +202,7 @@ def _status(named: Path | None = None) -> int:
     Health checks call this. A replica that is behind passes: a restart would only set it back.
     """
     from coord.config import ConfigError, load
+    from coord.status.report import report_in
 
     file = OWN_FILE if OWN_FILE.exists() else _image(named).data / HOME / "zoo.cfg"
     logging.disable(logging.WARNING)
@@ -211,7 +212,7 @@ def _status(named: Path | None = None) -> int:
             if mode := re.search("Mode: .*", _answer_to(b"srvr", host, place.port)):
                 print(mode[0])
                 return 0
-            if "zk_coord_behind\t1\n" in _answer_to(b"tell", host, place.port):
+            if report_in(_answer_to(b"tell", host, place.port)).is_behind:
                 print("Mode: behind")
                 return 0
     print("Error contacting service. It is probably not running.")
