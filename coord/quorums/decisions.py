@@ -131,10 +131,6 @@ class Verdict:
     values: tuple[str, ...] = ()
     """Otherwise one of these. If there is none, the client must read more first."""
 
-    def allows(self, value: str) -> bool:
-        """Tell whether this value may be written."""
-        return self.is_free or value in self.values
-
 
 def verdict(table: DecisionTable, register: int) -> Verdict:
     """Return what a client with this table may write into a register set."""

@@ -65,10 +65,6 @@ class OrderedChannel:
         self.last_arrival: float = 0
         self._timeline = timeline
 
-    def hold_until(self, time: float) -> None:
-        """Let nothing that is sent from now on arrive before `time`."""
-        self.last_arrival = max(self.last_arrival, time)
-
     def carry(self, delay: float, arrive: Callable[..., None], *arguments: Any) -> None:
         """Call `arrive` after `delay`, or later if earlier data are still on their way."""
         self.last_arrival = max(self.last_arrival, self._timeline.now + delay)

@@ -12,7 +12,7 @@ from coord.wire.reservations import (
     ReserveRequest,
 )
 
-__all__ = ["EXCHANGES", "INTERNAL", "OpCode"]
+__all__ = ["EXCHANGES", "OpCode"]
 
 EXCHANGES: dict[OpCode, tuple[type[Any], type[Any] | None]] = {
     OpCode.CREATE: (r.CreateRequest, r.CreateReply),
@@ -63,8 +63,3 @@ EXCHANGES: dict[OpCode, tuple[type[Any], type[Any] | None]] = {
     OpCode.GET_RESERVATION: (GetReservationRequest, ReservationReply),
 }
 """Op code -> (request, reply). The reply is None if it has no body."""
-
-INTERNAL = frozenset(
-    {OpCode.NOTIFICATION, OpCode.ERROR, OpCode.CREATE_SESSION, OpCode.DELETE_CONTAINER}
-)
-"""Op codes that no client may send. They are answered like unknown ones."""

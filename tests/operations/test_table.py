@@ -10,8 +10,9 @@ from coord.operations.multi_read import MULTI_READ_LAYOUT
 from coord.operations.sessions import Internal
 from coord.wire.errors import Unimplemented
 from coord.wire.multi import READS, WRITES, MultiOperation, MultiRequest
-from coord.wire.opcodes import EXCHANGES, INTERNAL, OpCode
+from coord.wire.opcodes import EXCHANGES, OpCode
 from tests.operations.shell import MachineShell, read
+from tests.wire.recorded import INTERNAL
 
 
 def test_every_operation_has_exactly_one_row():

@@ -167,7 +167,7 @@ def check(count, epoch, reports, quorums):
     table = client_table(states, quorums, frozenset(range(epoch)))
     found = verdict(table, epoch)
     for value in "AB":
-        if found.allows(value):
+        if found.is_free or value in found.values:
             assert possible <= {value}, (reports, found, possible)
         elif not decided(table):  # who sees a decision needs no proposal
             assert not possible <= {value}, (reports, found, possible)

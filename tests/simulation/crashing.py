@@ -14,6 +14,7 @@ import attrs
 
 from coord import client
 from tests.simulation.flavours import SECOND
+from tests.simulation.network import hold_until
 from tests.simulation.programs import Locking
 
 DEATHS = ("death", "death with bytes unread", "death after an export")
@@ -97,7 +98,7 @@ class Crashing(Locking):
             if fate == "proxy closes":
                 pipe.end_in_order()
             elif fate == "deafness":  # the client gives the connection up, and the replica hears it
-                pipe.down.hold_until(now + 2 * SECOND)
+                hold_until(pipe.down, now + 2 * SECOND)
             elif fate != "reset at the client":
                 pipe.drop(is_silent=False)
             if fate not in ("deafness", "reset at the replica"):

@@ -43,6 +43,7 @@ from tests.simulation.flavours import (
 )
 from tests.simulation.history import Sent
 from tests.simulation.invariants import Violation
+from tests.simulation.network import hold_until
 from tests.simulation.pipe import ClientPipe
 from tests.simulation.plan import (
     SMALL,
@@ -154,7 +155,7 @@ class StreamPipe(ClientPipe):
         now = self._world.timeline.now
         self.departures.append(now)
         if now < self.client.lags_until:
-            self.down.hold_until(now + LAG_US)
+            hold_until(self.down, now + LAG_US)
         return frames
 
 
@@ -195,8 +196,8 @@ class ClientLine:
         until = max(self._silent_until, self.world.timeline.now + int(seconds * SECOND))
         self._silent_until = until
         for each in self._pipes:
-            each.up.hold_until(until)
-            each.down.hold_until(until)
+            hold_until(each.up, until)
+            hold_until(each.down, until)
 
     def bar(self, seconds: float) -> list[StreamPipe]:
         """Hold back new connections; return those that are open."""

@@ -213,7 +213,7 @@ class SimulatedNetwork:
             frames = [frame for frame in frames if self._is_spared(here, there, frame)]
         if not frames:
             return
-        end.channel.hold_until(self.held_until.get((here, there), 0))
+        hold_until(end.channel, self.held_until.get((here, there), 0))
         delay_us = int(world.random.expovariate(1 / faults.delay_us))
         delay_us += self._fixed_us(here, there)
         end.channel.carry(delay_us, self._arrive, end.other, frames)
@@ -319,3 +319,8 @@ class SimulatedNetwork:
             end.backlog = []
             self._world.counts.update(f"held back: {NAMES[frame[0]]}" for frame in frames)
             self._transmit(end, frames)
+
+
+def hold_until(channel, time):
+    """Let nothing that is sent from now on arrive before `time`."""
+    channel.last_arrival = max(channel.last_arrival, time)

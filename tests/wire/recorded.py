@@ -146,3 +146,8 @@ RECORDED = [Exchange(*each) for each in (
     ("DELETE", r.DeleteRequest("/w/c", 0), "000000042f772f6300000000"),
     ("CLOSE_SESSION", r.CloseSessionRequest(), ""),
 )]
+
+INTERNAL = frozenset(
+    {OpCode.NOTIFICATION, OpCode.ERROR, OpCode.CREATE_SESSION, OpCode.DELETE_CONTAINER}
+)
+"""Op codes that no client may send. They are answered like unknown ones."""

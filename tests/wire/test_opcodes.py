@@ -1,7 +1,7 @@
 """The table of op codes covers a real server's exchanges."""
 
-from coord.wire.opcodes import EXCHANGES, INTERNAL, OpCode
-from tests.wire.recorded import RECORDED
+from coord.wire.opcodes import EXCHANGES, OpCode
+from tests.wire.recorded import INTERNAL, RECORDED
 
 
 def test_the_recorded_exchanges_are_those_of_the_table_and_have_all_that_a_client_may_use():
