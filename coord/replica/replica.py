@@ -643,7 +643,7 @@ class Replica:
 
     def _pass_barriers(self) -> None:
         for request, body in self._barriers.passed(self.applied.index):
-            self.clients.barrier_passed(request, body)
+            self.clients.answer_sync(request, 0, body)
 
     def _change_asked(self, peer: int, message: ChangeRequest) -> None:
         if self._leader == self.id:  # else the peer will hear of the next leader, and give up

@@ -204,7 +204,7 @@ class Served:
         barriers = self.clients.barriers
         barriers.confirmed(barriers.ask(0), 5)
         for slot, body in barriers.passed(5):
-            self.clients.barrier_passed(slot, body)
+            self.clients.answer_sync(slot, 0, body)
 
 
 def resume_elsewhere(client: ServedClient) -> bytes:

@@ -578,10 +578,6 @@ class Clients:
         begun = parked - len(connection.parked)
         self.back_pressure.served(connection, begun, connection.outbox_bytes - unsent_bytes)
 
-    def barrier_passed(self, request: InFlightRequest, body: bytes) -> None:
-        """Answer a sync: all earlier commits are applied."""
-        self._answer_sync(request, 0, body)
-
     def change_answered(self, request: InFlightRequest, error: int, body: bytes) -> None:
         """Answer a change of the ensemble, whose configuration this replica has applied."""
         is_reconfigured = not error and request.opcode == RECONFIG
@@ -596,14 +592,15 @@ class Clients:
         if is_reconfigured and b"server.%d=" % self.origin.replica in body:
             self.pending_changes.delay(request, body, self.now_ms)
         else:
-            self._answer_sync(request, error, body)
+            self.answer_sync(request, error, body)
 
     def lose_changes(self) -> None:
         """Abandon the reconfigs in flight after losing the leader; log them as uncertain."""
         for request in self.pending_changes.lose():
             self.log_audit(request, self.machine.zxid, ConnectionLoss.code, b"")
 
-    def _answer_sync(self, request: InFlightRequest, error: int, body: bytes) -> None:
+    def answer_sync(self, request: InFlightRequest, error: int, body: bytes) -> None:
+        """Answer a sync once all earlier commits are applied, or a change of the ensemble."""
         connection = request.connection
         if not connection.close_when_sent:
             connection.answer_sync(request, error, body)
@@ -661,7 +658,7 @@ class Clients:
                 connection.wait_behind(None)
                 self._begin_parked(connection)
         for request, body in self.pending_changes.due(now_ms):
-            self._answer_sync(request, 0, body)
+            self.answer_sync(request, 0, body)
             if not request.connection.ending:
                 self.pending_changes.pause(request.connection, now_ms)
                 self.back_pressure.check(request.connection)

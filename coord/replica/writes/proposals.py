@@ -21,16 +21,11 @@ class ProposalQueue:
 
     def __init__(self) -> None:
         self._waiting: deque[tuple[int, bytes]] = deque()
-        self._bytes = self.operations = 0
+        self.waiting_bytes = self.operations = 0
         self.newest_size = 0
         self.taken = 0
         """How many writes have gone into entries."""
         self._leads = False
-
-    @property
-    def waiting_bytes(self) -> int:
-        """The size of all waiting bundles."""
-        return self._bytes
 
     def forwarded(self, peer: int, message: Forward) -> None:
         """Take the writes of another replica, if this one leads; raises PeerMessageError."""
@@ -45,17 +40,17 @@ class ProposalQueue:
 
     def add(self, bundle: bytes) -> None:
         """Take a bundle, unless too many wait."""
-        if self._bytes + len(bundle) <= WAITING_BYTES_MAX:
+        if self.waiting_bytes + len(bundle) <= WAITING_BYTES_MAX:
             operations = count_in(bundle)
             self._waiting.append((operations, bundle))
-            self._bytes += len(bundle)
+            self.waiting_bytes += len(bundle)
             self.operations += operations
 
     def clear(self, *, leads: bool = False) -> None:
         """Drop all bundles after a change of leader. `leads` tells if this replica leads now."""
         self._leads = leads
         self._waiting.clear()
-        self._bytes = self.operations = 0
+        self.waiting_bytes = self.operations = 0
 
     def take_entry(self, time_ms: int) -> bytes:
         """Return the payload of the next entry; a bundle must be waiting."""
@@ -69,7 +64,7 @@ class ProposalQueue:
             batch.append(bundle)
             size += len(bundle)
             count += operations
-        self._bytes -= size
+        self.waiting_bytes -= size
         self.operations -= count
         self.newest_size = count
         self.taken += count

@@ -169,7 +169,7 @@ def test_each_of_several_syncs_holds_up_what_is_behind_it(served, client):
     client.create("/b")
     served.clients.barriers.confirmed(1 << 32 | 1, 5)
     for slot, body in served.clients.barriers.passed(5):
-        served.clients.barrier_passed(slot, body)
+        served.clients.answer_sync(slot, 0, body)
     served.commit()
     assert client.xids() == [1, 2]
     served.pass_barrier()
@@ -199,7 +199,7 @@ def test_a_queued_sync_waits_for_the_first_read_barrier_requested_after_its_arri
     for xid, token in tokens.items():
         barriers.confirmed(token, 5)
         for request, body in barriers.passed(5):
-            served.clients.barrier_passed(request, body)
+            served.clients.answer_sync(request, 0, body)
         assert client.xids() == [xid]
     assert not barriers.is_wanted
 
