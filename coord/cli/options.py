@@ -133,6 +133,14 @@ def epoch_ms(text: str) -> int:
     return (time - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
 
 
+def zxid_in(text: str) -> int:
+    """Parse a zxid."""
+    try:
+        return int(text, 0)
+    except ValueError:
+        raise ValueError(f"{text} is not a zxid: write 0x1f or 31") from None
+
+
 def duration_option(*names: str, unit: str = "s", **settings: Any) -> Decorator:
     """Add an option that gives seconds. A bare number has this unit."""
 

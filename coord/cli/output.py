@@ -43,6 +43,14 @@ def with_reasons(sentence: str, error: BaseException) -> str:
     return "; ".join(filter(None, (sentence, *told)))
 
 
+def cannot_be_used(error: OSError, place: object) -> str:
+    """Explain the failure of a file. `place` is named if the error names no file."""
+    return (
+        f"{error.filename or place} cannot be used: {error.strerror or error}; check the path, its"
+        " permissions and the free space"
+    )
+
+
 def warn(sentence: str) -> None:
     """Write one line to standard error. Ignore write errors, so that the command continues."""
     with suppress(OSError):

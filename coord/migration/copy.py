@@ -24,7 +24,7 @@ from coord.client.znodes import Stat, Znode, parent_of
 from coord.state.passwords import hash_size
 from coord.wire.errors import BadArguments, NoNode, error_for
 from coord.wire.numbers import EventType, OpCode
-from coord.wire.records import Acl, StatRecord
+from coord.wire.records import Acl, StatRecord, is_masked
 from coord.wire.requests import (
     DeleteRequest,
     GetAclReply,
@@ -37,8 +37,6 @@ AT_ONCE: Final = 1000
 PASSES: Final = 10
 FEW: Final = 200
 """A backlog below this many operations is copied almost at once."""
-MASK: Final = ":x"
-"""What a server shows instead of a password hash that the client may not see."""
 _NULL: Final = (-1).to_bytes(4, signed=True)
 
 
@@ -214,7 +212,7 @@ class Copy:
             for path, znode in self.znodes.items()
             if znode.stat.num_children != len(names.get(path, ())) + (path == "/")
         ]
-        masked = [path for path, kept in self._kept.items() if any(map(_is_masked, kept.acl))]
+        masked = [path for path, kept in self._kept.items() if any(map(is_masked, kept.acl))]
         return sorted({*parents, *masked})
 
     async def carry_over(self) -> None:
@@ -331,7 +329,3 @@ class Copy:
                     each.renew()
                 left = lost
             self._advance(min(start + AT_ONCE, len(requests)), len(requests))
-
-
-def _is_masked(acl: Acl) -> bool:
-    return acl.id.scheme == "digest" and (acl.id.id or "").endswith(MASK)

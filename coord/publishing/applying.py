@@ -21,9 +21,9 @@ from coord.client.znodes import parent_of, writing
 from coord.frozen import frozen
 from coord.publishing.edits import ChangedMeanwhile, PublishError, ZnodeEdit
 from coord.publishing.folder import LocalZnode, too_long
-from coord.publishing.permissions import is_masked
 from coord.publishing.subtree import LiveSubtree
 from coord.wire.frames import FRAME_BYTES_MAX
+from coord.wire.records import is_masked
 
 
 @frozen

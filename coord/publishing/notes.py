@@ -16,7 +16,8 @@ from coord.client import Acl, Client, Id, NoAuth, NoNode, Permission, QuotaExcee
 from coord.client.znodes import MARK, child_of, new_marker
 from coord.frozen import frozen
 from coord.publishing.edits import PublishError, ZnodeEdit, commit, fitting
-from coord.publishing.permissions import is_masked, is_public
+from coord.publishing.permissions import is_public
+from coord.wire.records import is_masked
 
 MESSAGE_BYTES_MAX: Final = 2000
 ROOM: Final = 2048

@@ -14,11 +14,6 @@ def is_public(acl: Iterable[Acl], permission: Permission = Permission.READ) -> b
     return any(each.id.scheme == "world" and each.perms & permission for each in acl)
 
 
-def is_masked(entry: Acl) -> bool:
-    """Whether the servers have hidden the entry's password hash, so that it cannot be copied."""
-    return entry.id.scheme == "digest" and (entry.id.id or "").endswith(":x")
-
-
 async def closed_among(
     zk: Client, acls: Mapping[str, Sequence[Acl] | None], *, with_deleted: bool = True
 ) -> set[str]:

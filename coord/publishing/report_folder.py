@@ -12,9 +12,10 @@ from typing import Final, NamedTuple
 from coord.client import Acl, Client, NoAuth, NodeExists, NoNode, Permission
 from coord.client.releases import REPORTS
 from coord.client.znodes import parent_of
-from coord.publishing.permissions import access_mode, is_masked, is_public
+from coord.publishing.permissions import access_mode, is_public
 from coord.state.genesis import OPEN
 from coord.state.permissions import user_name
+from coord.wire.records import is_masked
 
 _TO_REPORT: Final = Permission.CREATE | Permission.DELETE | Permission.READ
 

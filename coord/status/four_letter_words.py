@@ -15,6 +15,7 @@ from coord.operations.slices import Slices
 from coord.replica.clients.connections import Connection
 from coord.replica.lag import FAR_MS
 from coord.status.metrics import FULL_VERSION, Figures, extremes, figures, spaced
+from coord.status.report import one_line
 from coord.status.status import Listing, Status
 
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests\n"
@@ -225,13 +226,9 @@ def _tell(status: Status) -> str:
 
 def _lines(rows: Figures) -> str:
     return "".join(
-        f"zk_{key}\t{_decimal(value) if isinstance(value, float) else _one_line(str(value))}\n"
+        f"zk_{key}\t{_decimal(value) if isinstance(value, float) else one_line(str(value))}\n"
         for key, value in rows
     )
-
-
-def _one_line(text: str) -> str:
-    return text if text.isprintable() else "".join(c if c.isprintable() else " " for c in text)
 
 
 WORDS: Final[dict[str, Callable[[Status], str]]] = {

@@ -152,13 +152,15 @@ def failure(fault: str) -> Report:
     return Report({"fault": fault or "unknown error"})
 
 
+def one_line(text: str) -> str:
+    """Turn control characters into spaces, because a terminal would obey them."""
+    return text if text.isprintable() else "".join(c if c.isprintable() else " " for c in text)
+
+
 def report_in(answer: str) -> Report:
-    """Parse an answer. Control characters become spaces, because a terminal would obey them."""
+    """Parse an answer."""
     lines = (line.partition("\t") for line in answer.splitlines())
-    raw = {
-        key.removeprefix("zk_"): "".join(each if each.isprintable() else " " for each in value)
-        for key, _tab, value in lines
-    }
+    raw = {key.removeprefix("zk_"): one_line(value) for key, _tab, value in lines}
     try:
         return Report(raw)
     except ValueError as error:

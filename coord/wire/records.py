@@ -161,3 +161,8 @@ class MultiHeader:
     """True at the end, where no body follows."""
     error: Int
     """-1 in a request and at the end; else 0 or the code of an error."""
+
+
+def is_masked(entry: Acl) -> bool:
+    """Whether the servers have hidden the entry's password hash, so that it cannot be copied."""
+    return entry.id.scheme == "digest" and (entry.id.id or "").endswith(":x")

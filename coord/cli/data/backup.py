@@ -26,6 +26,7 @@ from coord.cli.output import (
     UNAVAILABLE,
     WRONG,
     Ends,
+    cannot_be_used,
     explained,
     give_up,
     progress,
@@ -155,13 +156,7 @@ def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
                 " succeeds"
             ),
         ),
-        OSError: (
-            REFUSED,
-            lambda e: (
-                f"{e.filename or file} cannot be used: {e.strerror}; check the path, its"
-                " permissions and the free space"
-            ),
-        ),
+        OSError: (REFUSED, lambda error: cannot_be_used(error, file)),
     }
     with explained(ends):
         (_check_folder if file.is_dir() else _check_file)(file, as_json=as_json, rehearse=rehearse)

@@ -4,7 +4,7 @@ from contextlib import AbstractContextManager
 
 from coord.backups.backup_file import BackupError
 from coord.backups.followed_backup import FollowedBackupError
-from coord.cli.output import REFUSED, WRONG, Ends, explained
+from coord.cli.output import REFUSED, WRONG, Ends, cannot_be_used, explained
 from coord.state.genesis import NewerReleaseError
 from coord.storage.errors import DamagedTree, DataFolderError, StorageError
 
@@ -17,7 +17,6 @@ def data_errors(
     `unusable` is the exit status for a file, folder, address or value that cannot be used. `place`
     is named if the system's error names no file; the default is `source`. `own` is tried first.
     """
-    named = place or source
     shared: Ends = {
         BackupError: (REFUSED, lambda error: f"{source} is not an intact backup: {error}"),
         FollowedBackupError: (WRONG, str),
@@ -25,12 +24,6 @@ def data_errors(
         DamagedTree: (REFUSED, lambda error: f"{error}. Use another replica's data, or a backup"),
         (StorageError, NewerReleaseError): (REFUSED, str),
         ValueError: (unusable, str),
-        OSError: (
-            unusable,
-            lambda e: (
-                f"{e.filename or named} cannot be used: {e.strerror or e}; check the path, its"
-                " permissions and the free space"
-            ),
-        ),
+        OSError: (unusable, lambda error: cannot_be_used(error, place or source)),
     }
     return explained({**(own or {}), **shared})

@@ -12,18 +12,11 @@ from coord.backups.restore import restore as restore_into
 from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
 from coord.cli.data.backup_file import described, source
 from coord.cli.data.data_errors import data_errors
-from coord.cli.options import PATH, epoch_ms, option, parsed
+from coord.cli.options import PATH, epoch_ms, option, parsed, zxid_in
 from coord.cli.output import REFUSED, WRONG, Ends, give_up, progress, shown_time, warn
 from coord.config import Config, ConfigError, load
 from coord.config.security_warnings import security_warnings
 from coord.state.genesis import OPEN, Settings
-
-
-def _zxid(text: str) -> int:
-    try:
-        return int(text, 0)
-    except ValueError:
-        raise ValueError(f"{text} is not a zxid: write 0x1f or 31") from None
 
 
 def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
@@ -118,7 +111,9 @@ def refuse_beside(config: Config) -> None:
     help="Restore the state at this time: 2026-12-20T10:30, in UTC.",
 )
 @option(
-    "--zxid", callback=parsed(_zxid), help="Restore the state right after the write with this zxid."
+    "--zxid",
+    callback=parsed(zxid_in),
+    help="Restore the state right after the write with this zxid.",
 )
 def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
     """Create a new ensemble from the backup in FILE (- for standard input).

@@ -1,6 +1,5 @@
 """Asks a running ensemble for its voters, sites and round trips: the planner's --hosts."""
 
-import os
 from collections.abc import Sequence
 from itertools import combinations
 from statistics import median
@@ -9,9 +8,9 @@ import click
 import trio
 
 from coord.cli.ensemble.quorum_layout import Layout
-from coord.cli.ensemble.status_queries import ask_all
+from coord.cli.ensemble.status_queries import ask_all, config_for_status
 from coord.cli.output import warn
-from coord.client import ClientConfig, ClientConfigError
+from coord.client import ClientConfigError
 from coord.client._network.server_choice import service_of
 from coord.quorums.planning import Delays
 from coord.status.diagnosis import newest_of
@@ -24,9 +23,8 @@ FEW_FLUSHES = 100
 
 def ask_layout(hosts: str) -> Layout:
     """Query the replicas at `hosts` for the layout. Other members are not contacted."""
-    variables = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
     try:
-        config = ClientConfig.from_env({**variables, "COORD_HOSTS": hosts})
+        config = config_for_status(hosts)
         tls = None if config.tls is None else config.tls.context()
         service = service_of(config.hosts.addresses[0][0])
     except ClientConfigError as error:

@@ -1,7 +1,6 @@
 """`coord status`: every replica, what is wrong, what still works, and what to do."""
 
 import json
-import os
 import sys
 from collections.abc import Sequence
 from typing import Final, NoReturn
@@ -20,10 +19,10 @@ from coord.cli.ensemble.status_explain import (
     uncommitted_slots,
     voted_slots,
 )
-from coord.cli.ensemble.status_queries import ask_all
+from coord.cli.ensemble.status_queries import ask_all, config_for_status
 from coord.cli.options import flag, json_option
 from coord.cli.output import TABLE_WIDTH, compact_table, warn
-from coord.client import ClientConfig, ClientConfigError
+from coord.client import ClientConfigError
 from coord.client._network.server_choice import service_of
 from coord.status.diagnosis import (
     access,
@@ -71,13 +70,13 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     a health check does, the status is 0 if it serves or is behind, else 1, unless you add --strict.
     """
     try:
-        config = _config(hosts)
+        config = config_for_status(hosts)
         tls = None if config.tls is None else config.tls.context()
         if is_guessed(hosts):
             from coord.cli.ensemble.own_host import hosts_here
 
             hosts, tls = hosts_here(tls)
-            config = _config(hosts)
+            config = config_for_status(hosts)
         service = service_of(config.hosts.addresses[0][0])
     except ClientConfigError as error:
         _refuse(error.faults)
@@ -100,12 +99,6 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
         if explain:
             print_slots(uncommitted)
     sys.exit(verdict.status_for(len(rows), strict=strict))
-
-
-def _config(hosts: str) -> ClientConfig:
-    """Read the addresses and the TLS settings. A session's settings do not matter here."""
-    tls = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
-    return ClientConfig.from_env({**tls, "COORD_HOSTS": hosts})
 
 
 def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:

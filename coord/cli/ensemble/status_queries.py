@@ -1,5 +1,6 @@
 """Asks the replicas behind some addresses for their status. One name may have several replicas."""
 
+import os
 import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -8,6 +9,7 @@ from typing import Final
 import trio
 
 from coord.cli.connecting import TIMEOUT_S, monitor
+from coord.client import ClientConfig
 from coord.host import dns
 from coord.host.pem import reason_of
 from coord.parallel import for_each, results_of
@@ -17,6 +19,12 @@ from coord.wire.address import Address
 
 ANSWERED_WITHIN_S: Final = 5.0
 """The time limit for each replica. All are asked at once, and DNS look-ups do not count."""
+
+
+def config_for_status(hosts: str) -> ClientConfig:
+    """Read the addresses and the TLS settings. A session's settings do not matter here."""
+    tls = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
+    return ClientConfig.from_env({**tls, "COORD_HOSTS": hosts})
 
 
 async def ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | None) -> list[Report]:

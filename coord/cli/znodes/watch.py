@@ -19,6 +19,7 @@ from coord.cli.options import (
     option,
     parsed,
     path_argument,
+    zxid_in,
 )
 from coord.cli.output import REFUSED, warn
 from coord.cli.znode_format import for_terminal, print_line, record
@@ -33,18 +34,11 @@ _KINDS: Final = {
 }
 
 
-def _zxid(text: str) -> int:
-    try:
-        return int(text, 0)
-    except ValueError:
-        raise ValueError(f"{text} is not a zxid: write 0x1f or 31") from None
-
-
 @click.command(cls=WithChild)
 @hosts_option
 @json_option(help="Print each state as a line of JSON.")
 @flag("--recursive", "-r", help="Show every change at and below PATH, write by write.")
-@option("--since", metavar="ZXID", callback=parsed(_zxid), help="Show every change after ZXID.")
+@option("--since", metavar="ZXID", callback=parsed(zxid_in), help="Show every change after ZXID.")
 @flag("--once", help="Exit after the first state or write.")
 @flag("--fail", help="Exit when COMMAND fails, instead of waiting for the next change.")
 @path_argument()

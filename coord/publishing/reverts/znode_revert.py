@@ -10,8 +10,8 @@ from coord.history.reading import ZnodeHistory
 from coord.publishing.edits import (
     PublishError,
 )
-from coord.publishing.permissions import is_masked
 from coord.state.record import NodeKind
+from coord.wire.records import is_masked
 
 
 async def read_revertible(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:

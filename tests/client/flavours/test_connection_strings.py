@@ -128,7 +128,7 @@ READERS = (
     ClientConfig.from_url,
     lambda text: ClientConfig.from_env({"COORD_HOSTS": text}),
     connecting.client_config,  # --hosts
-    status._config,
+    status.config_for_status,
     lambda text: ClientConfig.from_env(migrate._environment_for(text)),  # --from
 )
 
