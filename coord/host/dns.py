@@ -149,11 +149,5 @@ def in_use() -> dict[str, tuple[str, ...]]:
     return {name: _last[name] for name in _newest.copy() if name in _last}
 
 
-def forget() -> None:
-    """Forget all names and their addresses."""
-    _last.clear()
-    _newest.clear()
-
-
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_newest.clear)  # a fork has no look-up threads

@@ -123,15 +123,12 @@ async def await_readers(
     at_least: int,
     timeout_s: float,
     *,
-    subtrees: SubtreeCache | None = None,
+    subtrees: SubtreeCache,
 ) -> list[ReaderRow]:
     """Wait until all readers use the subtree as it is now, or one refuses; return the readers.
 
     before: the readers from before the release was written.
     """
-    if subtrees is None:
-        with SubtreeCache(zk) as own:
-            return await await_readers(zk, root, before, at_least, timeout_s, subtrees=own)
     paths = {root, *(row.path for row in before)}
     rows = {p: [r._replace(standing="behind") for r in before if r.path == p] for p in paths}
     unheard = set(paths)

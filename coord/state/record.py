@@ -112,13 +112,6 @@ def _sealed(path: bytes, record: BytesWriter) -> bytes:
     return record.getvalue()
 
 
-def is_intact(path: bytes, record: bytes) -> bool:
-    """Tell whether a record that was read belongs to this path and is undamaged."""
-    if len(record) < ACL_AT + 4 + STAT_SIZE:
-        return False
-    return crc32(memoryview(record)[HEAD_AT:], crc32(path)) == checksum_of(record)
-
-
 def new_head(kind: int, ttl_ms: int, acl: bytes) -> bytes:
     """Return a new record's bytes from the kind to the end of the ACL."""
     return HEAD.pack(kind, ttl_ms, 0, len(acl)) + acl

@@ -11,7 +11,7 @@ from typing import Final
 from librt.strings import BytesWriter, read_i64_be, write_i32_be, write_i64_be
 
 from coord.state.paths import last_slash
-from coord.state.record import checksum_of, crc32, wrapped
+from coord.state.record import crc32, wrapped
 from coord.state.store import Table
 
 _HASH_SIZE: Final = 16
@@ -35,11 +35,6 @@ def sealed(term: int, value: bytes) -> bytes:
     write_i32_be(packed, wrapped(term))
     packed.write(value)
     return packed.getvalue()
-
-
-def is_intact(table: Table, key: bytes, stored: bytes) -> bool:
-    """Tell whether a row that was read from a store belongs there and is undamaged."""
-    return len(stored) >= 4 and term_of(table, key, stored[4:]) == checksum_of(stored)
 
 
 def number_key(number: int) -> bytes:

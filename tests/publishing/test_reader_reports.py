@@ -9,7 +9,7 @@ from coord.client import testing
 from coord.client._configuration.readers import reporting
 from coord.client.releases import release_of
 from coord.publishing.reader_reports import OTHERS_S, await_readers, read_readers
-from coord.publishing.subtree import read_tree
+from coord.publishing.subtree import SubtreeCache, read_tree
 from tests.publishing.folders import apply, fetch, files_in, write
 
 TIMEOUT_S = 60
@@ -31,6 +31,11 @@ async def reader(zk, stack, path, name, **how):
     reporter.uses(await release_at(zk, path, **how))
     await trio.sleep(1)
     return reporter
+
+
+async def awaited(zk, *arguments):
+    with SubtreeCache(zk) as subtrees:
+        return await await_readers(zk, *arguments, subtrees=subtrees)
 
 
 def standings(rows):
@@ -60,7 +65,7 @@ async def test_the_wait_ends_when_the_outcome_is_known(zk, standing, took_s):
         await zk.delete("/app/motd")
         nursery.start_soon(answer)
         began = trio.current_time()
-        rows = await await_readers(zk, "/app", before, 0, TIMEOUT_S)
+        rows = await awaited(zk, "/app", before, 0, TIMEOUT_S)
     assert standings(rows)["b"] == standing
     assert trio.current_time() - began == pytest.approx(took_s, abs=1)
 
@@ -71,10 +76,10 @@ async def test_a_reader_that_crashes_at_once_is_missed_until_it_is_back(zk):
         before = await read_readers(zk, "/app")
     await zk.set("/app/motd", b"poison")
     await trio.sleep(1)
-    assert standings(await await_readers(zk, "/app", before, 0, 1)) == {"a": "gone"}
+    assert standings(await awaited(zk, "/app", before, 0, 1)) == {"a": "gone"}
     async with AsyncExitStack() as stack:
         await reader(zk, stack, "/app", "a")
-        assert standings(await await_readers(zk, "/app", before, 0, 1)) == {"a": "uses"}
+        assert standings(await awaited(zk, "/app", before, 0, 1)) == {"a": "uses"}
 
 
 async def test_readers_of_a_part_and_of_the_whole_count(zk):
@@ -86,7 +91,7 @@ async def test_readers_of_a_part_and_of_the_whole_count(zk):
         before = await read_readers(zk, "/app/db")
         assert standings(before) == {"whole": "uses", "part": "uses"}
         await zk.set("/app/db/port", b"2")
-        rows = await await_readers(zk, "/app/db", before, 0, 1)
+        rows = await awaited(zk, "/app/db", before, 0, 1)
         assert standings(rows) == {"whole": "behind", "part": "behind"}
 
 

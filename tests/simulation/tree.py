@@ -9,10 +9,9 @@ import attrs
 from coord.consensus.log import ORIGIN, LogPosition
 from coord.state.dict_store import DictStore
 from coord.state.paths import child_of
-from coord.state.record import is_intact
-from coord.state.rows import is_intact as is_row_intact
 from coord.state.store import Store, Table
 from coord.storage.errors import DamagedTree
+from tests.state.checksums import is_intact, is_row_intact
 
 _HEAD = Struct(">II")  # checksum, number of the chunk
 _RECORD = Struct(">BHI")  # table or NODE, length of the key, length of the value

@@ -13,6 +13,7 @@ from coord.state import record as znode
 from coord.state.permissions import READ_ACL
 from coord.state.record import OPEN_ACL, NodeKind, new_head, next_version, sealed
 from coord.wire.records import StatRecord
+from tests.state.checksums import is_intact
 from tests.state.trees import damaged
 
 INT_MAX = 2**31 - 1
@@ -79,12 +80,12 @@ def test_every_change_leaves_an_intact_record(data, version, zxid, acl):
         znode.with_children(old, b"/a", zxid, 0, 1),
         znode.with_acl(old, b"/a", acl),
     ):
-        assert znode.is_intact(b"/a", new)
-        assert not znode.is_intact(b"/b", new)
+        assert is_intact(b"/a", new)
+        assert not is_intact(b"/b", new)
 
 
 def test_damage_is_noticed_wherever_it_is():
-    assert not any(znode.is_intact(b"/a", each) for each in damaged(record()))
+    assert not any(is_intact(b"/a", each) for each in damaged(record()))
 
 
 @pytest.mark.parametrize("has_isal", [True, False])
@@ -105,8 +106,8 @@ def test_checksums_are_those_of_zlib_with_isal_and_without(has_isal, first, seco
 def test_a_record_of_any_size_is_intact_at_its_own_path_only(size):
     head = new_head(NodeKind.PERSISTENT, 0, OPEN_ACL)
     record = znode.new_record(b"/a", head, size.to_bytes(4) + bytes(size), 1, 1, 0)
-    assert znode.is_intact(b"/a", record)
-    assert not znode.is_intact(b"/b", record)
+    assert is_intact(b"/a", record)
+    assert not is_intact(b"/b", record)
 
 
 def test_is_open_acl_at_rejects_any_altered_or_truncated_acl():

@@ -4,6 +4,7 @@ import pytest
 
 from coord.state import rows
 from coord.state.store import Table
+from tests.state.checksums import is_row_intact
 from tests.state.trees import damaged
 
 SESSIONS = [1, 2, 255, 256, 2**32, 2**63 - 1]
@@ -36,7 +37,7 @@ def test_listed_keys_are_short_and_differ_wherever_paths_do():
 
 def test_damage_of_a_row_is_noticed():
     stored = rows.term_of(Table.META, b"k", b"value").to_bytes(4) + b"value"
-    assert rows.is_intact(Table.META, b"k", stored)
-    assert not rows.is_intact(Table.META, b"l", stored)
-    assert not rows.is_intact(Table.SESSIONS, b"k", stored)
-    assert not any(rows.is_intact(Table.META, b"k", each) for each in damaged(stored))
+    assert is_row_intact(Table.META, b"k", stored)
+    assert not is_row_intact(Table.META, b"l", stored)
+    assert not is_row_intact(Table.SESSIONS, b"k", stored)
+    assert not any(is_row_intact(Table.META, b"k", each) for each in damaged(stored))

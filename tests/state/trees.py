@@ -10,6 +10,7 @@ from coord.state.paths import parent_of
 from coord.state.record import OPEN_ACL, NodeKind, new_head
 from coord.state.store import Table
 from coord.state.tree import DataTree, recompute_digest
+from tests.state.checksums import is_intact, is_row_intact
 
 SETTINGS = Settings(FORMAT_LEVEL, b"p" * 32, b"k" * 16, None, ttl_nodes=True)
 
@@ -53,7 +54,7 @@ def check(tree: DataTree) -> None:
     while paths:
         path = paths.pop()
         found[path] = tree.store.get(path)
-        assert znode.is_intact(path, found[path])
+        assert is_intact(path, found[path])
         paths += [path.rstrip(b"/") + b"/" + name for name in tree.store.children(path)]
     assert len(found) == tree.node_count
     for path, record in found.items():
@@ -73,4 +74,4 @@ def check(tree: DataTree) -> None:
     assert {value[4:] for _, value in tree.store.rows(Table.REAPABLE)} == mortal
     for table in Table:
         for key, value in tree.store.rows(table):
-            assert rows.is_intact(table, key, value)
+            assert is_row_intact(table, key, value)

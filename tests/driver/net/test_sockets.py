@@ -17,7 +17,7 @@ from coord.driver.net.listeners import Listener
 from coord.driver.net.poller import Poller
 from coord.driver.net.sockets import connect
 from coord.driver.resources import MEMORY_EVERY_S, MemoryTrimmer, client_descriptors
-from coord.host.dns import forget
+from coord.host import dns
 from coord.wire.address import Address
 from tests.support.processes import has_ipv6, reserve_ports
 
@@ -316,3 +316,9 @@ def test_a_closed_listener_leaves_the_poller(stack, port):
     poller = stack.enter_context(closing(Poller()))
     Listener(poller, sock, pytest.fail, pytest.fail).close()
     assert not poller._handlers
+
+
+def forget():
+    """Forget all names and their addresses."""
+    dns._last.clear()
+    dns._newest.clear()

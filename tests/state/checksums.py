@@ -1,0 +1,18 @@
+"""Checks stored records and rows against their own checksums."""
+
+from zlib import crc32
+
+from coord.state import record as znode
+from coord.state import rows
+
+
+def is_intact(path, record):
+    """Tell whether a record that was read belongs to this path and is undamaged."""
+    if len(record) < znode.ACL_AT + 4 + znode.STAT_SIZE:
+        return False
+    return crc32(record[znode.HEAD_AT :], crc32(path)) == znode.checksum_of(record)
+
+
+def is_row_intact(table, key, stored):
+    """Tell whether a row that was read from a store belongs there and is undamaged."""
+    return len(stored) >= 4 and rows.term_of(table, key, stored[4:]) == znode.checksum_of(stored)
