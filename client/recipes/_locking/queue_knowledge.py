@@ -52,6 +52,8 @@ class QueueKnowledge:
         self.places: dict[Place, None] = {}
         self.staying: dict[Place, None] = {}
         """The places that a listing has shown, and whose release has not begun."""
+        self.withdrawing: set[Place] = set()
+        """Those of `staying` whose withdrawal is under way. They will probably be gone."""
         self._covered: set[Place] = set()
         """The holders that rely on the watch of the listing (rule 2)."""
         self._is_at_front = False
@@ -136,15 +138,22 @@ class QueueKnowledge:
                 return f"{self.parent}/{each.name}"
         return None
 
+    @property
+    def will_stay(self) -> bool:
+        """Whether this client has a contender left that is neither leaving nor withdrawing."""
+        return len(self.staying) > len(self.withdrawing)
+
     def must_sweep_despite(self, witness: str) -> bool:
         """Whether a waiter that leaves while `witness` exists has to look for strays (rule 4)."""
+        if not self.sweeps or self.will_stay:
+            return False
         is_own = any(each.path == witness for each in self.places)
-        is_sweeper = witness.rpartition("/")[2].startswith(SWEEPS) and not is_own
-        return self.sweeps and len(self.staying) == 1 and not is_sweeper
+        return is_own or not witness.rpartition("/")[2].startswith(SWEEPS)
 
     def begin_leaving(self, place: Place) -> None:
         """Stop counting a contender as queued. After the last one, stop the cleanup task."""
         self.staying.pop(place, None)
+        self.withdrawing.discard(place)
         self._covered.discard(place)
         if not self.staying:
             self._is_at_front = False

@@ -126,21 +126,25 @@ class QueuePlace(Place):
         The caller must give the place to the janitor afterwards, which deletes whatever is left.
         """
         view = self.view
-        behind = view.question(is_busy=True)
+        view.withdrawing.add(self)
+        must_sweep = view.must_sweep_despite(witness)
+        # Many readers share a listing afterwards: one for each would take quadratic time.
+        behind = [view.question(is_busy=True)] if must_sweep or len(view.places) <= FEW else []
         with suppress(ReplyLost):
-            if view.must_sweep_despite(witness):
-                has_left = await self._swap(calls, [], [behind], multi.check(witness))
+            if must_sweep:
+                has_left = await self._swap(calls, [], behind, multi.check(witness))
                 if has_left:
                     self._has_checked_strays = True
                     view.begin_leaving(self)
-                    await self._sweep(again=behind.error != 0)
+                    await self._sweep(again=behind[0].error != 0)
             else:
                 delete = deletes(self.paths, witness)
-                await calls.exchange_all([delete, behind], self.session)
+                await calls.exchange_all([delete, *behind], self.session)
                 if has_left := is_applied(delete):
                     self.finish()
             if not has_left:
-                listing = await view.listing(again=behind.error != 0, is_busy=True)
+                view.withdrawing.discard(self)
+                listing = await view.listing(again=not behind or behind[0].error != 0, is_busy=True)
                 # If the witness is still there, the servers have refused for another reason.
                 if witness.rpartition("/")[2] not in listing.names:
                     return listing
@@ -156,7 +160,7 @@ class QueuePlace(Place):
         verify that it still exists. Also returns whether to prepare for doing it ourselves.
         """
         view = self.view
-        if not view.sweeps or view.staying or self._has_checked_strays:
+        if not view.sweeps or view.will_stay or self._has_checked_strays:
             return None, False
         if self._has_asked_sweeper:  # the contender that should have cleaned up has left
             return None, True

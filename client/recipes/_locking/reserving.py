@@ -234,6 +234,8 @@ class Reservations:
         if await key.reserve(data, time_ms, self._wait_ms()) == Stage.WAITING:
             with self._in_line(key) as first:
                 if not await self._await_turn(key, first, until):
+                    if key.reply.stage == Stage.WAITING and not first.is_set():
+                        raise WaitOver  # an earlier waiter of this client blocks it (rule 3)
                     await self._withdraw_unless_first(key)
                 if key.reply.stage != Stage.OVER:
                     await key.change(Act.GRANT, time_ms)

@@ -148,6 +148,33 @@ async def test_a_waiter_whose_withdrawal_fails_leaves_at_once(fake, zk, other, r
         assert leftovers(fake) == holders
 
 
+@pytest.mark.parametrize("recipe", ["read/write lock", "reservation"])
+@pytest.mark.parametrize("holder_leaves", [False, True])
+async def test_many_waiters_of_one_client_that_time_out_together_share_their_listings(
+    fake, zk, nursery, recipe, holder_leaves
+):
+    async def hold():
+        async with zk.lock("/x"):
+            await trio.sleep(1.01 if holder_leaves else 2)
+
+    async def forget_the_joins():
+        await trio.sleep(0.9)
+        fake.requests.clear()
+
+    async with distant_clients(fake, 1, 0.02) as [far]:
+        crowd = Crowd([far], lambda zk, _number, timeout: RECIPES[recipe](zk, 1, timeout), hold=0)
+        nursery.start_soon(hold)
+        await until_quiet()
+        async with trio.open_nursery() as waiters:
+            waiters.start_soon(forget_the_joins)
+            for _ in range(100):
+                waiters.start_soon(crowd.call, far, 1)
+        assert fake.requests[OpCode.GET_CHILDREN2] < 50
+        assert bool(crowd.entries) == holder_leaves
+        await trio.sleep(1)
+        assert leftovers(fake) == []
+
+
 @each_recipe
 async def test_a_call_ends_within_a_second_of_its_timeout_wherever_the_server_falls_silent(
     fake, zk, recipe

@@ -110,7 +110,14 @@ async def released_lock(zk, parent):
 
 
 @pytest.mark.parametrize("layout", ["coord", "kazoo"])
-async def test_a_stray_that_comes_as_a_waiter_times_out_blocks_nobody(fake, zk, other, layout):
+@pytest.mark.parametrize("readers", [0, 2, 12])
+async def test_a_stray_that_comes_as_waiters_time_out_blocks_nobody(
+    fake, zk, other, layout, readers
+):
+    async def give_up(lock):
+        with pytest.raises(TimeoutError):
+            await enter(lock("/x", timeout=1))
+
     def arrive():
         number = fake.tree["/x"].creates
         fake.tree.put(f"/x/_c_{SURELY_GO}0000-lock-{number:010d}", b"", owner=77)
@@ -121,8 +128,9 @@ async def test_a_stray_that_comes_as_a_waiter_times_out_blocks_nobody(fake, zk, 
 
     async with other.lock("/x", layout=layout):
         fake.start_soon(plan)
-        with pytest.raises(TimeoutError):
-            await enter(zk.lock("/x", timeout=1))
+        async with trio.open_nursery() as waiters:
+            for lock in [zk.read_lock] * readers or [zk.lock]:
+                waiters.start_soon(give_up, lock)
     await until_quiet()
     assert fake.tree.names("/x") == [SHIELD]
 
