@@ -1,0 +1,33 @@
+"""A running program of release 0.7 may first import a flavour after its files were upgraded."""
+
+import sys
+
+import pytest
+
+from coord import client
+from tests.ensemble.upgrade import has, unpack
+from tests.support.commands import run
+
+RELEASE = "34a91ed1"
+
+PROGRAM = """
+import sys
+sys.path.insert(0, sys.argv[1])
+from coord import client
+from coord.client import testing
+assert client.__file__.startswith(sys.argv[1]) and "coord.client._flavours" not in sys.modules
+client.__path__.insert(0, sys.argv[2])
+
+from coord.client import blocking
+with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect() as zk:
+    zk.put_many({"/web/a": client.Instance("a:1").encode()})
+    with zk.lock("/x", timeout=60), zk.discover("/web") as web:
+        print(len(web.instances), zk.standing.state.name)
+"""
+
+
+@pytest.mark.costly
+@pytest.mark.skipif(not has(RELEASE), reason="needs the history of the repository")
+def test_the_flavours_work_on_top_of_the_client_of_0_7(tmp_path):
+    done = run(sys.executable, "-c", PROGRAM, str(unpack(RELEASE, tmp_path)), client.__path__[0])
+    assert done.stdout == "1 CONNECTED\n", done.stderr
