@@ -5,6 +5,7 @@ end with their session. The module `acquiring` decides which client gets a lock,
 the body and cancels it when the hold is lost.
 """
 
+import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import TypeVar
@@ -269,13 +270,27 @@ async def hold_all(
     If one is lost before all are held, the others are released and LockLost is raised.
     """
     holds: list[Held] = []
+    abandoned: list[Place] = []
     async with AsyncExitStack() as stack:
+        stack.push_async_callback(_await_deletes, abandoned, deadlines.cleanup)
         try:
             for path, queue in queues:
                 block = HoldBlock(_entering(Held, path, queue, deadlines))
                 holds.append(await stack.enter_async_context(block))
         except BaseException:
-            for held in holds:
-                held._place.remove_by = deadlines.cleanup  # noqa: SLF001
+            # After the timeout there is no time for a round trip for each lock.
+            is_late = deadlines.waits and trio.current_time() >= deadlines.waiting
+            for place in (held._place for held in holds):  # noqa: SLF001
+                place.remove_by = -math.inf if is_late else deadlines.cleanup
+                if is_late:
+                    abandoned.append(place)
             raise
         yield tuple(holds)
+
+
+async def _await_deletes(places: list[Place], until: float) -> None:
+    """Wait for the janitor, which deletes these places side by side."""
+    if places:
+        with trio.CancelScope(deadline=until, shield=True):
+            for place in places:
+                await place.done()

@@ -207,7 +207,7 @@ class Janitor:
         patience_ends = sender.now() + min(PATIENCE_SECONDS, place.session.proofs.timeout / 3)
         until = min(patience_ends, place.remove_by)
         try:
-            if self._is_stuck or sender.is_forked:
+            if self._is_stuck or sender.is_forked or until <= sender.now():
                 return False
             # Other clients wait for this delete, so it does not queue for room.
             connection = sender.connection_of(place.session)

@@ -175,6 +175,16 @@ async def test_many_waiters_of_one_client_that_time_out_together_share_their_lis
         assert leftovers(fake) == []
 
 
+async def test_lock_all_releases_many_locks_together_at_its_timeout(fake, zk):
+    paths = [f"/many/{number}" for number in range(40)]
+    async with distant_clients(fake, 1, 0.04) as [far], zk.lock("/x"):
+        began = trio.current_time()
+        with pytest.raises(client.TimedOut, match="acquire /x"):
+            await enter(far.lock_all([*paths, "/x"], timeout=3))
+        assert trio.current_time() - began < 3.2
+        assert not any(fake.tree.names(each) for each in paths if each in fake.tree)
+
+
 @each_recipe
 async def test_a_call_ends_within_a_second_of_its_timeout_wherever_the_server_falls_silent(
     fake, zk, recipe
