@@ -1,8 +1,7 @@
 """Listeners: they use a persistent watch, and get each of its events (see `watch_registry`)."""
 
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
 import trio
 
@@ -129,34 +128,3 @@ class EventQueue(EventListener):
         while self.is_empty and self.has_watch:
             self._wake = trio.Event()
             await self._wake.wait()
-
-
-@contextmanager
-def asking(
-    listener: EventListener, raise_flags: Callable[[str], None], will_watch: Callable[[str], bool]
-) -> Iterator[Callable[[Reply], None]]:
-    """Yield the callback for the reply to a listener's addWatch request.
-
-    On servers before 3.9, a new watch on a znode replaces those of another mode. So reads set
-    no conflicting watch while the request is in flight, and the znode's waiters read again
-    after it. A read that began earlier may still be sent later, as after a reconnect. If
-    `will_watch` finds such a read, the request does not count, and is repeated behind it.
-
-    raise_flags: makes the waiters of a znode read again.
-    """
-
-    def on_added(reply: Reply) -> None:
-        if listener.asking is on_added:  # else it was cancelled or made void, and is repeated
-            listener.asking = None
-            if reply.error or not will_watch(listener.path):
-                listener.on_added(reply)
-            raise_flags(listener.path)
-
-    listener.asked = True
-    listener.asking = on_added
-    try:
-        yield on_added
-    finally:
-        if listener.asking is on_added:
-            listener.asking = None
-            raise_flags(listener.path)

@@ -8,13 +8,13 @@ an event never blocks: it raises a flag or appends to a bounded queue, in wire o
 
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import AbstractContextManager
+from contextlib import contextmanager
 from itertools import chain
 from typing import Any, Final, TypeVar
 
 import trio
 
-from coord.client._session.listeners import Change, EventListener, asking
+from coord.client._session.listeners import Change, EventListener
 from coord.client.znodes import parent_of
 from coord.wire.connection import Notification, Reply
 from coord.wire.numbers import EventType, WatcherType
@@ -118,11 +118,33 @@ class WatchRegistry:
             )
         listeners.append(listener)
 
+    @contextmanager
     def asking(
         self, listener: EventListener, will_watch: Callable[[str], bool] = lambda _path: False
-    ) -> AbstractContextManager[Callable[[Reply], None]]:
-        """Return the block around a listener's addWatch request: see `listeners.asking`."""
-        return asking(listener, self._raise_flags, will_watch)
+    ) -> Iterator[Callable[[Reply], None]]:
+        """Yield the callback for the reply to a listener's addWatch request.
+
+        On servers before 3.9, a new watch on a znode replaces those of another mode. So reads set
+        no conflicting watch while the request is in flight, and the znode's waiters read again
+        after it. A read that began earlier may still be sent later, as after a reconnect. If
+        `will_watch` finds such a read, the request does not count, and is repeated behind it.
+        """
+
+        def on_added(reply: Reply) -> None:
+            if listener.asking is on_added:  # else it was cancelled or made void, and is repeated
+                listener.asking = None
+                if reply.error or not will_watch(listener.path):
+                    listener.on_added(reply)
+                self._raise_flags(listener.path)
+
+        listener.asked = True
+        listener.asking = on_added
+        try:
+            yield on_added
+        finally:
+            if listener.asking is on_added:
+                listener.asking = None
+                self._raise_flags(listener.path)
 
     def _raise_flags(self, path: str) -> None:
         """Make the waiters read again: their watches may have been replaced or skipped."""
