@@ -96,16 +96,18 @@ def release_in(raw: Any) -> Release:
     return Release(str(raw["digest"]), int(raw["zxid"]), bool(raw["is_subtree"]), closed)
 
 
+FILES = Sight(
+    hides=lambda below: is_mark(below) or is_report(below),
+    may_omit=lambda below, _is_alone: is_sequential(below),  # a file is never omitted
+    relists=True,
+)
+
+
 class Releases(TreeWatch):
     """The states of a subtree whose files differ from those before; empty while it is missing."""
 
     def __init__(self, calls: Calls, path: str) -> None:
-        sight = Sight(
-            hides=lambda below: is_mark(below) or is_report(below),
-            may_omit=lambda below, _is_alone: is_sequential(below),  # a file is never omitted
-            relists=True,
-        )
-        super().__init__(calls, path, sight)
+        super().__init__(calls, path, FILES)
         self._last: object = None
 
     @property

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from coord.client import Client, SessionExpired
 from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._mirror.feed import RESERVED, Feed
-from coord.client._mirror.mirror import Sight, ZnodeRead, is_sequential
+from coord.client._mirror.mirror import Sight, ZnodeRead
 from coord.client._requests.calls import Calls
 from coord.client._session.listeners import Change
 from coord.client.events import Events
@@ -31,12 +31,10 @@ __all__ = [
     "Granted",
     "LockHolder",
     "Refused",
-    "Sight",
     "calls_of",
     "events_with_gaps",
     "full_lock_path",
     "full_path",
-    "is_sequential",
     "lock_queue",
     "ping",
     "reservations_of",

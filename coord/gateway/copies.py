@@ -13,23 +13,11 @@ from collections.abc import Callable
 from typing import Final
 
 from coord.client import Client, Znode
-from coord.client.releases import is_report
-from coord.client.znodes import is_mark, parent_of
-from coord.gateway.client_internals import (
-    RESERVED,
-    Change,
-    CountingFeed,
-    Sight,
-    calls_of,
-    is_sequential,
-)
+from coord.client.releases import FILES
+from coord.client.znodes import parent_of
+from coord.gateway.client_internals import RESERVED, Change, CountingFeed, calls_of
 from coord.wire.numbers import ABILITIES_PATH, PERMISSIONS_VERSION, EventType
 
-TREE_FILTER: Final = Sight(
-    hides=lambda below: is_mark(below) or is_report(below),
-    may_omit=lambda below, _is_alone: is_sequential(below),
-    relists=True,
-)
 SPARE_CREATES: Final = 100
 """A cached subtree is invalidated when its pending create events outnumber its znodes by more than
 this. That bounds its memory between requests, and a full read then costs little more than an
@@ -44,7 +32,7 @@ class SubtreeCache(CountingFeed):
 
     def __init__(self, zk: Client, path: str, check_size: Callable[[int], None]) -> None:
         """`check_size` is called with the bytes fetched so far, and raises to abort the read."""
-        super().__init__(zk, path, TREE_FILTER)
+        super().__init__(zk, path, FILES)
         self._zk = zk
         self._check_size = check_size
         self._version: str | None = None

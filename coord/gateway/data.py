@@ -21,11 +21,11 @@ from coord.client import (
     Znode,
 )
 from coord.client.errors import MultiFailed
-from coord.client.releases import release_of
+from coord.client.releases import FILES, release_of
 from coord.client.transactions import commit
 from coord.client.znodes import is_mark, parent_of, stat_of
 from coord.gateway.client_internals import Calls, calls_of, events_with_gaps, full_path
-from coord.gateway.copies import TREE_FILTER, SubtreeCache
+from coord.gateway.copies import SubtreeCache
 from coord.gateway.limits import Limits
 from coord.gateway.locks import before_write, guard_of
 from coord.gateway.logins import Login
@@ -129,9 +129,7 @@ class Subtree(Source):
         root = self.path.rstrip("/")
         async with events_with_gaps(zk, self.path) as events:
             async for event in events:
-                if not (
-                    isinstance(event, Event) and TREE_FILTER.hides(event.path.removeprefix(root))
-                ):
+                if not (isinstance(event, Event) and FILES.hides(event.path.removeprefix(root))):
                     changed()
 
     def _rendered(self, cache: SubtreeCache) -> View:
