@@ -112,26 +112,23 @@ class Cache(Mapping[str, Znode]):
         brief state. Its errors are raised here. See `Client.lock` for `timeout` and TimedOut.
         """
         with time_limit(seconds := seconds_to_wait(timeout)):
-            return await self._until(predicate, wait=seconds > 0)
-
-    async def _until(self, predicate: Callable[[Tree], object], *, wait: bool) -> Tree:
-        while True:
-            seen = self.published
-            tree = self.snapshot()
-            verdict = predicate(tree)
-            if isawaitable(verdict):  # a predicate of a blocking or asyncio program
-                verdict = await verdict
-            if verdict:
-                await trio.lowlevel.checkpoint()
-                return tree
-            if not wait:
-                path = self._calls.user_path(self._feed.path)
-                raise WouldBlock(
-                    f"the subtree {path} does not satisfy the predicate now: pass a longer timeout"
-                    " to wait for it"
-                )
-            del tree  # a tree that is kept makes the next change copy the cache
-            await self.wait_beyond(seen)
+            while True:
+                seen = self.published
+                tree = self.snapshot()
+                verdict = predicate(tree)
+                if isawaitable(verdict):  # a predicate of a blocking or asyncio program
+                    verdict = await verdict
+                if verdict:
+                    await trio.lowlevel.checkpoint()
+                    return tree
+                if seconds <= 0:
+                    path = self._calls.user_path(self._feed.path)
+                    raise WouldBlock(
+                        f"the subtree {path} does not satisfy the predicate now: pass a longer"
+                        " timeout to wait for it"
+                    )
+                del tree  # a tree that is kept makes the next change copy the cache
+                await self.wait_beyond(seen)
 
     async def sync(self) -> None:
         """Wait until the state has every write that any client completed before this call."""

@@ -21,6 +21,7 @@ from urllib.parse import parse_qsl, quote, unquote
 
 import attrs
 import trio
+from attrs.converters import optional
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._inputs.acls import OPEN_ACL, default_acl_of
@@ -481,10 +482,6 @@ def _hosts(value: str | Hosts) -> Hosts:
     return Hosts.parse(text)
 
 
-def _seconds_or_none(value: float | str | None) -> float | None:
-    return None if value is None else _seconds(value)
-
-
 def _seconds(value: float | str) -> float:
     seconds = seconds_of(value) if isinstance(value, str) else value
     if not isinstance(seconds, int | float) or isinstance(seconds, bool):
@@ -612,7 +609,7 @@ class ClientConfig:
     in_flight: int = attrs.field(default=1000, converter=_count)
     prove: Prove = attrs.field(default="sync", converter=_prove)
     close_timeout: float = attrs.field(default=1.0, converter=_seconds)
-    connect_timeout: float | None = attrs.field(default=None, converter=_seconds_or_none)
+    connect_timeout: float | None = attrs.field(default=None, converter=optional(_seconds))
     follow_members: bool = attrs.field(default=False, converter=_truth)
     default_acl: tuple[Acl, ...] = attrs.field(default=OPEN_ACL, converter=default_acl_of)
     release_on_crash: bool = attrs.field(default=False, converter=_truth)

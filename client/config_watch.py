@@ -675,27 +675,24 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         `timeout` and TimedOut.
         """
         with time_limit(seconds := seconds_to_wait(timeout)):
-            return await self._ready(wait=seconds > 0)
-
-    async def _ready(self, *, wait: bool) -> Settings:
-        reader = self._reader
-        reader.start()
-        await trio.lowlevel.checkpoint_if_cancelled()
-        while reader.valid is None and reader.failure is None:
-            if reader.has_ended:
-                raise ClientClosed(
-                    "this configuration is no longer followed, because its `with` block has"
-                    " ended: call ready() inside the block"
-                )
-            why = "" if reader.refused is None else f" ({'; '.join(reader.refused.problems)})"
-            if why and not wait:
-                raise WouldBlock(
-                    f"there is no valid configuration at {reader.path}{why}: publish one, or pass"
-                    " a longer timeout to wait for it"
-                )
-            with self._calls.waiting_for(f"a valid configuration{why} at", self._path):
-                await reader.news.wait()
-        return self.current
+            reader = self._reader
+            reader.start()
+            await trio.lowlevel.checkpoint_if_cancelled()
+            while reader.valid is None and reader.failure is None:
+                if reader.has_ended:
+                    raise ClientClosed(
+                        "this configuration is no longer followed, because its `with` block has"
+                        " ended: call ready() inside the block"
+                    )
+                why = "" if reader.refused is None else f" ({'; '.join(reader.refused.problems)})"
+                if why and seconds <= 0:
+                    raise WouldBlock(
+                        f"there is no valid configuration at {reader.path}{why}: publish one, or"
+                        " pass a longer timeout to wait for it"
+                    )
+                with self._calls.waiting_for(f"a valid configuration{why} at", self._path):
+                    await reader.news.wait()
+            return self.current
 
     @property
     def release(self) -> Release | None:

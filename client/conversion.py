@@ -112,7 +112,7 @@ def strict_converter(
     for kind, accepted, make, name, write in (
         (timedelta, (str, int, float), _duration, 'a duration such as "10s"', _duration_text),
         (decimal.Decimal, (str, int, float, decimal.Decimal), _decimal, "a number", str),
-        (time, (str, time), _time_of_day, 'a time such as "22:30"', str),
+        (time, (str, time), partial(_moment, time), 'a time such as "22:30"', str),
         (uuid.UUID, (str,), None, "a UUID", str),
     ):  # by predicate, which every kind of hook that a program adds overrides
         is_kind = partial(operator.is_, kind)
@@ -181,11 +181,7 @@ def _decimal(value: object) -> "decimal.Decimal":
     )
 
 
-def _time_of_day(value: str | time) -> time:
-    return time.fromisoformat(str(value))
-
-
-def _moment(kind: type[date], value: str | date) -> date:
+def _moment(kind: type[date | time], value: str | date | time) -> date | time:
     return kind.fromisoformat(value if isinstance(value, str) else value.isoformat())
 
 

@@ -81,9 +81,7 @@ def _validate_by_extra(validate: Validate, raw: Any, cls: Any, *, is_lenient: bo
             return validate(raw, cls, {"extra": "ignore"})
         if "forbid" in settings:
             raw = _drop_forbidden_keys(validate, raw, cls)
-            if _unknown_key_errors(
-                validate, raw, cls, {}
-            ):  # some remain if a validator has moved them
+            if _unknown_key_errors(validate, raw, cls):  # some remain if a validator has moved them
                 return validate(raw, cls, {"extra": "allow"})
         return validate(raw, cls, {})
     if settings <= {None, "forbid"}:
@@ -288,11 +286,9 @@ def _nested_extra_settings(cls: Any) -> set[str | None]:
     return {_extra_setting(each) for each in types_within(cls)}
 
 
-def _unknown_key_errors(
-    validate: Validate, raw: Any, cls: Any, options: dict[str, Any]
-) -> list[Any]:
+def _unknown_key_errors(validate: Validate, raw: Any, cls: Any) -> list[Any]:
     try:
-        validate(deepcopy(raw), cls, options)  # a validator may change its input
+        validate(deepcopy(raw), cls, {})  # a validator may change its input
     except sys.modules["pydantic"].ValidationError as error:
         return [each for each in error.errors() if each["type"] in _UNKNOWN_KEY_ERRORS]
     return []
@@ -316,7 +312,7 @@ def _errors_for_extras(value: Any, location: tuple[Any, ...]) -> Iterator[Any]:
 
 def _drop_forbidden_keys(validate: Validate, raw: Any, cls: Any) -> Any:
     """Return the data without the unknown keys that models with `extra="forbid"` would reject."""
-    if not (key_errors := _unknown_key_errors(validate, raw, cls, {})):
+    if not (key_errors := _unknown_key_errors(validate, raw, cls)):
         return raw
     model = validate(deepcopy(raw), cls, {"extra": "allow"})
     raw = deepcopy(raw)

@@ -167,9 +167,6 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
     def _opener(self) -> str:
         return opener_of(self._make)
 
-    def _outside_trio(self) -> str:
-        return _KIT if self._opener() == "ensemble" else self._connects
-
     def unwrap(self) -> AbstractAsyncContextManager[Value]:
         """Return the real context manager, for a caller in Trio that enters it itself."""
         self.use()
@@ -178,9 +175,8 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
     async def __aenter__(self) -> Value:
         self.use()
         if not trio.lowlevel.in_trio_run():
-            raise RuntimeError(
-                f"this call is for Trio, which is not running. {self._outside_trio()}"
-            )
+            way = _KIT if self._opener() == "ensemble" else self._connects
+            raise RuntimeError(f"this call is for Trio, which is not running. {way}")
         self._block = self._make()
         return await self._block.__aenter__()
 

@@ -14,7 +14,7 @@ the timeout cancelled that waiter, nobody would get in. Recipes that queue follo
 
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from contextlib import AbstractAsyncContextManager, contextmanager
 from datetime import timedelta
 from functools import cache, partial
 from typing import Any, Final, NamedTuple, TypeVar
@@ -97,8 +97,8 @@ def note_wait(cancelled: BaseException, what: str, loop: SessionLoop) -> None:
     cancelled.__notes__ = notes
 
 
-class _Noting:
-    """The block of `waiting_for`. A generator would cost several times as much."""
+class waiting_for:  # noqa: N801 (a generator would cost several times as much)
+    """If the block is cancelled, note what it waited for."""
 
     __slots__ = ("_loop", "_what")
 
@@ -111,11 +111,6 @@ class _Noting:
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if error is not None and isinstance(error, INTERRUPTIONS):
             note_wait(error, self._what, self._loop)
-
-
-def waiting_for(what: str, loop: SessionLoop) -> "AbstractContextManager[None, None]":
-    """If the block is cancelled, note what it waited for."""
-    return _Noting(what, loop)
 
 
 def note_request(cancelled: BaseException, opcode: OpCode, sent: object, loop: SessionLoop) -> None:
@@ -220,7 +215,12 @@ def with_deadlines(
     waits, limit = wait_and_limit(wait, timeout)
     if limit is None:
         return make(deadlines_of(None, waits=waits))
-    return _entered_in_turn(limit, make, waits=waits)
+
+    def block() -> AbstractAsyncContextManager[Value]:
+        deadlines = deadlines_of(limit, waits=waits)
+        return _entered_within(limit, partial(make, deadlines), deadlines.turn).unwrap()
+
+    return Scope(block)
 
 
 def with_wait_limit(
@@ -238,19 +238,6 @@ def _allowed(seconds: float) -> float:
 @cache
 def _tell_of_one() -> None:
     _log.warning("wait=1 means True, and waits without a limit: for one second write timeout=1")
-
-
-def _entered_in_turn(
-    allowed: WaitLimit,
-    make: Callable[[Deadlines], AbstractAsyncContextManager[Value]],
-    *,
-    waits: bool,
-) -> Scope[Value]:
-    def block() -> AbstractAsyncContextManager[Value]:
-        deadlines = deadlines_of(allowed, waits=waits)
-        return _entered_within(allowed, partial(make, deadlines), deadlines.turn).unwrap()
-
-    return Scope(block)
 
 
 @scope

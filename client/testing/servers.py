@@ -224,7 +224,7 @@ class Ensemble:
             if known is None:
                 return
             request = ExpireRequest(session_id, known.attachment)
-            leader.input(_propose_expiry, leader, request)
+            leader.input(leader.clients.origin.submit, Internal.EXPIRE, request)
             await self._loop.until(partial(self._is_over, session_id, known.attachment))
 
     def _is_over(self, session_id: int, attachment: int) -> bool:
@@ -375,10 +375,6 @@ class Ensemble:
         with trio.CancelScope(shield=True) as scope:
             task_status.started(scope)
             await self._loop.keep_pumping()
-
-
-def _propose_expiry(leader: MemoryProcess, request: ExpireRequest) -> None:
-    leader.clients.origin.submit(Internal.EXPIRE, request)
 
 
 @scope

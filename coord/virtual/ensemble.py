@@ -137,7 +137,7 @@ class MemoryProcess(VirtualProcess):
         """Hand a warning to the ensemble."""
         self._ensemble.warn(self.id, line)
 
-    def input(self, handler: Callable[..., None], *arguments: Any) -> None:
+    def input(self, handler: Callable[..., object], *arguments: Any) -> None:
         """Queue a call for the next round."""
         if self.is_up:
             self._inbox.append((handler, arguments))

@@ -20,7 +20,7 @@ from coord.state.store import Store
 
 Draw = Callable[[int, int], int]
 """Returns a random number of a range, both ends included."""
-Inbox = list[tuple[Callable[..., None], tuple[Any, ...]]]
+Inbox = list[tuple[Callable[..., object], tuple[Any, ...]]]
 """The input since the last round: functions and their arguments."""
 
 
@@ -46,7 +46,7 @@ class VirtualProcess(Output, ABC):
         self.clients, self.node = self.replica.clients, self.replica.node
 
     @abstractmethod
-    def input(self, handler: Callable[..., None], *arguments: Any) -> None:
+    def input(self, handler: Callable[..., object], *arguments: Any) -> None:
         """Queue a call for the next round."""
 
     @abstractmethod
