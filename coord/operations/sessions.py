@@ -123,15 +123,8 @@ class UpgradeRequest:
 
 
 @frozen
-class SweepRequest:
-    """Delete more ephemeral znodes of an ended session, if any are left."""
-
-    session_id: Long
-
-
-@frozen
 class SessionRequest:
-    """The body of the internal writes LOG_IN and BAR: the session that they apply to."""
+    """The body of the internal writes SWEEP, LOG_IN and BAR: the session that they apply to."""
 
     session_id: Long
 

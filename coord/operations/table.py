@@ -98,7 +98,7 @@ WRITES: Final = (
     _internal(Internal.EXPIRE, sessions.expire, sessions.ExpireRequest),
     _internal(Internal.REAP, nodes.reap, sessions.ReapRequest),
     _internal(Internal.UPGRADE, sessions.upgrade, sessions.UpgradeRequest),
-    _internal(Internal.SWEEP, sessions.sweep, sessions.SweepRequest),
+    _internal(Internal.SWEEP, sessions.sweep, sessions.SessionRequest),
     _internal(Internal.COUNTED, quotas.counted, sessions.CountedRequest),
     _internal(Internal.LOG_IN, sessions.log_in, sessions.SessionRequest),
     _internal(Internal.BAR, sessions.bar, sessions.SessionRequest),

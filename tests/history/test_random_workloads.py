@@ -9,7 +9,7 @@ from coord import jute
 from coord.history import recorder
 from coord.history.changes import ZnodeVersion
 from coord.operations.machine import StateMachine
-from coord.operations.sessions import ElapseRequest, Internal, SweepRequest
+from coord.operations.sessions import ElapseRequest, Internal, SessionRequest
 from coord.operations.slices import BUDGET, Budget, descend
 from coord.wire.errors import ZooKeeperError
 from coord.wire.numbers import OpCode
@@ -88,7 +88,7 @@ def live_through(night, chance, count):
         if words in ("close", "expire 1"):
             shell.connections[number] = server.connect()
         if server.machine.ending and chance.random() < 0.3:
-            server.internal(Internal.SWEEP, SweepRequest(next(iter(server.machine.ending))))
+            server.internal(Internal.SWEEP, SessionRequest(next(iter(server.machine.ending))))
 
 
 def require_same(night, witness):
@@ -119,7 +119,7 @@ def test_the_history_is_what_the_replica_went_through(tmp_path, monkeypatch, see
     witness = VersionWitness(logged)
     live_through(night, chance, chance.choice([30, 80, 200]))
     while logged.ending:
-        night.replica.server.internal(Internal.SWEEP, SweepRequest(next(iter(logged.ending))))
+        night.replica.server.internal(Internal.SWEEP, SessionRequest(next(iter(logged.ending))))
     night.add_log()
     require_same(night, witness)
     night.close()

@@ -10,7 +10,7 @@ from coord.history.reading import read_history
 from coord.operations import batch
 from coord.operations.context import SILENCE
 from coord.operations.machine import StateMachine
-from coord.operations.sessions import CountedRequest, Internal, SweepRequest
+from coord.operations.sessions import CountedRequest, Internal, SessionRequest
 from coord.operations.slices import BUDGET, Budget
 from coord.state.permissions import digest_id
 from coord.wire.numbers import OpCode
@@ -39,11 +39,11 @@ def test_a_large_session_ends_in_slices(night, is_in_backup):
         night.back_up()
         night.writer.keep(1)
     while server.machine.ephemeral_count > 1:
-        server.internal(Internal.SWEEP, SweepRequest(2))
+        server.internal(Internal.SWEEP, SessionRequest(2))
     night.add_log()
     path = "/app/" + server.machine.store.children(b"/app")[0].decode()
     assert read_history(night.folder, path).latest is not None
-    server.internal(Internal.SWEEP, SweepRequest(2))
+    server.internal(Internal.SWEEP, SessionRequest(2))
     night.add_log()
     *_, last = night.changes(path)
     assert (last.action, last.zxid) == ("deleted: its session had ended", server.machine.zxid)
@@ -54,7 +54,7 @@ def test_a_large_session_ends_in_slices(night, is_in_backup):
 def test_deletions_that_a_write_makes_for_an_ended_session_are_that_sessions(night, is_in_backup):
     server, names = night.replica.server, range(BUDGET.session + 1)
     night.run("2: multi " + " + ".join(f"create:1 /app/{name}" for name in names) + "; 2: close")
-    server.internal(Internal.SWEEP, SweepRequest(2))
+    server.internal(Internal.SWEEP, SessionRequest(2))
     night.add_log()
     if is_in_backup:
         night.back_up()

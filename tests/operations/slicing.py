@@ -5,7 +5,7 @@ from collections import Counter
 from coord import jute
 from coord.operations import batch
 from coord.operations.machine import StateMachine
-from coord.operations.sessions import CountedRequest, Internal, SweepRequest
+from coord.operations.sessions import CountedRequest, Internal, SessionRequest
 from coord.operations.slices import Budget
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
@@ -73,7 +73,7 @@ class SlicingShell(MachineShell):
 
     def sweep(self, session_id: int) -> list[str]:
         """Return what one SWEEP has deleted."""
-        self.server.internal(Internal.SWEEP, SweepRequest(session_id))
+        self.server.internal(Internal.SWEEP, SessionRequest(session_id))
         return self.deleted()
 
     def deleted(self) -> list[str]:

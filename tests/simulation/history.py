@@ -263,7 +263,7 @@ class ObservedHistory:
             if opcode == Internal.BAR or self._is_stale(session):
                 self._bar(session)
         elif opcode == Internal.SWEEP:
-            session = jute.decode(sessions.SweepRequest, payload, at)[0].session_id
+            session = jute.decode(sessions.SessionRequest, payload, at)[0].session_id
             if session in self.ending and self._deleted < self._world.plan.budget.entry:
                 self._world.counts["sweep"] += 1
                 self._sweep(session)

@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.operations.machine import StateMachine
 from coord.operations.quotas import Counting
-from coord.operations.sessions import CountedRequest, Internal, SweepRequest
+from coord.operations.sessions import CountedRequest, Internal, SessionRequest
 from coord.replica.clients.origin import Origin
 
 SWEPT_AT_ONCE: Final = 200
@@ -49,7 +49,7 @@ class LongSteps:
             }
             due = (each for each in machine.ending if begin_ms.get(each, now_ms) <= now_ms)
             for session_id in islice(due, SWEPT_AT_ONCE):
-                self._last_sweep = self._origin.submit(Internal.SWEEP, SweepRequest(session_id))
+                self._last_sweep = self._origin.submit(Internal.SWEEP, SessionRequest(session_id))
 
     def count(self, machine: StateMachine) -> None:
         """Count one slice for a new quota."""

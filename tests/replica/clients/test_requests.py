@@ -6,7 +6,7 @@ import pytest
 
 from coord import jute
 from coord.operations.context import Login
-from coord.operations.sessions import Internal, SweepRequest
+from coord.operations.sessions import Internal, SessionRequest
 from coord.operations.slices import BUDGET
 from coord.replica.clients.connections import GREETING_MS
 from coord.replica.clients.outbox import NOWHERE
@@ -343,6 +343,6 @@ def test_a_close_that_takes_long_is_answered_though_an_old_socket_closes_meanwhi
     served.clients.closed(client.connection)
     assert new.xids() == []
     while served.machine.ending:
-        served.clients.origin.submit(Internal.SWEEP, SweepRequest(session.session_id))
+        served.clients.origin.submit(Internal.SWEEP, SessionRequest(session.session_id))
         served.commit()
     assert new.xids() == [xid]

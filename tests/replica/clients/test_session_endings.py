@@ -7,7 +7,7 @@ import pytest
 
 from coord.operations.batch import encode_entry
 from coord.operations.ephemeral_conflicts import LOOKED_UP, WATCHES_MAX
-from coord.operations.sessions import ExpireRequest, Internal, SweepRequest
+from coord.operations.sessions import ExpireRequest, Internal, SessionRequest
 from coord.operations.slices import Budget
 from coord.state.undeleted_ephemerals import PARENTS_MAX
 from coord.wire import requests as r
@@ -68,11 +68,11 @@ class Scene(Served):
         """Put the owner's end and a sweep into the log. Return what applies the end alone."""
         self.expire()
         ending = encode_entry(1000, [self.clients.origin.take_bundle()])
-        self.clients.origin.submit(Internal.SWEEP, SweepRequest(self.owner.session.session_id))
+        self.clients.origin.submit(Internal.SWEEP, SessionRequest(self.owner.session.session_id))
         return lambda: self.machine.apply(ending, self.replies)
 
     def sweep(self) -> None:
-        self.clients.origin.submit(Internal.SWEEP, SweepRequest(next(iter(self.machine.ending))))
+        self.clients.origin.submit(Internal.SWEEP, SessionRequest(next(iter(self.machine.ending))))
         self.commit()
         self.clients.go_on()
 
