@@ -77,7 +77,7 @@ class ReplicaLoop:
             is_shared = self._last_round_ms < self._shared_until_ms
             if has_more:
                 linger_s = 0.0
-            elif replica.awaits_more_writes:
+            elif replica.writes.awaits_more:
                 linger_s = GROUP_COMMIT_LINGER_S
             elif not is_idle and (self._was_ready or not linger_s):
                 linger_s = LINGER_S if is_shared else alone_linger_s

@@ -16,7 +16,7 @@ Rules
    znodes.
 """
 
-from collections.abc import Generator, Iterator, KeysView, Sequence
+from collections.abc import Generator, KeysView, Sequence
 from itertools import chain
 from struct import Struct
 from typing import Final
@@ -41,7 +41,7 @@ from coord.operations.request_fields import (
 from coord.operations.sessions import Internal, finish_touched
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, GRANTS, LAYOUTS, NEED_NO_SESSION
-from coord.state import genesis, ttl_and_containers
+from coord.state import genesis
 from coord.state.access import TO_WRITE
 from coord.state.genesis import (
     ACCESS_LEVEL,
@@ -394,10 +394,6 @@ class StateMachine:
         """Number of live sessions."""
         return self._sessions.living_count
 
-    def sessions(self) -> Iterator[int]:
-        """Yield the ids of the live sessions."""
-        return self._sessions.living()
-
     @property
     def expirable(self) -> KeysView[int]:
         """The ids of all sessions that can expire, including those kept to refuse late writes."""
@@ -447,16 +443,3 @@ class StateMachine:
     def origin(self, replica: int) -> tuple[int, int]:
         """Return (start, n) of a replica's last applied write; (0, 0) when there is none."""
         return self._origins.get(replica, (0, 0))
-
-    def reapable(
-        self,
-        latest_ms: int,
-        limit: int,
-        age_of: ttl_and_containers.AgeOf | None = None,
-        *,
-        emptied: bool = True,
-    ) -> list[tuple[bytes, int, int]]:
-        """Return (path, mzxid, pzxid) of at most `limit` containers and TTL nodes to delete."""
-        return ttl_and_containers.reapable(
-            self._view.store, latest_ms, limit, age_of, emptied=emptied
-        )

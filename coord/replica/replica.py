@@ -197,11 +197,6 @@ class Replica:
         return self.serves and self.node.may_stand and self.lag.ms < CURRENT_MS and not is_hindered
 
     @property
-    def awaits_more_writes(self) -> bool:
-        """Whether writes wait for others to join them: the next round is due within 1 ms."""
-        return self.writes.awaits_more
-
-    @property
     def is_behind(self) -> bool:
         """Whether committed entries wait to be applied: then the log is not written (rule 5)."""
         return bool(self._unapplied)

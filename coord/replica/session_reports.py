@@ -7,6 +7,7 @@ renews the replica's *lease* to answer pings (`leases`). The leader also expires
 """
 
 from collections.abc import Callable
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -24,6 +25,7 @@ from coord.replica.messages import Echo, Report
 from coord.replica.peers.divergence import DivergenceCheck, StateDiffersError
 from coord.replica.session_expiry import SessionExpiry, WriteAges
 from coord.replica.timekeeper import Timekeeper
+from coord.state.ttl_and_containers import reapable
 
 REAP_EVERY_MS: Final = 1000
 REAPED_AT_ONCE: Final = 1000
@@ -365,11 +367,10 @@ class Reaper:
             self._reap(self._ages, machine, now_ms)
 
     def _reap(self, ages: WriteAges, machine: StateMachine, now_ms: int) -> None:
-        def age_of(zxid: int, time_ms: int) -> int:
-            return ages.age_ms(zxid, time_ms, now_ms)
-
+        age_of = partial(ages.age_ms, now_ms=now_ms)
         emptied = now_ms >= self._containers_due_ms
-        found = machine.reapable(ages.latest_ms(now_ms), REAPED_AT_ONCE, age_of, emptied=emptied)
+        latest_ms = ages.latest_ms(now_ms)
+        found = reapable(machine.store, latest_ms, REAPED_AT_ONCE, age_of, emptied=emptied)
         for path, mzxid, pzxid in found:
             self._origin.submit(Internal.REAP, ReapRequest(path, mzxid, pzxid))
         if emptied and len(found) < REAPED_AT_ONCE:

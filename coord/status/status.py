@@ -116,7 +116,7 @@ class Status:
     def sessions(self) -> Iterator[tuple[int, int]]:
         """Yield each session's id and timeout in ms, unless it ends during the listing."""
         machine = self.replica.machine
-        for session in tuple(machine.sessions()):
+        for session in tuple(machine.session_table.living()):
             if (known := machine.session(session)) is not None:
                 yield session, known.timeout_ms
 

@@ -155,7 +155,7 @@ class MemoryProcess(VirtualProcess):
             return
         inbox, self._inbox = self._inbox, []
         has_more = self.run_round(inbox)
-        if self.replica.awaits_more_writes:
+        if self.replica.writes.awaits_more:
             self._timeline.after_ms(GATHER_MS, self._wake)
         if has_more:
             self._wake()

@@ -38,8 +38,8 @@ class GatheringReplica:
         return ()
 
     @property
-    def awaits_more_writes(self):
-        return self.rounds < 4
+    def writes(self):
+        return SimpleNamespace(awaits_more=self.rounds < 4)
 
 
 def loop_of(replica):

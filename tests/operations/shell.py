@@ -26,6 +26,7 @@ from coord.operations.sessions import AttachRequest
 from coord.state.passwords import SALT_BYTES, proof_of, salted
 from coord.state.permissions import SUPER, gathered
 from coord.state.tree import recompute_digest
+from coord.state.ttl_and_containers import reapable
 from coord.wire import requests as r
 from coord.wire.errors import ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiRequest
@@ -225,7 +226,7 @@ class MachineShell:
         return ""
 
     def do_reap(self, _: MachineClient) -> str:
-        found = self.server.machine.reapable(self.server.time_ms, 100)
+        found = reapable(self.server.machine.store, self.server.time_ms, 100)
         for path, mzxid, pzxid in found:
             self.server.reap(path, mzxid, pzxid)
         return " ".join(path.decode() for path, _, _ in found)

@@ -121,7 +121,8 @@ def test_a_barred_session_is_not_live_even_after_a_restart_and_leaves_nothing():
             shell.server.attach(AttachRequest(local, password_of(SETTINGS.password_key, local), 9))
         with pytest.raises(SessionExpired):
             shell.server.internal(Internal.UPGRADE, UpgradeRequest(local, 9))
-        live = [list(each.sessions()) for each in (shell.machine, type(shell.machine)(shell.store))]
+        machines = shell.machine, type(shell.machine)(shell.store)
+        live = [list(each.session_table.living()) for each in machines]
         shell.server.expire(local, BARRED)
         return live
 

@@ -6,6 +6,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from coord import jute
 from coord.state.tree import recompute_digest
+from coord.state.ttl_and_containers import reapable
 from coord.wire import requests as r
 from coord.wire.errors import ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiRequest
@@ -83,7 +84,7 @@ class TreeAgainstModel(RuleBasedStateMachine):
     @rule(passes_ms=st.sampled_from([1, 600, 300_001]))
     def reap(self, passes_ms):
         self.server.time_ms += passes_ms
-        found = self.server.machine.reapable(self.server.time_ms, 1000)
+        found = reapable(self.server.machine.store, self.server.time_ms, 1000)
         expected = {p for p, n in self.model.nodes.items() if is_reapable(n, self.server.time_ms)}
         assert {path.decode() for path, _, _ in found} == expected
         for path, mzxid, pzxid in found:

@@ -13,6 +13,7 @@ from coord.state import record as znode
 from coord.state.paths import child_of
 from coord.state.store import Store
 from coord.state.tree import recompute_digest
+from coord.state.ttl_and_containers import reapable
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
 from tests.operations.server import SETTINGS, TIME_MS, LoneReplica, RecordingAudience, configuration
@@ -144,7 +145,7 @@ def test_replicas_count_alike_and_right(seed):
             replica.write(operation(client, *read("create", [path, "countHardLimit=9"])[:2]))
     for _ in range(60):
         time_ms = read_from.time_ms + chance.choice((1, 1, 400_000))
-        found = read_from.machine.reapable(time_ms, 9)
+        found = reapable(read_from.machine.store, time_ms, 9)
         writes = [(Internal.REAP, ReapRequest(*each)) for each in found]
         writes += [drawn(chance) for _ in range(chance.randrange(1, 8))]
         operations = [operation(chance.choice(clients), *each) for each in writes]

@@ -18,7 +18,7 @@ def test_sessions_are_numbered_from_one_and_attached_once():
     assert first.attachment == 1
     assert (first.timeout_ms, second.timeout_ms) == (4000, 6000)
     assert server.machine.session(2).timeout_ms == 6000
-    assert list(server.machine.sessions()) == [1, 2]
+    assert list(server.machine.session_table.living()) == [1, 2]
     assert server.machine.session_count == 2
 
 

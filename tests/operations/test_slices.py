@@ -18,7 +18,7 @@ from coord.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS,
 from coord.state.genesis import ATOMIC_SESSION_END_LEVEL, BOUNDED_ENTRIES_LEVEL, ROWS_BY_NAME_LEVEL
 from coord.state.store import Listing, Table
 from coord.state.tree import COUNTED_DEPTH, DataTree, recompute_digest
-from coord.state.ttl_and_containers import ROWS_MAX
+from coord.state.ttl_and_containers import ROWS_MAX, reapable
 from coord.wire.errors import SessionExpired
 from tests.operations.server import SETTINGS, TIME_MS, RecordingAudience, StrictStore, configuration
 from tests.operations.shell import read
@@ -330,7 +330,8 @@ def test_the_search_for_expired_ttl_znodes_skips_emptied_containers():
         )
     shell.run("ttl:5 /t 1000")
     shell.store.calls.clear()
-    assert [each[0] for each in shell.machine.reapable(TIME_MS + 5000, 9, emptied=False)] == [b"/t"]
+    found = reapable(shell.machine.store, TIME_MS + 5000, 9, emptied=False)
+    assert [each[0] for each in found] == [b"/t"]
     assert shell.store.calls.total() < 5
 
 

@@ -172,7 +172,7 @@ class Life(VirtualProcess):
             host.world.counts["entries left for the next round"] += 1
         elif self.rounds.unwritten and self.stock.overloaded:
             host.world.counts["log waits for a checkpoint"] += 1
-        if has_more or replica.awaits_more_writes:
+        if has_more or replica.writes.awaits_more:
             host.wake_after(GATHER_US)
 
     def flush_all(self) -> None:

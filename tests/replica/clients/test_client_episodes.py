@@ -60,7 +60,8 @@ class Stage(Served):
         for client in clients:
             self.clients.closed(client.connection)
         self.commit()
-        for session_id in set(self.machine.sessions()) - {self.resident.connection.session_id}:
+        living = set(self.machine.session_table.living())
+        for session_id in living - {self.resident.connection.session_id}:
             attachment = self.machine.session(session_id).attachment
             self.clients.origin.submit(Internal.EXPIRE, ExpireRequest(session_id, attachment))
         self.commit()

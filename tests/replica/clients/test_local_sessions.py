@@ -188,7 +188,7 @@ def test_pending_writes_are_refused_once_another_replica_has_reported_the_expiry
     ensemble.run(200)
     assert elsewhere.welcome().session_id == 0
     machine = ensemble[other].clients.machine
-    assert [machine.session_count, *machine.sessions(), *machine.ephemerals()] == [0]
+    assert [machine.session_count, *machine.session_table.living(), *machine.ephemerals()] == [0]
     assert list(machine.expirable) == [client.session.session_id]
     ensemble.run(1000)
     assert client.is_cut
