@@ -5,7 +5,7 @@ far as coord has a counterpart.
 """
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import closing
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from coord.replica.clients.connections import Connection
 from coord.status.four_letter_words import NOT_SERVING
 from coord.status.metrics import FULL_VERSION, extremes, figures, metrics
 from coord.status.quorums import has_its_role
+from coord.status.report import grouped
 from coord.status.status import Listing, Status
 
 JSON: Final = "application/json"
@@ -152,26 +153,19 @@ def _connection(connection: Connection) -> Fields:
 
 def _dump(status: Status) -> Fields:
     pairs, is_cut_off = _first(status.ephemerals())
-    owned = _grouped((f"0x{session:x}", path) for session, path in pairs)
+    owned = grouped((f"0x{session:x}", path) for session, path in pairs)
     return {"session_id_to_ephemeral_paths": owned, "is_cut_off": is_cut_off}
 
 
 def _watches(status: Status) -> Fields:
     pairs, is_cut_off = _first(status.watched())
-    return {"session_id_to_watched_paths": _grouped(pairs), "is_cut_off": is_cut_off}
+    return {"session_id_to_watched_paths": grouped(pairs), "is_cut_off": is_cut_off}
 
 
 def _watches_by_path(status: Status) -> Fields:
     pairs, is_cut_off = _first(status.watched())
-    watching = _grouped((path, session) for session, path in pairs)
+    watching = grouped((path, session) for session, path in pairs)
     return {"path_to_session_ids": watching, "is_cut_off": is_cut_off}
-
-
-def _grouped(pairs: Iterable[tuple[object, object]]) -> dict[object, list[object]]:
-    groups: dict[object, list[object]] = {}
-    for key, value in pairs:
-        groups.setdefault(key, []).append(value)
-    return groups
 
 
 def _first(listing: Listing) -> tuple[list[tuple[int, str]], bool]:

@@ -12,7 +12,7 @@ from coord.frozen import frozen
 from coord.quorums import QuorumError, QuorumSystem, joint, parse
 from coord.quorums.tolerance import LiveVoters, Pairs, named, possible_leaders, shortage, tolerance
 from coord.state.genesis import CLOSED, OPEN, WARN
-from coord.status.report import Report
+from coord.status.report import Report, grouped
 
 WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
@@ -116,7 +116,8 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
     if not told:
         strangers = any(not row.fault for row in rows)
         return Diagnosis(NOT_SERVING, (STRANGERS if strangers else SILENCE,))
-    if len(ensembles := _by_ensemble(told)) > 1:
+    ensembles = grouped((row.ensemble, row) for row in told if row.ensemble)
+    if len(ensembles) > 1:
         return Diagnosis(NOT_SERVING, tuple(_different_ensembles(ensembles)))
     up, voteless = _counted_voters(rows)
     try:
@@ -174,14 +175,6 @@ def comparable_to(row: Report, rows: Sequence[Report]) -> list[Report]:
     return [other for other in rows if not row.ensemble or other.ensemble in (0, row.ensemble)]
 
 
-def _by_ensemble(told: Sequence[Report]) -> dict[int, list[Report]]:
-    ensembles: dict[int, list[Report]] = {}
-    for row in told:
-        if row.ensemble:
-            ensembles.setdefault(row.ensemble, []).append(row)
-    return ensembles
-
-
 def _different_ensembles(ensembles: Mapping[int, Sequence[Report]]) -> Iterator[str]:
     yield (
         f"these servers belong to {len(ensembles)} different ensembles, as happens when old"
@@ -235,20 +228,15 @@ def access(rows: Sequence[Report]) -> Iterator[str]:
     if telling := [row for row in founded if row.access]:  # older releases omit it
         mode = newest_of(telling).access
         yield f"access: {ACCESS_MEANS.get(mode, mode)}"
-    warned: dict[str, set[int]] = {}
-    for row in told:
-        for warning in row.security_warnings.values():
-            warned.setdefault(warning, set()).add(row.replica)
-    for warning, replicas in warned.items():
-        yield f"warning for {named(sorted(replicas))}: {warning}"
+    warned = grouped((warning, row) for row in told for warning in row.security_warnings.values())
+    for warning, affected in warned.items():
+        yield f"warning for {named(_ids(affected))}: {warning}"
 
 
 def releases(rows: Sequence[Report]) -> str:
     """Say which release runs where; "" if all run the same."""
-    running: dict[str, list[int]] = {}
-    for row in _answers(rows):
-        commit = row.commit or "an unknown commit"  # older releases omit it
-        running.setdefault(commit, []).append(row.replica)
+    # Older releases omit their commit.
+    running = grouped((row.commit or "an unknown commit", row.replica) for row in _answers(rows))
     where = [f"{commit} at {named(sorted(replicas))}" for commit, replicas in running.items()]
     return (
         f"releases differ: {'; '.join(where)}. Upgrade all replicas to the same one"

@@ -5,11 +5,12 @@ or for a server that has not answered.
 """
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
 from typing import TypeVar, cast
 
 T = TypeVar("T")
+Key = TypeVar("Key")
 Pairs = frozenset[tuple[int, int]]
 
 
@@ -150,6 +151,14 @@ class Report:
 def failure(fault: str) -> Report:
     """Return the report for a server that has given none."""
     return Report({"fault": fault or "unknown error"})
+
+
+def grouped(pairs: Iterable[tuple[Key, T]]) -> dict[Key, list[T]]:
+    """Collect the values of each key, in the order in which they come."""
+    groups: dict[Key, list[T]] = {}
+    for key, value in pairs:
+        groups.setdefault(key, []).append(value)
+    return groups
 
 
 def one_line(text: str) -> str:
