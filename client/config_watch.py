@@ -155,14 +155,6 @@ class Refusal(NamedTuple):
     quoted: Mapping[str, Znode] | None = None
 
 
-def _update_report(
-    reporter: ReleaseReporter, using: Release | None, refusal: Refusal | None
-) -> None:
-    reporter.uses(using)
-    if refusal is not None:
-        reporter.refuses(*refusal)
-
-
 class ReleaseSource:
     """Reads the states of a configuration (rule 2)."""
 
@@ -429,11 +421,11 @@ class ConfigReader:
         using = None if self.valid is None else self.valid.release
         refusal = self._refusal
         if using is not None and self._options.on_change is not None:
-            if using.digest != self._delivered_digest:
-                if refusal is None:
-                    # `on_change` has not finished with this release, which is reported afterwards.
-                    return
-            elif self._raised is not None:
+            is_delivered = using.digest == self._delivered_digest
+            if not is_delivered and refusal is None:
+                # `on_change` has not finished with this release, which is reported afterwards.
+                return
+            if is_delivered and self._raised is not None:
                 refusal = refusal or Refusal(using, [self._raised])
         if using is not None and not using.is_subtree and refusal is None:
             if self._below is None:
@@ -445,7 +437,9 @@ class ConfigReader:
                 # that this reader is shown as outdated if files are published below the znode
                 # later.
                 using = attrs.evolve(using, is_subtree=True)
-        _update_report(self._reporter, using, refusal)
+        self._reporter.uses(using)
+        if refusal is not None:
+            self._reporter.refuses(*refusal)
 
     async def _watch_below(self) -> None:
         """If the configuration is the znode's own data, watch for child files that are ignored."""
