@@ -4,6 +4,7 @@ import argparse
 import atexit
 import gc
 import importlib
+import itertools
 import os
 import random
 import shutil
@@ -60,6 +61,9 @@ LONG = ("ensemble", "gates", "exploration", "models", "simulation")
 
 LONG_TIMEOUT_S = 1200
 """The time limit of a test in those folders. pyproject.toml has that of the others."""
+
+SHORT_FUNCTIONS = 3
+"""`-m short` has this many test functions from the top of each file of quick tests."""
 
 
 def use_memory() -> None:
@@ -140,6 +144,15 @@ def is_quick(item: pytest.Item) -> bool:
     return not (is_long(item) or item.get_closest_marker("zookeeper"))
 
 
+def is_among_the_first(item: pytest.Function) -> bool:
+    """Count functions and not their cases, whose number may depend on what is installed.
+
+    CI runs `-m short` and the other tests in two environments, and must miss none.
+    """
+    names = (name for name in vars(item.module) if name.startswith("test_"))
+    return item.originalname in itertools.islice(names, SHORT_FUNCTIONS)
+
+
 def is_sampled(item: pytest.Item) -> bool:
     """Choose by a hash of the test's id, so that adding a test does not change the other choices.
 
@@ -159,7 +172,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker("zookeeper")
         if is_quick(item):
             item.add_marker("quick")
-            if not item.get_closest_marker("costly"):
+            if is_among_the_first(item) and not item.get_closest_marker("costly"):
                 item.add_marker("short")
     if config.getoption("--quick"):
         items[:] = filter(is_quick, items)

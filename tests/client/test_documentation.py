@@ -11,6 +11,8 @@ from documentation import HANDLED, UNSEEN, is_shared, modules, names
 from coord.client import testing
 from tests.client.example_world import names_in, run_example, run_plain_example
 
+pytestmark = pytest.mark.short  # a change to the client's interface must pass all of these
+
 NAMES = list(names())
 PAGE = reference.Page()
 

@@ -14,9 +14,8 @@ from tests.simulation.run import Run
 from tests.simulation.sharding import ShardingRun
 from tests.support.commands import run_python
 
-pytestmark = pytest.mark.short
 
-
+@pytest.mark.short
 def test_a_simulated_run_keeps_all_invariants_and_recovers_after_its_faults():
     run = Run.of(2)  # repeat with: python -m tests.simulation --seeds 2:3
     run.to_the_end()
@@ -75,6 +74,7 @@ def test_a_seeds_trace_is_independent_of_the_hash_seed_and_of_compilation():
 
 
 @needs_device
+@pytest.mark.short
 @pytest.mark.parametrize("seed", range(len(PROGRAMS)))
 def test_each_recipe_keeps_its_invariants_through_power_cuts_on_real_storage(seed):
     run = LibraryRun.of(seed)  # repeat with: python -m tests.simulation --only library --seeds A:B

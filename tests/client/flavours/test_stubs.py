@@ -20,6 +20,8 @@ from tests.client.flavours.rewriting import FLAVOURS, in_flavour
 from tests.support.commands import run
 from tests.support.pages import ROOT, blocks, page
 
+pytestmark = pytest.mark.short  # a change to the client's interface must pass all of these
+
 PROGRAMS = Path(programs.__file__).read_text()
 STUBS = {each.module: ast.parse(each.text()) for each in (stub.Stub(), stub.StubForThreads())}
 CLASSES = {
