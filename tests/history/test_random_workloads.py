@@ -19,6 +19,8 @@ from coord.wire.reservations import Act, ChangeReservationRequest, ReserveReques
 from tests.history.folders import FollowedNight
 from tests.operations.shell import OPEN
 
+pytestmark = pytest.mark.costly
+
 PATHS = ["/a", "/b", "/a/a", "/a/b", "/b/a", "/a/a/a", "/a/a/b", "/a/n0000000002", "/b/a/c"]
 LIMITS = ["countHardLimit=3", "byteHardLimit=9", "count=1"]
 

@@ -12,6 +12,8 @@ from coord.quorums.site_loss import (
 )
 from tests.quorums.sited import ANY_TWO, SYSTEMS, sited_ensemble, sites, timed_write
 
+pytestmark = pytest.mark.costly
+
 
 def cut_off(layout, quorums, site, leader_site):
     """Partition a site from a simulated ensemble, and return the observed `SiteLoss`."""

@@ -11,6 +11,8 @@ from tests.client.flavours.obedient import obedient
 from tests.ensemble.upgrade import RELEASES, has, unpack
 from tests.support.servers import CoordEnsemble
 
+pytestmark = pytest.mark.costly
+
 PROGRAM = """
 import client, trio
 

@@ -29,6 +29,8 @@ from coord.wire.numbers import OpCode
 from tests.client.waiting import enter, is_taken, is_waited_for, until_quiet
 from tests.console.queues import QueueStage
 
+pytestmark = pytest.mark.costly
+
 SURELY_GO = "f" * 28
 LIKE_A_UUID = "0123456789ab4def8123456789ab"
 """One of 64 markers of Go's looks as those do that released clients give in the layout "zk"."""
