@@ -23,8 +23,9 @@ The leader finds a session overdue when no replica has a *claim* on it:
    reported for T without the session (see rule 3), or has been silent for T + L (see rule 4).
 6. A replica that has not applied the newest attachment has a claim too, because a client may be
    about to get its session there. By rule 3, that claim can end 2T + 2L after the attachment.
-7. A new leader expires nothing for T + 2L. Its predecessor may echo for L, and such a lease holds
-   for another L. Likewise, the claims from a replica's old link last until T after its lease ended.
+7. A new leader expires no session of an earlier epoch for T + 2L. Its predecessor may echo for L,
+   and such a lease holds for another L. A newer session's replica has reported to this leader
+   first. Likewise, the claims from a replica's old link last until T after its lease ended.
 8. Rules 5 to 7 count a replica's silence only up to the last moment at which no newer leader can
    have existed. That leader might renew the replica's lease.
 9. Resuming a session never shortens its timeout, because the client may not get the answer. This
@@ -67,6 +68,8 @@ class _Watched:
     heard_ms: int
     """The leader's time from which rule 10 counts."""
     look_ms: int
+    is_inherited: bool
+    """Whether the session may have begun in an earlier epoch."""
 
 
 @define
@@ -89,10 +92,11 @@ class _Reporter:
 class SessionExpiry:
     """The timeouts of all sessions, as one leader sees them in one epoch."""
 
-    def __init__(self, lease_ms: int, now_ms: int) -> None:
-        """The leader then calls `attached` for every existing session."""
+    def __init__(self, lease_ms: int, now_ms: int, last_index: int) -> None:
+        """`last_index` ends the log so far. The leader then calls `attached` for every session."""
         self._lease_ms = lease_ms
         self._begun_ms = now_ms
+        self._inherited_index = last_index
         self._contact_ms = -1
         self._reporters: dict[int, _Reporter] = {}
         self._sessions: dict[int, _Watched] = {}
@@ -106,7 +110,8 @@ class SessionExpiry:
             look_ms = known.look_ms
         else:
             heapq.heappush(self._due, (look_ms, session))
-        self._sessions[session] = _Watched(timeout_ms, index, now_ms, now_ms, look_ms)
+        is_inherited = index <= self._inherited_index if known is None else known.is_inherited
+        self._sessions[session] = _Watched(timeout_ms, index, now_ms, now_ms, look_ms, is_inherited)
         for reporter in self._reporters.values():
             if session in reporter.unknown:
                 reporter.claims[session] = reporter.sent_ms
@@ -202,10 +207,9 @@ class SessionExpiry:
     def _left_ms(self, session: int, watched: _Watched, now_ms: int, contact_ms: int) -> int:
         """Return how soon to look at a session again; 0 or less: it is overdue."""
         timeout_ms, lease_ms = watched.timeout_ms, self._lease_ms
-        left_ms = max(
-            self._begun_ms + timeout_ms + 2 * lease_ms - contact_ms,  # rules 7 and 8
-            watched.heard_ms + timeout_ms - now_ms,  # rule 10
-        )
+        left_ms = watched.heard_ms + timeout_ms - now_ms  # rule 10
+        if watched.is_inherited:  # rules 7 and 8
+            left_ms = max(left_ms, self._begun_ms + timeout_ms + 2 * lease_ms - contact_ms)
         for reporter in self._reporters.values():
             if_reporting_ms = self._claim_left_ms(reporter, session, watched, contact_ms)
             if_silent_ms = reporter.received_ms + timeout_ms + lease_ms - contact_ms

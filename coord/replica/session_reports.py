@@ -44,8 +44,8 @@ DIGESTS_KEPT: Final = 4096
 class Leadership:
     """What a leader has learnt from the reports of its epoch."""
 
-    def __init__(self, lease_ms: int, now_ms: int) -> None:
-        self.expiry = SessionExpiry(lease_ms, now_ms)
+    def __init__(self, lease_ms: int, now_ms: int, last_index: int) -> None:
+        self.expiry = SessionExpiry(lease_ms, now_ms, last_index)
         self.divergence = DivergenceCheck()
         self.reports: dict[int, tuple[int, Report]] = {}
         """The newest report of each replica, and when it arrived."""
@@ -109,7 +109,7 @@ class SessionTracker:
         """Take a new leader, or 0. The next report lists all sessions that are connected here."""
         self._leadership = None
         if leader == self._origin.replica:
-            self._leadership = Leadership(self._lease.duration_ms, now_ms)
+            self._leadership = Leadership(self._lease.duration_ms, now_ms, self._node.last_index)
             self._watch_all(self._leadership.expiry, machine, now_ms)
         self._activity.hear_all(now_ms)
         self._led_since_ms = now_ms

@@ -15,6 +15,7 @@ delay an expiry; so what holds for this replica holds for each.
               A sync behaves alike.
   - LEADERS   The leader has a predecessor and a successor. A deposed leader echoes for L more. It may
               decide at any later time, and its expiry takes effect.
+  - BEGINS    The client's handshake begins the session, in the leader's own epoch.
   - RESTARTS  The replica's link is replaced, or the replica restarts.
 
 What is assumed. A replica reports at least once in L before it forwards a write, and the write does
@@ -102,9 +103,19 @@ bit is_gone = 1, is_link_replaced, has_decided;
 #define LACKS (reported_index < committed && attached < 2 * granted + 2 * L)           /* rule 6 */
 #endif
 
+#ifdef BEGINS
+bit has_reported;
+#define HAS_WAITED (own > 0)
+#define MAY_ATTACH has_reported  /* the ATTACH is a write */
+#define MAY_MOVE (own > 0)
+#else
+#define MAY_ATTACH true
+#define MAY_MOVE true
+#endif
+
 #ifdef SHORT_GRACE
 #define HAS_WAITED (begun >= granted + L)
-#else
+#elif !defined(BEGINS)
 #define HAS_WAITED (begun >= granted + 2 * L)                                          /* rule 7 */
 #endif
 
@@ -189,6 +200,9 @@ inline take_report() {
   :: else
   fi;
   received = 0; is_gone = 0; reported_index = index;
+#ifdef BEGINS
+  has_reported = 1;
+#endif
 #ifdef HOMES
   lists = lists && IS_CURRENT;
   home = (lists -> HERE : home);
@@ -278,13 +292,13 @@ end:
 #endif
 
   /* The log */
-  :: d_step { GO && connection == GREETING && !own && MAY_COMMIT -> commit_attach(told); own = committed;
-       told = granted; printf("its ATTACH commits\n") }
+  :: d_step { GO && connection == GREETING && !own && MAY_COMMIT && MAY_ATTACH ->
+       commit_attach(told); own = committed; told = granted; printf("its ATTACH commits\n") }
 #ifdef MOVES
-  :: d_step { GO && !has_moved && MAY_COMMIT -> has_moved = 1; commit_attach(T);
+  :: d_step { GO && !has_moved && MAY_COMMIT && MAY_MOVE -> has_moved = 1; commit_attach(T);
        printf("an ATTACH of another replica commits\n") }
 #ifdef TIMEOUTS
-  :: d_step { GO && !has_moved && MAY_COMMIT -> has_moved = 1; commit_attach(SHORT);
+  :: d_step { GO && !has_moved && MAY_COMMIT && MAY_MOVE -> has_moved = 1; commit_attach(SHORT);
        printf("an ATTACH of another replica commits, with a short timeout\n") }
 #endif
 #endif

@@ -34,6 +34,7 @@ EVERYTHING = "MOVES TIMEOUTS WRITES LEADERS RESTARTS"
 
 CLEAN = (
     SessionModel("LEADERS"),
+    SessionModel("BEGINS LEADERS"),
     SessionModel("MOVES WRITES", delay=5),
     SessionModel("MOVES TIMEOUTS RESTARTS", delay=5),
 )
@@ -42,6 +43,7 @@ CLEAN = (
 CLEAN_AT_LENGTH = (
     SessionModel(EVERYTHING, delay=2),
     SessionModel("MOVES LEADERS", delay=5),
+    SessionModel("BEGINS MOVES LEADERS RESTARTS"),
     SessionModel("MOVES TIMEOUTS WRITES RESTARTS", timeout=4, delay=6),
 )
 """Larger ones, which hold."""

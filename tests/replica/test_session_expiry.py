@@ -23,7 +23,7 @@ LONG_AGO_MS = -100_000
 
 def leader_of_a_session() -> SessionExpiry:
     """A leader of long standing, at which entry 20 has attached session 7 at time 0."""
-    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS)
+    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS, 20)
     expiry.attached(7, TIMEOUT_MS, 0, 20)
     return expiry
 
@@ -63,10 +63,13 @@ def test_a_session_that_nobody_claims_is_overdue_a_timeout_after_its_attachment(
     assert first_overdue_ms(leader_of_a_session(), reports_until_ms=99_000) == TIMEOUT_MS
 
 
-def test_a_new_leader_waits_for_a_timeout_and_two_leases():
-    expiry = SessionExpiry(LEASE_MS, 0)
-    expiry.attached(7, TIMEOUT_MS, 0, 20)
-    assert first_overdue_ms(expiry, reports_until_ms=99_000) == TIMEOUT_MS + 2 * LEASE_MS
+@pytest.mark.parametrize(("last_index", "leases"), [(19, 2), (18, 0)])
+def test_a_new_leader_waits_two_leases_longer_for_a_session_of_an_earlier_epoch(last_index, leases):
+    """Also if the session attaches again: an older connection may still get replies."""
+    expiry = SessionExpiry(LEASE_MS, 0, last_index)
+    for index in (19, 20):
+        expiry.attached(7, TIMEOUT_MS, 0, index)
+    assert first_overdue_ms(expiry, reports_until_ms=99_000) == TIMEOUT_MS + leases * LEASE_MS
 
 
 def test_silence_counts_only_while_no_newer_leader_can_exist():
@@ -76,7 +79,7 @@ def test_silence_counts_only_while_no_newer_leader_can_exist():
 
 
 def test_a_contact_that_the_leader_forgets_for_a_moment_delays_no_expiry():
-    expiry = SessionExpiry(LEASE_MS, 900_000)
+    expiry = SessionExpiry(LEASE_MS, 900_000, 20)
     expiry.attached(7, TIMEOUT_MS, 1_000_000, 20)
     due_ms = 1_000_000 + TIMEOUT_MS
     assert not is_overdue(expiry, due_ms - 100)
@@ -114,7 +117,7 @@ def test_a_replica_that_lacks_the_attachment_has_a_claim_for_a_bounded_time(last
 
 
 def test_a_report_ahead_of_the_leader_claims_a_session_that_the_leader_learns_of_later():
-    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS)
+    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS, 20)
     expiry.reported(HOME, 50_000, [7], 0, 20)
     expiry.attached(7, TIMEOUT_MS, 0, 20)
     assert first_overdue_ms(expiry) == TIMEOUT_MS + LEASE_MS
@@ -199,7 +202,7 @@ def test_a_report_ahead_of_the_leader_is_not_echoed_so_its_sessions_are_shown_ag
 
 
 def test_below_level_14_a_session_that_is_resumed_with_a_shorter_timeout_gets_that_timeout():
-    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS)
+    expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS, 20)
     expiry.attached(7, 10 * TIMEOUT_MS, 0, 19)
     expiry.attached(7, TIMEOUT_MS, 0, 20)
     assert first_overdue_ms(expiry) == TIMEOUT_MS

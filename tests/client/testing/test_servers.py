@@ -28,7 +28,7 @@ async def test_the_examples_of_tests_pass(servers, text):
     exec(text, program)
     (example,) = (value for name, value in program.items() if name.startswith("test_"))
     await example(servers)
-    assert 15 <= trio.current_time() <= 35
+    assert 15 <= trio.current_time() <= 32
 
 
 def test_the_manuals_example_of_a_plain_test_passes(servers):
