@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
-from coord.lazy import tomllib
+from coord.lazy import lazy_pattern, tomllib
 
 _WIDE: Final = {  # UTF-32 first: its little-endian mark begins with that of UTF-16
     codecs.BOM_UTF32_LE: "utf-32",
@@ -20,7 +20,7 @@ _WIDE: Final = {  # UTF-32 first: its little-endian mark begins with that of UTF
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
-_LINE_END: Final = re.compile("\r\n?")
+_LINE_END: Final = lazy_pattern("\r\n?")
 
 
 class UnknownEncoding(ValueError):  # noqa: N818 - says what is wrong

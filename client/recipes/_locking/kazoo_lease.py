@@ -58,7 +58,7 @@ def record(marker: str, end: float) -> bytes:
 def seconds_left(znode: Znode, now: float) -> float:
     """Return how long kazoo still has the lease; 0 if the znode is ours: then the term decides."""
     theirs = parse_kazoo_lease(znode.data)
-    return 0.0 if theirs is None else max(0.0, theirs.end - now)
+    return 0.0 if theirs is None else max(0.0, theirs.end_ms / 1000 - now)
 
 
 def creation(calls: Calls, lease: str, data: bytes) -> list[MultiOperation]:

@@ -26,14 +26,6 @@ class TermData(NamedTuple):
     holder: bytes
 
 
-class KazooLease(NamedTuple):
-    """A lease that kazoo has taken."""
-
-    holder: bytes
-    end: float
-    """In seconds since 1970."""
-
-
 class Term(NamedTuple):
     """One holder's time with a lease, in any layout."""
 
@@ -47,8 +39,7 @@ class Term(NamedTuple):
 def term_in(name: str, data: bytes, mtime_ms: int) -> Term | None:
     """Parse a term or kazoo's `lease_holder`. A term with foreign data has ended when written."""
     if name == KAZOO_LEASE:
-        theirs = parse_kazoo_lease(data)
-        return theirs and Term(theirs.holder, round(theirs.end * 1000), round(theirs.end * 1000))
+        return parse_kazoo_lease(data)
     seconds, holder = parse_term(data)
     if seconds is None or not 0 <= seconds < math.inf:
         return Term(holder, mtime_ms, mtime_ms)
@@ -65,7 +56,7 @@ def parse_term(data: bytes) -> TermData:
         return TermData(None, holder)
 
 
-def parse_kazoo_lease(data: bytes) -> KazooLease | None:
+def parse_kazoo_lease(data: bytes) -> Term | None:
     """Return kazoo's lease; None if the data are foreign, or only show a term of coord's client."""
     try:
         known = json.loads(data)
@@ -75,4 +66,5 @@ def parse_kazoo_lease(data: bytes) -> KazooLease | None:
         return None
     if holder.startswith(OUR_HOLDER):
         return None
-    return KazooLease(holder.encode(errors="replace"), end.timestamp())
+    end_ms = round(end.timestamp() * 1000)
+    return Term(holder.encode(errors="replace"), end_ms, end_ms)

@@ -22,7 +22,7 @@ PERMITS: Final = {
     "coord": lazy_pattern(OURS + r"-[0-9]{10,19}"),
     "curator": lazy_pattern(r"_c_.*-lease-[0-9]{10,19}"),
 }
-_TWIN: Final = lazy_pattern(PERMITS["coord"].pattern + "permit-")
+_TWIN: Final = lazy_pattern(OURS + r"-[0-9]{10,19}permit-")
 LIMIT_BYTES: Final = 18
 """A stored limit is read up to this length."""
 
