@@ -20,7 +20,7 @@ import hashlib
 import math
 import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Literal
 
 import attrs
@@ -30,7 +30,7 @@ from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client.cache import Cache, open_cache
-from coord.client.errors import WouldBlock
+from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.znodes import Tree
 from coord.frozen import define, frozen
 from coord.lazy import json
@@ -289,18 +289,24 @@ class Discovery:
             web.failed(instance)
             web.succeeded(instance)
         """
-        if instance.name in self._usages:
-            self._failed(self._usages[instance.name])
+        if (usage := self._usage_of(instance)) is not None:
+            self._failed(usage)
 
     def succeeded(self, instance: Instance) -> None:
         """Count a success of an `instance` that was picked without `using`."""
-        if instance.name in self._usages:
-            self._succeeded(self._usages[instance.name])
+        if (usage := self._usage_of(instance)) is not None:
+            self._succeeded(usage)
 
     def is_ejected(self, instance: Instance) -> bool:
         """Whether an `instance` is being skipped because of its failures."""
         usage = self._usages.get(instance.name)
         return usage is not None and usage.ejected_until > trio.current_time()
+
+    def _usage_of(self, instance: Instance) -> Usage | None:
+        if self._seen < self._decoded[0]:  # `instances` has shown a state that no pick has seen
+            with suppress(ClientClosed):
+                self._refresh()
+        return self._usages.get(instance.name)
 
     def _pick(self, key: str, where: Callable[[Instance], bool]) -> Usage:
         self._refresh()
