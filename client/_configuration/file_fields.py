@@ -53,6 +53,7 @@ class FileFields:
         """files: by path below `root`; None for a znode that this client may not read."""
         self._files = files
         self._codec = codec
+        self._loads = _loads_of(codec)
         self._root = root.rstrip("/")
         self._names: dict[str, list[str]] = {}
         for path in sorted(files.keys() - {"/"}):
@@ -184,7 +185,7 @@ class FileFields:
             raise NoAuth(self._root + path)
         suffix = path.rpartition(".")[2].lower()
         is_yaml_file = suffix in YAML_SUFFIXES and (data or path not in self._names)
-        if is_yaml_file and self._codec.loads is YAML.loads and _is_container(cls):
+        if is_yaml_file and self._loads is YAML.loads and _is_container(cls):
             self._yaml_files.add(path)
         if path not in self._names and self._is_empty(suffix, data, self._shape(cls)):
             self.empty_files.add(path)
@@ -210,16 +211,14 @@ class FileFields:
         if suffix == "toml":
             return shape.needed is not bytes and is_blank(data)
         # Any other znode without data is a folder without files.
-        is_parsed = suffix in YAML_SUFFIXES or self._codec.loads in (TOML.loads, YAML.loads)
+        is_parsed = suffix in YAML_SUFFIXES or self._loads in (TOML.loads, YAML.loads)
         return bool(data) and shape.is_nested and is_parsed and is_blank(data)
 
     def _is_folder(self, path: str, suffix: str, data: bytes, shape: Shape) -> bool:
         """Whether a znode is read as a folder. An empty file is a folder without files."""
         if not data:
             return suffix != "json" and (path in self._names or shape.is_nested)
-        is_yaml = suffix in YAML_SUFFIXES or (
-            self._codec.loads is YAML.loads and suffix not in FORMATS
-        )
+        is_yaml = suffix in YAML_SUFFIXES or (self._loads is YAML.loads and suffix not in FORMATS)
         # For a field that may be None, YAML without a value is that None.
         return is_yaml and shape.is_nested and shape.needed is shape.given and is_empty_yaml(data)
 
@@ -300,11 +299,16 @@ class FileFields:
         return text
 
 
+def _loads_of(codec: Codec) -> object:
+    return getattr(codec, "loads", None)  # a program's own codec may lack it
+
+
 def is_empty_document(codec: Codec, data: bytes) -> bool:
     """Return whether a znode's data say nothing, although the codec parses them."""
-    if codec.loads is TOML.loads:
+    loads = _loads_of(codec)
+    if loads is TOML.loads:
         return is_blank(data)  # a comment is TOML's way to write `{}`
-    return codec.loads is YAML.loads and is_empty_yaml(data)
+    return loads is YAML.loads and is_empty_yaml(data)
 
 
 def _is_container(cls: Any) -> bool:
