@@ -37,7 +37,9 @@ def test_large_znodes_and_long_sessions_outlive_lower_limits(tmp_path):
             ensemble.start()
             assert zk.get("/large").data == LARGE
             assert zk.exists("/mine").ephemeral_owner == zk.session.id == session
-            assert zk.session.timeout == 60
+            assert zk.session.timeout == 120
+            with client.blocking.connect(ensemble.hosts, session_timeout=120) as new:
+                assert new.session.timeout == 60
             ensemble.agree()
             backup = str(tmp_path / "backup")
             assert coord_here("backup", backup, "--hosts", ensemble.hosts).returncode == 0
