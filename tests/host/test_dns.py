@@ -31,16 +31,21 @@ def look_ups():
     return [each for each in threading.enumerate() if each.name == "coord looks up zk"]
 
 
+def forget_names():
+    names._last.clear()
+    names._newest.clear()
+
+
 @pytest.fixture
 def dns(monkeypatch):
-    names.forget()
+    forget_names()
     made = HeldResolver()
     monkeypatch.setattr(socket, "getaddrinfo", made.getaddrinfo)
     yield made
     made.answers.set()
     for thread in look_ups():
         thread.join()
-    names.forget()
+    forget_names()
 
 
 @pytest.fixture(params=["trio", "blocking"])

@@ -11,6 +11,12 @@ from coord.publishing.release_folder import SwitchedFolder
 from tests.publishing.folders import files_in
 
 
+@pytest.fixture(autouse=True)
+def _room_for_threads(autojump_clock):
+    """A clock that jumps at once would run for minutes while a thread writes the files."""
+    autojump_clock.autojump_threshold = 0.005
+
+
 async def follow(zk, nursery, folder):
     """Start following /app into a folder. Return a channel of the messages and warnings."""
     send, lines = trio.open_memory_channel(100)
