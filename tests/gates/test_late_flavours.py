@@ -1,5 +1,6 @@
 """A running program of release 0.7 may first import a flavour after its files were upgraded."""
 
+import shutil
 import sys
 
 import pytest
@@ -29,5 +30,9 @@ with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect(
 @pytest.mark.costly
 @pytest.mark.skipif(not has(RELEASE), reason="needs the history of the repository")
 def test_the_flavours_work_on_top_of_the_client_of_0_7(tmp_path):
-    done = run(sys.executable, "-c", PROGRAM, str(unpack(RELEASE, tmp_path)), client.__path__[0])
+    old = unpack(RELEASE, tmp_path / "old")
+    new = shutil.copytree(  # the release is not compiled, so compiled modules would not fit it
+        client.__path__[0], tmp_path / "new", ignore=shutil.ignore_patterns("*.so", "__pycache__")
+    )
+    done = run(sys.executable, "-c", PROGRAM, str(old), str(new))
     assert done.stdout == "1 CONNECTED\n", done.stderr
