@@ -96,6 +96,11 @@ def meta_pages(data: mmap.mmap) -> tuple[MetaPage, MetaPage]:
         raise Broken(
             "the file's header is damaged: its two LMDB meta pages are swapped; check the disk"
         )
+    if older.number == newest.number != 0:  # LMDB would open page 0, which may be the older state
+        raise Broken(
+            "the file's header is damaged: its two LMDB meta pages name the same transaction; check"
+            " the disk"
+        )
     return older, newest
 
 

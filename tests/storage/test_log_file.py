@@ -30,17 +30,21 @@ def test_a_damaged_mark_costs_nothing(open_log, tmp_path):
     assert open_log().last_index == 2
 
 
+@pytest.mark.parametrize("writes", [1, 2])
 @pytest.mark.parametrize("page", [0, 1])
 @pytest.mark.parametrize("bit", [0, 1, 2, 3, 4, 40])
-def test_a_flipped_bit_in_a_transactions_number_never_loses_it(open_log, tmp_path, page, bit):
+def test_a_flipped_bit_in_a_transactions_number_never_loses_it(
+    open_log, tmp_path, writes, page, bit
+):
     log, file = open_log(), tmp_path / "log" / "data.mdb"
-    log.write([ending_with(*history(1))])
+    for entry in history(writes):
+        log.write([ending_with(entry)])
     log.close()
     data = bytearray(file.read_bytes())
     data[page * PAGE + NUMBER_AT + bit // 8] ^= 1 << bit % 8
     file.write_bytes(data)
     try:
-        assert open_log().last_index == 1
+        assert open_log().last_index == writes
     except DamagedLog:
         assert bit == 0, "only a number of the wrong parity cannot be corrected"
 
