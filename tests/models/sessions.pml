@@ -184,6 +184,7 @@ inline commit_attach(asked) {
 #ifdef HOMES
   home = NOWHERE; needed = committed;
 #endif
+  is_gone = received >= SILENCE;  /* by the new timeout */
   attached = 0; heard = 0
 }
 
