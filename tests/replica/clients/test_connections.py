@@ -68,8 +68,10 @@ def test_a_client_is_not_read_from_when_it_sends_much_before_it_has_a_session(se
 
 
 def test_the_wait_for_its_session_does_not_count_as_a_clients_silence(served):
+    served.pass_time(1001)
     client = served.client()
     client.connect()
+    served.pass_time(500, is_led=True)  # it has waited for a lease, and now waits for its ATTACH
     served.pass_time(3999, is_led=True)
     served.commit()
     assert client.welcome().timeout_ms == 4000

@@ -33,6 +33,13 @@ def test_a_ping_without_a_lease_is_answered_when_the_lease_is_back(served, clien
     assert (client.is_cut, other.is_cut) == (False, True)
 
 
+def test_a_replica_without_a_lease_keeps_no_ping_of_a_closed_connection(served, client):
+    served.pass_time(2000)
+    client.send(OpCode.PING, xid=-2)
+    served.clients.closed(client.connection)
+    assert served.clients._late_pings == {}
+
+
 def test_a_connection_without_a_lease_is_cut_after_two_thirds_of_its_timeout(served, client):
     """Each loss of the lease is timed by itself."""
     for _ in range(2):
