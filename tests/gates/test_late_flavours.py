@@ -1,4 +1,4 @@
-"""A running program of release 0.7 may first import a flavour after its files were upgraded."""
+"""A running program may first import a flavour after its files were upgraded."""
 
 import shutil
 import sys
@@ -6,10 +6,8 @@ import sys
 import pytest
 
 from coord import client
-from tests.ensemble.upgrade import has, unpack
+from tests.ensemble.upgrade import RELEASES, has, unpack
 from tests.support.commands import run
-
-RELEASE = "34a91ed1"
 
 PROGRAM = """
 import sys
@@ -28,9 +26,10 @@ with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect(
 
 
 @pytest.mark.costly
-@pytest.mark.skipif(not has(RELEASE), reason="needs the history of the repository")
-def test_the_flavours_work_on_top_of_the_client_of_0_7(tmp_path):
-    old = unpack(RELEASE, tmp_path / "old")
+@pytest.mark.skipif(not has(RELEASES[0]), reason="needs the history of the repository")
+@pytest.mark.parametrize("release", RELEASES[RELEASES.index("34a91ed1") :])
+def test_the_flavours_work_on_top_of_the_client_of_an_earlier_release(tmp_path, release):
+    old = unpack(release, tmp_path / "old")
     new = shutil.copytree(  # the release is not compiled, so compiled modules would not fit it
         client.__path__[0], tmp_path / "new", ignore=shutil.ignore_patterns("*.so", "__pycache__")
     )
