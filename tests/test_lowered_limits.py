@@ -8,8 +8,8 @@ import trio
 from coord import client
 from coord.backups.followed_backup import backups_in
 from tests.backups.followed import Followed
+from tests.operations.quotas import LIMITS, limited
 from tests.operations.shell import answers
-from tests.operations.test_quotas import LIMITS, limited
 
 OVER = f"{limited('count=9')}; create /a/c xy; set {LIMITS} countHardLimit=1,byteHardLimit=6"
 """Three znodes with ten bytes."""

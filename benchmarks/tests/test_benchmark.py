@@ -12,7 +12,7 @@ from benchmarks import client as of_the_client
 from benchmarks import etcd, floor, plot, workloads
 from benchmarks.ensemble import main
 from benchmarks.load import Load, LoadSession, Pipeline, WrongReply, pipeline
-from tests.ensemble.test_slower_machine import needs_compiler
+from tests.ensemble.compiler import needs_compiler
 
 DEPTH = 5
 VALUE = workloads.value(0)

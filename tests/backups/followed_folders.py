@@ -4,6 +4,7 @@ import shutil
 from contextlib import closing
 from datetime import UTC, datetime
 
+import pytest
 from click.testing import CliRunner
 
 from coord.cli.data.backup import backup
@@ -75,3 +76,8 @@ def flipped(data, bit):
 
 def flip(path, byte):
     path.write_bytes(flipped(path.read_bytes(), 8 * byte))
+
+
+@pytest.fixture
+def kept(tmp_path):
+    return FollowedFolder(tmp_path)

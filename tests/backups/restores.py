@@ -31,3 +31,14 @@ def restored(tmp_path, backup):
 
 def whole(data):
     return list(read(io.BytesIO(data)))
+
+
+@pytest.fixture
+def survivor(tmp_path):
+    """The folder of a replica that was killed: half of its log is not in its tree yet."""
+    replica = StoredReplica(tmp_path / "data")
+    replica.run(ALL_KINDS.replace("\n", ";").strip(";"))
+    replica.flush()
+    replica.run("create /late x; create /later x; create /last x")
+    replica.storage.close()
+    return tmp_path / "data"

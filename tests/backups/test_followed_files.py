@@ -12,15 +12,12 @@ from coord.backups.followed_backup import backups_in
 from coord.backups.followed_files import MAGIC, SECTOR_BYTES
 from coord.cli.data.backup import backup
 from tests.backups.followed import Followed
-from tests.backups.followed_folders import FollowedFolder, flip, flipped
+from tests.backups.followed_folders import flip, flipped, kept
+
+__all__ = ["kept"]
 
 IS_EXHAUSTIVE = bool(os.environ.get("COORD_EVERY_BIT"))
 """Then every bit is flipped and every byte cut, which takes minutes; else a sample."""
-
-
-@pytest.fixture
-def kept(tmp_path):
-    return FollowedFolder(tmp_path)
 
 
 @pytest.fixture(params=["with receipts", "as the second release wrote it"])

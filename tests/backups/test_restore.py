@@ -31,26 +31,15 @@ from coord.storage import snapshots
 from coord.storage.errors import DamagedEntry, DamagedTree, DataFolderError, StorageFailed
 from coord.storage.folder import lost_disks, remember_lost_disks
 from coord.storage.storage import Storage
-from tests.backups.restores import config, replica
+from tests.backups.restores import config, replica, survivor
 from tests.operations.server import SETTINGS, TIME_MS
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.rows import report
 from tests.storage import samples
 from tests.storage.samples import spoil
-from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell
+from tests.storage.survivors import StoredReplica, StoredShell
 
-__all__ = ["replica"]
-
-
-@pytest.fixture
-def survivor(tmp_path):
-    """The folder of a replica that was killed: half of its log is not in its tree yet."""
-    replica = StoredReplica(tmp_path / "data")
-    replica.run(ALL_KINDS.replace("\n", ";").strip(";"))
-    replica.flush()
-    replica.run("create /late x; create /later x; create /last x")
-    replica.storage.close()
-    return tmp_path / "data"
+__all__ = ["replica", "survivor"]
 
 
 def rescue(path, **how):

@@ -7,6 +7,7 @@ from coord import client
 from coord.client.znodes import stat_of
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
+from tests.client.tree import grow
 from tests.client.waiting import cut_off, until_quiet
 
 
@@ -17,11 +18,6 @@ def servers(request, fake):
         fake.unknown = {OpCode.ADD_WATCH}
     grow(fake, "/svc", "/svc/a")
     return fake
-
-
-def grow(fake, *paths):
-    for path in paths:
-        fake.tree.put(path, path.encode())
 
 
 async def test_a_cache_begins_with_the_whole_subtree(servers, zk):

@@ -19,7 +19,7 @@ from coord.wire.connection import Reply, ServerConnection
 from coord.wire.digest_md5 import REALM
 from coord.wire.frames import encode_frame, encode_notification, encode_reply
 from coord.wire.numbers import OpCode
-from coord.wire.records import ConnectRequest, ConnectResponse
+from coord.wire.records import ConnectResponse
 from coord.wire.requests import (
     GetDataRequest,
     GetEphemeralsReply,
@@ -27,8 +27,11 @@ from coord.wire.requests import (
     SetDataRequest,
     SyncRequest,
 )
-from tests.client.test_session import Rest
+from tests.client.connections import attached, dialled, greeting
+from tests.client.resting import Rest
 from tests.client.waiting import leave, until_quiet
+
+__all__ = ["attached"]
 
 # On their way.
 
@@ -102,31 +105,6 @@ async def test_a_cancelled_request_is_logged_and_listed_until_its_reply(fake, zk
     fake.cut()
     await until_quiet()
     assert zk.pending() == []
-
-
-# One connection: what its replies prove, for what it waits, what it knows of requests it loses.
-HELLO = ConnectRequest(0, 3, 10_000, 0, bytes(16), read_only=False)
-
-
-def dialled():
-    ours, theirs = memory_stream_pair()
-    zxid = HELLO.last_zxid_seen
-    return SessionConnection(ours, zxid, 10, trio.current_time, print, lambda: None), theirs
-
-
-def greeting(session_id=1, password=bytes(16)):
-    wire = ServerConnection()
-    wire.receive(encode_frame(jute.encode(HELLO)))
-    return wire.accept(ConnectResponse(0, 10_000, session_id, password))
-
-
-@pytest.fixture
-async def attached(autojump_clock):
-    connection, theirs = dialled()
-    await theirs.send_all(greeting())
-    await connection.greet(None, ClientConfig("one:1"))
-    connection.session = Session(1, bytes(16), Proofs(10.0, 0.0, 0.0))
-    return connection, theirs
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from coord import client
 from coord.client.conversion import readable
 from coord.wire.numbers import OpCode
-from tests.client.test_typed import Service, more
+from tests.client.service import Service, more
 from tests.client.waiting import until_quiet
 
 

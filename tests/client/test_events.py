@@ -9,7 +9,7 @@ from coord.client._session.listeners import EVENTS_MAX, Change
 from coord.wire.numbers import EventType, OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.fake import FakeConnection
-from tests.client.test_cache import grow
+from tests.client.tree import grow
 from tests.client.waiting import cut_off, says_nothing, until_quiet
 
 CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED

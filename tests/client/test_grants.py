@@ -17,7 +17,7 @@ from coord.wire.errors import SessionClosedRequireSaslAuth
 from coord.wire.numbers import OpCode, UserAction
 from coord.wire.requests import ChangeUserRequest
 from tests.cli.in_memory import SUPER
-from tests.migration.test_digest_algorithm import with_super_user
+from tests.support.super_user import with_super_user
 
 __all__ = ["with_super_user"]
 

@@ -8,17 +8,17 @@ import sys
 import time
 from contextlib import nullcontext
 
-import attrs
 import pytest
 import trio
 import trio.testing
 
 from coord import client
 from coord.client._runtime.proofs import DRIFT, MARGIN, Proofs
-from coord.client.session import Prove, Session, Watchdog, boottime
+from coord.client.session import Session, Watchdog, boottime
 from coord.host import clock
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
+from tests.client.resting import Rest
 from tests.client.waiting import leave
 
 
@@ -180,15 +180,6 @@ async def test_a_hold_is_proved_by_sync_beside_one_that_needs_only_pings(zk):
     async with zk.lock("/a", prove="ping"), zk.lock("/b", prove="sync") as held:
         await trio.sleep(30)
         held.check()
-
-
-@attrs.define(eq=False)
-class Rest:
-    prove: Prove
-    lost_at: float | None = None
-
-    def _lose(self, reason):
-        self.lost_at = self.lost_at or trio.current_time()
 
 
 async def test_a_new_hold_is_lost_at_its_own_deadline(autojump_clock, nursery):

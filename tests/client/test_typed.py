@@ -10,17 +10,12 @@ import trio
 from coord import client
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
+from tests.client.service import Service, more
 
 PATH = "/svc"
 
 WRONG_TYPE = "a value in the data has the wrong type"
 NO_CHOICE = "a value in the data is none of its field's choices"
-
-
-@attrs.frozen
-class Service:
-    host: str
-    port: int = attrs.field(default=80, validator=attrs.validators.gt(0))
 
 
 @attrs.frozen
@@ -32,10 +27,6 @@ class Chain:
 @pytest.fixture
 def service(zk):
     return zk.typed(PATH, Service)
-
-
-def more(old):
-    return attrs.evolve(old, port=old.port + 1)
 
 
 async def test_an_object_is_created_read_and_changed_also_if_it_is_as_it_was_found(fake, service):

@@ -16,7 +16,7 @@ from coord import client
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.slow import SlowLine
-from tests.client.test_cache import grow
+from tests.client.tree import grow
 from tests.client.waiting import cut_off, says_nothing, until_quiet
 
 REPLIES = 12

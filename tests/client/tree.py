@@ -148,3 +148,8 @@ class FakeZnodes(Znodes, LoneReplica):
         """Under which its client may write now; 0: it is over."""
         session = self.machine.session(session_id)
         return 0 if session is None else session.attachment
+
+
+def grow(fake, *paths):
+    for path in paths:
+        fake.tree.put(path, path.encode())

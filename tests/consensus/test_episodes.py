@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping
 from types import SimpleNamespace
 
 from coord.consensus.node import Node
-from tests.consensus.test_fast_path import Clockwork
-from tests.consensus.test_repair import damage
+from tests.consensus.clockwork import Clockwork
+from tests.consensus.damaged_logs import damage
 from tests.simulation.ensemble import SimulatedEnsemble
 from tests.support.episodes import twice
 

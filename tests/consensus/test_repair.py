@@ -9,16 +9,10 @@ from coord.consensus.messages import FoundEntries, LogPrefix, Lost
 from coord.consensus.repair import LogRepair
 from coord.consensus.role import NodeState
 from coord.consensus.settings import NodeSettings
+from tests.consensus.damaged_logs import damage
 from tests.consensus.journals import CONFIGURATION, Bench, chained
 from tests.consensus.scripted import prefix
 from tests.simulation.ensemble import SimulatedEnsemble
-
-
-def damage(ensemble: SimulatedEnsemble, number: int, *, lost: int) -> None:
-    """Stop a replica, and let the last entries of its log be unreadable."""
-    ensemble.stop(number)
-    disk = ensemble.hosts[number].disk
-    disk.damage(disk.last_index - lost + 1)
 
 
 @pytest.mark.rule("M3")

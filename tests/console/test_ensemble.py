@@ -8,12 +8,12 @@ from coord.console.ensemble import OtherReplicas, without
 from coord.console.timeline import ReplicaTimeline
 from coord.quorums import parse
 from coord.status.event_log import EventLog
-from coord.status.status import ServerFacts, Status
+from tests.console.ensemble_view import row, shown_at
 from tests.console.samples import sampled
 from tests.console.visitors import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.narrow_lines import Burst, NarrowEnsemble
-from tests.status.rows import report, row_of
+from tests.status.rows import report
 
 SILENT = {"fault": "no answer within 2 s"}
 
@@ -23,16 +23,6 @@ def three():
     ensemble = ServedEnsemble.led(3)
     ensemble.run(300)
     return ensemble
-
-
-def row(ensemble, number, *warnings):
-    return row_of(Status(ensemble[number].replica, ServerFacts(warnings=warnings)))
-
-
-def shown_at(ensemble, own, rows, committed=0):
-    members = {each.id: each for each in ensemble.node(own).configuration.members}
-    rows = {n: report(each).at(members[n].client_address) for n, each in rows.items()}
-    return Visitor(console(ensemble, own, OtherReplicas(rows, committed))).told("ensemble")
 
 
 def test_the_warnings_and_the_lag_of_another_replica_are_shown(three):

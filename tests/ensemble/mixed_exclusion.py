@@ -25,11 +25,11 @@ from tempfile import TemporaryDirectory
 import attrs
 
 from coord import client
-from tests.client.flavours.test_beside_curator import CLASSPATH, JVM
 from tests.ensemble.exclusion import verify
 from tests.ensemble.holders import PATH, BodyRun
 from tests.support.gateways import COORD, GatewayProcess
 from tests.support.machine import preloaded
+from tests.support.other_clients import CLASSPATH, JVM
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 from tests.support.runs import options
 from tests.support.servers import CoordEnsemble

@@ -1,15 +1,13 @@
 """The slower machine of the benchmarks: flushes and messages take longer, and nothing else."""
 
 import contextlib
-import shutil
 import socket
 import threading
 import time
 
-import pytest
-
+from tests.ensemble.compiler import needs_compiler
 from tests.support.commands import run_python
-from tests.support.machine import COMPILER, slow_clock, slow_disk, slow_links
+from tests.support.machine import slow_clock, slow_disk, slow_links
 from tests.support.processes import reserve_ports, wait_for
 
 DELAY_MS = 50.0
@@ -33,8 +31,6 @@ for flush in (
     flush()
     print(time.monotonic() - began)
 """
-
-needs_compiler = pytest.mark.skipif(shutil.which(COMPILER) is None, reason="no C compiler")
 
 
 @needs_compiler

@@ -8,6 +8,7 @@ from importlib.machinery import EXTENSION_SUFFIXES
 
 import pytest
 
+from tests.gates.builds import build
 from tests.support.commands import ROOT, committed, run
 
 PROJECT = """
@@ -49,19 +50,6 @@ def project(tmp_path):
     compiler.write_text(FAILING_COMPILER)
     compiler.chmod(0o755)
     return tmp_path
-
-
-def build(project, hook, **environment):
-    code = (
-        "import sys; sys.path.insert(0, '.build'); import backend;"
-        f"print(backend.{hook}(sys.argv[1]))"
-    )
-    made = project / "made"
-    made.mkdir(exist_ok=True)
-    program = (sys.executable, "-P", "-c", code, str(made))
-    done = run(*program, folder=project, PYTHONPATH="", **environment)
-    assert done.returncode == 0, done.stderr
-    return made / done.stdout.splitlines()[-1]
 
 
 def compiled_in(project):

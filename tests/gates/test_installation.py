@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.gates.test_backend import build
+from tests.gates.builds import build
 from tests.support.commands import ROOT, run
 
 OLDER_PROGRAM = r"""

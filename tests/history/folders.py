@@ -1,5 +1,7 @@
 """A follower's folder, written by a script of `tests.operations.shell`."""
 
+import pytest
+
 from coord.history.changes import ZnodeChange
 from coord.history.reading import read_history
 from tests.backups.followed import Followed
@@ -38,3 +40,11 @@ QUOTA = (
     "create /zookeeper/quota/app; create /zookeeper/quota/app/zookeeper_limits countHardLimit=2;"
     " create /zookeeper/quota/app/zookeeper_stats count=0,bytes=0"
 )
+
+
+@pytest.fixture
+def night(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    made = FollowedNight(tmp_path)
+    yield made
+    made.close()

@@ -17,7 +17,7 @@ from coord.state import unwritten_changes
 from coord.state.permissions import SUPER
 from tests.history.folders import FollowedNight
 from tests.history.own_folders import OwnFolder, own
-from tests.history.test_random_workloads import live_through
+from tests.history.random_workloads import live_through
 from tests.operations.shell import MachineShell
 
 __all__ = ["own"]

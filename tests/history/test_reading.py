@@ -11,18 +11,12 @@ from coord.backups.replay import WantedState
 from coord.history.audit_log import with_audit
 from coord.history.changes import Author, Gap
 from coord.history.reading import FolderReader, NoSuchVersion, read_history
-from tests.history.folders import QUOTA, FollowedNight
+from tests.history.folders import QUOTA, night
 from tests.operations.server import TIME_MS
 
+__all__ = ["night"]
+
 FIRST = "found in a backup 0 0"
-
-
-@pytest.fixture
-def night(tmp_path, monkeypatch):
-    monkeypatch.setenv("TMPDIR", str(tmp_path))
-    made = FollowedNight(tmp_path)
-    yield made
-    made.close()
 
 
 BYTES_QUOTA = QUOTA.replace("countHardLimit=2", "byteHardLimit={}")

@@ -5,7 +5,7 @@ import sys
 from argparse import Namespace
 from pathlib import Path
 
-from tests.ensemble.commands.test_every_command import COMMANDS
+from tests.ensemble.commands.client_commands import COMMANDS
 from tests.machines.steps import collect_wheels, run_alone
 from tests.support.pages import PAGES, examples
 

@@ -18,8 +18,8 @@ from coord.state.passwords import digest_id
 from coord.wire.connection import Reply
 from coord.wire.numbers import OpCode
 from tests.client.fake import fake_ensemble
-from tests.migration.test_digest_algorithm import with_super_user
 from tests.support.episodes import twice_async
+from tests.support.super_user import with_super_user
 
 __all__ = ["with_super_user"]
 

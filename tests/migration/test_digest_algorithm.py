@@ -9,19 +9,11 @@ from coord.admin_requests import alter
 from coord.client import testing
 from coord.migration import digest_algorithm
 from coord.migration.digest_algorithm import hash_alike, probed_algorithms
-from coord.state.genesis import Settings
-from coord.state.passwords import DEFAULT_ALGORITHMS, digest_id
+from coord.state.passwords import DEFAULT_ALGORITHMS
 from coord.wire.requests import ReconfigRequest
+from tests.support.super_user import with_super_user
 
-
-@pytest.fixture
-def with_super_user(monkeypatch):
-    """Found the kit's ensembles with a super user, who may change their settings."""
-
-    def settings(level, password_key, path_key, _super_digest, **more):
-        return Settings(level, password_key, path_key, digest_id(b"super:secret"), **more)
-
-    monkeypatch.setattr("coord.client.testing.servers.Settings", settings)
+__all__ = ["with_super_user"]
 
 
 @pytest.mark.usefixtures("with_super_user")

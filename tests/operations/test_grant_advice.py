@@ -8,7 +8,7 @@ from coord.operations.grant_advice import GrantAdvice
 from coord.state.access import TO_READ
 from coord.wire.records import Id
 from tests.operations.shell import MachineShell
-from tests.operations.test_grant_checks import SECRET, TEAMS
+from tests.operations.teams import SECRET, TEAMS
 
 PATHS = ("/", "/teams", "/teams/blog", SECRET, "/teams/shop", "/zookeeper/quota", "/new")
 REFUSED = "-102"

@@ -15,15 +15,9 @@ from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
 from tests.operations.server import SETTINGS, error_of, grant
 from tests.operations.shell import OPEN, MachineShell, answers, user_change
+from tests.operations.teams import SECRET, TEAMS
 
-TEAMS = (
-    "user add shop pw w:/teams/shop r:/common; user add blog pw w:/teams/blog w:/common;"
-    " auth digest shop:pw; 2: auth digest blog:pw; 2: create /teams/blog/secret hidden;"
-    " 2: create /common/app v"
-)
-"""A setup script: connection 1 logs in as shop, 2 as blog, and 3 does not log in."""
 CLOSED = f"{TEAMS}; access closed"
-SECRET = "/teams/blog/secret"
 
 
 def closed(*cases):

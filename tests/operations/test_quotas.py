@@ -16,22 +16,12 @@ from coord.state.tree import recompute_digest
 from coord.state.ttl_and_containers import reapable
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
+from tests.operations.quotas import LIMITS, QUOTA, STATS, limited
 from tests.operations.server import SETTINGS, TIME_MS, LoneReplica, RecordingAudience, configuration
 from tests.operations.shell import MachineShell, answers, read
 
-QUOTA = "/zookeeper/quota/a"
-LIMITS, STATS = (f"{QUOTA}/zookeeper_{name}" for name in ("limits", "stats"))
 USED = f"get {STATS}"
 FAILING = f"multi delete {LIMITS} + delete /none"
-
-
-def limited(limits: str, path: str = "/a") -> str:
-    """What zkCli.sh does for setquota, with a path that has data and a child."""
-    at = f"/zookeeper/quota{path}"
-    return (
-        f"create {path} top; create {path}/b child; create {at}; "
-        f"create {at}/zookeeper_limits {limits}; create {at}/zookeeper_stats count=0,bytes=0"
-    )
 
 
 COUNTED = [

@@ -4,7 +4,7 @@ import pytest
 
 from coord.operations import refusals
 from tests.operations.shell import MachineShell
-from tests.operations.test_grant_checks import SECRET, TEAMS
+from tests.operations.teams import SECRET, TEAMS
 
 
 def after(script, replica=1):

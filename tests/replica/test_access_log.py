@@ -5,33 +5,11 @@ from struct import pack
 import pytest
 
 from coord import jute
-from coord.replica.messages import ChangeReply
-from coord.state.passwords import SALTED_BYTES
-from coord.state.permissions import SUPER
 from coord.wire import requests as r
 from coord.wire.numbers import OpCode, UserAction
-from coord.wire.records import Id
+from tests.replica.administering import ADD, alter, answer_as_leader, become_super
 
 AUTHOR = "access change: digest:ops at 10.0.0.1:999"
-ADD = r.ChangeUserRequest(UserAction.ADD, "shop", b"h" * SALTED_BYTES, "/a\n/b", "/shop")
-
-
-def become_super(client):
-    client.connection.caller.identities += (SUPER, Id("digest", "ops:HASH"))
-    client.connection.identify()
-
-
-def alter(client, text, *, is_trial=False):
-    client.send(OpCode.ALTER, r.AlterRequest(r.ReconfigRequest(text, None, None, -1), is_trial))
-
-
-def answer_as_leader(served, refusal=""):
-    ensemble = r.EnsembleTold((), "majority", False, True)
-    body = jute.encode(r.AlterReply(refusal, False, 1, ensemble, ensemble))
-    changes = served.clients.pending_changes
-    changes.replied(ChangeReply(changes.take()[0].token, 0, 0, body))
-    for request, reply in changes.passed(0):
-        served.clients.change_answered(request, reply.error, reply.body)
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,8 @@ from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
+from tests.replica.administering import ADD, alter, answer_as_leader, become_super
 from tests.replica.served import OPEN, Served
-from tests.replica.test_access_log import ADD, alter, answer_as_leader, become_super
 
 BOB = Id("digest", "bob:hash")
 CREATE = r.CreateRequest("/job-", b"secret", (Acl(31, BOB),), 2)

@@ -5,7 +5,7 @@ import pytest
 from coord.replica.disk_reserve import MIB, Space
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import ReconfigRequest
-from tests.replica.clients.test_client_episodes import ROOMY
+from tests.replica.disk_space import ROOMY
 from tests.replica.ensemble import ServedEnsemble, superuser
 from tests.replica.served import ServedClient
 from tests.simulation import stock

@@ -11,7 +11,7 @@ from coord.state.passwords import digest_id
 from coord.wire.records import Id
 from coord.wire.requests import ReconfigRequest
 from tests.replica.ensemble import superuser
-from tests.replica.peers.test_reconfiguration import alter
+from tests.replica.peers.reconfiguring import alter
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from coord.replica.messages import (
 from coord.replica.peers import snapshot_transfers
 from coord.wire.opcodes import OpCode
 from tests.replica.ensemble import ServedEnsemble
-from tests.replica.peers.test_links import hello
+from tests.replica.peers.greetings import hello
 from tests.simulation import stock
 from tests.storage.samples import snapshot_named
 

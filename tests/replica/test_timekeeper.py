@@ -7,7 +7,7 @@ from coord.replica.clients.origin import Origin
 from coord.replica.timekeeper import Timekeeper
 from coord.wire.numbers import OpCode
 from coord.wire.reservations import ReserveRequest
-from tests.operations.test_reservations import Reserving
+from tests.operations.reserving import Reserving
 from tests.replica.ensemble import ServedEnsemble
 
 

@@ -15,3 +15,17 @@ def report(row):
 
 def reports(rows):
     return [*map(Report, rows)]
+
+
+def replica(number, state="follower", counting="1 2 3", **more):
+    return {
+        "address": f"c{number}:2181",
+        "server_state": state,
+        "coord_replica": str(number),
+        "coord_serving": str(int(state != "looking")),
+        "coord_quorums": "majority",
+        "coord_voters": "1 2 3",
+        "coord_counting": counting,
+        "coord_client_2": "c2:2181",
+        **{f"coord_{key}": value for key, value in more.items()},
+    }

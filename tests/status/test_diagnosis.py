@@ -12,24 +12,10 @@ from coord.status.diagnosis import (
     leader_of,
     remarks,
 )
-from tests.status.rows import report, reports
+from tests.status.rows import replica, report, reports
 
 DOWN = {"address": "", "fault": "Connection refused"}
 SECOND_DOWN = DOWN | {"address": "c2:2181"}
-
-
-def replica(number, state="follower", counting="1 2 3", **more):
-    return {
-        "address": f"c{number}:2181",
-        "server_state": state,
-        "coord_replica": str(number),
-        "coord_serving": str(int(state != "looking")),
-        "coord_quorums": "majority",
-        "coord_voters": "1 2 3",
-        "coord_counting": counting,
-        "coord_client_2": "c2:2181",
-        **{f"coord_{key}": value for key, value in more.items()},
-    }
 
 
 def older(row):

@@ -13,10 +13,9 @@ from coord.status.diagnosis import WELL, diagnose, unlinked
 from coord.status.metrics import metrics
 from coord.status.sites import leader_notes, loss_verdicts
 from coord.status.status import Status
-from tests.console.test_ensemble import row, shown_at
-from tests.replica.peers.placement.test_leader_placement import TWO_SITES, Sites
-from tests.status.rows import reports
-from tests.status.test_diagnosis import replica
+from tests.console.ensemble_view import row, shown_at
+from tests.replica.peers.placement.sites import TWO_SITES, Sites
+from tests.status.rows import replica, reports
 
 B_TO_C = frozenset({(3, 5), (4, 5)})
 

@@ -6,10 +6,9 @@ from coord.status.diagnosis import WELL, diagnose
 from coord.status.metrics import metrics
 from coord.status.sites import layout, leader_notes, loss_verdicts, round_trips_of, sites_of
 from coord.status.status import Status
-from tests.console.test_ensemble import shown_at
+from tests.console.ensemble_view import shown_at
 from tests.replica.ensemble import ServedEnsemble
-from tests.status.rows import reports
-from tests.status.test_diagnosis import replica
+from tests.status.rows import replica, reports
 from tests.support.pages import ROOT
 
 SITES = {"site_1": "fra", "site_2": "fra", "site_3": "ams", "leader_sites": "fra"}

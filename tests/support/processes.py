@@ -199,3 +199,7 @@ class ServerProcess:
 
     def _stat(self) -> list[str]:
         return Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
+
+
+ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
+"""Runs a command with a network and mounts of its own. All its processes end with the first one."""

@@ -13,8 +13,7 @@ from coord.backups.rehearsal import note_rehearsal
 from coord.cli.data.backup import _report_damage, backup
 from coord.cli.data.restore import restore
 from coord.wire.errors import NoAuth, OperationTimeout
-from tests.backups.followed_folders import flip
-from tests.backups.test_followed_files import kept
+from tests.backups.followed_folders import flip, kept
 
 __all__ = ["kept"]
 

@@ -12,7 +12,7 @@ from coord.cli.data import backup_follow
 from coord.cli.data.backup_follow import Following
 from coord.consensus.log import LogPosition
 from coord.wire.errors import BadArguments
-from tests.driver.disk.test_live_backups import FlushingClient, backup_writer, entries, guarded
+from tests.driver.disk.live_backups import FlushingClient, backup_writer, entries, guarded
 
 __all__ = ["backup_writer", "guarded"]
 

@@ -25,7 +25,7 @@ from coord.driver.net.sockets import ListenError
 from coord.migration.direct_clients import Census
 from coord.state.passwords import digest_id
 from tests.cli.in_memory import SUPER
-from tests.migration.test_digest_algorithm import with_super_user
+from tests.support.super_user import with_super_user
 
 __all__ = ["with_super_user"]
 

@@ -10,7 +10,7 @@ from coord.backups.restore import Rescue
 from coord.cli.data.rescue import _ask_others, _to_stop_first, rescue
 from coord.consensus.configuration import Configuration, shown_number
 from coord.storage.storage import Storage
-from tests.backups.test_restore import survivor
+from tests.backups.restores import survivor
 from tests.cli.others import others_say, run
 from tests.status.rows import report
 from tests.storage.samples import spoil

@@ -13,8 +13,8 @@ from coord.state.genesis import settings_of
 from coord.state.passwords import digest_id
 from coord.state.tree import DataTree
 from coord.storage.storage import Storage
+from tests.backups.followed_folders import kept
 from tests.backups.restores import config
-from tests.backups.test_followed_files import kept
 from tests.cli.others import others_say, run
 from tests.operations.server import SETTINGS
 from tests.status.rows import report

@@ -15,8 +15,8 @@ from coord.cli.ensemble.settings_and_leader import settings
 from coord.client import BadArguments, ConnectionLoss, Unimplemented
 from coord.wire.address import Address
 from tests.cli.in_memory import kit
-from tests.migration.test_digest_algorithm import with_super_user
 from tests.status.rows import report
+from tests.support.super_user import with_super_user
 
 __all__ = ["kit", "with_super_user"]
 

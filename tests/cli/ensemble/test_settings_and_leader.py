@@ -9,7 +9,7 @@ from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.cli.ensemble.settings_and_leader import _warn_of_dropped, leader, settings
 from coord.state.passwords import digest_id
 from tests.cli.in_memory import kit
-from tests.migration.test_digest_algorithm import with_super_user
+from tests.support.super_user import with_super_user
 
 __all__ = ["kit", "with_super_user"]
 

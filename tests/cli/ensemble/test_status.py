@@ -8,8 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.ensemble.status import _share_by_votes, status
-from tests.status import test_diagnosis
-from tests.status.rows import reports
+from tests.status.rows import replica, reports
 from tests.support.processes import has_ipv6, reserve_ports
 
 
@@ -48,9 +47,9 @@ def test_an_address_is_shown_as_it_is(port):
 def test_the_table_has_each_replicas_role_and_lag(monkeypatch):
     members = {"client_1": "c1:2181", "ensemble": "1f", "voters": "1 2", "counting": "1 2"}
     rows = [
-        test_diagnosis.replica(1, "leader", commit_index="9", applied_index="9", **members),
-        test_diagnosis.replica(2, "looking", applied_index="5", **members),
-        test_diagnosis.replica(3, "looking", applied_index="1", **members),
+        replica(1, "leader", commit_index="9", applied_index="9", **members),
+        replica(2, "looking", applied_index="5", **members),
+        replica(3, "looking", applied_index="1", **members),
     ]
 
     async def ask_all(*_):
@@ -70,9 +69,9 @@ def test_the_table_calls_replicas_behind_by_their_own_word_or_their_leaders(monk
     members = {f"client_{number}": f"c{number}:2181" for number in (1, 3)}
     lags = {"peer_2_lag_ms": "12500", "peer_3_lag_ms": "61000", "far_behind": "2 3"}
     rows = [
-        test_diagnosis.replica(1, "leader", commit_index="9", applied_index="9", **lags, **members),
-        test_diagnosis.replica(2, applied_index="5", **members),
-        test_diagnosis.replica(3, "looking", behind="1", lag_ms="2000", **members),
+        replica(1, "leader", commit_index="9", applied_index="9", **lags, **members),
+        replica(2, applied_index="5", **members),
+        replica(3, "looking", behind="1", lag_ms="2000", **members),
     ]
 
     async def ask_all(*_):

@@ -17,7 +17,7 @@ from coord.state.genesis import ACCESS_LEVEL
 from coord.state.passwords import digest_id
 from coord.wire.numbers import OpCode
 from tests.cli.in_memory import SUPER
-from tests.migration.test_digest_algorithm import with_super_user
+from tests.support.super_user import with_super_user
 
 __all__ = ["with_super_user"]
 

@@ -23,8 +23,8 @@ from coord.publishing.subtree import SubtreeCache
 from coord.wire.numbers import UserAction
 from coord.wire.requests import ChangeUserRequest
 from tests.cli.in_memory import SUPER, KitCommands
-from tests.migration.test_digest_algorithm import with_super_user
 from tests.publishing.folders import data_below, write
+from tests.support.super_user import with_super_user
 
 __all__ = ["with_super_user"]
 

@@ -8,7 +8,7 @@ from coord.cli.znodes.reviewing import in_session
 from coord.history.changes import Gap
 from coord.history.reading import read_history
 from tests.cli.in_memory import KitCommands
-from tests.history.test_reading import night
+from tests.history.folders import night
 
 __all__ = ["night"]
 

@@ -10,7 +10,7 @@ import trio
 from coord import client
 from coord.client.config_watch import START_SECONDS
 from coord.wire.numbers import OpCode
-from tests.client.configuration.test_readers import ANN, MINE
+from tests.client.acls import ANN, MINE
 from tests.client.limits import Limits
 from tests.client.waiting import cut_off, leave, says_nothing, until_quiet
 

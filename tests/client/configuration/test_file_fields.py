@@ -15,7 +15,8 @@ from coord import client
 from coord.client._configuration.file_fields import FileFields
 from coord.client.config_watch import RETRY_SECONDS
 from coord.client.conversion import structured
-from tests.client.configuration.test_readers import ANN, MINE
+from tests.client.acls import ANN, MINE
+from tests.client.configuration.folders import read
 from tests.client.limits import Limits
 from tests.client.waiting import until_quiet
 
@@ -66,12 +67,6 @@ async def test_a_field_that_may_not_be_read_does_not_get_its_default(fake, zk):
         await ann.set_acls("/app/burst", client.OPEN_ACL)
         await trio.sleep(2 * RETRY_SECONDS)
         assert config.current == Limits(1, 9)
-
-
-def read(cls, files, codec=client.JSON):
-    tree = {"/": b""} | {f"/{name}": data for name, data in files.items()}
-    tree |= {path.rpartition("/")[0] or "/": b"" for path in tree}
-    return structured(codec, FileFields(tree, codec, "/app").read(cls), cls)
 
 
 async def test_a_string_written_by_typed_to_a_json_file_is_read_without_quotes(zk):

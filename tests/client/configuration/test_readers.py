@@ -11,11 +11,9 @@ from coord.client._configuration.readers import ReaderReport, read_reports, repo
 from coord.client._configuration.redaction import WITHHELD
 from coord.client.releases import Release, release_of
 from coord.wire.numbers import OpCode
+from tests.client.acls import ANN, MINE
 from tests.client.conftest import at_real_servers
 from tests.client.limits import state_of
-
-ANN = [("digest", "ann:secret")]
-MINE = [client.Acl(client.Permission.ALL, client.Id("auth", ""))]
 
 
 async def reported(zk, is_so):

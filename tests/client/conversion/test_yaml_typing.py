@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord import client
-from tests.client.configuration.test_file_fields import read
+from tests.client.configuration.folders import read
 
 T = TypeVar("T")
 Mode = Enum("Mode", {"OFF": "off", "NEW": "3.10"})

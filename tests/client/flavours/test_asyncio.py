@@ -10,26 +10,11 @@ import pytest
 import trio
 
 from coord import client
-from coord.client import testing
 from coord.client._diagnosis import standstill
 from coord.client._flavours import bridge
-from tests.client.flavours.test_blocking import FrozenError
+from tests.client.flavours.asyncio_loop import in_asyncio
+from tests.client.flavours.frozen_error import FrozenError
 from tests.client.waiting import compute_until, without_twins
-
-
-def in_asyncio(test):
-    """Run a test in a loop of its own, with servers and a client."""
-
-    async def run():
-        ensemble = client.asyncio.entered(testing.ensemble(replicas=1))
-        async with asyncio.timeout(120), ensemble as servers, servers.connect() as zk:
-            await test(servers, zk)
-
-    def sync():
-        asyncio.run(run())
-
-    sync.__name__, sync.__doc__ = test.__name__, test.__doc__
-    return sync
 
 
 @in_asyncio

@@ -1,6 +1,5 @@
 """Curator's recipes and ours exclude each other on one path, where Curator is installed."""
 
-import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from itertools import product
@@ -9,21 +8,12 @@ from pathlib import Path
 import pytest
 
 from tests.client.flavours.obedient import obedient
-from tests.client.flavours.test_beside_kazoo import is_taken
+from tests.client.flavours.trying import is_taken
 from tests.client.pairs import OURS, is_kept_out, take_turns_with_reservations
 from tests.client.waiting import until_contended
+from tests.support.other_clients import CLASSPATH, JVM, require_curator
 
 pytestmark = pytest.mark.costly
-
-JAVA = Path("/usr/share/java")
-JARS = ("zookeeper", "curator-recipes", "curator-framework", "curator-client", "guava", "slf4j-nop")
-CLASSPATH = ":".join(str(JAVA / f"{name}.jar") for name in JARS)
-JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
-
-
-def require_curator():
-    if shutil.which("javac") is None or not (JAVA / "curator-recipes.jar").exists():
-        pytest.skip("no Curator to contend with: javac or libcurator-recipes-java is missing")
 
 
 @pytest.fixture(scope="session")

@@ -11,14 +11,13 @@ import pytest
 from coord import client
 from coord.wire.locks.strays import SHIELD
 from tests.client.flavours.obedient import obedient
-from tests.client.flavours.test_beside_kazoo import is_taken
+from tests.client.flavours.trying import is_taken
 from tests.client.waiting import until_contended
 from tests.support.commands import run_coord
+from tests.support.other_clients import GOPATH
 
 pytestmark = pytest.mark.costly
 
-GOPATH = os.environ.get("COORD_TEST_GOPATH", "/usr/share/gocode")
-"""Where the library is; Debian's is from 2018, and a later one may be put under the same name."""
 DONE = "<nil>"
 
 

@@ -6,13 +6,13 @@ from functools import partial
 from itertools import product
 
 import pytest
-import trio
 from kazoo.exceptions import NotEmptyError
 from kazoo.recipe.election import Election
 from kazoo.recipe.lock import Lock, ReadLock, Semaphore, WriteLock
 
 from coord import client
 from tests.client.conftest import SESSION_SECONDS
+from tests.client.flavours.trying import is_taken
 from tests.client.pairs import OURS, is_kept_out, take_turns_with_reservations
 from tests.client.waiting import until_contended
 from tests.support.servers import kazoo as connected_kazoo
@@ -25,14 +25,6 @@ def kazoo(hosts):
     with connected_kazoo(hosts, timeout=SESSION_SECONDS) as theirs:
         theirs.ensure_path("/x")  # made by kazoo, as in a migration, it outlives who contends there
         yield theirs
-
-
-def is_taken(hold):
-    try:
-        with hold:
-            return False
-    except trio.WouldBlock:
-        return True
 
 
 @layouts

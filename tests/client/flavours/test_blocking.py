@@ -10,7 +10,6 @@ import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar, copy_context
-from dataclasses import dataclass
 
 import pytest
 
@@ -21,6 +20,7 @@ from coord.client._flavours import bridge
 from coord.client._flavours.thread_calls import ThreadBlock
 from coord.client.threads import ThreadScope
 from tests.client.flavours import usage
+from tests.client.flavours.frozen_error import FrozenError
 from tests.client.waiting import compute_until, until_contended, without_twins
 
 
@@ -148,11 +148,6 @@ def test_a_generator_that_is_closed_in_the_clients_thread_releases_its_lock(serv
     bridge.trio_thread().ask(forgotten.close)  # as Python does with garbage that it finds there
     with blocking.fail_after(60), servers.connect() as other, other.lock("/lock"):
         pass
-
-
-@dataclass(frozen=True)
-class FrozenError(Exception):
-    """It refuses all assignments, also that of its traceback."""
 
 
 @pytest.mark.parametrize("error", [KeyError("mine"), StopIteration("mine"), FrozenError()])

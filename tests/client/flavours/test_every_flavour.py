@@ -11,8 +11,8 @@ from coord.client.watches import Iteration
 from tests.client import conftest
 from tests.client.cancelling import leaves_nothing, leaving_soon
 from tests.client.flavours.through import Through, interrupted_at, interrupting, through, way
-from tests.client.recipes.test_cancellation import CASES
-from tests.client.requests.test_lost_replies import judge
+from tests.client.recipes.attempts import CASES
+from tests.client.requests.lost_writes import judge
 
 zk = conftest.zk  # not the one for threads that other files here have
 

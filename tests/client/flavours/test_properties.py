@@ -14,7 +14,7 @@ from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._flavours.proxies import FOR_TRIO, is_remote
 from coord.client.threads import THREADS
 from coord.host.clock import boottime
-from tests.client.flavours.test_stubs import CLASSES
+from tests.client.flavours.stubs import CLASSES
 from tests.support.processes import PATIENCE_S
 
 

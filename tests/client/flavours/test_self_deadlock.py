@@ -15,7 +15,7 @@ from coord.client._diagnosis import standstill
 from coord.client._diagnosis.self_deadlock import PARENTS, PARENTS_MAX, note_parent
 from coord.client._flavours import bridge, thread_calls
 from coord.host.clock import monotonic
-from tests.client.flavours.test_asyncio import in_asyncio
+from tests.client.flavours.asyncio_loop import in_asyncio
 from tests.client.waiting import compute_until
 
 

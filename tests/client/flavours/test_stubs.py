@@ -17,18 +17,13 @@ from coord import client
 from coord.client import blocking, testing
 from tests.client.flavours import programs
 from tests.client.flavours.rewriting import FLAVOURS, in_flavour
+from tests.client.flavours.stubs import CLASSES, STUBS
 from tests.support.commands import run
 from tests.support.pages import ROOT, blocks, page
 
 pytestmark = pytest.mark.short  # a change to the client's interface must pass all of these
 
 PROGRAMS = Path(programs.__file__).read_text()
-STUBS = {each.module: ast.parse(each.text()) for each in (stub.Stub(), stub.StubForThreads())}
-CLASSES = {
-    node.name: node
-    for node in STUBS[blocking.__name__].body
-    if isinstance(node, ast.ClassDef) and not node.name.startswith("_")
-}
 
 
 def declared(body):

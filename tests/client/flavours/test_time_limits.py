@@ -8,7 +8,7 @@ import trio
 
 from coord import client
 from coord.client import testing
-from tests.client.flavours.test_asyncio import in_asyncio
+from tests.client.flavours.asyncio_loop import in_asyncio
 from tests.client.waiting import enter, told
 
 

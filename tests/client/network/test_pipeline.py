@@ -25,7 +25,7 @@ from coord.wire.requests import (
     SetDataRequest,
     SyncRequest,
 )
-from tests.client.test_connection import attached
+from tests.client.connections import attached
 from tests.client.waiting import until_quiet
 
 __all__ = ["attached"]

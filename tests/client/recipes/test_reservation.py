@@ -12,9 +12,9 @@ from coord.cli.locks.hold import Holding
 from coord.client import testing
 from coord.client._flavours.bridge import HOME
 from coord.wire.numbers import OpCode
+from tests.client.acls import PRIVATE
 from tests.client.cancelling import cancelled_at
 from tests.client.flavours.through import InterruptAt, Through, interrupting, through, way
-from tests.client.recipes.test_unreadable import PRIVATE
 
 LATE = 1.5
 

@@ -6,10 +6,9 @@ Debian's ZooKeeper 3.8 answers `exists` for such a znode, and then withholds its
 import pytest
 import trio
 
-from coord.client import Acl, Id, NoAuth, Permission
+from coord.client import NoAuth
+from tests.client.acls import PRIVATE
 from tests.client.conftest import at_real_servers
-
-PRIVATE = [Acl(Permission.ALL, Id("digest", "ann:x"))]
 
 
 @at_real_servers

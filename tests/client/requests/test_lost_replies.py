@@ -5,9 +5,6 @@
 the client answers must be true of the znodes, and each write happens once at most.
 """
 
-from collections.abc import Awaitable, Callable
-from typing import Any
-
 import pytest
 import trio
 
@@ -16,74 +13,16 @@ from coord.client import OPEN_ACL
 from coord.state.record import STAT_SIZE, VERSION
 from coord.wire.numbers import OpCode
 from tests.client.mishaps import KINDS, interfere
-
-UNKNOWN, EXISTS = client.OutcomeUnknown, client.NodeExists
-MARKED = {"sequence": True, "marked": True}
-
-Write = Callable[[client.Client], Awaitable[Any]]
-
-SET, CREATE, DELETE = OpCode.SET_DATA, OpCode.CREATE2, OpCode.DELETE
-
-WRITES: dict[str, tuple[OpCode, Write, object, object]] = {
-    "set": (SET, lambda zk: zk.set("/a", b"2"), None, None),
-    "set, a version": (SET, lambda zk: zk.set("/a", b"2", 0), UNKNOWN, None),
-    "set, idempotent": (SET, lambda zk: zk.set("/a", b"2", 0, idempotent=True), None, None),
-    "put": (SET, lambda zk: zk.put("/a", b"2"), None, None),
-    "put, new": (CREATE, lambda zk: zk.put("/b/c", b"2"), None, None),
-    "put many": (CREATE, lambda zk: zk.put_many([("/b", b"2")]), None, None),
-    "create": (CREATE, lambda zk: zk.create("/b", b"2"), UNKNOWN, None),
-    "create what is there": (CREATE, lambda zk: zk.create("/a", b"1"), EXISTS, EXISTS),
-    "create, idempotent": (CREATE, lambda zk: zk.create("/b", b"2", idempotent=True), None, None),
-    "create, ephemeral": (CREATE, lambda zk: zk.create("/b", b"2", ephemeral=True), None, None),
-    "create, numbered": (CREATE, lambda zk: zk.create("/b-", b"2", sequence=True), UNKNOWN, None),
-    "create, marked": (CREATE, lambda zk: zk.create("/b-", b"2", **MARKED), None, None),
-    "delete": (DELETE, lambda zk: zk.delete("/a"), UNKNOWN, None),
-    "delete, idempotent": (DELETE, lambda zk: zk.delete("/a", idempotent=True), None, None),
-    "delete, recursive": (DELETE, lambda zk: zk.delete("/a", recursive=True), None, None),
-    "ensure": (CREATE, lambda zk: zk.ensure_path("/b/c"), None, None),
-    "permissions": (OpCode.SET_ACL, lambda zk: zk.set_acls("/a", OPEN_ACL, 0), UNKNOWN, None),
-    "transaction": (OpCode.MULTI, lambda zk: transact(zk), UNKNOWN, UNKNOWN),
-}
-"""By name: the request that is lost, what asks for it, and how that ends when it was carried out
-before its reply was lost, and when it was not: with an error, or None."""
-
-
-async def transact(zk):
-    async with zk.transaction() as both:
-        both.set_data("/a", b"2")
-
-
-async def outcome(write):
-    """What a write is answered with: an error that says what became of it, or None."""
-    try:
-        await write
-    except (client.OutcomeUnknown, client.NodeExists) as error:
-        return type(error)
-    return None
-
-
-DONE = {
-    OpCode.SET_DATA: (0, 1),
-    OpCode.SET_ACL: (0, 1),
-    OpCode.MULTI: (0, 1),
-    OpCode.CREATE2: (1, 0),
-    OpCode.DELETE: (0, None),
-}
-"""How many znodes there are beside "/a", and how often that was changed, after one write."""
-
-
-async def judge(fake, zk, lose, name):
-    """Lose something of a write, and compare what is said of it with what is there."""
-    opcode, write, if_done, if_not = WRITES[name]
-    await zk.create("/a", b"1")
-    getattr(fake, lose)(opcode)
-    assert await outcome(write(zk)) is (if_not if lose == "drop_request" else if_done)
-    await zk.sync()
-    names = [each for each in await zk.get_children("/") if each not in ("a", "zookeeper")]
-    stat = await zk.exists("/a")
-    found = len(names), None if stat is None else stat.version + stat.aversion
-    is_done = EXISTS not in (if_done, if_not) and (lose, if_not) != ("drop_request", UNKNOWN)
-    assert found == (DONE[opcode] if is_done else (0, 0))
+from tests.client.requests.lost_writes import (
+    CREATE,
+    EXISTS,
+    MARKED,
+    SET,
+    UNKNOWN,
+    WRITES,
+    judge,
+    outcome,
+)
 
 
 @pytest.mark.parametrize("name", WRITES)

@@ -12,7 +12,7 @@ from coord.wire.connection import ClientConnection, Notification
 from coord.wire.frames import encode_frame, encode_notification
 from coord.wire.numbers import EventType, OpCode, WatcherType
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
-from tests.client.test_cache import grow
+from tests.client.tree import grow
 from tests.client.waiting import says_nothing
 
 CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED

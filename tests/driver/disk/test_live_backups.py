@@ -10,7 +10,7 @@ import trio
 from click.testing import CliRunner
 
 from coord import jute
-from coord.backups.backup_file import Backup, BackupReader
+from coord.backups.backup_file import BackupReader
 from coord.backups.catch_up import write_checkpoint
 from coord.backups.followed_backup import FollowedWriter, backups_in, stretches_in
 from coord.backups.rehearsal import note_rehearsal
@@ -29,53 +29,21 @@ from coord.state.permissions import SUPER
 from coord.storage.errors import DamagedEntry, TransferExpired
 from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
 from coord.wire.numbers import OpCode
-from coord.wire.requests import BackupRequest, EntriesReply, EntriesRequest
+from coord.wire.requests import BackupRequest, EntriesReply
+from tests.driver.disk.live_backups import (
+    FlushingClient,
+    ManualCheckpointer,
+    NearClient,
+    backup_writer,
+    entries,
+    guarded,
+    offering,
+)
 from tests.operations.server import SETTINGS, grant
 from tests.state.trees import SETTINGS as NO_SUPER
-from tests.storage.survivors import StoredReplica
 from tests.support.episodes import twice_async
 
-
-class ManualCheckpointer:
-    """The tree of a replica, flushed when it is told to."""
-
-    def __init__(self, replica: StoredReplica) -> None:
-        self.replica = replica
-        self.stuck_index = 1 << 60
-        self.is_scrubbing = False
-        self.needed = 0, 0
-
-    @property
-    def applied_index(self) -> int:
-        return self.replica.server.machine.point.index
-
-    @property
-    def configuration(self) -> bytes:
-        return self.replica.storage.tree.configuration
-
-    @property
-    def readable_index(self) -> int:
-        return min(self.stuck_index, self.replica.storage.log.last_index)
-
-    def need_log(self, after, until):
-        self.needed = after, until
-
-    def backup(self, least_index, look):
-        return Backup.begin(self.replica.storage.tree, 0, least_index, look)
-
-    def entries(self, after, bytes_max):
-        log, last = self.replica.storage.log, self.readable_index
-        return log.read(after + 1, last, bytes_max) if after < last else []
-
-
-def offering(folder, settings, script):
-    """A replica that has run a script and offers backups; it ends with the test."""
-    made = StoredReplica(folder, settings)
-    grant(made.server.machine, backups=LiveBackups(ManualCheckpointer(made)))
-    made.run(script)
-    made.flush()
-    yield made
-    made.storage.close()
+__all__ = ["backup_writer", "guarded"]
 
 
 @pytest.fixture
@@ -145,21 +113,11 @@ async def test_a_backup_needs_the_right_to_read_every_znode(replica, acl):
     assert replica.storage.tree._view._holders == 1, "the next client has its turn"
 
 
-@pytest.fixture
-def guarded(tmp_path):
-    """One with a super user."""
-    yield from offering(tmp_path / "guarded", SETTINGS, "create /secret x digest:ann:hash:31")
-
-
 async def test_only_the_super_user_takes_backups_if_there_is_one(guarded):
     with pytest.raises(NoAuth):
         taken(guarded)
     guarded.run("auth digest super:test")
     assert taken(guarded)
-
-
-def entries(replica, after):
-    return replica.connection(1).ask(OpCode.ENTRIES, EntriesRequest(after))
 
 
 async def test_the_super_user_may_follow_the_log_from_any_place_that_it_has(replica, guarded):
@@ -224,22 +182,6 @@ async def test_a_follower_finds_the_log_that_grew_during_its_backup(guarded):
     room.log.is_filling = False
     write()  # a reader who is not there by now is slower than the writers
     assert checkpointer.trim_to() > begun + written
-
-
-class NearClient:
-    """A client of a replica in this process."""
-
-    def __init__(self, replica):
-        self._requests, self._replica = self, replica
-
-    async def read(self, kind, request):
-        return self._replica.connection(1).ask(kind, request)
-
-    async def exchange_all(self, requests):
-        """All of them are lost."""
-
-    async def sync(self, path):
-        pass
 
 
 async def test_a_follower_keeps_its_backups_though_clocks_differ(guarded, tmp_path, autojump_clock):
@@ -321,11 +263,6 @@ class Mending:
         last = self.replica.storage.log.last_index
         ends = [(each.end.index, each.loss) for each in stretches_in(self.folder)]
         return ends == [(last, None)] and self.check().exit_code == 0
-
-
-class FlushingClient(NearClient):
-    async def sync(self, path):
-        self._replica.flush()
 
 
 @pytest.fixture
@@ -536,14 +473,6 @@ async def test_the_log_is_kept_only_while_a_backup_runs(replica):
     checkpointer.backup = lambda *_: "begun"
     backups._begun(None, 5, is_super=True)
     assert checkpointer.needed == (5, sys.maxsize)
-
-
-@pytest.fixture
-def backup_writer(guarded, tmp_path):
-    """An empty folder for the backups of `guarded`."""
-    guarded.run("auth digest super:test")
-    with closing(FollowedWriter(tmp_path / "kept")) as opened:
-        yield opened
 
 
 async def test_the_backup_after_a_gap_replaces_only_that_of_a_recent_gap(

@@ -16,7 +16,7 @@ from coord.driver.net.poller import Poller
 from coord.replica.clients.requests import Clients
 from coord.replica.messages import VERSION, Hello, decode, encode
 from coord.replica.peers.links import Link, Links
-from tests.replica.peers.test_links import HERE, known
+from tests.replica.peers.greetings import HERE, known
 from tests.replica.served import Served
 from tests.support.processes import reserve_ports
 

@@ -10,8 +10,8 @@ import sys
 import click
 import pytest
 
-from coord.cli.main import NEED_UNIX, main
 from coord.client import blocking
+from tests.ensemble.commands.client_commands import COMMANDS
 from tests.support.commands import ENVIRONMENT
 from tests.support.processes import PATIENCE_S
 from tests.support.systems.stubs import environment_like
@@ -47,18 +47,6 @@ OWN_WORDS = {
 }
 
 
-def commands(group=main, above=""):
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        # Skip Unix-only commands, and `coord http`, which is a server and never exits.
-        if above or name not in {*NEED_UNIX, "http"}:
-            command = group.get_command(context, name)
-            if isinstance(command, click.Group):
-                yield from commands(command, f"{above}{name} ")
-            else:
-                yield above + name, command
-
-
 def line_of(name, command):
     if name in OWN_WORDS:
         return f"{name} {OWN_WORDS[name]}"
@@ -68,7 +56,7 @@ def line_of(name, command):
     return " ".join([name, *flags, *sorted(options & {"--no-check"}), *arguments])
 
 
-each_command = pytest.mark.parametrize("name", COMMANDS := dict(commands()))
+each_command = pytest.mark.parametrize("name", COMMANDS)
 
 
 @pytest.fixture

@@ -8,9 +8,8 @@ import pytest
 
 from tests.support.commands import COMMAND_S, ENVIRONMENT, run
 from tests.support.pages import blocks, page
+from tests.support.processes import ALONE
 
-ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
-"""All processes end with the shell."""
 NETWORK = """
 ip link add switch type bridge && ip address add 10.0.0.9/24 dev switch && ip link set switch up
 for n in 1 2 3; do

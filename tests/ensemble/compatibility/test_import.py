@@ -16,6 +16,7 @@ from coord.storage.tree import TreeStore
 from coord.zookeeper.backup import record_of
 from coord.zookeeper.folder import follow_logs, newest_snapshot
 from coord.zookeeper.tree import scratch_tree
+from tests.ensemble.compatibility.subtrees import seen_below
 from tests.ensemble.conftest import require_zookeeper
 from tests.storage.survivors import StoredShell
 from tests.support import frames
@@ -87,15 +88,6 @@ def write_until_snapshot(probe, folder):
         with suppress(TimeoutError):
             return wait_for(is_whole, "a snapshot", seconds=15)
     raise TimeoutError("ZooKeeper writes no snapshot")
-
-
-def seen_below(probe, path):
-    """All that there is at a path and below it."""
-    data, stat = probe.get(path)
-    acl = probe.call(frames.GET_ACL, frames.text(path)).body[: -record.STAT_SIZE]
-    yield path, (data, stat, acl)
-    for name in probe.children(path)[0]:
-        yield from seen_below(probe, f"{path.rstrip('/')}/{name}")
 
 
 @pytest.fixture(scope="module")

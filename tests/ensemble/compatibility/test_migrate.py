@@ -9,7 +9,7 @@ from kazoo.client import KazooState
 from coord.client import blocking
 from coord.wire.frames import FRAME_BYTES_MAX
 from tests.ensemble.changing import SUPER
-from tests.ensemble.compatibility.test_import import seen_below
+from tests.ensemble.compatibility.subtrees import seen_below
 from tests.ensemble.conftest import pinging, require_zookeeper
 from tests.ensemble.moving import ANN, EVERYBODY, SUPER_USER, GuardedEnsemble, Worker, migrating
 from tests.support.commands import ENVIRONMENT

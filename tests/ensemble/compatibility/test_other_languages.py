@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from coord import client
-from tests.ensemble.security import test_secure_ensemble as secure
+from tests.ensemble.security import secure_ensemble as secure
 from tests.gateway.callers import PATIENT, Caller
 from tests.support.commands import coord_after
 from tests.support.gateways import COORD, GatewayProcess

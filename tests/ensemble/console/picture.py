@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 from threading import Event
 
 from coord.client import blocking
-from tests.ensemble.operating.test_admin import AdminEnsemble
+from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.support.browser import CHROMIUM, ChromiumTab, chromium
 from tests.support.pages import ROOT
 from tests.support.processes import wait_for

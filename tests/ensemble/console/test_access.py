@@ -25,7 +25,7 @@ from coord.wire.numbers import OpCode, UserAction
 from coord.wire.requests import ReconfigRequest
 from tests.console.queues import QueueStage
 from tests.console.teams import SUPER, user_change
-from tests.ensemble.operating.test_admin import AdminEnsemble
+from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.support.browser import CHROMIUM, chromium
 from tests.support.commands import coord_here, start_coord
 from tests.support.processes import wait_for

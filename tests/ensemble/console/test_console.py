@@ -11,7 +11,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from threading import Event
-from urllib.parse import quote
 
 import attrs
 import pytest
@@ -21,14 +20,12 @@ from kazoo.security import make_digest_acl
 from coord.client import Stat, Znode, blocking
 from coord.client._configuration.readers import ReaderReport
 from coord.client.releases import Release, release_of
-from coord.state.passwords import digest_id
 from tests.client.flavours.obedient import obedient
-from tests.client.flavours.test_beside_curator import CLASSPATH, JAVA, JVM
 from tests.ensemble.changing import SUPER
-from tests.ensemble.moving import DIGEST
-from tests.ensemble.operating.test_admin import AdminEnsemble
+from tests.ensemble.console.editable import EditableEnsemble
 from tests.support.browser import CHROMIUM, chromium
 from tests.support.commands import coord_here, start_coord
+from tests.support.other_clients import CLASSPATH, JAVA, JVM
 from tests.support.processes import wait_for, wait_until_passes
 from tests.support.servers import kazoo
 
@@ -36,19 +33,6 @@ pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="chromium is not instal
 NAME = "<script>document.title='run' =1+1 \u202egnp.exe"
 DATA = "<img src=x onerror=\"document.title='run'\">\x1b[2J\u202e=cmd|' /C calc'!A0"
 CONFIG = b'{"pool": {"size": 20}, "debug": false}'
-
-
-class EditableEnsemble(AdminEnsemble):
-    def settings(self, replica):
-        return super().settings(replica) | {
-            "console_editors": [f"digest:{digest_id(b'ann:secret')}"],
-            "console_history": str(self.folder / "kept"),
-            "super_digest": DIGEST,
-            "audit": True,
-        }
-
-    def console(self, replica, view="", host="127.0.0.1"):
-        return f"http://{host}:{self.spare_ports[replica]}/console#{quote(view)}"
 
 
 @pytest.fixture(scope="module")

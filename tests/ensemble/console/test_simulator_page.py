@@ -12,7 +12,7 @@ import pytest
 from coord.console.simulator.stories import STORIES
 from coord.console.site import VERSION, installed_pyodide
 from tests.console.simulator.films import film_of
-from tests.ensemble.operating.test_admin import AdminEnsemble
+from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.support.browser import CHROMIUM, SCREENS, chromium
 from tests.support.processes import PATIENCE_S, wait_for
 

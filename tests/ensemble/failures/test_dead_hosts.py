@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from tests.ensemble.failures.test_networks import ALONE
 from tests.support.commands import run
+from tests.support.processes import ALONE
 
 
 def test_a_host_whose_writes_are_slowed_keeps_its_locks_until_it_dies(tmp_path):

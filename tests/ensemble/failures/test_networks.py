@@ -10,10 +10,8 @@ import pytest
 from tests.ensemble.networks import CASES, RELEASE
 from tests.ensemble.upgrade import has
 from tests.support.commands import ENVIRONMENT, ROOT, run
-from tests.support.processes import PATIENCE_S
+from tests.support.processes import ALONE, PATIENCE_S
 
-ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
-"""A network and mounts of its own; all processes end with the first one."""
 AT_ONCE = 3
 """The cases wait most of the time."""
 

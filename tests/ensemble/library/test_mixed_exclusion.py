@@ -5,11 +5,11 @@
 
 import pytest
 
-from tests.client.flavours.test_beside_curator import require_curator
+from tests.ensemble.compiler import needs_compiler
 from tests.ensemble.exclusion import Overlap
 from tests.ensemble.mixed_exclusion import KINDS, clock_error_s, mixed_contest
-from tests.ensemble.test_slower_machine import needs_compiler
 from tests.support.commands import coord_after
+from tests.support.other_clients import require_curator
 
 pytestmark = needs_compiler
 

@@ -19,7 +19,7 @@ from tests.ensemble.crashes import (
     MortalHolder,
     seconds_after_kill,
 )
-from tests.ensemble.security.test_tls import OldTlsEnsemble, TlsEnsemble
+from tests.ensemble.security.tls_ensembles import OldTlsEnsemble, TlsEnsemble
 from tests.ensemble.upgrade import RELEASES, OldEnsemble, has, unpack
 from tests.support.commands import run, run_python
 from tests.support.processes import has_ipv6, stretched, wait_for

@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.client.flavours.obedient import obedient
-from tests.ensemble.commands.test_first_hour import ALONE
 from tests.support.commands import ENVIRONMENT, run
-from tests.support.processes import PATIENCE_S, stretched
+from tests.support.processes import ALONE, PATIENCE_S, stretched
 
 DESK = 9
 """The operator's own machine, where `coord init` runs."""

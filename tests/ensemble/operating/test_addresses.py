@@ -4,7 +4,7 @@ import pytest
 
 from coord.client import blocking
 from tests.ensemble import zkcli
-from tests.ensemble.test_slower_machine import needs_compiler
+from tests.ensemble.compiler import needs_compiler
 from tests.support.commands import coord_here
 from tests.support.machine import slow_links
 from tests.support.processes import has_ipv6, reserve_ports

@@ -4,7 +4,6 @@ What /metrics tells at each stage of a trouble becomes a time series in which th
 some minutes; promtool evaluates the alert rules on it as a Prometheus server would.
 """
 
-import http.client
 import json
 import re
 import shutil
@@ -14,22 +13,18 @@ import pytest
 
 from coord import client
 from tests.ensemble.conftest import require_zookeeper
+from tests.ensemble.operating.admin_ports import AdminEnsemble, Pages
 from tests.ensemble.powercut import strace_missing
 from tests.support.pages import DEPLOYMENT
 from tests.support.processes import wait_for
-from tests.support.servers import CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble, kazoo
+from tests.support.servers import ZooKeeperEnsemble, kazoo
 
 LASTS = 28
 """Scrapes for which each stage lasts: seven minutes, so that a window of five forgets the last."""
 SLOW = "CoordLogSyncsSlow"
 OF_BUSY_MACHINES = ("CoordWritesSlow", "CoordElections")
 """A busy machine raises these by itself. tests/gates/alerts.yaml shows when they fire."""
-LABEL = r'\w+="(?:\\.|[^"\\])*"'
-SAMPLE = re.compile(rf"(\w+)(?:\{{({LABEL}(?:,{LABEL})*)\}})? ([0-9.e+-]+)")
 SLOW_DISK = ("--seccomp-bpf", "-e", "inject=fsync,fdatasync:delay_exit=150000")
-
-Scrape = dict[tuple[str, str], str]
-"""Name and labels of each series, and its value."""
 
 
 def slow(replica):
@@ -38,44 +33,12 @@ def slow(replica):
     return command if replica == 3 else ()
 
 
-class Pages(ProcessEnsemble):
-    def get(self, replica, path):
-        connection = http.client.HTTPConnection("127.0.0.1", self.spare_ports[replica], timeout=60)
-        try:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-        finally:
-            connection.close()
-
-    def told(self, command):
-        return json.loads(self.get(1, f"/commands/{command}")[1])
-
-
 class ZooKeeperPages(Pages, ZooKeeperEnsemble):
     """One server alone: others need the port for elections."""
 
     def settings(self, replica):
         port = self.spare_ports[replica]
         return {"admin.serverAddress": "127.0.0.1", "admin.serverPort": str(port)}
-
-
-class AdminEnsemble(Pages, CoordEnsemble):
-    def settings(self, replica):
-        return {"admin_address": f"127.0.0.1:{self.spare_ports[replica]}"}
-
-    def scrape(self):
-        found: Scrape = {}
-        for replica, process in self.processes.items():
-            at = f'job="coord",instance="{replica}"'
-            found["up", at] = str(int(process.running))
-            for line in self.get(replica, "/metrics")[1].splitlines() if process.running else ():
-                if not line.startswith(("# HELP ", "# TYPE ")):
-                    match = SAMPLE.fullmatch(line)
-                    assert match, line
-                    name, labels, value = match.groups()
-                    found[name, f"{at},{labels}" if labels else at] = value
-        return found
 
 
 def test_commands_answer_with_zookeepers_names(tmp_path):

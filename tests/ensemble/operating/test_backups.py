@@ -1,47 +1,19 @@
 """Backups of a real ensemble that is written to, and an ensemble that begins with one."""
 
 import shutil
-import threading
-from contextlib import contextmanager
 from functools import partial
 
 from coord.state.record import data_of
 from coord.storage.storage import Storage
 from tests.ensemble.changing import SUPER
 from tests.ensemble.moving import GuardedEnsemble
+from tests.ensemble.operating.paired_writes import pairs
 from tests.support.commands import ENVIRONMENT, coord_here, start_coord
 from tests.support.probe import Probe
 from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble, kazoo
 
 WHOLE = "voters 1, 2 and 3, majority: the ensemble tolerates one more failure"
-
-
-@contextmanager
-def pairs(hosts):
-    """The same number is written to two znodes, in one transaction; the list has what was."""
-    acknowledged, is_over = [0], threading.Event()
-    with kazoo(hosts) as client:
-        client.create("/pair/one", b"0", makepath=True)
-        client.create("/pair/two", b"0")
-        client.create("/pair/mine", ephemeral=True)
-
-        def write():
-            while not is_over.is_set():
-                transaction = client.transaction()
-                for name in ("one", "two"):
-                    transaction.set_data(f"/pair/{name}", b"%d" % len(acknowledged))
-                transaction.commit()
-                acknowledged.append(len(acknowledged))
-
-        thread = threading.Thread(target=write)
-        thread.start()
-        try:
-            yield acknowledged
-        finally:
-            is_over.set()
-            thread.join()
-        client.delete("/pair", recursive=True)
 
 
 def test_a_backup_under_load_is_consistent_and_founds_an_ensemble(coord, tmp_path):

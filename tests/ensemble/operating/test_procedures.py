@@ -8,7 +8,7 @@ from textwrap import dedent
 import pytest
 
 from tests.ensemble.operating.hosts import DESK, network
-from tests.ensemble.security.test_two_teams import build_go_host
+from tests.ensemble.security.go_host import build_go_host
 from tests.support.commands import run
 from tests.support.pages import DEPLOYMENT, blocks, page
 

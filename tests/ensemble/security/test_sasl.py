@@ -1,7 +1,5 @@
 """kazoo and zkCli.sh log in by SASL; ZooKeeper with the same users answers the same."""
 
-from pathlib import Path
-
 import pytest
 from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import NoAuthError
@@ -9,23 +7,15 @@ from kazoo.security import make_acl
 
 from coord.client import AuthFailed, connect
 from tests.ensemble.conftest import KINDS, require_zookeeper
+from tests.ensemble.security.sasl_users import USERS, CoordWithUsers
 from tests.ensemble.zkcli import needs_zkcli, run
 from tests.support.processes import wait_for
-from tests.support.servers import CoordEnsemble, ZooKeeperEnsemble, kazoo
+from tests.support.servers import ZooKeeperEnsemble, kazoo
 
 pytest.importorskip("puresasl", reason="kazoo has no SASL without pure-sasl")
 
 BOB = {"mechanism": "DIGEST-MD5", "username": "bob", "password": "secret"}
-USERS = {"bob": "secret", "ann": "other"}
 MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule required"
-
-
-class CoordWithUsers(CoordEnsemble):
-    def command(self, replica):
-        command = super().command(replica)
-        with Path(command[-1]).open("a") as file:
-            file.write("\n[sasl_users]\n" + "".join(f'{u} = "{p}"\n' for u, p in USERS.items()))
-        return command
 
 
 class ZooKeeperWithUsers(ZooKeeperEnsemble):

@@ -5,7 +5,6 @@ import random
 import socket
 import ssl
 import subprocess
-from pathlib import Path
 
 import attrs
 import pytest
@@ -18,73 +17,21 @@ from coord.cli.data.restore import refuse_beside
 from coord.cli.serve.joining import joined
 from coord.config import load
 from coord.config.config import Address
-from tests.ensemble.library.test_process_exit import BEGINNING, STUBBORN, is_free
+from tests.ensemble.library.exiting_holders import BEGINNING, STUBBORN, is_free
+from tests.ensemble.security.tls_ensembles import OldTlsEnsemble, TlsEnsemble
 from tests.ensemble.storm import Storm
-from tests.ensemble.upgrade import RELEASES, OldEnsemble, has, unpack
+from tests.ensemble.upgrade import RELEASES, has, unpack
 from tests.support.certificates import LONG_AGO, Authority
 from tests.support.commands import coord_here, run_python
 from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.secure_servers import SecureZooKeeperEnsemble
 from tests.support.servers import (
-    CLIENTS_AT,
     JVM_QUICK,
     PEER_HOST,
-    CoordEnsemble,
-    kazoo,
     zookeeper_missing,
 )
 
 ATTEMPTS = 2
-
-
-class TlsEnsemble(CoordEnsemble):
-    """Each replica has a plain entrance for clients, and one for TLS at its spare port."""
-
-    def __init__(self, folder, **settings):
-        self.authority = Authority(folder)
-        self.identities: dict[int, tuple[Path, Path, Path]] = {}
-        """By replica: its certificate, the key, and the authority that it trusts."""
-        super().__init__(folder, **settings)
-
-    def settings(self, replica):
-        if replica not in self.identities:
-            signed = self.authority.sign(f"replica-{replica}")
-            self.identities[replica] = (*signed, self.authority.path)
-        names = ("tls_certificate", "tls_key", "tls_authority")
-        entrance = {"tls_client_address": f"{CLIENTS_AT}:{self.spare_ports[replica]}"}
-        return entrance | dict(zip(names, map(str, self.identities[replica]), strict=True))
-
-    def tls_hosts(self, *replicas):
-        return ",".join(f"{PEER_HOST}:{self.spare_ports[i]}" for i in replicas)
-
-    def tls_url(self, replica):
-        """A connection string for coord's client, with a certificate."""
-        certificate, key = self.authority.sign("client")
-        files = f"tls_ca={self.authority.path}&tls_certificate={certificate}&tls_key={key}"
-        return f"{self.tls_hosts(replica)}?{files}"
-
-    def kazoo(self, certificate, *replicas, **options):
-        path, key = map(str, certificate)
-        return kazoo(
-            self.tls_hosts(*replicas),
-            use_ssl=True,
-            ca=str(self.authority.path),
-            certfile=path,
-            keyfile=key,
-            **options,
-        )
-
-    def uptime_ms(self, replica):
-        return int(self.metrics(replica)["zk_uptime"])
-
-    def lines(self, replica, text):
-        """The lines of its log with this text; waits for the first."""
-        process = self.processes[replica]
-        return wait_for(lambda: [it for it in process.output.splitlines() if text in it], text)
-
-
-class OldTlsEnsemble(TlsEnsemble, OldEnsemble):
-    """Such replicas of a release; `upgrade` lets one run the present code."""
 
 
 @pytest.fixture(scope="module")

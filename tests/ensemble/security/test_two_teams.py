@@ -7,7 +7,6 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
@@ -15,15 +14,13 @@ from kazoo.exceptions import KazooException
 
 from coord.client import AuthFailed, LockLost, NoAuth, Tls, blocking
 from tests.client.flavours.obedient import obedient
-from tests.client.flavours.test_beside_curator import CLASSPATH, JAVA, JVM
-from tests.client.flavours.test_beside_go import GOPATH
-from tests.ensemble.security.test_secure_ensemble import await_health, serve, succeeds
-from tests.support.pages import blocks, page
+from tests.ensemble.security.go_host import HERE, build_go_host
+from tests.ensemble.security.secure_ensemble import await_health, serve, succeeds
+from tests.support.other_clients import CLASSPATH, JAVA, JVM
 from tests.support.processes import PATIENCE_S, wait_for
 
 __all__ = ["serve"]
 
-HERE = Path(__file__).parent
 AUTHORITY = "coord-ensemble/authority.pem"
 NETTY = [
     f"{JAVA}/netty-{name}.jar" for name in ("codec", "resolver", "transport-native-unix-common")
@@ -81,18 +78,6 @@ def kazoos_host(login):
     finally:
         zk.stop()
         zk.close()
-
-
-def build_go_host(folder):
-    if shutil.which("go") is None or not Path(GOPATH, "src/github.com/samuel").exists():
-        pytest.skip("golang-go or golang-github-samuel-go-zookeeper-dev is missing")
-    source = folder / "team_host.go"
-    [recipe] = blocks(page("operating/access"), "go")
-    source.write_text((HERE / source.name).read_text() + recipe)
-    built = str(folder / "go")
-    environment = os.environ | {"GO111MODULE": "off", "GOPATH": GOPATH}
-    subprocess.run(["go", "build", "-o", built, source], env=environment, check=True)
-    return built
 
 
 @pytest.fixture

@@ -4,12 +4,11 @@ from struct import pack, unpack_from
 
 import pytest
 
-from coord import jute
 from coord.replica.clients import back_pressure, connections
 from coord.replica.clients.back_pressure import PORTION_BYTES, TURN_BYTES, UNSENT_BYTES_MAX
 from coord.replica.clients.outbox import FINISH_MS
 from coord.wire.opcodes import OpCode
-from coord.wire.requests import GetDataRequest, SetDataRequest
+from tests.replica.clients.encoded_requests import get, put, sync
 from tests.replica.served import Served, ServedClient, limited
 
 LARGE = 100_000
@@ -25,18 +24,6 @@ def served(served: Served) -> Served:
     writer.create("/small", b"0")
     served.commit()
     return served
-
-
-def get(xid: int, path: str = "/large") -> bytes:
-    return pack(">ii", xid, OpCode.GET_DATA) + jute.encode(GetDataRequest(path, watch=False))
-
-
-def put(xid: int, data: bytes, path: str = "/small") -> bytes:
-    return pack(">ii", xid, OpCode.SET_DATA) + jute.encode(SetDataRequest(path, data, -1))
-
-
-def sync(xid: int) -> bytes:
-    return pack(">ii", xid, OpCode.SYNC) + pack(">i", 1) + b"/"
 
 
 def taken(client: ServedClient) -> list[int]:

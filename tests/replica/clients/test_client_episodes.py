@@ -12,16 +12,15 @@ from coord.replica.clients.outbox import FINISH_MS
 from coord.replica.clients.refusal_log import LINES_MAX, SAID_AGAIN_MS
 from coord.replica.disk_reserve import MIB, Space
 from coord.wire.numbers import CreateFlag, OpCode
-from tests.replica.clients.test_back_pressure import get, put, sync
-from tests.replica.clients.test_memory_budget import LONG
-from tests.replica.clients.test_sliced_replies import MANY, children, fill
+from tests.replica.clients.encoded_requests import LONG, get, put, sync
+from tests.replica.clients.long_replies import MANY, children, fill
+from tests.replica.disk_space import ROOMY
 from tests.replica.served import Served, ServedClient
 from tests.support.episodes import twice
 
 pytestmark = pytest.mark.costly
 
 TIMEOUT_MS = 4000
-ROOMY = Space(100_000 * MIB, 50_000 * MIB, 0, 0)
 CLOCKS = "now_ms echoed_ms heard_ms BackPressure.<number>"
 COUNTERS = (
     "received_count sent_count last_operation RefusalLog.count admitted first_pending notified"

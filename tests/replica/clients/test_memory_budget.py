@@ -18,10 +18,9 @@ from coord.replica.clients.memory_budget import (
 from coord.state.watches import BUDGET_BYTES
 from coord.wire import requests as r
 from coord.wire.opcodes import OpCode
-from tests.replica.clients.test_outbox import long_reply
+from tests.replica.clients.encoded_requests import LONG, MIB
+from tests.replica.clients.long_replies import long_reply
 from tests.replica.served import Served, ServedClient, limited
-
-MIB = 1 << 20
 
 
 def watch(client: ServedClient, kibibytes: int) -> None:
@@ -117,8 +116,6 @@ def test_many_four_letter_words_are_answered_over_several_rounds(served):
 # ------------------------------------------------------------------------------- long requests
 
 
-_BODY = pack(">ii", 1, OpCode.SET_DATA) + jute.encode(r.SetDataRequest("/", bytes(MIB - 99), -1))
-LONG = pack(">i", len(_BODY)) + _BODY
 FITTING = ROOM_BYTES // len(LONG)
 
 

@@ -12,7 +12,7 @@ from coord.wire.errors import BadArguments, MarshallingError, NoAuth, NoNode
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
 from coord.wire.numbers import OpCode, Permission
 from coord.wire.records import Acl, Id
-from tests.replica.clients.test_sliced_replies import fill, finish
+from tests.replica.clients.long_replies import fill, finish
 from tests.replica.served import Served, ServedClient
 
 WIDE = [f"{number:05}" for number in range(2 * SLICE_NAMES + 1)]

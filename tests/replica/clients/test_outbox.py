@@ -10,6 +10,7 @@ from coord.replica.clients.connections import Connection
 from coord.replica.clients.outbox import FINISH_MS, NOWHERE, SlicedReplies
 from coord.state.permissions import OPEN_ACL
 from coord.wire.numbers import EventType
+from tests.replica.clients.long_replies import long_reply
 
 TIMEOUT_MS = 3000
 
@@ -19,11 +20,6 @@ def connection() -> Connection:
     made = Connection(NOWHERE, "10.0.0.1:999", (), 0)
     made.ask_for_session(TIMEOUT_MS, 0, read_only=False)
     return made
-
-
-def long_reply():
-    yield
-    return [bytes(1000)]
 
 
 def test_a_long_reply_raises_the_limit_of_unsent_bytes_until_all_is_sent(connection):

@@ -10,15 +10,14 @@ from coord.replica.clients.back_pressure import SLICED_BYTES_MAX
 from coord.replica.clients.connections import OUTBOX_PAUSE_BYTES
 from coord.replica.clients.outbox import SLICED_MAX, UNDER_WAY_MAX
 from coord.state.dict_store import DictStore
-from coord.state.record import with_children
 from coord.state.store import Listing
 from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.records import WatcherEvent
+from tests.replica.clients.long_replies import MANY, children, fill, finish, grow
 from tests.replica.served import Served, ServedClient
 
-MANY = 2 * SLICE_NAMES + 1
 SLICES = 4  # three with names, one that finds no more
 EPHEMERAL = 1
 GET_WIDE = r.GetDataRequest("/wide", watch=False)
@@ -72,34 +71,8 @@ def served(store: CountingStore) -> Served:
     return served
 
 
-def fill(served: Served, store: DictStore, parent: str, names: list[str]) -> None:
-    """Make a node with many children, quicker than by requests."""
-    served.attached().create(parent)
-    served.commit()
-    grow(served, store, parent, names)
-
-
-def grow(served: Served, store: DictStore, parent: str, names: list[str]) -> None:
-    path = parent.encode()
-    record = child = store.get(path)
-    for name in names:
-        record = with_children(record, path, served.machine.zxid, 1, 0)
-        store.put(path + b"/" + name.encode(), child)
-    store.put(path, record)
-
-
-def children(client: ServedClient, path: str = "/wide") -> int:
-    return client.send(OpCode.GET_CHILDREN, r.GetChildrenRequest(path, watch=False))
-
-
 def names_in(body: bytes) -> list[str]:
     return list(jute.decode_all(r.GetChildrenReply, body).children)
-
-
-def finish(served: Served) -> None:
-    served.clients.go_on()
-    while served.clients.back_pressure.sliced:
-        served.clients.go_on()
 
 
 def test_others_are_served_after_every_few_thousand_names(served, client, other, store):

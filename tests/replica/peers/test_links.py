@@ -1,7 +1,6 @@
 """Which peers may open a link to a replica, and how strangers are refused."""
 
 from contextlib import nullcontext
-from types import SimpleNamespace
 
 import attrs
 import pytest
@@ -39,43 +38,12 @@ from coord.replica.peers.links import (
     RemovedError,
 )
 from coord.state.genesis import FORMAT_LEVEL
+from tests.replica.peers.greetings import HERE, FakeTransport, hello, known
 
-HERE = DiskProgress(0x701, 0x701, 40)
 FURTHER = attrs.evolve(HERE, last_index=41)
 OLDEST = 77
 OLDER = ensemble_number(1000, 9, 77)
 LATER = ensemble_number(7, 3, OLDER)  # by a clock that is wrong
-
-
-class FakeTransport:
-    def __init__(self, shown=frozenset({1, 2, 3})):
-        self.address = "10.0.0.9:1"
-        self.unsent_bytes = 0
-        self.sent: list[object] = []
-        self.closed = False
-        self.shown = shown
-
-    def vouches_for(self, peer):
-        return peer in self.shown
-
-    def send(self, frame):
-        self.sent.append(decode(frame))
-
-    def close(self):
-        self.closed = True
-
-
-def known(replica, ensemble=77, members=(1, 2, 3), **more):
-    """What a replica knows of itself and its ensemble."""
-    is_not = dict.fromkeys(("is_untried", "serves", "is_relied_on"), False)
-    votes = {"leader": replica, "counts": lambda peer, disk_id: disk_id == 1000 + peer}
-    return SimpleNamespace(
-        disk=(replica, 1000 + replica),
-        ensemble=ensemble,
-        others=tuple({*members} - {replica}),
-        progress=lambda: HERE,
-        **is_not | {"has_stable_members": True, "has_joined": True} | votes | more,
-    )
 
 
 class Meeting:
@@ -104,11 +72,6 @@ class Meeting:
         (refusal,) = transport.sent
         assert isinstance(refusal, LinkRefusal)
         return refusal
-
-
-def hello(sender, receiver, ensemble=77, version=VERSION, progress=HERE, disk_id=0):
-    disk_id = disk_id or 1000 + sender
-    return Hello(version, ensemble, sender, receiver, disk_id, progress, FORMAT_LEVEL)
 
 
 @pytest.mark.parametrize(("here", "there"), [(77, 77), (77, 0), (0, 77)])  # 0: its log is empty

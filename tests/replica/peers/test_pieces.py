@@ -17,7 +17,7 @@ from coord.replica.messages import (
 from coord.replica.peers.links import Links
 from coord.replica.peers.pieces import FRAME_BYTES_MAX, OF_ONE_EPOCH, Backlog, Reassembly
 from tests.consensus.scripted import FIRST, ScriptedNode, entries_after
-from tests.replica.peers.test_links import FakeTransport, known
+from tests.replica.peers.greetings import FakeTransport, known
 
 HEARTBEAT = Heartbeat(7, FIRST, 1, 0, 1, 1, True, 2, 1)
 ECHO = Echo(5, 0, is_short=False)

@@ -10,7 +10,6 @@ from coord.replica.driver_interface import ReplicaSettings
 from coord.replica.messages import (
     ChangeReply,
     ChangeRequest,
-    Hello,
     MemberAddresses,
     decode,
     encode,
@@ -24,7 +23,6 @@ from coord.wire.errors import BadVersion, ConnectionLoss, NoAuth, ReconfigInProg
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.requests import (
-    AlterReply,
     AlterRequest,
     AuthRequest,
     GetDataRequest,
@@ -36,16 +34,9 @@ from tests.operations.server import grant
 from tests.operations.shell import user_change
 from tests.replica.ensemble import ServedEnsemble, superuser
 from tests.replica.narrow_lines import BURSTS, NarrowEnsemble
+from tests.replica.peers.reconfiguring import OLDER, alter, asked, founded_by_the_first_release
 
 FOURTH = "server.4=p4:1:1001:participant;c4:1"
-
-
-def asked(ensemble, client, request, opcode=OpCode.RECONFIG):
-    """What a client is answered with: an error and a body."""
-    client.send(opcode, request)
-    ensemble.run(300)
-    ((_xid, error, body),) = client.replies()
-    return error, body
 
 
 def test_a_leader_that_is_behind_judges_a_change_by_the_newest_version(ensemble):
@@ -127,13 +118,6 @@ def test_the_log_reports_each_members_change_of_role(ensemble):
     }.items():
         after = attrs.evolve(before, members=(*rest, attrs.evolve(last, **change)))
         assert "; ".join(news_in(after, before)) == news
-
-
-def alter(ensemble, client, wanted=None, *, is_trial=False):
-    request = AlterRequest(ReconfigRequest(wanted, None, None, -1), is_trial)
-    error, body = asked(ensemble, client, request, OpCode.ALTER)
-    assert error == 0
-    return jute.decode_all(AlterReply, body)
 
 
 def test_a_preview_returns_the_configuration_that_would_result(ensemble):
@@ -395,26 +379,6 @@ def test_a_change_to_the_present_configuration_succeeds(ensemble, joining):
     assert error == 0
     assert body.count(b"server.") == 3
     assert ensemble[1].clients.machine.zxid == before
-
-
-# ---------------------------------------------------------------------------- while releases differ
-OLDER = 1
-
-
-def founded_by_the_first_release(quorums="majority", *, older=(OLDER,)):
-    """Some still run it: their greetings end before the level."""
-    ensemble = ServedEnsemble(3, quorums, founded_with={"format_level": 1})
-    carry = ensemble.network.carry
-
-    def carry_from_older(end):
-        if end.process.id in older:
-            end.queue = [frame[:-5] if frame[0] == Hello.TAG else frame for frame in end.queue]
-        carry(end)
-
-    ensemble.network.carry = carry_from_older
-    ensemble.run(3000)
-    assert ensemble.leader != OLDER or len(older) > 1
-    return ensemble
 
 
 def levels(ensemble):

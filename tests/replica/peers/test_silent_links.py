@@ -5,7 +5,7 @@ from coord.replica.messages import LinkRefusal, Ping, Pong, RefusalGround, encod
 from coord.replica.peers.links import Links
 from coord.replica.peers.silent_links import SilenceWatch
 from coord.state.genesis import PINGS_LEVEL
-from tests.replica.peers.test_links import FakeTransport, known
+from tests.replica.peers.greetings import FakeTransport, known
 
 ELECTION_MS, TICK_MS = 1000, 100
 

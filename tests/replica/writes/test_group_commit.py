@@ -12,7 +12,7 @@ from coord.replica.writes.write_path import (
     GroupCommit,
 )
 from tests.replica.ensemble import ServedEnsemble
-from tests.replica.peers.test_reconfiguration import founded_by_the_first_release
+from tests.replica.peers.reconfiguring import founded_by_the_first_release
 from tests.simulation.plan import Faults
 
 

@@ -10,7 +10,7 @@ from coord.replica.peers.links import BUSY_BYTES, Links
 from coord.replica.peers.placement.round_trips import WINDOW_MS, RoundTrips
 from coord.state.genesis import SITES_LEVEL
 from tests.replica.ensemble import ServedEnsemble
-from tests.replica.peers.test_links import FakeTransport, known
+from tests.replica.peers.greetings import FakeTransport, known
 
 
 class End:

@@ -1,0 +1,94 @@
+"""A replica on real storage that offers backups, and clients that fetch them."""
+
+from contextlib import closing
+
+import pytest
+
+from coord.backups.backup_file import Backup
+from coord.backups.followed_backup import FollowedWriter
+from coord.driver.disk.live_backups import LiveBackups
+from coord.wire.numbers import OpCode
+from coord.wire.requests import EntriesRequest
+from tests.operations.server import SETTINGS, grant
+from tests.storage.survivors import StoredReplica
+
+
+class ManualCheckpointer:
+    """The tree of a replica, flushed when it is told to."""
+
+    def __init__(self, replica: StoredReplica) -> None:
+        self.replica = replica
+        self.stuck_index = 1 << 60
+        self.is_scrubbing = False
+        self.needed = 0, 0
+
+    @property
+    def applied_index(self) -> int:
+        return self.replica.server.machine.point.index
+
+    @property
+    def configuration(self) -> bytes:
+        return self.replica.storage.tree.configuration
+
+    @property
+    def readable_index(self) -> int:
+        return min(self.stuck_index, self.replica.storage.log.last_index)
+
+    def need_log(self, after, until):
+        self.needed = after, until
+
+    def backup(self, least_index, look):
+        return Backup.begin(self.replica.storage.tree, 0, least_index, look)
+
+    def entries(self, after, bytes_max):
+        log, last = self.replica.storage.log, self.readable_index
+        return log.read(after + 1, last, bytes_max) if after < last else []
+
+
+def offering(folder, settings, script):
+    """A replica that has run a script and offers backups; it ends with the test."""
+    made = StoredReplica(folder, settings)
+    grant(made.server.machine, backups=LiveBackups(ManualCheckpointer(made)))
+    made.run(script)
+    made.flush()
+    yield made
+    made.storage.close()
+
+
+@pytest.fixture
+def guarded(tmp_path):
+    """One with a super user."""
+    yield from offering(tmp_path / "guarded", SETTINGS, "create /secret x digest:ann:hash:31")
+
+
+def entries(replica, after):
+    return replica.connection(1).ask(OpCode.ENTRIES, EntriesRequest(after))
+
+
+class NearClient:
+    """A client of a replica in this process."""
+
+    def __init__(self, replica):
+        self._requests, self._replica = self, replica
+
+    async def read(self, kind, request):
+        return self._replica.connection(1).ask(kind, request)
+
+    async def exchange_all(self, requests):
+        """All of them are lost."""
+
+    async def sync(self, path):
+        pass
+
+
+class FlushingClient(NearClient):
+    async def sync(self, path):
+        self._replica.flush()
+
+
+@pytest.fixture
+def backup_writer(guarded, tmp_path):
+    """An empty folder for the backups of `guarded`."""
+    guarded.run("auth digest super:test")
+    with closing(FollowedWriter(tmp_path / "kept")) as opened:
+        yield opened

@@ -1,0 +1,9 @@
+"""Skips a test that needs a C compiler where there is none."""
+
+import shutil
+
+import pytest
+
+from tests.support.machine import COMPILER
+
+needs_compiler = pytest.mark.skipif(shutil.which(COMPILER) is None, reason="no C compiler")

@@ -1,0 +1,18 @@
+"""Calls a hook of the build backend in a process of its own."""
+
+import sys
+
+from tests.support.commands import run
+
+
+def build(project, hook, **environment):
+    code = (
+        "import sys; sys.path.insert(0, '.build'); import backend;"
+        f"print(backend.{hook}(sys.argv[1]))"
+    )
+    made = project / "made"
+    made.mkdir(exist_ok=True)
+    program = (sys.executable, "-P", "-c", code, str(made))
+    done = run(*program, folder=project, PYTHONPATH="", **environment)
+    assert done.returncode == 0, done.stderr
+    return made / done.stdout.splitlines()[-1]
