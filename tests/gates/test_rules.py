@@ -27,7 +27,7 @@ SLEEPLESS = [
 NAMES_REFUSED = {"util", "utils", "helpers", "helper", "common", "misc", "base", "manager", "core"}
 TOP_LEVEL_FILES = {"pyproject.toml", "README.md", "LICENSE"}
 TOP_LEVEL = TOP_LEVEL_FILES | {"docs", "coord", "client", "tests", "benchmarks"}
-LOOKED_AT = (ast.TryStar, ast.Attribute)
+LOOKED_AT = (ast.TryStar, ast.Attribute, ast.Import, ast.ImportFrom)
 EXITS = {"sys.exit", "exit", "SystemExit"}
 IMPORT_RULES = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports())"
 LEAN_CLIENT = """
@@ -96,6 +96,8 @@ def test_mypy_finds_nothing_for_other_systems(platform):
 def faults_at(node, path):
     """What is wrong with a piece of syntax."""
     match node:
+        case ast.Import() | ast.ImportFrom() if re.search(r"\btest_", ast.unparse(node)):
+            yield "it imports a test file: move what they share into a support module beside them"
         case ast.TryStar():
             # Python 3.11.2 wraps an exception raised inside `except*` in an ExceptionGroup,
             # so the caller's plain `except` would miss it.
@@ -141,12 +143,28 @@ def test_raising_a_new_exception_inside_except_star_is_reported(handler, count):
     assert len(list(faults_at(node, ROOT))) == count
 
 
+@pytest.mark.parametrize(
+    ("statement", "count"),
+    [
+        ("from tests.client.test_cache import grow", 1),
+        ("from tests.client import tree, test_cache as cache", 1),
+        ("import tests.test_jute", 1),
+        ("def late():\n from benchmarks.tests.test_benchmark import run", 1),
+        ("from tests.client.tree import latest_zxid", 0),
+    ],
+)
+def test_an_import_of_a_test_file_is_reported(tmp_path, statement, count):
+    (tmp_path / "module.py").write_text(statement)
+    assert len(list(faults(tmp_path / "module.py"))) == count
+
+
 def test_nothing_in_tests_imports_benchmarks():
     """The benchmarks import `tests`. A test that needs them belongs in benchmarks/tests."""
     statement = re.compile(r"^\s*(from|import) benchmarks\b", re.MULTILINE)
     assert [path for path in TESTS if statement.search(path.read_text(encoding="utf-8"))] == []
 
 
+@pytest.mark.lint
 def test_a_module_keeps_the_rules():
     assert [f"{path}: {fault}" for path in SOURCES + TESTS for fault in faults(path)] == []
 
