@@ -2,8 +2,10 @@
 
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial, reduce
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +23,11 @@ EXISTING_FILE: Final = click.Path(path_type=Path, dir_okay=False, exists=True)
 REPLICA_ID: Final = click.IntRange(1, 255)
 BEFORE_COMMAND: Final = {"ignore_unknown_options": True, "allow_interspersed_args": False}
 """Context settings: the options end where the words of a child command begin."""
+_TAKEN: Final = (
+    "warning: coord has taken `%s` for itself, and does not pass that to COMMAND. Write coord's own"
+    " options first, then -- before COMMAND"
+)
+_DASHES: Final = "If it is COMMAND's, write -- before COMMAND."
 
 flag = partial(click.option, is_flag=True)
 option = partial(click.option, show_default=True)
@@ -56,17 +63,57 @@ class DefaultGroup(Group):
 
 
 class WithChild(click.Command):
-    """A command that runs a child command, whose options belong behind `--`."""
+    """A command with PATH and a child command, whose options belong behind `--`."""
 
     def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
-        """Remind of the `--` if an option is unknown."""
+        """Remind of the `--` wherever a word may have been meant for the child."""
         has_dashes = "--" in args
+        taken = [] if context.resilient_parsing else self._taken_from_child(context, args)
+        for name, *_ in taken:
+            if name in context.help_option_names:  # the help's status 0 would pass for the child's
+                context.fail(f"{name} comes after COMMAND's name, so nothing was run. {_DASHES}")
+        if taken:  # no error, because scripts rely on `coord lock /x ./job --skip`
+            words = " ".join(_without_secret(word) for each in taken for word in each)
+            with suppress(OSError):  # a full log must not keep the child from running
+                click.echo(_TAKEN % words, err=True)
         try:
             return super().parse_args(context, args)
         except click.NoSuchOption as error:
             if has_dashes:
                 raise
-            context.fail(f"{error.format_message()} If it is COMMAND's, write -- before COMMAND.")
+            context.fail(f"{error.format_message()} {_DASHES}")
+
+    def _taken_from_child(self, context: click.Context, args: list[str]) -> list[list[str]]:
+        """Return the options that click will take after the child's name, each with its value."""
+        has_value = {
+            name: not each.is_flag
+            for each in self.get_params(context)
+            if isinstance(each, click.Option)
+            for name in (*each.opts, *each.secondary_opts)
+        }
+        taken = []
+        positionals = 0
+        words = iter(args)
+        for word in words:
+            if word == "-" or not word.startswith("-"):
+                positionals += 1
+                continue
+            if word.startswith("--"):
+                options = [[word, *islice(words, 1)] if has_value.get(word) else word.split("=", 1)]
+            else:
+                options = [[f"-{letter}"] for letter in word[1:]]  # all short options are flags
+            if positionals >= 2:  # PATH, and the child's name
+                taken += options
+            if word == "--":
+                break
+            if any(name not in has_value for name, *_ in options):
+                return []  # click refuses the whole line
+        return taken
+
+
+def _without_secret(word: str) -> str:
+    """Hide a value that may be a URL with a password: cron mails the warning."""
+    return "..." if "?" in word or "@" in word else word
 
 
 def combined(*decorators: Decorator) -> Decorator:
