@@ -250,12 +250,9 @@ class Janitor:
             for place in list(self._leaving):
                 await place.done()
         finally:
-            for where in (each.path or each.parent for each in lasting if not each.is_done):
-                _log.warning(
-                    "the znode %s stays behind, because the client closed before it could delete"
-                    " it: delete it with `coord rm` if it blocks other clients",
-                    where,
-                )
+            for place in lasting:
+                if not place.is_done:
+                    _warn_of_leftover(place, "the client closed before it could delete it")
 
     async def inherit(self, session: Session, seconds: float) -> None:
         """Delete the znodes of recipes, such as locks, that a killed client left in this session.
@@ -327,14 +324,25 @@ class Janitor:
                 goes_with_session = isinstance(error, AuthFailed) and place.is_owned
                 if goes_with_session or _was_never_created(place, error):
                     return
-                where = place.path or f"{place.parent}/{place.marker}"
-                _log.warning(
-                    "the znode %s stays behind, because the servers refused to delete it: %r."
-                    " Delete it with `coord rm` if it blocks other clients",
-                    where,
-                    error,
-                )
+                _warn_of_leftover(place, f"the servers refused to delete it: {error!r}")
             return
+
+
+def _warn_of_leftover(place: Place, why: str) -> None:
+    if place.path:
+        _log.warning(
+            "the znode %s stays behind, because %s. Delete it with `coord rm` if it blocks other"
+            " clients",
+            place.path,
+            why,
+        )
+    else:  # `coord rm` on the parent would hit the lock's holder and its other waiters
+        _log.warning(
+            "any znode of this client below %s stays behind, because %s. It ends by itself with its"
+            " session or its reserved time; `coord locks` shows whether it blocks other clients",
+            place.parent,
+            why,
+        )
 
 
 def _was_never_created(place: Place, error: ZooKeeperError) -> bool:

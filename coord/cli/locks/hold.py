@@ -42,6 +42,8 @@ Hold = Held | Reservation
 
 START_S: Final = 1.0
 """Seconds added to the reservation of --at-least, to cover the delay until the command starts."""
+ENTER_S: Final = 1.0
+"""A reservation that was won has at least this long for its first renewal, even after --timeout."""
 GRACE_SHARE: Final = 0.1
 """The time between SIGTERM and the deadline, as a share of the session timeout."""
 TELL_SHARE: Final = 0.05
@@ -121,10 +123,11 @@ class Holding(Running):
         except trio.WouldBlock as late:
             waiting.cancel()
             # TimedOut replaces the lock's refusal. Without a refusal, no server has answered.
-            if self.skip and isinstance(late.__context__, trio.WouldBlock):
+            is_refused = isinstance(late.__context__, trio.WouldBlock)
+            if self.skip and is_refused:
                 self._status = 0
             else:
-                why = await self._holder(zk)
+                why = await self._holder(zk, is_refused=is_refused)
                 self._give_up(f"{why}, so {self.command[0]} was not run; try again later", NOT_YET)
         except LockLost as lost:
             self._ended = lost.reason
@@ -156,10 +159,13 @@ class Holding(Running):
     ) -> AsyncIterator[Hold]:
         renewal_s = max(1, zk.session.timeout)
         seconds = min(max(seconds, renewal_s), TIME_MS_MAX / 1000)
+        began = trio.current_time()
         ticket = await zk.reserve(self.path, seconds, os.fsencode(self.data), timeout=limit_s)
         # Cancel the "waiting" message now. A reservation has no session id, so that message would
         # report our own reservation as another client's.
         waiting.cancel()
+        if limit_s:
+            limit_s = max(0, began + limit_s - trio.current_time()) + ENTER_S
         block = zk.reservation(self.path, ticket.id, timeout=limit_s, takeover=renewal_s)
         held = None
         try:
@@ -198,10 +204,12 @@ class Holding(Running):
                     " comes"
                 )
 
-    async def _holder(self, zk: Client) -> str:
+    async def _holder(self, zk: Client, *, is_refused: bool) -> str:
         """Say why the hold was not granted."""
         if not zk.standing.is_connected:
             return f"no server answered while this command waited for {self.path}"
+        if not is_refused:
+            return f"no server answered in time while this command asked for {self.path}"
         with trio.move_on_after(HOLDER_WITHIN_S):
             if holder := await self._other_holder(zk):
                 return self._held_by(holder)

@@ -92,6 +92,8 @@ def _choose(path: str, holders: list[_Holder], token: int | None) -> _Holder:
 def _line(lock: Lock, holder: list[Party]) -> str:
     if not lock.holders:
         return f"{lock.path} is blocked by a Go client whose Lock has failed: {holder[-1].who}"
+    if holder[-1].has_expired:
+        return f"the {lock.kind} {lock.path} has expired; its last holder was {holder[-1]}"
     return f"the {lock.kind} {lock.path} is held by {holder[-1]}"
 
 

@@ -11,6 +11,7 @@ import trio.testing
 from coord.cli.child import guardian
 from coord.cli.locks.hold import SAME_STOP_S, Holding
 from coord.client import testing
+from coord.wire.numbers import OpCode
 from tests.cli.scripted import (
     GRACE_S,
     TIMEOUT_S,
@@ -269,3 +270,43 @@ async def test_skip_does_not_take_an_outage_for_a_holder(stage, servers, monkeyp
     monkeypatch.setattr("coord.cli.locks.hold.say_if_guessed", fail)  # after the connect
     assert await status_of(holding(skip=True)) == 75
     assert "no server answered" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("at_least", [None, 60])
+async def test_a_timeout_below_one_round_trip_takes_a_free_lock(stage, capsys, at_least):
+    stage.children.append(ScriptedChild(1, status=3))
+    run = holding(at_least=at_least, timeout=0.001)
+    async with testing.ensemble(1, latency=0.02) as far, far.connect() as zk:
+        await run._work(zk)
+    assert (run._status, capsys.readouterr().err) == (3, "")
+
+
+@pytest.mark.parametrize("unanswered", [OpCode.RESERVE, OpCode.CHANGE_RESERVATION])
+async def test_a_silent_server_is_not_taken_for_another_client(stage, servers, capsys, unanswered):
+    async def fall_silent(ignored):
+        await ignored.wait()
+        servers.partition(stage.zk)
+
+    began = trio.current_time()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(fall_silent, servers.ignore_next_request(stage.zk, unanswered))
+        await holding(at_least=60, timeout=0.1)._work(stage.zk)
+    assert trio.current_time() - began < 2.2
+    assert "no server answered" in capsys.readouterr().err
+
+
+async def test_a_waiter_that_is_cut_off_does_not_advise_removing_the_lock(stage, servers, caplog):
+    async def fall_silent():
+        servers.partition(*servers.replicas, stage.zk)
+
+    async with stage.zk.lock("/a"):
+        assert await status_of(holding(at_least=60, timeout=2), fall_silent) == 75
+    assert "below /a stays behind" in caplog.text
+    assert "coord rm" not in caplog.text
+
+
+@pytest.mark.parametrize("timeout", [0, 0.1])
+async def test_a_refused_reservation_names_the_holder(stage, capsys, timeout):
+    async with stage.zk.lock("/a", b"host-7"):
+        assert await status_of(holding(at_least=60, timeout=timeout)) == 75
+    assert "held by another client, host-7" in capsys.readouterr().err

@@ -98,3 +98,10 @@ def test_unlock_promises_a_next_holder_only_if_one_waits(kit, definition, waiter
     kit.preparations = [prepare]
     status, lines = kit.run(unlock, ["/x/locks/3", "--yes"])
     assert (status, sequel in lines[-1]) == (0, True)
+
+
+def test_unlock_does_not_call_an_expired_lease_held(kit):
+    lease = b'{"holder": "gone", "end": "1971-01-01T00:00:00"}'
+    kit.preparations = [lambda zk: zk.put("/x/lease_holder", lease)]
+    _, lines = kit.run(unlock, ["/x"], "n\n")
+    assert lines[0].startswith("the lease /x has expired; its last holder was gone")
