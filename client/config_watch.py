@@ -9,9 +9,8 @@
 6. A report says that the program has accepted a release only once `on_change` has returned for it,
    and only if the znode's data hide no files below it. A refusal names the release of `current` as
    the one in use, even if `on_change` has raised for that release.
-7. An empty document can be valid, and a program may start on it. But a failed pipeline publishes
-   one too. So without `allow_empty`, an empty znode or document never replaces settings that
-   the reader has, in memory or in its cache file.
+7. An emptied document (see `empty_documents`) never replaces settings that the reader has, in
+   memory or in its cache file.
 """
 
 # ruff: noqa: SLF001  (in a fork, a watch and its reader take over from those of the parent)
@@ -26,7 +25,8 @@ import trio
 
 from coord.client import conversion
 from coord.client._configuration.cache_file import CacheFile
-from coord.client._configuration.file_fields import FileFields, fields_among, is_empty_document
+from coord.client._configuration.empty_documents import Meaning, is_emptied_znode, lost_settings
+from coord.client._configuration.file_fields import FileFields, fields_among
 from coord.client._configuration.readers import ReleaseReporter
 from coord.client._conversion.settings_sources import without_local_words
 from coord.client._diagnosis.logs import LibraryLog
@@ -65,13 +65,17 @@ _EMPTY = (
     "there are no data at or below %s: publish some, or pass allow_empty=True to zk.config() if"
     " that means the defaults"
 )
+_IF_MEANT = (
+    "If you mean no values, write `[]` or `{}`, in TOML `# no values`, or pass allow_empty=True to"
+    " zk.config()"
+)
 _EMPTIED = (
-    "%s: the file has become empty. Publish its settings again; if you mean the defaults, write a"
-    " comment into it, or pass allow_empty=True to zk.config()"
+    f"%s: the file has become empty. Publish its settings again. {_IF_MEANT}. In TOML and YAML, a"
+    " comment gives the field's defaults, if it declares any"
 )
 _STARTS_EMPTY = (
-    "the configuration at %s is empty, so the program starts with its defaults: publish settings,"
-    " or pass allow_empty=True to zk.config() if you mean the defaults"
+    "the configuration at %s is empty, so the program starts with its defaults, or without values"
+    f" where it declares none: publish settings. {_IF_MEANT}"
 )
 _IGNORES = (
     "the reader ignores the files below %s, because that znode has data itself: empty the znode, or"
@@ -131,10 +135,10 @@ class Decoded(NamedTuple):
     """The object that a release gives, and what rule 7 needs to know of its documents."""
 
     value: Any
-    empty: frozenset[str]
+    empty: Mapping[str, Meaning]
     """The paths of the empty documents that `allow_empty` does not cover; "/" is the whole."""
-    filled: frozenset[str]
-    """The other paths; none if the whole is empty."""
+    filled: Mapping[str, bool]
+    """The other paths, and whether each has data; none if the whole is empty."""
 
 
 class ValidRelease(NamedTuple):
@@ -142,7 +146,7 @@ class ValidRelease(NamedTuple):
 
     value: Any
     release: Release
-    filled: frozenset[str]
+    filled: Mapping[str, bool]
     """See `Decoded`."""
     is_from_file: bool = False
 
@@ -358,14 +362,16 @@ class ConfigReader:
             await run_blocking(self._file.store, release, files)
         self._use(ValidRelease(decoded.value, release, decoded.filled))
 
-    async def _refuse_emptied(self, empty: frozenset[str]) -> None:
+    async def _refuse_emptied(self, empty: Mapping[str, Meaning]) -> None:
         """Raise BadData if rule 7 forbids these empty documents."""
         if empty:
             await self._recall(if_filled=empty)
         if self.valid is None:
-            if "/" in empty:
-                _log.warning(_STARTS_EMPTY, self.path)
-        elif emptied := sorted(empty & self.valid.filled):
+            paths = [path for path, meaning in empty.items() if meaning is Meaning.EMPTIED]
+            if paths:
+                full = (self.path if e == "/" else child_of(self.path, e[1:]) for e in paths)
+                _log.warning(_STARTS_EMPTY, ", ".join(full))
+        elif emptied := lost_settings(empty, self.valid.filled):
             raise BadData(
                 [_EMPTY % self.path if each == "/" else _EMPTIED % each[1:] for each in emptied]
             )
@@ -374,16 +380,17 @@ class ConfigReader:
         if "/" not in files:
             raise BadData([f"the configuration's znode {self.path} does not exist"])
         data = files["/"] or b""
-        fields = FileFields(files, self._codec, self.path)
+        allow_empty = self._options.allow_empty
+        fields = FileFields(files, self._codec, self.path, allow_empty=allow_empty)
         if any(each != b"" for path, each in files.items() if path != "/"):
             value = self._made_of(fields.read(self._cls))
-            empty = frozenset(fields.empty_files)
         else:
             value = self._decode_znode(data, fields)
-            empty = frozenset(["/"] if is_empty_document(self._codec, data) else ())
-        if self._options.allow_empty:
-            empty = frozenset()
-        return Decoded(value, empty, frozenset(() if "/" in empty else files) - empty)
+            if not allow_empty and is_emptied_znode(self._codec, data, self._cls):
+                return Decoded(value, {"/": Meaning.EMPTIED}, {})
+        empty = fields.empty_files
+        filled = {path: bool(each) for path, each in files.items() if path not in empty}
+        return Decoded(value, empty, filled)
 
     def _made_of(self, raw: Any) -> Any:
         return conversion.structured(
@@ -400,7 +407,7 @@ class ConfigReader:
                 return self._made_of(conversion.parsed(codec, data, self._cls))
             return codec.decode(data, self._cls)
         except BadData as error:
-            if not data or is_empty_document(codec, data):
+            if not data or is_emptied_znode(codec, data, self._cls):
                 if not self._options.allow_empty:
                     raise BadData([_EMPTY % self.path]) from error
                 raw = fields.read(self._cls)
@@ -490,7 +497,7 @@ class ConfigReader:
                 await trio.sleep(0.05)
         await self._recall()
 
-    async def _recall(self, if_filled: frozenset[str] | None = None) -> None:
+    async def _recall(self, if_filled: Mapping[str, Meaning] | None = None) -> None:
         """Use the release in the cache file, if rule 4 allows it.
 
         if_filled: only if that release has settings at one of these paths.
@@ -501,7 +508,7 @@ class ConfigReader:
             try:
                 if (kept := await run_blocking(self._file.load)) is not None:
                     value, _, filled = await run_users_code(self._decode, kept[1])
-                    is_wanted = if_filled is None or if_filled & filled
+                    is_wanted = if_filled is None or lost_settings(if_filled, filled)
                     if is_wanted and self._may_recall:  # the servers may have answered meanwhile
                         _log.warning(
                             "the servers have given no valid configuration for %s, so the program"
@@ -575,9 +582,10 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
     * A suffix that puts a file aside, such as `.disabled`, `.bak`, `.old` or `.example`, makes its
       name an unknown key. Other suffixes are dropped: `certificate.pem` is the field `certificate`.
     * A subtree without any data is refused, unless `allow_empty` is set. With the codec `TOML` a
-      reader starts on it with a warning, but keeps the settings that it already has. Likewise it
-      refuses a `.toml` file that has become empty. To publish TOML's defaults, write a comment.
-    * YAML that has only comments counts as empty, except that it is None for a field that may be.
+      reader starts on it with a warning, but keeps the settings that it already has.
+    * A running reader refuses a file for a class, a dict or a list that has become empty. A TOML or
+      YAML file with only comments gives the field's declared defaults, and without any counts as
+      empty. Such YAML is None for a field that may be.
     """
 
     _outlives_references = False

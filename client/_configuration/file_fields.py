@@ -8,14 +8,17 @@ from datetime import time
 from types import GenericAlias, NoneType, UnionType
 from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
+import attrs
+
 from coord.client import conversion
+from coord.client._configuration.empty_documents import Meaning, format_of, meaning_of_file
 from coord.client._conversion.field_types import Preprocessed, alternatives, has_fields
-from coord.client._conversion.formats import is_blank
 from coord.client._conversion.yaml_format import is_empty_yaml
 from coord.client._conversion.yaml_typing import has_times
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client.conversion import JSON, TOML, YAML, BadData, Codec, is_many, is_mapping, is_model
 from coord.client.znodes import child_of, parent_of
+from coord.lazy import dataclasses
 from coord.text.textfile import UnknownEncoding, decoded
 from coord.wire.errors import NoAuth
 
@@ -32,6 +35,9 @@ SWITCHED_OFF = (
 )
 """The suffixes with which people and their tools put a file aside, such as `old-2` or a date."""
 
+_DEFAULT = object()
+"""The value of a file whose key is left out, so that its field gets the declared default."""
+
 _log = LibraryLog("readers")
 
 
@@ -44,16 +50,26 @@ class Shape(NamedTuple):
     """The type without `| None`."""
     fields: dict[str, Any] | None
     is_nested: bool
+    defaulted: set[str]
+    """The keys of `fields` that may be left out."""
 
 
 class FileFields:
     """Turns files into the dicts and lists from which a codec makes the object."""
 
-    def __init__(self, files: Mapping[str, bytes | None], codec: Codec, root: str) -> None:
+    def __init__(
+        self,
+        files: Mapping[str, bytes | None],
+        codec: Codec,
+        root: str,
+        *,
+        allow_empty: bool = False,
+    ) -> None:
         """files: by path below `root`; None for a znode that this client may not read."""
         self._files = files
         self._codec = codec
-        self._loads = _loads_of(codec)
+        self._is_yaml_codec = format_of(codec) == "yaml"
+        self._allow_empty = allow_empty
         self._root = root.rstrip("/")
         self._names: dict[str, list[str]] = {}
         for path in sorted(files.keys() - {"/"}):
@@ -61,8 +77,8 @@ class FileFields:
         self._problems: list[str] = []
         self._shapes: dict[int, Shape] = {}
         self._yaml_files: set[str] = set()
-        self.empty_files: set[str] = set()
-        """The paths of the empty documents that have given a field its defaults."""
+        self.empty_files: dict[str, Meaning] = {}
+        """The files that must not replace a reader's settings, by path."""
         self._is_in_model = False
         """Whether pydantic validates the current file, instead of the codec's converter."""
         self._is_in_extra = False
@@ -74,7 +90,8 @@ class FileFields:
             needed = _required(cls)
             fields = _fields_of(needed)
             is_nested = fields is not None or is_many(needed) or is_mapping(needed)
-            shape = self._shapes[id(cls)] = Shape(cls, needed, fields, is_nested)
+            defaulted = fields.keys() - _required_keys(needed) if fields else set()
+            shape = self._shapes[id(cls)] = Shape(cls, needed, fields, is_nested, defaulted)
         return shape
 
     def read(self, cls: Any) -> Any:
@@ -117,7 +134,8 @@ class FileFields:
             child = child_of(path, name)
             key = _key_of(name, fields)
             if fields is None or key in fields:
-                value = self._value(child, item if fields is None else fields[key])
+                kind = item if fields is None else fields[key]
+                value = self._value(child, kind, has_default=key in self._shape(cls).defaulted)
             elif not self._has_data(child):  # skip an unknown folder without data, such as a lock's
                 continue
             elif is_model(cls) and cls.model_config.get("extra") == "allow":
@@ -136,7 +154,7 @@ class FileFields:
             self._warn_of_mixed_keys(
                 path, [each for each in names if _key_of(each, fields) not in (fields or ())]
             )
-        return raw
+        return {key: value for key, value in raw.items() if value is not _DEFAULT}
 
     def _warn_of_mixed_keys(self, path: str, names: list[str]) -> None:
         files = [name for name in names if name.lower().endswith((".yaml", ".yml"))]
@@ -165,7 +183,7 @@ class FileFields:
     def _unknown(self, path: str) -> Any:
         """Read a file that matches no field, but only if a model's validator may rename its key."""
         count = len(self._problems)
-        empty_files, self.empty_files = self.empty_files, set()
+        empty_files, self.empty_files = self.empty_files, {}
         try:
             return self._value(path, Any) if self._is_in_model else None
         except NoAuth:
@@ -178,25 +196,37 @@ class FileFields:
         below = (child_of(path, name) for name in self._names.get(path, ()))
         return bool(self._files[path]) or any(map(self._has_data, below))
 
-    def _value(self, path: str, cls: Any) -> Any:
+    def _value(self, path: str, cls: Any, *, has_default: bool = False) -> Any:
         data = self._files[path]
-        _, needed, _, is_nested = self._shape(cls)
+        shape = self._shape(cls)
         if data is None:
             raise NoAuth(self._root + path)
         suffix = path.rpartition(".")[2].lower()
         is_yaml_file = suffix in YAML_SUFFIXES and (data or path not in self._names)
-        if is_yaml_file and self._loads is YAML.loads and _is_container(cls):
+        if is_yaml_file and self._is_yaml_codec and _is_container(cls):
             self._yaml_files.add(path)
-        if path not in self._names and self._is_empty(suffix, data, self._shape(cls)):
-            self.empty_files.add(path)
-        if self._is_folder(path, suffix, data, self._shape(cls)):
+        meaning = Meaning.VALUE
+        if (form := self._document_format(path, suffix, shape)) is not None:
+            meaning = meaning_of_file(form, data, cls, has_default=has_default)
+        if meaning in (Meaning.EMPTIED, Meaning.FOLDER_OR_EMPTIED):
+            self.empty_files[path] = meaning
+        if meaning in (Meaning.EMPTIED, Meaning.DEFAULTS):
+            if is_yaml_file and data:
+                self._yaml_files.add(path)  # its key in a dict stays the same
+            if has_default and NoneType not in alternatives(cls):
+                return _DEFAULT
+        if self._is_folder(path, suffix, data, shape):
             return self._folder(path, cls)
+        return self._file(path, suffix, data, shape)
+
+    def _file(self, path: str, suffix: str, data: bytes, shape: Shape) -> Any:
+        cls, needed = shape.given, shape.needed
         if needed is bytes:
             return data if self._is_in_model else self._codec.converter.unstructure(data)
         try:
             if suffix in YAML_SUFFIXES:
-                return self._maybe_yaml(path, data, self._shape(cls))
-            if suffix in FORMATS or is_nested:
+                return self._maybe_yaml(path, data, shape)
+            if suffix in FORMATS or shape.is_nested:
                 return self._parsed(FORMATS.get(suffix) or self._default_codec(needed), data, cls)
             return self._scalar(decoded(data), needed)
         except (BadData, UnknownEncoding) as error:
@@ -206,19 +236,23 @@ class FileFields:
             self._problems.append(f"{path[1:]}: {error}")
             return None
 
-    def _is_empty(self, suffix: str, data: bytes, shape: Shape) -> bool:
-        """Whether a file is TOML or YAML with only white space, as a failed pipeline writes it."""
+    def _document_format(self, path: str, suffix: str, shape: Shape) -> str | None:
+        """Return a file's format for `meaning_of_file`; None if its rules do not apply."""
+        if self._allow_empty or path in self._names or shape.needed is bytes or suffix == "json":
+            return None
         if suffix == "toml":
-            return shape.needed is not bytes and is_blank(data)
-        # Any other znode without data is a folder without files.
-        is_parsed = suffix in YAML_SUFFIXES or self._loads in (TOML.loads, YAML.loads)
-        return bool(data) and shape.is_nested and is_parsed and is_blank(data)
+            return "toml"
+        if not shape.is_nested:
+            return None
+        if suffix in YAML_SUFFIXES:
+            return "yaml"
+        return format_of(self._default_codec(shape.needed)) if self._files[path] else ""
 
     def _is_folder(self, path: str, suffix: str, data: bytes, shape: Shape) -> bool:
         """Whether a znode is read as a folder. An empty file is a folder without files."""
         if not data:
             return suffix != "json" and (path in self._names or shape.is_nested)
-        is_yaml = suffix in YAML_SUFFIXES or (self._loads is YAML.loads and suffix not in FORMATS)
+        is_yaml = suffix in YAML_SUFFIXES or (self._is_yaml_codec and suffix not in FORMATS)
         # For a field that may be None, YAML without a value is that None.
         return is_yaml and shape.is_nested and shape.needed is shape.given and is_empty_yaml(data)
 
@@ -299,18 +333,6 @@ class FileFields:
         return text
 
 
-def _loads_of(codec: Codec) -> object:
-    return getattr(codec, "loads", None)  # a program's own codec may lack it
-
-
-def is_empty_document(codec: Codec, data: bytes) -> bool:
-    """Return whether a znode's data say nothing, although the codec parses them."""
-    loads = _loads_of(codec)
-    if loads is TOML.loads:
-        return is_blank(data)  # a comment is TOML's way to write `{}`
-    return loads is YAML.loads and is_empty_yaml(data)
-
-
 def _is_container(cls: Any) -> bool:
     """Whether a type takes only classes, dicts and lists, apart from None."""
     kinds = [each for each in alternatives(cls) if each not in (NoneType, Preprocessed)]
@@ -334,11 +356,11 @@ def _required(cls: Any) -> Any:
     return bytes if get_origin(cls) is Annotated and get_args(cls)[0] is bytes else cls
 
 
-def _keys_of_model(cls: Any) -> dict[str, Any]:
-    """Map each key that a pydantic model accepts, name or alias, to the type of its value."""
+def _keys_of_model(cls: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Map each key of these fields of a pydantic model, name or alias, to the type of its value."""
     config = cls.model_config
     keys: dict[str, Any] = {}
-    for name, field in cls.model_fields.items():
+    for name, field in fields.items():
         alias = field.validation_alias or field.alias
         if alias is None or config.get("populate_by_name") or config.get("validate_by_name"):
             keys.setdefault(name, field.annotation)
@@ -354,12 +376,29 @@ def _keys_of_model(cls: Any) -> dict[str, Any]:
 def _fields_of(cls: Any) -> dict[str, Any] | None:
     """Return the type of each field; None for a class that takes any key."""
     if is_model(cls):
-        return _keys_of_model(cls)
+        return _keys_of_model(cls, cls.model_fields)
     if not conversion.is_record(cls):
         return None
     kind = get_origin(cls) or cls
     untyped = {each.name: each.type or Any for each in getattr(kind, "__attrs_attrs__", ())}
     return untyped | get_type_hints(kind)
+
+
+def _required_keys(cls: Any) -> set[str]:
+    """Return the keys of the fields for which a class declares no default."""
+    kind = get_origin(cls) or cls
+    if fields := kind.model_fields if is_model(kind) else getattr(kind, "__pydantic_fields__", {}):
+        required = {name: field for name, field in fields.items() if field.is_required()}
+        return set(_keys_of_model(kind, required) if is_model(kind) else required)
+    if attrs.has(kind):
+        return {each.name for each in attrs.fields(kind) if each.default is attrs.NOTHING}
+    if dataclasses.is_dataclass(kind):
+        return {
+            each.name
+            for each in dataclasses.fields(kind)
+            if each.default is dataclasses.MISSING and each.default_factory is dataclasses.MISSING
+        }
+    return set(kind.__required_keys__)
 
 
 def _key_of(name: str, fields: Mapping[str, Any] | None) -> str:

@@ -9,6 +9,9 @@ from typing import Any
 from coord.lazy import json
 from coord.text.textfile import decoded, toml_of
 
+EMPTY_TOML = "# no values"
+"""Stands for `{}`, which TOML cannot spell."""
+
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
@@ -73,7 +76,7 @@ def to_toml(raw: Any) -> bytes:
             f"TOML needs a table at the top level, not {raw!r:.40}: use a class or a dict, or the"
             " JSON codec"
         )
-    return "".join(_table(raw, "")).lstrip("\n").encode() or b"# no values\n"
+    return "".join(_table(raw, "")).lstrip("\n").encode() or f"{EMPTY_TOML}\n".encode()
 
 
 def _table(table: dict[Any, Any], prefix: str) -> Iterator[str]:

@@ -1,0 +1,89 @@
+"""Decides what a document without values means. A failed pipeline publishes such documents.
+
+1. A document is *emptied* if it has no bytes, only white space, or only YAML's `---` and `...`.
+   It never replaces settings that a reader has. A program may start on it, with a warning.
+2. A comment asks for the declared defaults: the field's, or else those of the field's class.
+   Without such defaults, the document counts as emptied. So does YAML in the configuration's own
+   znode, whose comments give no object.
+3. TOML cannot spell `{}`. The comment that `zk.typed` writes for it is a value.
+4. For a field that may be None, only white space is emptied, and a `.toml` file without bytes.
+5. A znode without bytes and without a format's suffix may be a folder whose last file was deleted.
+   It counts as emptied only for a reader whose settings came from that znode's own data.
+
+JSON needs no rule, because its parser refuses all of these. `allow_empty` turns the rules off.
+"""
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from types import NoneType
+from typing import Any
+
+from coord.client._conversion.field_types import alternatives, has_fields
+from coord.client._conversion.formats import EMPTY_TOML, is_blank
+from coord.client._conversion.yaml_format import is_empty_yaml
+from coord.client.conversion import TOML, YAML, Codec
+from coord.text.textfile import decoded
+
+
+class Meaning(Enum):
+    """What a document tells its reader."""
+
+    VALUE = auto()
+    DEFAULTS = auto()
+    EMPTIED = auto()
+    FOLDER_OR_EMPTIED = auto()
+
+
+def format_of(codec: Codec) -> str:
+    """Return "toml" or "yaml" for a codec with that parser, and "" for any other."""
+    loads = getattr(codec, "loads", None)  # a program's own codec may lack it
+    return "toml" if loads is TOML.loads else "yaml" if loads is YAML.loads else ""
+
+
+def is_emptied_znode(codec: Codec, data: bytes, cls: Any) -> bool:
+    """Whether a configuration's own znode has emptied TOML or YAML."""
+    form = format_of(codec)
+    if form == "yaml":
+        return is_empty_yaml(data)
+    return meaning_of_file(form, data, cls, has_default=False) is Meaning.EMPTIED
+
+
+def meaning_of_file(form: str, data: bytes, cls: Any, *, has_default: bool) -> Meaning:
+    """Return what a file means for a field of the type `cls`, which is not read as text or bytes.
+
+    form: "toml", "yaml", or "" if the format is another or unknown.
+    has_default: whether the field declares a default.
+    """
+    if data and not _lacks_values(form, data):
+        return Meaning.VALUE
+    kinds = alternatives(cls)
+    if NoneType in kinds:  # rule 4
+        is_emptied = is_blank(data) if data else form == "toml"
+        return Meaning.EMPTIED if is_emptied else Meaning.VALUE
+    if not form:  # rule 5
+        return Meaning.FOLDER_OR_EMPTIED
+    if "#" in decoded(data) and (has_default or any(map(has_fields, kinds))):  # rule 2
+        return Meaning.DEFAULTS
+    return Meaning.EMPTIED
+
+
+def _lacks_values(form: str, data: bytes) -> bool:
+    if not form or not is_empty_yaml(data):
+        return False
+    if form == "yaml":
+        return True
+    text = decoded(data).strip()
+    has_marks = any(line.partition("#")[0].strip() for line in text.splitlines())
+    return not has_marks and text != EMPTY_TOML  # rule 3
+
+
+def lost_settings(empty: Mapping[str, Meaning], filled: Mapping[str, bool]) -> list[str]:
+    """Return the paths at which the empty documents of a release would replace settings.
+
+    filled: the paths that gave those settings, and whether each had data of its own.
+    """
+    return [
+        path
+        for path in sorted(empty.keys() & filled.keys())
+        if empty[path] is Meaning.EMPTIED or filled[path]
+    ]

@@ -1,0 +1,169 @@
+"""What running and starting readers make of a document without values."""
+
+from dataclasses import dataclass, field, make_dataclass
+from typing import NotRequired, TypedDict
+
+import attrs
+import pydantic
+import pytest
+
+from coord.client import JSON, TOML, YAML, BadConfig
+from tests.client.waiting import until_quiet
+
+
+@dataclass(frozen=True)
+class Rate:
+    rate: int = 1
+
+
+@dataclass
+class Emptied:
+    """A running reader keeps its settings. A starting reader warns, and has this value."""
+
+    value: object
+
+
+class Unnoticed(Emptied):
+    """The same without the warning: a starting reader sees a folder without files."""
+
+
+INVALID = object()
+"""Running and starting readers refuse the document."""
+
+FIELDS = {
+    "list": (list[int],),
+    "list = [7]": (list[int], field(default_factory=lambda: [7])),
+    "dict": (dict[str, int],),
+    "class": (Rate,),
+    "class = Rate(7)": (Rate, Rate(7)),
+    "optional": (Rate | None, Rate(7)),
+    "text": (str, "default"),
+}
+DOCUMENTS = (b"", b" \r\n", b"# generated\n", b"---\n")
+
+# The file (none: the znode itself), the codec, the field, and the outcome of each of DOCUMENTS.
+TABLE = [
+    ("", JSON, "class", [INVALID] * 4),
+    ("", JSON, "dict", [INVALID] * 4),
+    ("", TOML, "class", [Emptied(Rate()), Emptied(Rate()), Rate(), INVALID]),
+    ("", TOML, "dict", [Emptied({}), Emptied({}), Emptied({}), INVALID]),
+    ("", YAML, "class", [INVALID] * 4),
+    ("", YAML, "list", [INVALID] * 4),
+    ("", YAML, "optional", [Emptied(None)] * 4),
+    ("a.json", JSON, "list = [7]", [INVALID] * 4),
+    ("a.json", YAML, "class", [INVALID] * 4),
+    ("a.toml", JSON, "dict", [Emptied({}), Emptied({}), Emptied({}), INVALID]),
+    ("a.toml", JSON, "class", [Emptied(Rate()), Emptied(Rate()), Rate(), INVALID]),
+    ("a.toml", JSON, "class = Rate(7)", [Emptied(Rate(7)), Emptied(Rate(7)), Rate(7), INVALID]),
+    ("a.toml", JSON, "optional", [Emptied(Rate()), Emptied(Rate()), Rate(), INVALID]),
+    ("a.yaml", JSON, "list", [Emptied([])] * 4),
+    ("a.yml", YAML, "dict", [Emptied({})] * 4),
+    ("a.yaml", JSON, "list = [7]", [Emptied([7]), Emptied([7]), [7], Emptied([7])]),
+    ("a.yaml", TOML, "class", [Emptied(Rate()), Emptied(Rate()), Rate(), Emptied(Rate())]),
+    ("a.yaml", JSON, "optional", [Rate(), Emptied(None), None, None]),
+    ("a.yaml", JSON, "text", ["", " ", "# generated", "---"]),
+    ("a", JSON, "list", [Unnoticed([]), INVALID, INVALID, INVALID]),
+    ("a", TOML, "class", [Unnoticed(Rate()), Emptied(Rate()), Rate(), INVALID]),
+    ("a", YAML, "list", [Unnoticed([]), Emptied([]), Emptied([]), Emptied([])]),
+    ("a", YAML, "list = [7]", [Unnoticed([]), Emptied([7]), [7], Emptied([7])]),
+]
+
+
+def settings_with(kind):
+    return make_dataclass("Settings", [("other", int), ("a", *FIELDS[kind])])
+
+
+def full_document(file, codec, kind):
+    if file.endswith(".toml") or ("." not in file and codec is TOML):
+        return b"rate = 5"
+    return b"[5]" if kind.startswith("list") else b'{"rate": 5}'
+
+
+@pytest.mark.parametrize(("file", "codec", "kind", "outcomes"), TABLE)
+async def test_a_document_without_values_changes_nothing_unless_it_asks_for_defaults(
+    zk, caplog, file, codec, kind, outcomes
+):
+    path = f"/app/{file}".rstrip("/")
+    cls = settings_with(kind) if file else FIELDS[kind][0]
+    if file:
+        await zk.put("/app/other", b"1")
+    for data, outcome in zip(DOCUMENTS, outcomes, strict=True):
+        value = outcome.value if isinstance(outcome, Emptied) else outcome
+        expected = cls(1, value) if file else value
+        is_refused = outcome is INVALID or isinstance(outcome, Emptied)
+        await zk.put(path, full_document(file, codec, kind))
+        async with zk.config("/app", cls, codec=codec) as running:
+            before = await running.ready()
+            await zk.put(path, data)
+            await until_quiet()
+            assert bool(running.refused) == is_refused, data
+            assert running.current == (before if is_refused else expected), data
+        caplog.clear()
+        async with zk.config("/app", cls, codec=codec) as starting:
+            first = await anext(starting)
+        assert isinstance(first, BadConfig) if outcome is INVALID else first == expected, data
+        assert (f"{path} is empty" in caplog.text) == (type(outcome) is Emptied), data
+
+
+async def after_change(zk, cls, file, before, after, **options):
+    """Return what a running reader has accepted after a change of one file; None deletes it."""
+    await zk.put_many({"/app/other": b"1", f"/app/{file}": before})
+    async with zk.config("/app", cls, **options) as config:
+        await config.ready()
+        await (zk.delete(f"/app/{file}") if after is None else zk.put(f"/app/{file}", after))
+        await until_quiet()
+        assert config.refused is None
+        return config.current
+
+
+@pytest.mark.parametrize(
+    ("kind", "file", "before", "after"),
+    [
+        ("list = [7]", "a.yaml", b"- 5", b"[]"),
+        ("dict", "a.yaml", b"rate: 5", b"{}"),
+        ("dict", "a.toml", b"rate = 5", TOML.encode({}, dict)),
+        ("list = [7]", "a/last", b"5", None),
+    ],
+)
+async def test_a_list_or_dict_can_be_cleared_on_purpose(zk, kind, file, before, after):
+    assert (await after_change(zk, settings_with(kind), file, before, after)).a in ([], {})
+
+
+@pytest.mark.parametrize("data", DOCUMENTS)
+async def test_allow_empty_accepts_an_emptied_file(zk, data):
+    cls = settings_with("list")
+    assert (await after_change(zk, cls, "a.yaml", b"- 5", data, allow_empty=True)).a == []
+
+
+@attrs.frozen
+class OfAttrs:
+    other: int
+    a: tuple[int, ...] = (7,)
+
+
+class Aliased(pydantic.BaseModel):
+    other: int
+    items: list[int] = pydantic.Field([7], alias="a")
+
+
+class Partial(TypedDict):
+    other: int
+    a: NotRequired[list[int]]
+
+
+@pytest.mark.parametrize("cls", [OfAttrs, Aliased, Partial])
+async def test_a_comment_gives_the_declared_default_in_each_kind_of_class(zk, cls):
+    assert await after_change(zk, cls, "a.yaml", b"- 5", b"---\n# none\n") == cls(other=1)
+
+
+async def test_a_yaml_file_keeps_its_key_in_a_dict_when_it_asks_for_the_defaults(zk):
+    await zk.put("/app/south.yaml", b"# none\n")
+    assert await anext(zk.config("/app", dict[str, Rate])) == {"south": Rate()}
+
+
+@pytest.mark.parametrize("file", ["a.yaml", "a"])
+async def test_a_restart_prefers_its_cache_file_to_an_emptied_file(zk, tmp_path, file):
+    for data in (b"[5]", b""):
+        await zk.put_many({"/app/other": b"1", f"/app/{file}": data})
+        async with zk.config("/app", settings_with("list"), cache_file=tmp_path / "c") as config:
+            assert (await config.ready()).a == [5]
