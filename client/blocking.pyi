@@ -863,7 +863,7 @@ class Client(Operations):
         name: the znode's name; None: a unique one.
         check: a health check. The member is in the group only while it passes, and the block begins
             at once. It fails if it returns False, raises, or takes longer than `check_seconds`. A
-            plain function runs in a thread.
+            plain function runs in a thread; if it returns an awaitable, that is awaited.
         check_seconds: the interval of the checks.
         timeout: limits the wait for the znode, as for `lock`; raises TimedOut.
 
@@ -992,9 +992,10 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
     * A suffix that puts a file aside, such as `.disabled`, `.bak`, `.old` or `.example`, makes its
       name an unknown key. Other suffixes are dropped: `certificate.pem` is the field `certificate`.
     * A subtree without any data is refused, unless `allow_empty` is set. With the codec `TOML` a
-      reader starts on it with a warning, but keeps the settings that it already has. Likewise it
-      refuses a `.toml` file that has become empty. To publish TOML's defaults, write a comment.
-    * YAML that has only comments counts as empty, except that it is None for a field that may be."""
+      reader starts on it with a warning, but keeps the settings that it already has.
+    * A running reader refuses a file for a class, a dict or a list that has become empty. A TOML or
+      YAML file with only comments gives the field's declared defaults, and without any counts as
+      empty. Such YAML is None for a field that may be."""
 
     def __enter__(self) -> Self:
         ...

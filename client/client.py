@@ -740,7 +740,7 @@ class Client(Operations):
         name: the znode's name; None: a unique one.
         check: a health check. The member is in the group only while it passes, and the block begins
             at once. It fails if it returns False, raises, or takes longer than `check_seconds`. A
-            plain function runs in a thread.
+            plain function runs in a thread; if it returns an awaitable, that is awaited.
         check_seconds: the interval of the checks.
         timeout: limits the wait for the znode, as for `lock`; raises TimedOut.
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from functools import partial
-from inspect import currentframe, iscoroutine, iscoroutinefunction
+from inspect import currentframe
 from types import TracebackType
 from typing import Any, ClassVar
 from weakref import ref
@@ -20,15 +20,11 @@ from coord.client._flavours.lock_blocks import Enter
 from coord.client._flavours.proxies import Flavour, Make, Remote, Work
 from coord.client._flavours.shard_work import Launch, launching
 from coord.client._flavours.thread_calls import DEADLINES, ThreadBlock, ThreadBody, call
+from coord.client._inputs.callbacks import FOR_THREADS, call_plain, plain_for_threads
 from coord.client.errors import Ended as Ended
 from coord.client.recipes._locking.holding import BaseHold
 from coord.client.recipes.shards import ThreadedWork
 from coord.host.clock import monotonic
-
-_ASYNC_WORK = (
-    "work must not be async with client.blocking: write a plain function, or connect with"
-    " client.asyncio"
-)
 
 
 @contextmanager
@@ -124,9 +120,16 @@ class Threads(Flavour):
 
     def apart(self, thread: TrioThread, work: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap the work of shards, so that each call runs in a thread of its own."""
-        if iscoroutinefunction(work):
-            raise ValueError(_ASYNC_WORK)
+        work = plain_for_threads("work", work)
         return ThreadedWork(launching(self._inside, thread, work, _start_thread))
+
+    def runnable(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Refuse an async callback, which a thread cannot await."""
+        return plain_for_threads("a callback", function)
+
+    def later(self, thread: TrioThread, function: Callable[[Any], Any]) -> Callable[[Any], Any]:
+        """Wrap `on_change`, so that it runs in a worker thread."""
+        return super().later(thread, partial(call_plain, FOR_THREADS % "on_change", function))
 
     def check_resigned(self, hold: BaseHold) -> None:
         """Raise Ended if the leader of this hold, or of a block around the caller, has resigned."""
@@ -138,15 +141,10 @@ class Threads(Flavour):
 
 
 def _start_thread(launch: Launch) -> None:
-    def work(shard: Remote) -> None:
-        if iscoroutine(made := launch.work(shard)):  # a lambda has hidden an async function
-            made.close()
-            raise ValueError(_ASYNC_WORK)
-
     def run() -> None:
         DEADLINES.set(())  # the caller's deadline cancels `run_shards`, and is no error of the work
         if launch.may_begin():
-            launch.inside.run(work, (launch.shard,))
+            launch.inside.run(launch.work, (launch.shard,))
 
     thread = threading.Thread(target=copy_context().run, args=(run,), name=launch.name, daemon=True)
     try:

@@ -7,10 +7,10 @@ cancelled until the body ends: see `client._flavours.asyncio_cancelling`.
 
 import asyncio  # noqa: TID251  (for programs that are written with it)
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial
-from inspect import currentframe, isawaitable, iscoroutinefunction
+from inspect import currentframe, isawaitable
 from types import TracebackType
 from typing import Any
 from weakref import WeakValueDictionary, ref
@@ -30,6 +30,7 @@ from coord.client._flavours.lock_blocks import new_block
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._flavours.proxies import Flavour, Remote, Work
 from coord.client._flavours.shard_work import Launch, launching
+from coord.client._inputs.callbacks import is_async
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed
 
@@ -460,23 +461,31 @@ class Asyncio(Flavour):
     def beside(self, thread: TrioThread, function: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap a function so that what it awaits runs in this loop.
 
-        A Trio task awaits an async function, and so can cancel it. A worker thread calls any other.
+        A worker thread calls a function that is not async, because it may block. In both cases a
+        Trio task does the waiting, and so can cancel it.
         """
         loop = asyncio.get_running_loop()
-        if iscoroutinefunction(function):
+        if is_async(function):
             return partial(_run_in, loop, thread, function)
 
         def call(*arguments: Any) -> Any:
             made = function(*arguments)
-            if not isawaitable(made):
-                return made
-
-            async def wait() -> Any:
-                return await made  # any awaitable, such as a request of aiohttp
-
-            return asyncio.run_coroutine_threadsafe(wait(), loop).result()
+            return _InLoop(loop, thread, made) if isawaitable(made) else made
 
         return call
+
+
+class _InLoop:
+    """Lets a Trio task await an awaitable of asyncio.
+
+    It is no coroutine, which an older client (see `IS_ON_OLDER_CLIENT`) cannot take from a thread.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, thread: TrioThread, made: object) -> None:
+        self._run = partial(_run_in, loop, thread, lambda: made)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self._run().__await__()
 
 
 async def _run_in(

@@ -265,6 +265,7 @@ class Flavour(ABC):
         if not callable(given) or isinstance(given, type):
             # An iterator may run the program's code, so consume it here, in the caller.
             return list(given) if isinstance(given, Iterator) else given
+        given = self.runnable(given)
 
         async def visit(*arguments: Any) -> Any:
             inside = self._inside(thread)
@@ -272,6 +273,10 @@ class Flavour(ABC):
             return await inside.body.run(arguments)
 
         return visit
+
+    def runnable(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Return a callback as the caller will run it; raise ValueError if the caller cannot."""
+        return function
 
     def _open(self, remote: Remote, function: "partial[Any]") -> Any:
         for name, each in function.keywords.items():

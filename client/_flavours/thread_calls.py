@@ -26,6 +26,7 @@ from coord.client._flavours.bridge import Abandoned, Body, Errand, TrioThread, V
 from coord.client._flavours.interrupts import notice_interrupts
 from coord.client._flavours.lock_blocks import Enter, new_block
 from coord.client._flavours.proxies import Flavour, Remote, Work
+from coord.client._inputs.callbacks import plain_for_threads
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client._requests.calls import Calls
 from coord.client.errors import ClientClosed, Ended
@@ -151,6 +152,7 @@ class ThreadBody:
         the function is called at once. Only holds of `client.blocking` have this method, because
         asyncio and Trio cancel the body.
         """
+        function = plain_for_threads("on_lost", function)
         self.thread.ask(partial(self._tell, function))
 
     def _tell(self, function: Callable[[], object]) -> None:

@@ -27,6 +27,7 @@ import attrs
 import trio
 
 from coord.client._diagnosis.scopes import scope
+from coord.client._inputs.callbacks import call_plain
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client.cache import Cache, open_cache
@@ -310,10 +311,11 @@ class Discovery:
 
     def _pick(self, key: str, where: Callable[[Instance], bool]) -> Usage:
         self._refresh()
+        refusal = "where must not be async, because picking never waits: write a plain function"
         usages = [
             usage
             for usage in self._usages.values()
-            if not usage.instance.draining and where(usage.instance)
+            if not usage.instance.draining and call_plain(refusal, where, usage.instance)
         ]
         if not usages:
             raise NoInstance(

@@ -21,7 +21,7 @@ member name take turns, each for as long as it lives. Every watcher keeps the wh
 
 from collections import deque
 from collections.abc import AsyncIterator, Callable
-from inspect import isawaitable, iscoroutinefunction
+from inspect import isawaitable
 from typing import Any
 
 import attrs
@@ -29,6 +29,7 @@ import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import resting_on, scope
+from coord.client._inputs.callbacks import is_async
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client._runtime.spawning import spawn, spawn_unprotected
@@ -88,10 +89,11 @@ class HealthCheck:
         return False
 
     async def _ask(self) -> Any:
-        if iscoroutinefunction(self.check):
+        if is_async(self.check):
             return await self.check()
-        said = await trio.to_thread.run_sync(
-            self.check, abandon_on_cancel=True, limiter=self._threads
+        # The list is for Trio, which refuses a coroutine as a thread's result.
+        [said] = await trio.to_thread.run_sync(
+            lambda: [self.check()], abandon_on_cancel=True, limiter=self._threads
         )
         return await said if isawaitable(said) else said  # a lambda may return a coroutine
 
