@@ -15,7 +15,10 @@ sys.path.insert(0, sys.argv[1])
 from coord import client
 from coord.client import testing
 assert client.__file__.startswith(sys.argv[1]) and "coord.client._flavours" not in sys.modules
-client.__path__.insert(0, sys.argv[2])
+old = client.__path__[0]
+for name, package in list(sys.modules.items()):  # an upgrade replaces the subpackages' files too
+    if name.startswith("coord.client") and "__path__" in vars(package):
+        package.__path__.insert(0, package.__path__[0].replace(old, sys.argv[2]))
 
 from coord.client import blocking
 with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect() as zk:
