@@ -1,10 +1,12 @@
 """Writes a backup to a file, and describes it."""
 
+import os
+import stat
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, TextIO
 
 from coord.admin_requests import backup_piece, backup_pieces
 from coord.backups.backup_file import BackupReader, BackupSummary
@@ -18,22 +20,44 @@ ATTEMPTS: Final = 5
 STANDARD: Final = "-"
 
 
+def _leads_to(file: str | BinaryIO, stream: TextIO | None) -> bool:
+    """Whether a file, such as /dev/stdout, is that of a stream. Terminals and /dev/null are not."""
+    try:
+        found = os.stat(file if isinstance(file, str) else file.fileno())
+        if stream is None or stat.S_ISCHR(found.st_mode) or not found.st_ino:  # 0: Windows's pipes
+            return False
+        return os.path.samestat(found, os.fstat(stream.fileno()))
+    except (OSError, ValueError):
+        return False
+
+
+def _is_output(file: str) -> bool:
+    return file == STANDARD or _leads_to(file, sys.stdout)
+
+
+def is_stream(file: str) -> bool:
+    """Whether a target is written in place: `-`, a device, a pipe, or a file without a name."""
+    return file == STANDARD or (Path(file).exists() and not Path(file).resolve().is_file())
+
+
 @contextmanager
 def opened(file: str) -> Iterator[BinaryIO]:
     """Open the target of a backup. A regular file gets its name only once it is complete.
 
     A device or a pipe is written in place. A symbolic link is kept: it may lead to another disk.
     """
-    path = Path(file)
-    if file == STANDARD:
-        yield sys.stdout.buffer
-        sys.stdout.buffer.flush()
-    elif path.exists() and not path.is_file():
-        with path.open("wb") as target:
+    if not is_stream(file):
+        with whole_file(Path(file).resolve(), is_large=True) as target:
             yield target
-    else:
-        with whole_file(path.resolve(), is_large=True) as target:
-            yield target
+        return
+    with nullcontext(sys.stdout.buffer) if _is_output(file) else Path(file).open("wb") as target:
+        if _leads_to(target, sys.stderr):
+            raise ValueError(
+                f"the backup ({file}) and standard error go to the same place, so a message would"
+                " damage the backup: send standard error elsewhere"
+            )
+        yield target
+        target.flush()
 
 
 def source(file: str) -> AbstractContextManager[BinaryIO]:
@@ -88,4 +112,4 @@ def described(summary: BackupSummary) -> str:
 
 def report(file: str, summary: BackupSummary) -> None:
     """Describe a backup that was written; on standard error if the backup itself is the output."""
-    print(f"{file}: {described(summary)}", file=sys.stderr if file == STANDARD else sys.stdout)
+    print(f"{file}: {described(summary)}", file=sys.stderr if _is_output(file) else sys.stdout)

@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from coord.backups.backup_file import BackupSummary
-from coord.cli.data.backup_file import STANDARD, opened, report, write
+from coord.cli.data.backup_file import is_stream, opened, report, write
 from coord.cli.data.data_errors import data_errors
 from coord.cli.options import EXISTING_FOLDER, algorithm_option, option
 from coord.cli.output import REFUSED, WRONG, progress, warn
@@ -45,7 +45,7 @@ def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algori
 def convert(folder: Path, logs: Path, file: str, named: Algorithms) -> BackupSummary:
     """Write the backup of a ZooKeeper server's folders. `named` is its digestAlg, if known."""
     require_files(folder, logs)
-    scratch = Path.cwd() if file == STANDARD else Path(file).absolute().parent
+    scratch = Path.cwd() if is_stream(file) else Path(file).absolute().parent
     with opened(file) as target, scratch_tree(scratch) as znodes:
         _read(znodes, folder, logs)
         algorithms = _algorithms(znodes, named)

@@ -2,10 +2,11 @@
 
 import io
 import os
-from contextlib import redirect_stdout, suppress
+from contextlib import redirect_stderr, redirect_stdout, suppress
 
 import pytest
 
+from coord.backups.backup_file import BackupSummary
 from coord.cli.data import backup_file
 from coord.cli.data.backup_file import opened
 from coord.wire.errors import BadArguments
@@ -81,3 +82,26 @@ async def test_a_download_that_starts_again_replaces_the_first_attempt(monkeypat
     target.write(b"appended to: ")
     await backup_file.copy(None, target, print)
     assert target.getvalue() == b"appended to: second"
+
+
+def test_the_summary_stays_out_of_a_backup_on_standard_output_by_any_name(capsys):
+    reader, writer = os.pipe()
+    with open(writer, "w", encoding="utf-8") as output, redirect_stdout(output):
+        with opened(f"/dev/fd/{writer}") as file:
+            file.write(b"the backup")
+        backup_file.report(f"/dev/fd/{writer}", BackupSummary(7, "", "", 0, 0, 0, 0))
+    with open(reader, "rb") as piped:
+        assert piped.read() == b"the backup"
+    assert "zxid 0x7" in capsys.readouterr().err
+
+
+def test_a_backup_is_refused_if_messages_would_land_in_it(tmp_path):
+    refused = pytest.raises(ValueError, match="send standard error elsewhere")
+    with (
+        (tmp_path / "both").open("w") as both,
+        redirect_stdout(both),
+        redirect_stderr(both),
+        refused,
+        opened("-"),
+    ):
+        pass
