@@ -124,8 +124,8 @@ def follow(folder: Path, hosts: str, **options: Any) -> None:
     `coord restore FOLDER` can then restore any moment. You can kill this command at any time: at
     its next start it resumes. Log in as the super user with COORD_AUTH.
 
-    Exit status: 1 the server refuses, or FOLDER cannot be written; 2 an argument or FOLDER cannot
-    be used; 69 no server answers.
+    Exit status: 1 the server refuses, FOLDER cannot be written, or FOLDER has writes that the
+    ensemble has lost; 2 an argument or FOLDER cannot be used; 69 no server answers.
     """
     with explained(_ends(str(folder), hosts)), closing(FollowedWriter(folder)) as writer:
         run_connected(client_config(hosts), lambda zk: Following(zk, writer, **options).run())

@@ -6,12 +6,20 @@ rereads the folder to find damage. A stretch is a backup and the unbroken log af
 
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 import trio
 
-from coord.admin_requests import log_entries
-from coord.backups.followed_backup import FollowedWriter, GapError, Stretch, stretches_in
+from coord.admin_requests import backup_piece, log_entries
+from coord.backups.backup_file import BackupReader
+from coord.backups.followed_backup import (
+    FollowedBackupError,
+    FollowedWriter,
+    GapError,
+    Stretch,
+    stretches_in,
+)
 from coord.backups.followed_files import Damage
 from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.rehearsal import rehearsed_s
@@ -23,6 +31,8 @@ from coord.wire.errors import BadArguments
 
 POLL_S: Final = 0.5
 """The pause between polls. It bounds the writes that are lost if the ensemble is lost."""
+AHEAD_EVERY_S: Final = 5.0
+"""While no entries come, the command checks this often whether the folder is ahead."""
 LOG_BYTES_MAX: Final = 1 << 30
 """This much log forces another backup, which bounds disk use and the time of a restore."""
 GAPS_MERGE_S: Final = 3600.0
@@ -68,6 +78,7 @@ class Following:
                 f"{writer.loss}. Asking the ensemble for the lost entries now, to repair the"
                 " backup folder; no action is needed"
             )
+        check_s = trio.current_time()
         while True:
             if self._cut:
                 await self._fetch_again()
@@ -79,8 +90,50 @@ class Following:
                 continue
             if reply.entries:
                 self._has_hook_run = False
-            else:
-                await trio.sleep(POLL_S)
+                check_s = trio.current_time() + AHEAD_EVERY_S
+                continue
+            if trio.current_time() >= check_s and not self._copying.locked():
+                async with self._copying:
+                    await self._refuse_if_ahead()
+                check_s = trio.current_time() + AHEAD_EVERY_S
+            await trio.sleep(POLL_S)
+
+    async def _refuse_if_ahead(self) -> None:
+        """Raise FollowedBackupError if the ensemble has lost entries that the folder holds.
+
+        A replica may also lack the last entry because it lags, or its disk hangs. The position of a
+        backup that begins after a `sync` is proof. The caller holds `_copying`.
+        """
+        newest = self._writer.newest
+        if newest is None:
+            return
+        last = max(self._writer.position.index, newest.position.index)
+        try:
+            if (await log_entries(self._zk, last - 1)).entries:
+                return
+        except BadArguments:  # the replica has trimmed that entry, so it has had it
+            return
+        head = await self._head_of_backup()
+        reached = head.checkpoint.position.index
+        if head.summary.ensemble == newest.summary.ensemble and reached < last:
+            raise FollowedBackupError(
+                f"{self._writer.folder} is ahead of its ensemble: it holds entry {last}, but the"
+                f" ensemble has only reached entry {reached}. The replicas have lost writes, as"
+                " when they are started on older copies of their data folders, and fencing tokens"
+                " may repeat. Nothing was recorded or deleted. Stop the replicas, and restore this"
+                ' folder: see "Copies of data folders" in docs/operating/backups.md'
+            )
+
+    async def _head_of_backup(self) -> BackupReader:
+        """Read only the summary and the position of a new backup. The replica drops the rest."""
+        while True:
+            head = BackupReader()
+            await self._zk.sync("/")
+            with suppress(BadArguments):  # the client has moved to another replica
+                for number in (0, 1):
+                    head.take(await backup_piece(self._zk, number))
+                return head
+            await trio.sleep(POLL_S)
 
     async def _scrub(self) -> None:
         """Find and repair damage while the ensemble still has the entries."""
@@ -191,6 +244,7 @@ class Following:
         async with self._copying:
             before = self._writer.newest
             await self._zk.sync("/")  # so that the backup holds all entries fetched so far
+            await self._refuse_if_ahead()
             with self._writer.backup() as file:
                 summary = await copy(self._zk, file, lambda _done, _all: None)
             # If the ensemble was replaced, keep the old one's last backup: it matters most.

@@ -6,12 +6,13 @@ import attrs
 import pytest
 import trio
 
-from coord.backups.followed_backup import Stretch, backups_in
+from coord.backups.followed_backup import FollowedBackupError, Stretch, backups_in
 from coord.backups.followed_files import Damage, path_of
 from coord.cli.data import backup_follow
 from coord.cli.data.backup_follow import Following
 from coord.consensus.log import LogPosition
 from coord.wire.errors import BadArguments
+from coord.wire.numbers import OpCode
 from tests.driver.disk.live_backups import FlushingClient, backup_writer, entries, guarded
 
 __all__ = ["backup_writer", "guarded"]
@@ -162,3 +163,29 @@ async def test_the_hook_waits_for_the_first_backup_and_runs_at_most_once_a_minut
             await follower._run_hook()
         assert len(runs) == count
         await follower._back_up()
+
+
+@pytest.mark.parametrize("task", [Following._follow, Following._back_up])
+async def test_a_folder_that_is_ahead_of_its_ensemble_is_an_error_and_stays_whole(
+    guarded, backup_writer, autojump_clock, task
+):
+    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 1, None)
+    await follower._bridge_gap()
+    backup_writer.go_on_at(LogPosition(backup_writer.position.index + 1, 1, 1))
+    before = sorted(backup_writer.folder.iterdir())
+    with trio.fail_after(1), pytest.raises(FollowedBackupError, match="ahead of its ensemble"):
+        await task(follower)
+    assert sorted(backup_writer.folder.iterdir()) == before
+
+
+async def test_a_replica_whose_log_lags_does_not_put_the_folder_ahead(
+    guarded, backup_writer, autojump_clock
+):
+    class LaggingClient(FlushingClient):
+        async def read(self, kind, request):
+            reply = await super().read(kind, request)
+            return attrs.evolve(reply, entries=()) if kind == OpCode.ENTRIES else reply
+
+    with trio.move_on_after(20):
+        await Following(LaggingClient(guarded), backup_writer, 1e9, 7, None)._follow()
+    assert len(backups_in(backup_writer.folder)) == 1

@@ -211,6 +211,7 @@ async def test_a_follower_that_is_too_slow_keeps_its_old_backups(
             if (
                 kind == OpCode.ENTRIES
                 and backup_writer.newest is not None
+                and request.after == backup_writer.position.index
                 and (gap := next(gone, None))
             ):
                 if (gap, ensembles) == (8, 2):
