@@ -65,7 +65,7 @@ from coord.storage.errors import (
     DataFolderError,
     StorageError,
 )
-from coord.storage.folder import HISTORY, give_to_owner
+from coord.storage.folder import HISTORY, TO_EMPTY, give_to_owner
 from coord.storage.recovery import way_out
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import UNDER_WAY_MAX
@@ -387,10 +387,7 @@ async def _run_server(
         fault = _explained(_first(group), config.data_dir)
         needs_others = isinstance(_first(group), DamagedTree | StateDiffersError)
         if needs_others and not config.has_other_voters:
-            stop = (
-                f"{fault}. No other voter can send the znodes: move the data folder away, and"
-                " restore a backup with `coord restore`"
-            )
+            stop = _without_tree(fault, config)
     except* (StorageError, ForeignEnsembleError, OutdatedFolderError, NewerReleaseError) as group:
         stop = _explained(_first(group), config.data_dir)
     finally:
@@ -415,8 +412,21 @@ def _open_folder(config: Config, *, suspects: bool) -> Storage:
             f"{error}, and no other voter can send it: run `coord rescue"
             f" {quote(str(config.data_dir))}` to go on with the entries before it"
         ) from None
+    except DamagedTree as error:
+        raise StopError(_without_tree(str(error), config)) from None
     except StorageError as error:
         raise StopError(_explained(error, config.data_dir)) from None
+
+
+def _without_tree(fault: str, config: Config) -> str:
+    """Name the way out for a replica that cannot fetch a tree."""
+    if config.has_other_voters:
+        return f"{fault}. While the other replicas serve, {TO_EMPTY}, and start this one again"
+    return (
+        f"{fault}. No other voter can send the znodes, because the configuration file names none."
+        " If the ensemble has grown since, add its voters to the file. If no other replica has the"
+        f" data, {TO_EMPTY}, and restore a backup with `coord restore`"
+    )
 
 
 def _go_on_alone(config: Config) -> None:
@@ -455,8 +465,8 @@ def _explained(fault: Exception, data_dir: Path) -> str:
     if not isinstance(fault, DamagedLog):
         return str(fault)
     return (
-        f"{fault}. This counts as a lost disk: if other replicas have the data, move the folder"
-        f" away and start with an empty one; else {way_out(data_dir)}"
+        f"{fault}. This counts as a lost disk: if other replicas have the data, start with an"
+        f" empty folder; else {way_out(data_dir)}"
     )
 
 

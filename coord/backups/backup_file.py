@@ -34,7 +34,7 @@ from coord.storage.checksum import verified, with_checksum
 from coord.storage.errors import StorageError
 from coord.storage.snapshots import ChunkReader, Records, SnapshotReader
 from coord.storage.tree import TreeStore
-from coord.storage.tree_file import Checkpoint, record_in
+from coord.storage.tree_file import STATE_ROW, Checkpoint, RecordSum
 
 FORMAT: Final = 1
 FIRST_LINE_MAX: Final = 64 << 10
@@ -43,7 +43,6 @@ _LENGTH: Final = Struct("<I")
 _PIECE_MAX: Final = 64 << 20
 """No chunk is this long: a chunk ends with the first record that exceeds CHUNK_BYTES."""
 _SETTINGS_ROW: Final = bytes([Table.META]) + SETTINGS_KEY
-_STATE_ROW: Final = bytes([Table.META]) + STATE_KEY
 
 
 Advance = Callable[[int, int], None]
@@ -98,7 +97,7 @@ class Backup:
             return None
         view, checkpoint = shared
         rows, transaction = tree.file.rows, view.transaction
-        state = transaction.get(_STATE_ROW, b"", rows)
+        state = transaction.get(STATE_ROW, b"", rows)
         counts = counts_in(state[4:-4])
         records = sum(transaction.stat(each)["entries"] for each in (tree.file.nodes, rows))
         configuration = Configuration.decode(checkpoint.configuration)
@@ -145,7 +144,7 @@ class BackupReader(ChunkReader):
     def __init__(self) -> None:
         super().__init__()
         self._summary: BackupSummary | None = None
-        self._sum = 0
+        self._sum = RecordSum()
 
     @property
     def summary(self) -> BackupSummary:
@@ -161,19 +160,21 @@ class BackupReader(ChunkReader):
             self._summary = _summary_in(chunk)
             return [], []
         nodes, rows = super().take(chunk[_LENGTH.size :])
-        self._sum += sum(int.from_bytes(record_in(*node)[:4]) for node in nodes)
+        for key, stored in nodes:
+            self._sum.add(b"nodes", key, stored)
         for key, stored in rows:
             term = int.from_bytes(stored[:4])
-            self._sum += term
-            if key == _STATE_ROW and term_of(Table.META, STATE_KEY, stored[4:-4]) != term:
+            self._sum.add(b"rows", key, stored)
+            if key == STATE_ROW and term_of(Table.META, STATE_KEY, stored[4:-4]) != term:
                 raise BackupError(
                     "the backup's record with the tree's counters is damaged. Use another backup"
                 )
-        found, told = shown_digest(self._sum), self.summary.digest
+        found, told = shown_digest(self._sum.total), self.summary.digest
         if self.is_complete and found != told:
             raise BackupError(
                 f"the backup is damaged: its records have the digest {found}, but its header says"
-                f" {told}. Use another backup"
+                f" {told}. Use another backup. If you are taking this one, the replica's tree is"
+                ' stale: see "A stale tree" in docs/operating/failures.md'
             )
         return nodes, rows
 

@@ -7,11 +7,17 @@ from coord.consensus.log import EntryKind, LogEntry, LogPosition, position_after
 from coord.operations import batch
 from coord.operations.context import SILENCE
 from coord.operations.machine import StateMachine
+from coord.state.tree import DataTree
 from coord.storage.log import DurableLog
 from coord.storage.tree import TreeStore
 
 LOOK_S: Final = 1.0
 READ_BYTES: Final = 4 << 20
+STALE_ACCEPTED: Final = (
+    "this tree is stale: its records do not add up to its digest, so some znodes may have older"
+    " values. They are kept as they are, under a new digest: check your data. If another replica"
+    " has a sound tree, use that one instead"
+)
 
 
 class AppliedState:
@@ -86,6 +92,15 @@ def finish_checkpoint(tree: TreeStore) -> None:
     if unfinished is not None:
         unfinished.write()
         tree.finish(unfinished)
+
+
+def accept_stale(tree: TreeStore) -> None:
+    """Give a stale tree the digest of the records that it has. Only for a new ensemble's state."""
+    state = DataTree(tree)
+    state.sum += tree.file.excess
+    state.save()
+    write_checkpoint(tree, tree.point, tree.configuration)
+    tree.file.excess = 0
 
 
 def write_checkpoint(tree: TreeStore, point: LogPosition, configuration: bytes) -> None:

@@ -1,16 +1,18 @@
 """Takes a backup from the data folder of a stopped replica."""
 
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 from coord.backups.backup_file import Backup
-from coord.backups.catch_up import bring_up_to_date, finish_checkpoint
+from coord.backups.catch_up import STALE_ACCEPTED, accept_stale, bring_up_to_date, finish_checkpoint
 from coord.consensus.configuration import Configuration
 from coord.consensus.log import HardState
 from coord.storage.errors import DamagedEntry, DamagedLog, DataFolderError, LostLog
 from coord.storage.folder import DataFolder, give_to_owner, replica_of
+from coord.storage.scratch import scratch_folder
 from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
 
@@ -51,7 +53,11 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
                 f"{fault}. The backup lacks all writes after entry {tree.point.index}; another"
                 " replica may have them"
             )
-            yield from _backup_of(tree)
+            if tree.file.excess:  # a rescue, which would accept this tree, needs the log
+                tell(STALE_ACCEPTED)
+                yield from _backup_of_stale(tree.file.environment.path)
+            else:
+                yield from _backup_of(tree)
         return
     log, hard = storage.log, storage.hard_state()
     last = log.last_index
@@ -70,7 +76,7 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
             tell(
                 f"entries {hard.commit_index + 1} to {last} of the log are left out, because the"
                 f" data in {path} do not show whether they were committed. For a complete backup,"
-                " take it from the ensemble while it serves"
+                " take it from the ensemble while it serves. `coord rescue` keeps these entries"
             )
         if storage.damaged_index is not None:
             tell(
@@ -89,6 +95,16 @@ def _backup_of(tree: TreeStore) -> Iterator[Backup]:
     )
     yield backup
     backup.close()
+
+
+def _backup_of_stale(path: Path) -> Iterator[Backup]:
+    """Back up a copy with a new digest. The tree itself must go on raising its alert."""
+    with scratch_folder(".stale-", path.parent) as scratch:
+        shutil.copytree(path, scratch / path.name)
+        with closing(TreeStore.open(scratch / path.name)) as copy:
+            finish_checkpoint(copy)
+            accept_stale(copy)
+            yield from _backup_of(copy)
 
 
 @contextmanager

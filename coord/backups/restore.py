@@ -13,6 +13,8 @@ import shutil
 import time
 from collections.abc import Callable
 from contextlib import closing
+from itertools import count
+from math import inf
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -21,7 +23,9 @@ import attrs
 from coord import jute
 from coord.backups.backup_file import Advance, BackupSummary, read
 from coord.backups.catch_up import (
+    STALE_ACCEPTED,
     AppliedState,
+    accept_stale,
     bring_up_to_date,
     finish_checkpoint,
     write_checkpoint,
@@ -48,7 +52,7 @@ from coord.state.sessions import reserved_owners
 from coord.state.sites import Sites, keeping_sites_of
 from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.flushes import flush_file
-from coord.storage.folder import IDENTITY, Disks, lost_disks
+from coord.storage.folder import IDENTITY, TO_EMPTY, Disks, lost_disks
 from coord.storage.lmdb_environment import DATA, FOLDER_MODE, LOG, sync_folder
 from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
@@ -110,7 +114,7 @@ def restore(
         if storage.log.last_index or storage.log.base.index:
             raise DataFolderError(
                 f"The data folder {path} is not empty: it holds the state of replica {replica}. To"
-                " restore a backup, move that folder away or name an empty one."
+                f" restore a backup, {TO_EMPTY}, or name an empty one."
             )
         name, target = storage.begin_import()
         sizes: set[int] = set()
@@ -178,6 +182,8 @@ class Survivor:
     ephemerals: int
     damaged_index: int | None
     """The next entry, if the log ends early because that entry is damaged."""
+    is_stale: bool = False
+    """Whether the tree's records do not add up to its digest."""
 
 
 class Rescue:
@@ -190,6 +196,7 @@ class Rescue:
         """
         self._storage = storage = open_stopped(path, may_lack_entries=may_lack_entries)
         try:
+            storage.tree.scrub(inf)
             # In memory only: uncommitted entries must not reach this tree's file.
             state = AppliedState(storage.tree)
             state.apply_log(storage.log, storage.log.last_index)
@@ -207,6 +214,7 @@ class Rescue:
                 sessions=machine.session_count,
                 ephemerals=machine.ephemeral_count - reserved,
                 damaged_index=storage.damaged_index,
+                is_stale=bool(storage.tree.file.excess),
             )
         except BaseException:
             let_go(storage)
@@ -222,16 +230,16 @@ class Rescue:
         folder = storage.folder
         before = storage.log.tree
         assert before is not None, "an opened data folder must have a tree"
-        kept = folder.path / f"{KEPT}.{shown_number(old.ensemble)}"
+        kept = _place_to_keep(folder.path / f"{KEPT}.{shown_number(old.ensemble)}")
         name = folder.new_tree()
         try:
             shutil.rmtree(kept, ignore_errors=True)  # left by an interrupted rescue
             for part in (kept, kept / LOG, kept / before, folder.tree_path(name)):
                 part.mkdir(FOLDER_MODE)
-            _copy(folder.path / IDENTITY, kept / IDENTITY)
             _copy(folder.log_path / DATA, kept / LOG / DATA)
             _copy(folder.tree_path(before) / DATA, folder.tree_path(name) / DATA)
             _link(folder.tree_path(before) / DATA, kept / before / DATA)
+            _copy(folder.path / IDENTITY, kept / IDENTITY)  # last: see `_place_to_keep`
             for part in (kept / LOG, kept / before, kept, folder.tree_path(name), folder.path):
                 sync_folder(part)
         except OSError as error:
@@ -249,6 +257,12 @@ class Rescue:
         let_go(self._storage)
 
 
+def _place_to_keep(first: Path) -> Path:
+    """Return a place without a complete data folder: an earlier rescue may have kept other data."""
+    places = (Path(f"{first}.{number}") if number > 1 else first for number in count(1))
+    return next(place for place in places if not (place / IDENTITY).exists())
+
+
 def rescue_last_disk(
     path: Path, warn: Callable[[str], None] = lambda _sentence: None
 ) -> Path | None:
@@ -258,6 +272,8 @@ def rescue_last_disk(
         return None
     with closing(Rescue(path)) as found:
         is_last = _is_last(found.survivor.configuration, found.survivor.replica, lost)
+        if is_last and found.survivor.is_stale:
+            warn(STALE_ACCEPTED)
         return found.carry_out(warn) if is_last else None
 
 
@@ -275,6 +291,8 @@ def _found(
     replica = storage.folder.replica_id
     with closing(TreeStore.open(storage.folder.tree_path(name))) as tree:
         bring_up_to_date(tree, log, log.last_index)
+        if tree.file.excess:
+            accept_stale(tree)
         old = Configuration.decode(tree.configuration)
         settings = before = jute.decode_all(Settings, old.settings)
         settings = attrs.evolve(

@@ -162,7 +162,8 @@ def disk_use(data_dir: Path) -> DiskUse:
 
 def _bytes_below(folder: Path) -> int:
     taken = 0
-    for path, _folders, files in os.walk(folder):
+    for path, folders, files in os.walk(folder):
+        folders[:] = [name for name in folders if not name.startswith(".")]  # old data, set aside
         for name in files:
             with contextlib.suppress(OSError):
                 taken += os.stat(os.path.join(path, name)).st_blocks * 512  # type: ignore[attr-defined,unused-ignore]

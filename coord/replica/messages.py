@@ -92,8 +92,10 @@ class Report:
     """How long an idle sender can go without a heartbeat; 0: it is not idle."""
     room_bytes: jute.AddedLong = 0
     """How many more bytes of writes the sender can store after entry `index`; 0 if unknown."""
-    settled_index: jute.TrailingLong = 0
+    settled_index: jute.AddedLong = 0
     """The sender has no write left that it took before this entry (`bans`); 0 if unknown."""
+    sum_check: jute.TrailingLong = 0
+    """The `SumCheck` of the sender's tree."""
 
 
 @record

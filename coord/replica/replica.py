@@ -133,7 +133,7 @@ class Replica:
         self._write_pace = WritePace(node, 0)
         self.reload = Reload(node, links, trees, is_needed=recovered.lacks_state)
         self.transfers = Transfers(
-            node, links, trees, self.reload.snapshot_received, driver.complain
+            node, links, trees, self.reload.snapshot_received, driver.complain, self._may_send_tree
         )
         self.sessions = SessionTracker(
             node, origin, lease, reserve, clients.activity, driver.wall_ms
@@ -597,6 +597,9 @@ class Replica:
     def _send_writes_again(self) -> None:
         self.clients.admission.withdraw()
         self.writes.send_again(self.now_ms)
+
+    def _may_send_tree(self, peer: int) -> bool:
+        return self.sessions.may_send_tree(peer, self.machine, self.now_ms)
 
     def _report(self) -> None:
         if self._leader:

@@ -22,9 +22,10 @@ from coord.replica.clients.local_sessions import home_of
 from coord.replica.clients.origin import Origin
 from coord.replica.disk_reserve import DiskReserve
 from coord.replica.messages import Echo, Report
-from coord.replica.peers.divergence import DivergenceCheck, StateDiffersError
+from coord.replica.peers.divergence import WAIT_MS, DivergenceCheck, StateDiffersError
 from coord.replica.session_expiry import SessionExpiry, WriteAges
 from coord.replica.timekeeper import Timekeeper
+from coord.state.store import SumCheck
 from coord.state.ttl_and_containers import reapable
 
 REAP_EVERY_MS: Final = 1000
@@ -82,6 +83,10 @@ class SessionTracker:
         """The leader's time of day minus this replica's monotonic time."""
         self._applied_index = 0
         self._digests: dict[int, int] = {}
+        self._is_stale = False
+        """Whether this replica's tree was stale at its last report."""
+        self._withheld_since_ms = -1
+        """When this leader was first asked for a snapshot of its stale tree; -1: not yet."""
         self._unechoed: dict[int, int] = {}
         """By session: when the first report after its last request was sent, until its echo."""
 
@@ -113,6 +118,7 @@ class SessionTracker:
             self._watch_all(self._leadership.expiry, machine, now_ms)
         self._activity.hear_all(now_ms)
         self._led_since_ms = now_ms
+        self._withheld_since_ms = -1
 
     def link_renewed(self, peer: int, now_ms: int) -> None:
         """Forget a peer's clock and state: it may have restarted. A leader forgets ours, too."""
@@ -156,6 +162,8 @@ class SessionTracker:
         for session in self._activity.heard:
             self._unechoed[session] = now_ms
         self._activity.heard.clear()
+        sum_check = machine.store.sum_check()
+        self._is_stale = sum_check is SumCheck.WRONG
         return Report(
             now_ms,
             tuple(self._unechoed),
@@ -165,6 +173,7 @@ class SessionTracker:
             idle_ms=idle_ms,
             room_bytes=self._disk_reserve.room_bytes,
             settled_index=self._bans.settled_index(self._applied_index),
+            sum_check=int(sum_check),
         )
 
     def echoed(self, echo: Echo, now_ms: int) -> None:
@@ -244,9 +253,24 @@ class SessionTracker:
             are_writes_quick=self.are_writes_quick,
         )
 
+    def may_send_tree(self, receiver: int, machine: StateMachine, now_ms: int) -> bool:
+        """Apply rule D7 of `divergence`. The other voters first get WAIT_MS to report."""
+        if machine.store.sum_check() is not SumCheck.WRONG:
+            return True
+        if self._withheld_since_ms < 0:
+            self._withheld_since_ms = now_ms
+        if self._leadership is not None:
+            for peer, (at_ms, report) in self._leadership.reports.items():
+                is_third = peer != receiver and peer in self._node.membership.other_voters
+                has_tree = report.index > 0 and at_ms >= now_ms - self._lease.duration_ms
+                if is_third and has_tree and report.sum_check in (SumCheck.PENDING, SumCheck.RIGHT):
+                    return False
+        return now_ms - self._withheld_since_ms >= WAIT_MS
+
     def _compare(self, leadership: Leadership, peer: int, report: Report, now_ms: int) -> None:
         """Compare a peer's digest with the leader's; raises StateDiffersError if outvoted."""
         divergence = leadership.divergence
+        divergence.sums[peer] = report.sum_check
         own = self._digests.get(report.index)
         if not report.index:
             divergence.forget(peer)
@@ -258,7 +282,8 @@ class SessionTracker:
             if at_ms >= now_ms - self._lease.duration_ms and last.index
         }
         in_contact.discard(self._origin.replica)
-        if index := divergence.judge(in_contact, now_ms):
+        voters = self._node.membership.voters
+        if index := divergence.judge(in_contact, now_ms, is_stale=self._is_stale, voters=voters):
             raise StateDiffersError(
                 f"the state of replica {self._origin.replica}, the leader, differs from those of"
                 f" most others after entry {index}, so its znodes are discarded (check its memory"

@@ -42,6 +42,15 @@ PATH_KEY: Final = b"path_key"
 """Key of the META row that holds the secret for hashing paths, after 4 bytes of checksum."""
 
 
+class SumCheck(IntEnum):
+    """Whether the checksums of a store's records add up to its digest. Replicas exchange this."""
+
+    UNKNOWN = 0  # a store in memory, or an older release
+    PENDING = 1
+    RIGHT = 2
+    WRONG = 3  # the tree is *stale*: a disk has dropped a write, and left an older page
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Listing:
     """A snapshot of many short values, to be read a few at a time.
@@ -97,6 +106,10 @@ class Store(ABC):
     def lags(self) -> bool:
         """Whether changes come faster than checkpoints write them. Background work should wait."""
         return False
+
+    def sum_check(self) -> SumCheck:
+        """Whether the stored records added up to the digest when they were last all read."""
+        return SumCheck.UNKNOWN
 
     def add(self, path: bytes, record: bytes) -> None:
         """Create a znode that does not exist. Its parent exists."""

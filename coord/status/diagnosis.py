@@ -23,7 +23,8 @@ DISK_FULL: Final = 3
 """A replica refuses writes that need disk space."""
 VOTER_LOST: Final = 4
 """A voter does not count: it is down or cut off, or its disk hangs or is lost. Or a replica has
-lost files of its data folder, and could not restart. Or a replica has met another ensemble."""
+lost files of its data folder, and could not restart. Or a replica has a stale tree, or has met
+another ensemble."""
 
 ACCESS_MEANS: Final = {
     OPEN: "open (no request needs a grant)",
@@ -76,8 +77,9 @@ NO_LINK: Final = (
 KEEP_ONE: Final = (
     "ensembles share no data, so if two serve, a lock can have two holders. If an address in"
     " --hosts or COORD_HOSTS is wrong, correct it. Otherwise choose the ensemble to keep, and stop"
-    " the replicas of the other now. Move their data folders aside, because those may hold writes"
-    " that exist nowhere else, and start them with empty folders"
+    " the replicas of the other now. Their data may hold writes that exist nowhere else: set them"
+    ' aside ("Emptying a data folder" in docs/operating/failures.md), and start those replicas with'
+    " empty folders"
 )
 TOO_MANY_WRITES: Final = (
     "clients send them faster than the ensemble commits them. Run `coord top` to see who writes"
@@ -167,7 +169,8 @@ def _exit_status(rows: Sequence[Report], *, is_degraded: bool) -> int:
         return NOT_SERVING
     if any(row.refuses_writes for row in told):
         return DISK_FULL
-    return VOTER_LOST if is_degraded or any(row.has_lost_files for row in told) else WELL
+    is_damaged = any(row.has_lost_files or row.is_stale for row in told)
+    return VOTER_LOST if is_degraded or is_damaged else WELL
 
 
 def comparable_to(row: Report, rows: Sequence[Report]) -> list[Report]:
@@ -204,6 +207,11 @@ def _disk_troubles(told: Sequence[Report]) -> Iterator[str]:
         )
     if bare := _ids(row for row in told if row.has_lost_files):
         yield f"files of the data folder are gone at {named(bare)}: {BACKUP_FIRST}"
+    if stale := _ids(row for row in told if row.is_stale):
+        yield (
+            f"the tree is stale at {named(stale)}: reads there may give old values. See"
+            ' "A stale tree" in docs/operating/failures.md'
+        )
 
 
 def remarks(row: Report, rows: Sequence[Report]) -> Iterator[str]:
@@ -414,7 +422,8 @@ def _abilities(
     unheard = absent - cut_off - stopped
     pairs = unlinked(rows)
     voters = LiveVoters(system, dependable(system, frozenset(up), rows), pairs)
-    findings = [missing or _outlook(voters, is_served=is_served, is_led=is_led)]
+    treeless = "" if is_led else _without_trees(told, set(system.members))
+    findings = [treeless or missing or _outlook(voters, is_served=is_served, is_led=is_led)]
     if pairs:
         findings.append(f"no link between {named_pairs(pairs)}. {NO_LINK}")
     if stopped and is_served and not missing:
@@ -428,6 +437,30 @@ def _abilities(
     if is_served:
         findings += _leaderless(told, cut_off | set(behind(rows)))
     return findings if is_led else [*findings, READS_WITHOUT_LEADER]
+
+
+def _without_trees(told: Sequence[Report], voters: set[int]) -> str:
+    """Name the way out if no voter that answers has a tree, so that none can lead; else ""."""
+    damaged = _ids(row for row in told if row.lacks_tree)
+    holders = _ids(row for row in told if not row.lacks_tree and row.last_index)
+    if not damaged or not voters.isdisjoint(holders):
+        return ""
+    what = f"writes stop: there is no intact tree at {named(damaged)}, and a leader needs one"
+    if unknown := sorted(voters.union(members_of(told)).difference(_ids(told))):
+        return (
+            f"{what}. There may be one at {named(unknown)}: start what is stopped, keep all data"
+            " folders, and run `coord status` with the addresses of all replicas"
+        )
+    if holders:
+        return (
+            f"{what}. No voter has a tree, so stop all replicas, and run `coord rescue` on the data"
+            f" folder of replica {holders[0]}"
+        )
+    return (
+        f"{what}. No other replica has a tree, so waiting does not help. Unless a volume is only"
+        ' not mounted, restore a backup with `coord restore`: see "Restoring" in'
+        " docs/operating/backups.md"
+    )
 
 
 def _commits_elsewhere(

@@ -25,6 +25,7 @@ from coord.replica.lag import CURRENT_MS
 from coord.replica.replica import Replica
 from coord.state.genesis import Settings
 from coord.status.quorums import counted_voters, is_outside, missing, needed
+from coord.status.status import NO_TREE, STALE, is_stale
 
 LINES_AT_ONCE: Final = 10
 LINE_AGAIN_MS: Final = 60_000
@@ -170,6 +171,8 @@ class EventLog:
         lines += self._tell("hope", self._hope())
         lines += self._tell("lag", self._lag())
         lines += self._room()
+        if is_stale(self._replica):
+            lines += self._tell("stale", Line(Level.ERROR, STALE))
         lines += self._tell("rules", self._newer_rules())
         lines += self._tell("members", self._changed_members())
         lines += self._tell("tree", self._incoming())
@@ -305,6 +308,8 @@ class EventLog:
             return Line(Level.WARNING if is_calm else Level.ERROR, lack)
         if lasted_ms < LEADERLESS * self._election_ms or is_outside(self._replica):
             return told
+        if self._replica.reload.is_needed:
+            return Line(Level.ERROR, NO_TREE)
         return Line(
             Level.ERROR,
             "writes stop: enough replicas are connected, but none is elected. Read the other"

@@ -209,6 +209,7 @@ def _tell(status: Status) -> str:
         *([("coord_dev", "1")] if ("coord.dev", "1") in status.server.environment else []),
         ("coord_counting", spaced(sorted(status.voters.counting))),
         ("coord_without_vote", spaced(sorted(status.voters.lost))),
+        ("coord_lacks_tree", str(int(status.replica.reload.is_needed))),
         ("coord_far_behind", spaced(peer for peer, ms in status.member_lags() if ms >= FAR_MS)),
         ("coord_unlinked", " ".join(f"{a}_{b}" for a, b in status.unlinked())),
         ("coord_lossy", " ".join(f"{a}_{b}" for a, b in status.lossy())),

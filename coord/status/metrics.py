@@ -23,7 +23,7 @@ from coord.quorums.tolerance import spare
 from coord.replica.measurements import BOUNDS_MS, Durations
 from coord.state.genesis import WARN
 from coord.status.quorums import majority_lag, needed
-from coord.status.status import Status
+from coord.status.status import Status, is_stale
 
 VERSION: Final = f"3.9.3-coord-{__version__}"
 """kazoo and others read the protocol's major.minor.patch from its start."""
@@ -268,6 +268,9 @@ def _disk_figures(status: Status) -> Iterator[Metric]:
     )
     yield gauge("coord_files_gone", int(server.files_gone)).help(
         "1 while files of the data folder are gone or replaced."
+    )
+    yield gauge("coord_tree_stale", int(is_stale(status.replica))).help(
+        "1 if the records of the tree do not add up to its digest."
     )
     yield gauge("coord_disk_hangs", int(server.disk_hangs)).help(
         "1 while a write of the log hangs."

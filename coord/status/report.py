@@ -100,6 +100,8 @@ class Report:
     disk_hangs: bool = _flag("coord_disk_hangs")
     is_log_disk_short: bool = _flag("coord_log_disk_short")
     has_lost_files: bool = _flag("coord_files_gone")
+    is_stale: bool = _flag("coord_tree_stale")
+    lacks_tree: bool = _flag("coord_lacks_tree")
     refuses_writes: bool = _flag("coord_writes_refused")
     holds_writes: bool = _flag("coord_writes_held_back")
     warnings: dict[int, str] = _numbered("coord_warning_{}", str)

@@ -9,6 +9,7 @@ from coord.operations.slices import SLICE_NAMES
 from coord.quorums.tolerance import named
 from coord.replica.clients.connections import Connection
 from coord.replica.replica import Replica
+from coord.state.store import SumCheck
 from coord.status.quorums import counted_voters, missing, silent
 from coord.status.viewer import Viewer
 
@@ -18,6 +19,14 @@ between two items."""
 RELOADING = (
     "this replica serves no clients until it has fetched its state from the leader again: wait, or"
     " use another replica"
+)
+NO_TREE = (
+    "this replica has no intact tree, and no leader to fetch one from. If this lasts, `coord"
+    " status` with the addresses of all replicas says what to do"
+)
+STALE = (
+    "this replica's tree is stale: its records do not add up to its digest, so it may serve old"
+    ' values. A disk has probably lost a write: see "A stale tree" in docs/operating/failures.md'
 )
 
 
@@ -146,9 +155,16 @@ class Status:
         return [*map(self.viewer.shown, paths)] if self.viewer.is_confined else paths
 
 
+def is_stale(replica: Replica) -> bool:
+    """Whether the records of the replica's tree are known not to add up to its digest."""
+    return replica.machine.store.sum_check() is SumCheck.WRONG
+
+
 def _warnings(replica: Replica) -> Iterator[str]:
     if replica.reload.is_needed:
-        yield RELOADING
+        yield RELOADING if replica.node.established else NO_TREE
+    if is_stale(replica):
+        yield STALE
     yield from replica.disk_reserve.warnings()
     if foreign := sorted(replica.links.foreign):
         yield (

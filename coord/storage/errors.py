@@ -40,6 +40,13 @@ class DamagedLog(Damaged):
     """The log's pages or its stored epochs are damaged: the folder counts as a lost disk."""
 
 
+class UnmatchedLog(DataFolderError, DamagedLog):  # noqa: N818 - says what happened
+    """The log does not belong to the tree: a wrong volume is mounted, or the log has lost writes.
+
+    A start refuses the folder. As with a damaged log, a backup can still save the tree.
+    """
+
+
 class DamagedTree(Damaged):
     """A record or the structure of the tree is damaged: a snapshot must replace the tree."""
 

@@ -46,6 +46,9 @@ _OF_NEW_VOLUME: Final = re.compile(
 """What new volumes and home folders hold, and the `myid` of a ZooKeeper server that never ran."""
 _OF_ZOOKEEPER: Final = "version-2"
 
+TO_EMPTY: Final = 'empty the data folder ("Emptying a data folder" in docs/operating/failures.md)'
+"""Moving the folder instead fails on a mount point, or takes a mounted log along."""
+
 
 class DataFolder:
     """An open data folder, locked for this process."""
@@ -97,7 +100,7 @@ class DataFolder:
 
     def new_tree(self) -> str:
         """Return a name that no tree has."""
-        return f"tree.{max(map(_number, self.trees()), default=0) + 1}"
+        return f"tree.{max(map(tree_number, self.trees()), default=0) + 1}"
 
     def remove_tree(self, name: str) -> None:
         """Remove a tree. It must not be the valid one."""
@@ -116,7 +119,7 @@ class DataFolder:
     def remove_trees(self, named: str | None, *, but_newer: bool = False) -> None:
         """Remove all trees but the named one; `but_newer` also keeps those created after it."""
         for name in self.trees():
-            is_newer = named is not None and _number(name) > _number(named)
+            is_newer = named is not None and tree_number(name) > tree_number(named)
             if name != named and not (but_newer and is_newer):
                 self.remove_tree(name)
 
@@ -219,7 +222,8 @@ def _require_writable(path: Path) -> None:
                 os.close(os.open(folder / name, os.O_RDWR))
 
 
-def _number(tree: str) -> int:
+def tree_number(tree: str) -> int:
+    """Return the number in a tree's name."""
     return int(tree.partition(".")[2])
 
 
@@ -248,7 +252,7 @@ def _refuse_foreign(path: Path, replica_id: int) -> None:
         )
     rest = (
         " If it was one, restore its missing files, for example by mounting its volume. If other"
-        " replicas have the data, you can also empty the folder and its log."
+        f" replicas have the data, you can also {TO_EMPTY}."
     )
     raise DataFolderError(
         f"The folder {path} is not empty and is not a data folder of coord (it holds"

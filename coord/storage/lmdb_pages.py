@@ -8,7 +8,10 @@ properties, and a changed byte outside a value breaks at least one:
 2. A record of the log repeats that number, so an older state cannot pass for it (`log_file`).
 3. Each page has the right number and kind, and its items fill it without gaps.
 4. Keys ascend within the bounds set by the parent pages. Depths and counts match `BTree`.
-5. Each page is either used once or free. So an old version of a page cannot be in use.
+5. Each page is either used once or free.
+
+A disk that drops a write may leave an older version of the same page, which has all these
+properties. Only the sum of a tree's records reveals that (`tree_file.RecordSum`).
 
 The check takes about 2 µs an item. The log and small trees are checked at once. A million znodes
 take seconds, so a larger tree is checked in short steps while it is served (`Scrub`). Until that
@@ -25,7 +28,7 @@ Source: mdb.c of LMDB 0.9, as a 64-bit little-endian host lays it out.
 import mmap
 import struct
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from struct import Struct
 from time import perf_counter
@@ -144,6 +147,10 @@ class Item(NamedTuple):
     size: int
 
 
+Visit = Callable[[bytes, bytes, bytes], None]
+"""Takes a database's name, a key, and the stored value with its verified checksum."""
+
+
 class PageChecker:
     """Checks the pages of one state; raises Broken."""
 
@@ -165,13 +172,15 @@ class PageChecker:
         for _ in self.steps(databases):
             pass
 
-    def steps(self, databases: Mapping[bytes, bool]) -> Iterator[None]:
+    def steps(self, databases: Mapping[bytes, bool], visit: Visit | None = None) -> Iterator[None]:
         """Check the whole state, a few items at a time."""
         self._take(0)
         self._take(1)
         for name, tree in self.trees(databases).items():
             for count, item in enumerate(self.items(tree)):
-                self.check_value(item, has_checksum=databases[name])
+                stored = self.check_value(item, has_checksum=databases[name])
+                if visit is not None:
+                    visit(name, item.key, stored)
                 if count % _ITEMS_AT_ONCE == 0:
                     yield
         self._check_free()
@@ -193,8 +202,8 @@ class PageChecker:
             found[item.key] = _tree_at(self._data, item.start)
         return found
 
-    def check_value(self, item: Item, *, has_checksum: bool = True) -> None:
-        """Check that a value is not a database, and that its checksum is right."""
+    def check_value(self, item: Item, *, has_checksum: bool = True) -> bytes:
+        """Check that a value is not a database. If it has a checksum, verify and return it."""
         if item.flags & HOLDS_TREE:
             raise Broken(
                 "an LMDB database is damaged: it holds another database where a value belongs;"
@@ -206,6 +215,7 @@ class PageChecker:
                 f"the stored record {item.key!r} is damaged: it has a wrong checksum; check the"
                 " disk"
             )
+        return value
 
     def _check_free(self) -> None:
         """Check that all pages that are not in use are free, once each (property 5)."""
@@ -417,8 +427,10 @@ _BRANCHES_MAX: Final = 2000
 class Scrub:
     """Checks a tree's file in slices, and single pages on demand. All its values have checksums."""
 
-    def __init__(self, file: Path, databases: Mapping[bytes, bool]) -> None:
-        """The file must not change until the scrub is done."""
+    def __init__(
+        self, file: Path, databases: Mapping[bytes, bool], visit: Visit | None = None
+    ) -> None:
+        """The file must not change until the scrub is done. `visit` gets each record once."""
         self._file = file
         with file.open("rb") as opened:
             self._data = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
@@ -430,7 +442,7 @@ class Scrub:
         except (Broken, struct.error) as fault:
             self._data.close()
             raise self._damaged(fault) from None
-        self._steps: Iterator[None] = PageChecker(self._data, newest).steps(databases)
+        self._steps: Iterator[None] = PageChecker(self._data, newest).steps(databases, visit)
         self._branches: dict[int, tuple[list[bytes], list[int]]] = {}
         self._leaves = bytearray(len(self._data) // newest.free.page_bytes)
         self.is_done = False

@@ -18,9 +18,9 @@ from typing import Final
 import attrs
 
 from coord.consensus.log import position_after
-from coord.storage import write_ahead
+from coord.storage import pairing, write_ahead
 from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, LostLog
-from coord.storage.folder import DataFolder
+from coord.storage.folder import TO_EMPTY, DataFolder
 from coord.storage.lmdb_environment import (
     DATA,
     FOLDER_MODE,
@@ -43,8 +43,8 @@ _ALL_FLUSHED: Final = (1 << 64) - 1
 def way_out(path: Path) -> str:
     """Tell the operator how to save the tree of a folder whose log is damaged or gone."""
     return (
-        f"save what is left with `coord backup FILE --data {shlex.quote(str(path))}`, move the"
-        " folder away, and run `coord restore FILE CONFIG.toml`"
+        f"save what is left with `coord backup FILE --data {shlex.quote(str(path))}`,"
+        f" {TO_EMPTY}, and run `coord restore FILE CONFIG.toml`"
     )
 
 
@@ -62,8 +62,12 @@ def _is_empty(file: Path) -> bool:
     return not file.exists() or not file.stat().st_size
 
 
-def open_log(path: Path) -> DurableLog:
-    """Steps 3 and 4. Open or create the log in its folder; raises DamagedLog."""
+def open_log(path: Path, *, may_create: bool = True) -> DurableLog:
+    """Steps 3 and 4. Open or create the log in its folder; raises DamagedLog.
+
+    A folder with a tree is past its first start. If its log looks new, it has stale blocks, and
+    must not be created anew.
+    """
     file = path / DATA
     refuse_other_formats(file)
     number = 0
@@ -72,7 +76,7 @@ def open_log(path: Path) -> DurableLog:
         with writing_to(path):
             path.mkdir(FOLDER_MODE, exist_ok=True)
             marked, marked_frames = read_mark(path) or (_ALL_FLUSHED, 0)
-            if not marked:  # the folder's first start was interrupted
+            if may_create and not marked:  # the folder's first start was interrupted
                 file.unlink(missing_ok=True)
             if not _is_empty(file):
                 ahead = write_ahead.read_file(path)
@@ -81,6 +85,8 @@ def open_log(path: Path) -> DurableLog:
                     if number:
                         frames = write_ahead.frames_in(ahead, Cycle(number, found.secret()))
             if not number:
+                if not may_create:
+                    raise DamagedLog(f"{file} holds no transaction; check the disk and its mount")
                 (path / AHEAD).unlink(missing_ok=True)
     except (Broken, struct.error) as broken:
         raise DamagedLog(f"the log cannot be opened, because {file} is damaged: {broken}") from None
@@ -199,17 +205,20 @@ def open_tree(
 
     With `may_fetch`, an empty tree replaces a damaged one until a peer sends a snapshot.
     """
+    pairing.refuse_unnamed_trees(folder, log)
     try:
         tree = _named_tree(folder, log, cache_bytes)
         try:
-            _check_fit(log, tree)
+            _check_fit(folder, log, tree)
         except BaseException:
             tree.close()
             raise
     except DamagedTree as fault:
+        pairing.refuse_other_ensembles(folder, log, folder.trees())
         knows_members = log.base.index == 0 or log.configuration
         if not (may_fetch and knows_members):
             raise
+        pairing.remove_unfinished_trees(folder, log)
         log.distrust_tree(str(fault), b"")
         return TreeStore.create(folder.tree_path(folder.new_tree()), cache_bytes=cache_bytes)
     return tree
@@ -217,6 +226,7 @@ def open_tree(
 
 def _named_tree(folder: DataFolder, log: DurableLog, cache_bytes: int) -> TreeStore:
     if log.tree is None:
+        pairing.remove_unfinished_trees(folder, log)
         name = folder.new_tree()
         tree = TreeStore.create(folder.tree_path(name), cache_bytes=cache_bytes)
         log.name_tree(name)
@@ -232,27 +242,28 @@ def _named_tree(folder: DataFolder, log: DurableLog, cache_bytes: int) -> TreeSt
     return TreeStore.open(path, cache_bytes=cache_bytes)
 
 
-def _check_fit(log: DurableLog, tree: TreeStore) -> None:
+def _check_fit(folder: DataFolder, log: DurableLog, tree: TreeStore) -> None:
     """Check that the tree's last applied entry is in the log, or just before the log's first."""
     point = tree.point
-    if not log.base.index <= point.index <= log.last_index:
-        fault = DamagedTree if point.index < log.base.index else DamagedLog
-        raise fault(
-            f"the tree does not fit the log: the tree stands at entry {point.index}, but the log"
-            f" begins after entry {log.base.index} and ends with entry {log.last_index}; check"
-            " whether one of them is an older copy"
+    extents = (
+        f"the tree stands at entry {point.index}, but the log begins after entry {log.base.index}"
+        f" and ends with entry {log.last_index}"
+    )
+    if point.index > log.last_index:
+        raise pairing.unmatched(folder, extents)
+    if point.index < log.base.index:
+        raise DamagedTree(
+            f"the tree does not fit the log: {extents}; check whether one of them is an older copy"
         )
     known = log.base
     if point.index > known.index:
         try:
             known = position_after(log.read(point.index, point.index, 0)[0])
         except DamagedEntry:
+            pairing.refuse_other_ensembles(folder, log, [tree.file.environment.path.name])
             return  # the tree may still be right; step 6 drops the damaged entry
     if known != point:
-        raise DamagedLog(
-            f"the tree and the log differ at entry {point.index}, so they do not belong together;"
-            " check whether one of them comes from another data folder"
-        )
+        raise pairing.unmatched(folder, f"they differ at entry {point.index}")
 
 
 def check_entries(

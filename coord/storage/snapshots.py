@@ -35,7 +35,7 @@ from coord.storage.lmdb_environment import (
     reading,
 )
 from coord.storage.tree import MAP_BYTES, TreeStore
-from coord.storage.tree_file import Checkpoint, TreeFile, TreeView, record_in
+from coord.storage.tree_file import Checkpoint, RecordSum, TreeFile, TreeView, record_in
 
 FORMAT: Final = 1
 CHUNK_BYTES: Final = 128 << 10
@@ -101,6 +101,10 @@ class SnapshotReader:
         self._counts = [0, 0]
         self._is_closed = False
         self.is_over = False
+        self._sum = RecordSum()
+        self._known_excess = view.file.excess
+        self.has_found_stale = False
+        """Whether the tree is stale, and was not known to be when this reader began."""
         self._chunks = self._all_chunks()
 
     @classmethod
@@ -150,25 +154,30 @@ class SnapshotReader:
         yield self._chunk(_Kind.HEAD, _FORMAT.pack(FORMAT) + self.checkpoint.encode())
         yield from self._records(_Kind.NODES, self._file.nodes)
         yield from self._records(_Kind.ROWS, self._file.rows)
+        self._file.excess = self._sum.excess()
+        self.has_found_stale = bool(self._file.excess) and not self._known_excess
         self.is_over = True
         yield self._chunk(_Kind.END, _COUNTS.pack(*self._counts))
 
     def _records(self, kind: _Kind, database: Database) -> Iterator[bytes]:
         parts: list[bytes] = []
         size = 0
+        is_rows = kind is _Kind.ROWS
+        name = b"rows" if is_rows else b"nodes"
         with reading("tree", DamagedTree), self._view.transaction.cursor(db=database) as cursor:
             for key, stored in cursor.iternext():
                 if verified(key, stored) is None:
                     raise DamagedTree(
                         f"the tree's record with the key {key.hex()} is damaged; check the disk"
                     )
-                if kind is _Kind.ROWS:
+                self._sum.add(name, key, stored)
+                if is_rows:
                     stored = self._replaced.get(key, stored)
                 elif self._check_record is not None:
                     self._check_record(record_in(key, stored))
                 parts += (_RECORD.pack(len(key), len(stored)), key, stored)
                 size += len(key) + len(stored)
-                self._counts[kind is _Kind.ROWS] += 1
+                self._counts[is_rows] += 1
                 if size >= CHUNK_BYTES:
                     yield self._chunk(kind, b"".join(parts))
                     parts = []

@@ -2,7 +2,8 @@
 
 Rules
 
-1. The log records which tree is valid. A start removes any other: it is unfinished or was replaced.
+1. The log records which tree is valid. A start removes the others, but only after it has found that
+   this tree fits the log (`pairing`).
 2. `log.base.index <= tree.point.index <= log.last_index`, and the tree's last applied entry has the
    same chain checksum in the tree and in the log.
 3. Everything in the tree is committed, even if the stored commit index is lower.
@@ -66,14 +67,15 @@ class Storage:
             folder = DataFolder(path, replica_id)
             closed_on_failure.callback(folder.close)
             recovery.refuse_lost_log(folder)
-            log = recovery.open_log(folder.log_path)
+            log = recovery.open_log(folder.log_path, may_create=not folder.trees())
             closed_on_failure.callback(log.close)
-            folder.remove_trees(log.tree)
             tree = recovery.open_tree(folder, log, cache_bytes, may_fetch=may_lack_tree)
             closed_on_failure.callback(tree.close)
             damaged_index, warnings = recovery.check_entries(
                 log, tree, may_fetch=may_lack_tree or may_lack_entries, reads_all=suspects_log
             )
+            if not log.distrust:
+                folder.remove_trees(log.tree)
             closed_on_failure.pop_all()
         return cls(folder, log, tree, cache_bytes, damaged_index, warnings)
 
@@ -127,9 +129,9 @@ class Storage:
         """
         self.log.finish()  # else the log may still show the old name
         self.tree.close()
+        self.tree = recovery.open_tree(self.folder, self.log, self._cache_bytes)
         # A newer snapshot may have arrived meanwhile, and is about to become the valid tree.
         self.folder.remove_trees(self.log.tree, but_newer=True)
-        self.tree = recovery.open_tree(self.folder, self.log, self._cache_bytes)
         self.lacks_tree = False
 
     def distrust_tree(self, reason: str) -> None:

@@ -15,11 +15,14 @@ Rules
 4. Memory does not grow with the tree. The cache limits itself. The caller limits the memtables: it
    freezes at one size, and holds writes back at a larger one.
 5. No page is used before it is checked (`lmdb_pages`).
+6. A tree whose records do not add up to its digest is *stale*, and stays in use: it may be the last
+   one. `sum_check` tells the replica, which raises an alert.
 """
 
 from collections.abc import Generator, Iterator
 from math import inf
 from pathlib import Path
+from time import perf_counter
 from typing import Final
 
 import lmdb
@@ -27,7 +30,7 @@ import lmdb
 from coord.consensus.log import LogPosition
 from coord.state.paths import last_slash
 from coord.state.record import children_of
-from coord.state.store import PATH_KEY, Listing, Store, Table, TreeMoment
+from coord.state.store import PATH_KEY, Listing, Store, SumCheck, Table, TreeMoment
 from coord.storage.checkpoint import (
     CHECKPOINT_LIMITS,
     CheckpointLimits,
@@ -44,6 +47,7 @@ from coord.storage.tree_file import (
     Checkpoint,
     NameBounds,
     PathKeys,
+    RecordSum,
     TreeFile,
     TreeView,
     verified_row,
@@ -65,8 +69,10 @@ _Rows = Iterator[tuple[bytes, bytes | None]]
 class TreeStore(Store):
     """The state, kept in LMDB; belongs to the loop's thread."""
 
-    def __init__(self, file: TreeFile, cache_bytes: int, limits: CheckpointLimits) -> None:
-        """Use `open` or `create`."""
+    def __init__(
+        self, file: TreeFile, cache_bytes: int, limits: CheckpointLimits, scrubbed: RecordSum
+    ) -> None:
+        """Use `open` or `create`. The file's scrub adds its records to `scrubbed`."""
         self.file = file
         self._view = TreeView(file)
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
@@ -79,6 +85,10 @@ class TreeStore(Store):
         self._flush: CheckpointWriter | None = None
         self._reach(Checkpoint())
         self._read_state()
+        self._summing = self._finish_sum(scrubbed)
+        if file.scrub is None:
+            for _ in self._summing:
+                pass
 
     @classmethod
     def create(
@@ -108,7 +118,8 @@ class TreeStore(Store):
         """Open a tree at its last checkpoint. A large one is checked later, by `scrub`."""
         file = path / DATA
         size = file.stat().st_size if file.exists() else 0
-        scrub = Scrub(file, DATABASES) if size else None
+        scrubbed = RecordSum()
+        scrub = Scrub(file, DATABASES, scrubbed.add) if size else None
         environment: Environment | None = None
         try:
             if scrub is not None and size <= checked_bytes_max:
@@ -117,7 +128,7 @@ class TreeStore(Store):
             environment = Environment(
                 path, map_bytes=map_bytes, locked=True, durable=True, damage=DamagedTree
             )
-            return cls(TreeFile(environment, scrub), cache_bytes, limits)
+            return cls(TreeFile(environment, scrub), cache_bytes, limits, scrubbed)
         except BaseException:
             if scrub is not None:
                 scrub.close()
@@ -131,11 +142,31 @@ class TreeStore(Store):
         The tree cannot be frozen or shared until nothing is left.
         """
         scrub = self.file.scrub
-        if scrub is not None:
-            scrub.run(seconds)
-            if scrub.is_done:
-                self.file.scrub = None
-        return self.file.scrub is not None
+        if scrub is None:
+            return False
+        deadline = perf_counter() + seconds
+        scrub.run(seconds)
+        if not scrub.is_done:
+            return True
+        for _ in self._summing:
+            if perf_counter() >= deadline:
+                return True
+        self.file.scrub = None
+        return False
+
+    def sum_check(self) -> SumCheck:
+        """Tell whether the stored records add up to the digest (rule 6)."""
+        if self.file.scrub is not None:
+            return SumCheck.PENDING
+        return SumCheck.WRONG if self.file.excess else SumCheck.RIGHT
+
+    def _finish_sum(self, scrubbed: RecordSum) -> Iterator[None]:
+        """Judge the scrub's sum, in steps. A crash may have left any part of a journal unmerged."""
+        for name, new in self._frozen_records.items():
+            old = self._view.record(name) if name.startswith(b"/") else self._stored_row(name)
+            scrubbed.replace(name, old, new)
+            yield
+        self.file.excess = scrubbed.excess()
 
     def _reach(self, checkpoint: Checkpoint) -> None:
         self._flushed = checkpoint
@@ -408,15 +439,18 @@ class TreeStore(Store):
         """Read and cache a row that is in no memtable, even if it does not exist."""
         value = self._cache.promoted(row)
         if value is MISSING:
-            if self.file.scrub is not None:
-                self.file.scrub.check_leaf(b"rows", row)
-            try:
-                stored = self._view.transaction.get(row, None, self.file.rows)
-            except lmdb.Error as error:
-                raise DamagedTree(f"the tree is damaged: {error}; check the disk") from error
-            value = None if stored is None else verified_row(row, stored)
+            value = self._stored_row(row)
             self._cache.add(row, value)
         return value
+
+    def _stored_row(self, row: bytes) -> bytes | None:
+        if self.file.scrub is not None:
+            self.file.scrub.check_leaf(b"rows", row)
+        try:
+            stored = self._view.transaction.get(row, None, self.file.rows)
+        except lmdb.Error as error:
+            raise DamagedTree(f"the tree is damaged: {error}; check the disk") from error
+        return None if stored is None else verified_row(row, stored)
 
     def _names_changed(self, path: bytes) -> dict[bytes, bool]:
         """Return the children that changed in the memtables: True if they exist now."""

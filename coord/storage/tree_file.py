@@ -15,8 +15,11 @@ parent, and the root has the empty name.
 The hashes are keyed, so a client cannot choose paths that collide.
 """
 
+import mmap
+import struct
 from collections.abc import Generator, Iterator
 from hashlib import blake2b
+from pathlib import Path
 from struct import Struct
 from typing import Any, Final
 
@@ -24,16 +27,20 @@ import lmdb
 
 from coord.consensus.log import ORIGIN, LogPosition
 from coord.frozen import frozen
+from coord.state.record import checksum_of
 from coord.state.store import Listing, Table
+from coord.state.tree import STATE_KEY, counts_in
 from coord.storage.checksum import verified, with_checksum
 from coord.storage.errors import DamagedTree
-from coord.storage.lmdb_environment import Database, Environment, Transaction, reading
-from coord.storage.lmdb_pages import Scrub
+from coord.storage.lmdb_environment import DATA, Database, Environment, Transaction, reading
+from coord.storage.lmdb_pages import Broken, PageChecker, Scrub, meta_pages
 from coord.storage.log_format import POINT, packed_point
 from coord.storage.memtable import ITEM_BYTES
 
 DATABASES: Final = {b"nodes": True, b"rows": True, b"journal": True, b"state": True}
 """The databases of a tree, and whether all their values have a checksum to be checked."""
+STATE_ROW: Final = bytes([Table.META]) + STATE_KEY
+"""The key of the row with the tree's counters."""
 NAME_MAX: Final = 494
 """The longest name that a key holds unhashed."""
 _NAME_AT: Final = 17
@@ -116,6 +123,57 @@ class Checkpoint:
         return cls(LogPosition(*POINT.unpack_from(data)), data[POINT.size :])
 
 
+def checkpoint_in(tree: Path) -> Checkpoint | None:
+    """Return the checkpoint in a tree's folder, without writing; None if it has no readable one."""
+    file = tree / DATA
+    if not file.exists() or not file.stat().st_size:
+        return None
+    with file.open("rb") as opened:
+        data = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
+    try:
+        pages = PageChecker(data, meta_pages(data)[1])
+        state = {item.key: item for item in pages.items(pages.trees(DATABASES)[b"state"])}
+        return Checkpoint.decode(pages.check_value(state[b"point"])[:-4])
+    except (Broken, KeyError, struct.error):
+        return None
+    finally:
+        data.close()
+
+
+class RecordSum:
+    """Adds up a tree's records, for the scrub, for snapshots and for backups.
+
+    Each record begins with its term of the digest. The state row holds the sum of all other terms,
+    which a replica only ever adjusts. So an outdated record leaves an excess, and later writes do
+    not change that excess.
+    """
+
+    def __init__(self) -> None:
+        self.total = 0
+        """The digest of the records so far."""
+        self._state = b""
+
+    def add(self, database: bytes, key: bytes, stored: bytes) -> None:
+        """Add a stored value, if it is a znode or a row."""
+        if database == b"nodes":
+            self.total += checksum_of(record_in(key, stored))
+        elif database == b"rows":
+            self.total += checksum_of(stored)
+            if key == STATE_ROW:
+                self._state = stored[:-4]
+
+    def replace(self, name: bytes, old: bytes | None, new: bytes | None) -> None:
+        """Apply a change from the journal. `name` is a path, or the key of a row."""
+        self.total += int.from_bytes((new or b"")[:4]) - int.from_bytes((old or b"")[:4])
+        if name == STATE_ROW:
+            self._state = new or b""
+
+    def excess(self) -> int:
+        """Return by how much the records exceed the stored digest; 0 for a sound or empty tree."""
+        state = self._state
+        return self.total - checksum_of(state) - counts_in(state[4:]).sum if state else 0
+
+
 class TreeFile:
     """The environment of one tree and its databases."""
 
@@ -123,6 +181,8 @@ class TreeFile:
         self.environment = environment
         self.scrub = scrub
         """Checks each page before its use; None once all pages are checked."""
+        self.excess = 0
+        """`RecordSum.excess`, as the last scrub, snapshot or backup has found it."""
         self.keys = PathKeys(b"")  # replaced when the row PATH_KEY is put, before any znode
         self.nodes = environment.database(b"nodes")
         self.rows = environment.database(b"rows")

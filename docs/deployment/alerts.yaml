@@ -55,6 +55,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "files in the data folder of {{ $labels.instance }} are gone: do not restart it yet. Take a backup, then do what `coord status` says"
+      - alert: CoordTreeStale
+        expr: coord_tree_stale == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "the tree of {{ $labels.instance }} is stale, so it may serve old values: do what `coord status` says"
       - alert: CoordDiskFull
         expr: coord_writes_refused == 1
         annotations:

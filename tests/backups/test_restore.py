@@ -3,6 +3,7 @@
 import io
 import itertools
 import os
+import shutil
 from contextlib import closing
 
 import attrs
@@ -429,3 +430,12 @@ def test_rescue_and_restore_keep_the_site_of_each_replica_whose_address_is_uncha
     assert Sites.of(settings_in(tmp_path / "second")) == Sites(
         {1: "fra", 3: "par"}, ("fra",), False
     )
+
+
+def test_a_rescue_deletes_nothing_that_an_earlier_rescue_has_kept(survivor, tmp_path):
+    copy = shutil.copytree(survivor, tmp_path / "copy")
+    _, kept = rescue(survivor)
+    earlier = kept.rename(copy / kept.name)
+    before = (earlier / "log/data.mdb").read_bytes()
+    assert rescue(copy)[1].name == f"{earlier.name}.2"
+    assert (earlier / "log/data.mdb").read_bytes() == before

@@ -198,4 +198,5 @@ def upgraded(
         )
         _end_a_large_session(ensemble, leader)
         ensemble.agree()
+        assert {ensemble.metrics(each)["zk_coord_tree_stale"] for each in ensemble.ids} == {"0"}
     return storm.acknowledged

@@ -62,6 +62,16 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: [{labels: '{alertname="CoordFilesGone"}', value: 1}]
+  - name: a tree is stale
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_serving{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_tree_stale{job="coord", instance="1"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="CoordTreeStale"}', value: 1}]
   - name: the disks of two replicas hang, which go on answering
     interval: 1m
     input_series:

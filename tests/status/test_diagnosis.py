@@ -229,3 +229,24 @@ def test_the_diagnosis_says_when_unreachable_voters_could_commit(quorums, fault,
     rows += [replica(n, "looking", "3 4 5", voters="1 2 3 4 5", quorums=quorums) for n in (3, 4, 5)]
     said = "\n".join(diagnose(reports(rows)).findings)
     assert ("replicas 1 and 2 could still be committing" in said) == is_warned
+
+
+def treeless(number):
+    return replica(number, "looking", lacks_tree="1", last_index="9")
+
+
+@pytest.mark.parametrize(
+    ("others", "words"),
+    [
+        ([treeless(2)], "restore a backup"),
+        ([replica(2, "looking", last_index="0")], "restore a backup"),
+        ([SECOND_DOWN], "There may be one at replica 2"),
+        ([], "There may be one at replica 2"),
+        ([replica(2, "looking", last_index="9")], "An election takes"),
+        ([treeless(2), replica(4, "looking", last_index="9")], "data folder of replica 4"),
+    ],
+)
+def test_a_restore_is_advised_only_if_no_replica_can_have_a_tree(others, words):
+    said = "\n".join(diagnose(reports([treeless(1), treeless(3), *others])).findings)
+    assert words in said
+    assert ("restore" in said) == ("restore" in words)

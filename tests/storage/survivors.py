@@ -10,7 +10,9 @@ from coord.consensus.effects import Persist
 from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry, position_after
 from coord.operations.machine import StateMachine
 from coord.state.genesis import Settings
+from coord.state.record import HEAD_AT, sealed
 from coord.storage.storage import Storage
+from coord.storage.tree import TreeStore
 from tests.operations.server import SETTINGS, TIME_MS, configuration
 from tests.operations.shell import MachineShell
 
@@ -81,3 +83,11 @@ class StoredReplica(StoredShell):
     def flush(self) -> None:
         """Let the tree on the disk be the state as it is now."""
         write_checkpoint(self.storage.tree, self.server.machine.point, self._machine.configuration)
+
+
+def outdate(tree: TreeStore, path: bytes) -> None:
+    """Turn a znode's value "new" into "old" with right checksums, as a dropped write does."""
+    record = tree.get(path)
+    assert record is not None
+    tree.put(path, sealed(path, record[HEAD_AT:].replace(b"new", b"old")))
+    write_checkpoint(tree, tree.point, tree.configuration)

@@ -243,6 +243,7 @@ def test_a_replica_that_loses_a_received_tree_knows_the_members_and_is_not_new(
     name, point = receive(storage, leader)
     snapshot = snapshot_named(name, point)
     storage.log.write([persist(snapshot=snapshot)])
+    storage.install()
     storage.folder.remove_tree(name)
     storage = start(may_lack_tree=True)
     assert (storage.configuration(), storage.is_new) == (snapshot.configuration.encode(), False)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from coord.backups.catch_up import STALE_ACCEPTED
 from coord.backups.restore import OF_RESERVATIONS, Rescue, Survivor
 from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment
 from coord.cli.data.data_errors import data_errors
@@ -72,6 +73,12 @@ def _consequences(survivor: Survivor) -> Iterator[str]:
         f"replica {survivor.replica} holds zxid 0x{survivor.zxid:x}, written at"
         f" {shown_time(survivor.time_ms)} (entry {last} of the log)"
     )
+    yield (
+        f"epoch {survivor.epoch}, last entry {last}: of several copies, rescue the highest by"
+        " epoch, then by entry"
+    )
+    if survivor.is_stale:
+        yield f"Warning: {STALE_ACCEPTED}"
     if survivor.damaged_index is not None:
         yield f"lost: entry {survivor.damaged_index}, which is damaged, and all that follows it"
     yield "lost: any later write that only the other replicas have, even if it was acknowledged"

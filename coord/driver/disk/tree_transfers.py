@@ -30,12 +30,15 @@ class TreeExport:
     def next_chunk(self) -> bytes | None:
         """Return the next chunk, or None after the last. Raises TransferBrokenError."""
         try:
-            return next(self._export, None)
+            chunk = next(self._export, None)
         except TransferExpired as error:
             self._tell(
                 f"sending a snapshot to another replica has failed, and starts again: {error}"
             )
             raise TransferBrokenError(str(error)) from error
+        if self._export.has_found_stale:  # D7 of `divergence` decides about the next transfer
+            raise TransferBrokenError("this replica's tree is stale; see `coord status`")
+        return chunk
 
     def close(self) -> None:
         """Release the tree."""

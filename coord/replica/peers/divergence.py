@@ -19,8 +19,18 @@ D4. The replica trusts a complete snapshot if its log holds the snapshot's last 
     applies the later entries to it. The entries and the promises are not touched.
 D5. If the log ends before the snapshot, the replica is simply far behind, and
     `Node.snapshot_received` decides.
+
+A *stale* tree has records that do not add up to its digest. That alone causes no reload, because
+every tree may be stale. The digests differ only once a write changes an outdated record.
+
+D6. A stale tree never outvotes another. A stale leader tells only stale replicas to reload. It
+    reloads itself when it differs from a voter whose sum is right.
+D7. A stale leader sends no snapshot while a voter other than the receiver reports a right sum, or
+    is still checking its sum. Otherwise the leader's tree is the best there is. The receiver's
+    scrub then finds it stale too.
 """
 
+from collections.abc import Collection
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -29,6 +39,7 @@ from coord.consensus.node import Node
 from coord.replica.messages import TreeRequest, encode
 from coord.replica.peers.links import Links
 from coord.replica.peers.snapshot_transfers import SnapshotStore
+from coord.state.store import SumCheck
 
 WAIT_MS: Final = 2000
 """The longest wait of rule D3; reports arrive every 100 ms."""
@@ -52,6 +63,8 @@ class DivergenceCheck:
         """Since when some replica has differed; -1: none does."""
         self.wrong: dict[int, int] = {}
         """The part of `_differs` that was judged wrong (D2)."""
+        self.sums: dict[int, int] = {}
+        """By replica: the `SumCheck` that it has reported last."""
 
     def compared(self, replica: int, index: int, *, agrees: bool) -> None:
         """Take the result of comparing a replica's digest after entry `index`."""
@@ -63,13 +76,21 @@ class DivergenceCheck:
 
     def forget(self, replica: int) -> None:
         """Forget a replica that has another state now, or none."""
-        for known in (self._agreed, self._differs, self.wrong):
+        for known in (self._agreed, self._differs, self.wrong, self.sums):
             known.pop(replica, None)
 
-    def judge(self, in_contact: AbstractSet[int], now_ms: int) -> int:
+    def judge(
+        self,
+        in_contact: AbstractSet[int],
+        now_ms: int,
+        *,
+        is_stale: bool = False,
+        voters: Collection[int] = (),
+    ) -> int:
         """Update `wrong`; if the leader is outvoted, return the first differing entry, else 0.
 
-        `in_contact` are the other replicas that have reported a state recently.
+        `in_contact` are the other replicas that have reported a state recently. `is_stale` is about
+        the leader's own tree.
         """
         differ = {replica: at for replica, at in self._differs.items() if replica in in_contact}
         if not differ:
@@ -83,9 +104,11 @@ class DivergenceCheck:
         agree = {replica for replica in others if self._agreed.get(replica, 0) >= first}
         if others - agree and now_ms - self._since_ms < WAIT_MS:
             return 0
-        if len(differ) > len(agree) + 1:
+        stale = {each: at for each, at in differ.items() if self.sums.get(each) == SumCheck.WRONG}
+        is_refuted = any(self.sums.get(each) == SumCheck.RIGHT for each in differ if each in voters)
+        if len(differ) - len(stale) > len(agree) + 1 or (is_stale and is_refuted):
             return first
-        self.wrong = differ
+        self.wrong = stale if is_stale else differ
         return 0
 
 

@@ -213,7 +213,9 @@ class Transfers:
         trees: SnapshotStore,
         deliver: Callable[[InstalledSnapshot], None],
         complain: Callable[[str], None] = lambda _line: None,
+        may_send: Callable[[int], bool] = lambda _peer: True,
     ) -> None:
+        self._may_send = may_send
         self._complain = complain
         self._node = node
         self._links = links
@@ -345,7 +347,7 @@ class Transfers:
             return  # T3
         self._catching_up.pop(peer, None)
         self._end_sending(peer)
-        export = self._trees.export(least_index)
+        export = self._trees.export(least_index) if self._may_send(peer) else None
         if export is None:
             self._node.transfer_ended(peer)
             return

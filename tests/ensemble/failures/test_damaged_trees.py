@@ -148,6 +148,7 @@ def test_a_single_replica_takes_a_later_start_by_itself_but_ends_without_its_tre
         wait_for(lambda: not process.running, "it ends")
         assert process.status == 1
         assert process.output.count("coord: the tree is missing: the log names") == 1
+        assert "restore a backup with `coord restore`" in process.output
         assert "Traceback" not in process.output
 
 

@@ -14,9 +14,13 @@ from coord.replica.peers.divergence import (
     StateDiffersError,
 )
 from coord.state.record import HEAD_AT, sealed
+from coord.state.store import SumCheck
+from coord.status.diagnosis import diagnose
+from coord.status.event_log import EventLog
 from coord.status.four_letter_words import NOT_SERVING, answer
-from coord.status.status import Status
+from coord.status.status import NO_TREE, Status
 from tests.replica.served import ServedClient
+from tests.status.rows import reports, row_of
 
 
 def compared(agree: dict[int, int], differ: dict[int, int]) -> DivergenceCheck:
@@ -236,3 +240,50 @@ def test_a_replica_that_has_fallen_silent_does_not_help_to_outvote_the_leader(en
     differing = attrs.evolve(sessions.take_report(leader.machine, now_ms, 0), digest=1)
     sessions.reported(silent, differing, now_ms - leader.lease.duration_ms - 1)
     assert sessions.reported(wrong, differing, now_ms).differs_at == differing.index
+
+
+# ------------------------------------------------------------------------------- stale trees
+@pytest.mark.parametrize(
+    ("is_stale", "differ", "leader_at", "wrong"),
+    [
+        (False, {2: SumCheck.WRONG, 3: SumCheck.WRONG}, 0, {2, 3}),
+        (True, {2: SumCheck.RIGHT}, 7, set()),
+        (True, {2: SumCheck.PENDING}, 0, set()),
+        (True, {2: SumCheck.UNKNOWN}, 0, set()),
+        (True, {4: SumCheck.RIGHT}, 0, set()),  # an observer could not lead
+        (True, {2: SumCheck.WRONG, 3: SumCheck.WRONG}, 0, {2, 3}),
+    ],
+)
+def test_a_stale_tree_outvotes_no_sound_one(is_stale, differ, leader_at, wrong):
+    check = compared({}, dict.fromkeys(differ, 7))
+    check.sums.update(differ)
+    assert check.judge(set(differ), 0, is_stale=is_stale, voters=(1, 2, 3)) == leader_at
+    assert set(check.wrong) == wrong
+
+
+@pytest.mark.parametrize("of_third", SumCheck)
+def test_a_stale_leader_sends_its_tree_only_if_no_voter_may_have_a_better_one(ensemble, of_third):
+    receiver, third = ensemble.followers
+    ensemble[ensemble.leader].replica.machine.store.sum_check = lambda: SumCheck.WRONG
+    ensemble[third].replica.machine.store.sum_check = lambda: of_third
+    ensemble.stop(receiver)
+    ensemble.hosts[receiver].disk.distrust_tree()
+    ensemble.start(receiver)
+    ensemble.run(10 * WAIT_MS)
+    is_withheld = of_third in (SumCheck.RIGHT, SumCheck.PENDING)
+    assert ensemble[receiver].replica.reload.is_needed == is_withheld
+
+
+def test_replicas_without_any_tree_name_the_way_out(ensemble):
+    for number in (1, 2, 3):
+        ensemble.stop(number)
+        ensemble.hosts[number].disk.distrust_tree()
+    for number in (1, 2, 3):
+        ensemble.start(number)
+    log = EventLog(ensemble[1].replica)
+    for _ in range(15):
+        ensemble.run(1000)
+        log.due_lines()
+    statuses = [Status(ensemble[number].replica) for number in (1, 2, 3)]
+    assert (statuses[0].warnings, log.summary) == ((NO_TREE,), NO_TREE)
+    assert "restore a backup" in diagnose(reports(map(row_of, statuses))).findings[0]

@@ -1,0 +1,110 @@
+"""Replicas with stale trees serve on, raise the alert, and never cost a sound tree."""
+
+import shutil
+from contextlib import closing
+
+import pytest
+from kazoo.security import make_digest_acl_credential
+
+from coord.backups.catch_up import bring_up_to_date
+from coord.storage.storage import Storage
+from tests.ensemble.upgrade import OldEnsemble, has, unpack
+from tests.storage.survivors import outdate
+from tests.support.commands import coord_here
+from tests.support.processes import wait_for
+from tests.support.servers import PATIENT_MS, CoordEnsemble, kazoo
+
+FETCHED = "the state is fetched from the leader anew"
+SUPER = make_digest_acl_credential("super", "test")
+WITHOUT_SUMS = "5482d708"
+"""The last release that does not add up its records."""
+
+
+def data_dir(ensemble, replica):
+    return ensemble.folder / str(replica) / "data"
+
+
+def make_stale(ensemble, *replicas):
+    """Write /db, and outdate it at these replicas. Their logs are trimmed, to force snapshots."""
+    with kazoo(ensemble.hosts) as client:
+        client.create("/db", b"new")
+    ensemble.agree()
+    for replica in replicas:
+        assert ensemble.processes[replica].terminate() == 0
+        with closing(Storage.open(data_dir(ensemble, replica), replica)) as storage:
+            bring_up_to_date(storage.tree, storage.log, storage.hard_state().commit_index)
+            storage.log.forget(storage.tree.point, storage.tree.configuration)
+            outdate(storage.tree, b"/db")
+        ensemble.restart(replica)
+
+
+def lead(ensemble, replica):
+    hosts = f"{ensemble.hosts_of([replica])}?auth=digest:super:test"
+    move = ("leader", "move", str(replica), "--hosts", hosts)
+    wait_for(lambda: coord_here(*move).returncode == 0, "the new leader")
+
+
+def empty(ensemble, replica, *, wait=True):
+    assert ensemble.processes[replica].terminate() == 0
+    shutil.rmtree(data_dir(ensemble, replica))
+    ensemble.restart(replica, wait=wait)
+
+
+def states(ensemble):
+    """Return each replica's value of /db, and whether it raises the alert."""
+    found = []
+    for replica in ensemble.ids:
+        with kazoo(ensemble.hosts_of([replica])) as client:
+            value = client.retry(client.get, "/db")[0]
+        found.append((value, ensemble.metrics(replica)["zk_coord_tree_stale"] == "1"))
+    return found
+
+
+def status(ensemble):
+    return coord_here("status", "--strict", "--hosts", ensemble.hosts)
+
+
+def test_a_sole_replica_serves_on_with_an_alert(tmp_path):
+    with CoordEnsemble(tmp_path, 1) as ensemble:
+        make_stale(ensemble, 1)
+        assert states(ensemble) == [(b"old", True)]
+        said = status(ensemble)
+        assert (said.returncode, "the tree is stale at replica 1" in said.stdout) == (4, True)
+        wait_for(lambda: "tree is stale" in ensemble.processes[1].output, "a line in the log")
+
+
+def test_a_stale_leader_does_not_spread_its_tree_and_the_procedure_replaces_it(tmp_path):
+    with CoordEnsemble(tmp_path, tick_ms=PATIENT_MS, super_digest=SUPER) as ensemble:
+        make_stale(ensemble, 1)
+        lead(ensemble, 1)
+        empty(ensemble, 2, wait=False)
+        wait_for(lambda: int(ensemble.metrics(2).get("zk_uptime", 0)) > 4000, "time for a snapshot")
+        assert not ensemble.serves(2)
+        lead(ensemble, 3)
+        wait_for(lambda: "tolerates one more" in status(ensemble).stdout, "three votes")
+        assert states(ensemble) == [(b"old", True), (b"new", False), (b"new", False)]
+        empty(ensemble, 1)
+        assert states(ensemble) == [(b"new", False)] * 3
+
+
+def test_two_stale_trees_do_not_outvote_the_sound_one(tmp_path):
+    with CoordEnsemble(tmp_path, tick_ms=PATIENT_MS, super_digest=SUPER) as ensemble:
+        make_stale(ensemble, 1, 2)
+        lead(ensemble, 1)
+        with kazoo(ensemble.hosts_of([3])) as client:
+            client.retry(client.set, "/db", b"later")
+        ensemble.agree()
+        assert states(ensemble) == [(b"later", False)] * 3
+        assert FETCHED not in ensemble.processes[3].output
+
+
+def test_three_equally_stale_trees_survive_their_upgrade_and_fill_a_new_disk(tmp_path):
+    if not has(WITHOUT_SUMS):
+        pytest.skip(f"this clone has no history: {WITHOUT_SUMS} is not in it")
+    with OldEnsemble(tmp_path, unpack(WITHOUT_SUMS, tmp_path / "release")) as ensemble:
+        make_stale(ensemble, *ensemble.ids)
+        for replica in ensemble.ids:
+            ensemble.upgrade(replica)
+        empty(ensemble, ensemble.followers()[0])
+        assert states(ensemble) == [(b"old", True)] * 3
+        assert not any(FETCHED in each.output for each in ensemble.processes.values())

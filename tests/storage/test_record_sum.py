@@ -1,0 +1,126 @@
+"""An outdated record with right checksums is found by the sum of all records, and costs no tree."""
+
+import io
+import shutil
+from contextlib import closing
+from math import inf
+
+import pytest
+
+from coord.backups.backup_file import read
+from coord.backups.catch_up import finish_checkpoint
+from coord.backups.offline import stopped_backup
+from coord.cli.data.rescue import rescue
+from coord.driver.disk.tree_transfers import TreeExport
+from coord.operations.machine import StateMachine
+from coord.replica.peers.snapshot_transfers import TransferBrokenError
+from coord.state.store import SumCheck
+from coord.storage.checkpoint import CheckpointLimits
+from coord.storage.snapshots import SnapshotReader
+from coord.storage.tree import TreeStore
+from tests.cli.others import others_say, run
+from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell, outdate
+
+LONG = "/" + "n" * 600
+
+
+@pytest.fixture
+def replica(tmp_path):
+    made = StoredReplica(tmp_path / "data")
+    made.run(ALL_KINDS.replace("\n", ";").strip(";") + f"; create /db new; create {LONG} x")
+    made.flush()
+    yield made
+    made.storage.close()
+
+
+@pytest.fixture
+def stale(replica):
+    outdate(replica.storage.tree, b"/db")
+    replica.storage.close()
+    return replica.storage.folder.path
+
+
+def verdicts(path):
+    """Return what the scrub finds in a copy of a tree, at once and in slices."""
+    copy, found = shutil.copytree(path, path.with_name(".copy"), dirs_exist_ok=True), set()
+    for checked_bytes_max in (1 << 30, 0):
+        with closing(TreeStore.open(copy, checked_bytes_max=checked_bytes_max)) as tree:
+            tree.put(b"/meanwhile", b"applied during the scrub")
+            while tree.scrub(0):
+                assert tree.sum_check() is SumCheck.PENDING
+            found.add(tree.sum_check())
+    return found
+
+
+def test_a_block_whose_write_was_dropped_is_found(replica):
+    file = replica.storage.folder.path / "tree.1/data.mdb"
+    for turn in range(20):
+        old = file.read_bytes()
+        replica.run(f"set /db release-{turn:02}")
+        replica.flush()
+        new = file.read_bytes()
+        at = new.index(b"release-%02d" % turn) // 4096 * 4096
+        if b"release-" in old[at : at + 4096]:
+            break
+    replica.storage.close()
+    assert verdicts(file.parent) == {SumCheck.RIGHT}
+    file.write_bytes(new[:at] + old[at : at + 4096] + new[at + 4096 :])
+    assert verdicts(file.parent) == {SumCheck.WRONG}
+
+
+@pytest.mark.parametrize("expected", [SumCheck.RIGHT, SumCheck.WRONG])
+@pytest.mark.parametrize(("pages", "commits"), [(0, 10), (4000, 2)], ids=["journal", "direct"])
+def test_a_crash_at_any_step_of_a_checkpoint_changes_no_verdict(replica, expected, pages, commits):
+    tree = replica.storage.tree
+    if expected is SumCheck.WRONG:
+        outdate(tree, b"/db")
+    tree._limits = CheckpointLimits(pages=pages, records=1, step_bytes=200, piece_bytes=100, turn=1)
+    replica.run(f"set /db x; set {LONG} y; delete /mine; create:1 /app/more x; delete /box/in")
+    writer = tree.freeze(replica.server.machine.point, tree.configuration)
+    while not writer.is_done:
+        writer.commit()
+        commits -= 1
+        assert verdicts(tree.file.environment.path) == {expected}
+        writer.fill(inf)
+    assert commits <= 0
+
+
+@pytest.mark.parametrize("has_peers", [False, True])
+def test_a_start_keeps_a_stale_tree(stale, start, has_peers):
+    storage = start(may_lack_tree=has_peers)
+    assert (storage.lacks_tree, storage.tree.sum_check()) == (False, SumCheck.WRONG)
+
+
+def test_a_transfer_that_finds_the_tree_stale_does_not_complete(replica):
+    def send():
+        with closing(TreeExport(SnapshotReader.begin(tree), print)) as export:
+            return list(iter(export.next_chunk, None))
+
+    tree = replica.storage.tree
+    count = len(send())
+    outdate(tree, b"/db")
+    assert tree.sum_check() is SumCheck.RIGHT
+    with pytest.raises(TransferBrokenError):
+        send()
+    assert tree.sum_check() is SumCheck.WRONG
+    assert len(send()) == count, "a leader that knows may have no better tree to offer"
+
+
+def test_a_rescue_accepts_a_stale_tree_with_a_warning(stale, start, monkeypatch):
+    others_say(monkeypatch, rescue, None)
+    done = run(rescue, "--yes", stale)
+    assert (done.exit_code, "Warning: this tree is stale" in done.output) == (0, True)
+    tree = start().tree
+    finish_checkpoint(tree)
+    assert tree.sum_check() is SumCheck.RIGHT
+    assert StoredShell(StateMachine(tree)).run("get /db") == "old"
+
+
+def test_a_stale_tree_without_its_log_can_still_be_saved(stale):
+    shutil.rmtree(stale / "log")
+    said = []
+    with stopped_backup(stale, said.append) as pieces:
+        *_, (reading, _nodes, _rows) = read(io.BytesIO(b"".join(pieces)))
+    assert reading.is_complete
+    assert "this tree is stale" in said[-1]
+    assert verdicts(stale / "tree.1") == {SumCheck.WRONG}
