@@ -17,8 +17,10 @@ start() {
 }
 
 stop() {
+    [ -e "$pid_file" ] || return 0
     kill "$(< "$pid_file")"
     tail --pid "$(< "$pid_file")" --sleep-interval 0.02 --follow /dev/null
+    rm "$pid_file"
 }
 
 case $1 in

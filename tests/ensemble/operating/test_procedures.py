@@ -3,30 +3,16 @@
 import re
 import shutil
 from shlex import quote
-from textwrap import dedent
 
 import pytest
 
 from tests.ensemble.operating.hosts import DESK, network
+from tests.ensemble.operating.manual import block, inline, line
 from tests.ensemble.security.go_host import build_go_host
 from tests.support.commands import run
 from tests.support.pages import DEPLOYMENT, blocks, page
 
 REPLICAS = (1, 2, 3)
-
-
-def block(name, words):
-    """Return the first block of code with these words on a page of the operating manual."""
-    found = re.findall(r"(?ms)^ *```\w*\n(.*?)^ *```$", page(f"operating/{name}"))
-    return dedent(next(each for each in found if words in each))
-
-
-def line(name, words):
-    return next(each for each in block(name, words).splitlines() if words in each)
-
-
-def inline(name, words):
-    return re.search(f"`({re.escape(words)}[^`]*)`", page(f"operating/{name}"))[1]
 
 
 def until(command):
@@ -114,9 +100,9 @@ def test_the_systemd_units_make_and_verify_a_continuous_backup_that_can_be_resto
     hosts.run(2, "cp coord-rehearsal.* /etc/systemd/system", "systemctl start coord-rehearsal")
     hosts.run(DESK, AS_SHOP, "coord put /shop/hello mistake")
 
-    on_every_host, on_one, on_others = block("backups", "coord restore FILE /etc").splitlines()
+    on_one, on_others = block("backups", "coord restore FILE /etc").splitlines()
     for host in REPLICAS:
-        hosts.run(host, "rm -rf /var/lib/coord.old", on_every_host)
+        hosts.run(host, block("failures", "old=.old-"))
     hosts.run(2, on_one.replace("FILE", "/var/lib/coord-backup"))
     for host in (1, 3):
         hosts.run(host, on_others)
@@ -134,7 +120,7 @@ def test_three_sites_are_set_up_and_restored_on_one_machine_without_systemd(empt
 
 
 def test_a_replica_returns_after_its_disk_is_lost(hosts):
-    hosts.run(3, "rm -rf /var/lib/coord.old", block("failures", "coord.old"), ON_HOST, HEALTHY)
+    hosts.run(3, block("failures", "old=.old-"), "systemctl start coord", ON_HOST, HEALTHY)
 
 
 def test_the_rescue_procedure_rebuilds_the_ensemble_from_one_surviving_replica(hosts):
