@@ -5,7 +5,8 @@ members, and clients that check every reply. `library` is short: real storage on
 under the real client library and its recipes. `reservations` is like it, and longer.
 `shards` has the faults of `reservations`, and workers of `run_shards` that come and go.
 `timeouts` is like `library`, with callers that time out and are cancelled at any step.
-`liveness` has only faults that coord must survive, on links like TCP: nobody may lose a lock.
+`liveness` has faults that coord must survive, on links like TCP: no living holder may lose
+its lock, and no dead holder may keep it.
 """
 
 import argparse
@@ -97,29 +98,30 @@ EXPECTED = {
     "library": (
         *(f"fault {name}" for name in LIBRARY_FAULTS),
         *LIBRARY_OTHERS,
-        *(f"premise {number}" for number in (40, 41, *range(50, 60), 70, 71)),
+        *(f"premise {number}" for number in (29, 40, 41, *range(50, 60), 70, 71)),
     ),
     "reservations": (
         *("fault clock jump", "fault pause", "snapshot installed", "windows: by_votes"),
         *("fault congestion", "fault blackout", "a holder lingers"),
         *("a second block is refused", "a second block takes over"),
-        *(f"premise {number}" for number in (*range(50, 55), 59, *range(80, 86))),
+        *(f"premise {number}" for number in (29, *range(50, 55), 59, *range(80, 86))),
     ),
     "shards": (
         *("fault power cut", "fault pause", "fault silent client", "flavour asyncio"),
         *("a worker stops", "a last batch is written"),
-        *(f"premise {number}" for number in range(87, 90)),
+        *(f"premise {number}" for number in (29, *range(87, 90))),
     ),
     "timeouts": (
         *("a caller times out", "a caller is cancelled", "a body begins after its timeout"),
-        *(f"premise {number}" for number in (50, 55, 59, 75, 76, 77)),
+        *(f"premise {number}" for number in (29, 50, 55, 59, 75, 76, 77)),
     ),
     "liveness": (
         *(f"fault {fault.value}" for fault in Fault),
         *("fault lost segment", "planned stop", "drain", "client moved"),
         *("hand-over for a site", "hand-over for links"),
         *("far behind", "change during lag", "change during lag: refused"),
-        *(f"premise {number}" for number in range(90, 95)),
+        *("fault one replica down", "a doomed holder moves", "a lock outlasts the fault"),
+        *("released on a crash", *(f"premise {number}" for number in (29, *range(90, 98)))),
     ),
 }
 """For each kind of run, the events that many seeds should cover. The summary lists missing ones."""

@@ -132,6 +132,8 @@ def _kill(line, zk: client.Client, *, has_read_all: bool) -> None:
     """The kernel closes the connections. The client's tasks then end without any effect."""
     for pipe in line.bar(FOR_EVER):
         pipe.stream.ends_in_order &= has_read_all
+        if pipe.stream.ends_in_order:
+            line.world.history.give_up(pipe.tap.session)
         pipe.send(None)
     loop = getattr(zk, "_target", zk)._calls.loop
     line.world.clock.run_sync_soon(loop.halt, "its process has died")

@@ -14,6 +14,7 @@
 29. If a handshake, ping, sync or write that was sent at t succeeds, the session does not time out
     before t + T, less 1% for the drift of clocks. T is the timeout that the client was last told.
     A local session is exempt once a handshake at another replica has ended it: it owns nothing.
+    Every kind of run checks this: see `promises`.
 30. Replies come in the order of requests.
 31. At no time do two clients have reason to believe that they hold the lock.
 32. In the end every replica holds the model's tree, and no session of a client that is gone.
@@ -124,6 +125,7 @@ class ObservedHistory:
         """For each session barred (evicted) after losing access: the zxid and time of the bar."""
         self._banned: set[int] = set()
         """Local sessions that a handshake at another replica has ended before any upgrade."""
+        self._given_up: set[int] = set()
         self._logins: dict[int, Login] = {}
         """The login of each session, as recorded in the log."""
         self.configuration: Configuration | None = None
@@ -337,13 +339,22 @@ class ObservedHistory:
         if known is None or known[0] != request.attachment:
             self._world.counts["expiry refused"] += 1
             return
-        now_us = self._world.timeline.now
-        self._world.counts["session expired"] += 1
-        self._world.trace("expired", session)
-        self.ended_us[session] = now_us
-        self._check_expiry(session)
+        self.ended(session)
         del self.sessions[session]
         self._sweep(session)
+
+    def give_up(self, session: int) -> None:
+        """A real client closes its session, or dies with `release_on_crash`: no promise is left."""
+        self._given_up.add(session)
+        self.held_until_us.pop(session, None)
+
+    def ended(self, session: int) -> None:
+        """A session has ended. Unless its client has given it up, it has timed out."""
+        if session not in self._given_up:
+            self._world.counts["session expired"] += 1
+            self._world.trace("expired", session)
+            self.ended_us[session] = self._world.timeline.now
+            self._check_expiry(session)
 
     def _sweep(self, session: int) -> None:
         """Delete as many ephemeral nodes of a session that is over as the budget allows."""
@@ -399,7 +410,7 @@ class ObservedHistory:
     def answered(self, session: int, sent_us: int, timeout_ms: int) -> None:
         """What holds a session was answered: it does so from its sending on."""
         until_us = promised_until_us(sent_us, timeout_ms)
-        if until_us > self.held_until_us.get(session, 0):
+        if until_us > self.held_until_us.get(session, 0) and session not in self._given_up:
             self.held_until_us[session] = until_us
             if session in self.ended_us:
                 self._check_expiry(session)

@@ -56,6 +56,7 @@ from tests.simulation.plan import (
     with_fast,
     with_placement,
 )
+from tests.simulation.promises import ConnectionTap, SessionEnds
 from tests.simulation.restless import make_clients_restless
 from tests.simulation.run import RECOVERY_MS, Run
 from tests.simulation.world import World
@@ -133,12 +134,14 @@ class StreamPipe(ClientPipe):
         super().__init__(line, life, line.world.pipes_made, Sent(0, frozenset()))
         self.stream = ClientStream("the proxy" if line.has_proxy else self.address)
         self.stream.up = self
+        self.tap = ConnectionTap(line.world)
         self.departures: deque[int] = deque()
         """When the replica sent each piece that is on its way to the client."""
 
     def send(self, data: bytes | None) -> None:
         if data is not None:
             if self.is_open:
+                self.tap.sent(data)
                 super().send(data)
         elif self.stream.ends_in_order:
             self.end_in_order()
@@ -173,6 +176,7 @@ class ClientLine:
 
     def receive(self, pipe: StreamPipe, data: bytes) -> None:
         self.answered_at = max(self.answered_at, pipe.departures.popleft() / SECOND)
+        pipe.tap.received(data)
         pipe.stream.arrived(data)
         self.world.clock.wake()
         if self.after_reply is not None:
@@ -262,6 +266,7 @@ class LibraryWorld(World):
             self.settings = self.settings.with_access("closed")
         super().__init__(plan, is_traced=is_traced)
         self.clock = TimelineClock(self.timeline)
+        self.session_ends = SessionEnds(self)
         self.renewed_at = 0.0
         """When a write to the term of a lease was last applied, in seconds."""
 

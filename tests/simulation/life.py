@@ -135,6 +135,8 @@ class Life(VirtualProcess):
         first = world.invariants.applied(self.replica.applied, self.clients.machine.digest)
         if first is not None:
             world.applied_first(first)
+            if world.session_ends is not None:
+                world.session_ends.observe(self.clients.machine)
 
     def wall_ms(self) -> int:
         return self.host.clock.wall_ms()

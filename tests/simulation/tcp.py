@@ -11,6 +11,7 @@ The model moves *bursts* of segments, not single packets, so a short message cos
 4. A cut drops all packets in one direction. The other direction then gets no acknowledgements, and
    stops after one retransmission timeout. A cut never heals.
 5. A connection takes a round trip to open. TLS takes another, which the server's process answers.
+6. Where long packets vanish, as with a wrong MTU, a stream stops at its first full segment.
 
 The receive window is unlimited. Times are in microseconds.
 """
@@ -85,6 +86,8 @@ class TcpNetwork:
         self.random = rng
         self.counts = counts
         self.cuts: set[tuple[Machine, Machine]] = set()
+        self.small_mtus: set[tuple[Machine, Machine]] = set()
+        """The ways on which long packets vanish."""
         self.sockets: dict[int, Socket] = {}
         """The open sockets, by descriptor."""
         self.descriptors = count(1)
@@ -106,6 +109,24 @@ class TcpNetwork:
             limit_ms = each.options.get(TCP_USER_TIMEOUT)
             if limit_ms and not self.connects(each.machine, each.other.machine):
                 self.timeline.after(limit_ms * MS, each.end)
+
+    def reset(self, machine: Machine, others: list[Machine]) -> None:
+        """Break the connections between one machine and some others. Both ends notice."""
+        for each in list(self.sockets.values()):
+            if each.machine is machine and each.other.machine in others:
+                each.end()
+                each.other.end()
+
+    def drop_long_packets(self, machine: Machine, others: Iterable[Machine]) -> None:
+        """Apply rule 6 between one machine and some others, in both directions."""
+        for other in others:
+            self.small_mtus |= {(machine, other), (other, machine)}
+
+    def pass_long_packets(self) -> None:
+        self.small_mtus.clear()
+        for each in list(self.sockets.values()):
+            each.send_all(b"")
+            each.on_ready()
 
     async def connect(
         self, caller: Machine, server: Machine, port: int, *, again_s: float | None = None
@@ -227,10 +248,12 @@ class Sender:
         elif self._is_finishing:
             self._is_finishing = False
             arrival = self._timeline.now + self._network.delay_us(*self._way)
-            self._timeline.at(max(arrival, self._last_arrival), self._socket.other.end)
+            self._timeline.at(max(arrival, self._last_arrival), self._socket.other.fin_arrived)
 
     def _may_send(self) -> bool:
         network = self._network
+        if len(self.unsent) >= SEGMENT_BYTES and self._way in network.small_mtus:
+            return False
         if not network.cuts or network.connects(*self._way):
             return True
         now = self._timeline.now
@@ -324,6 +347,9 @@ class Socket:
         """Called when bytes or the end of the stream arrive, and when there is room again."""
         self.received = bytearray()
         self.has_ended = self.is_closed = False
+        self.closes_in_order = False
+        """Whether the other end takes this end's close for that of a dead process."""
+        self.has_ended_in_order = False
         self._network = network
         self._sender = Sender(network, self, remote)
         self._descriptor = next(network.descriptors)
@@ -402,6 +428,10 @@ class Socket:
             self.received += data
             self.machine.on_arrival(self.other.machine)
             self.on_ready()
+
+    def fin_arrived(self) -> None:
+        self.has_ended_in_order = self.other.closes_in_order and not self.has_ended
+        self.end()
 
     def end(self) -> None:
         """End the stream: the other side has closed it, or the kernel has given up."""

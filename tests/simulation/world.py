@@ -25,6 +25,7 @@ from tests.simulation.invariants import Invariants
 from tests.simulation.life import Life
 from tests.simulation.network import SimulatedNetwork
 from tests.simulation.plan import CONGESTION_TICKS_MAX, Faults, Plan
+from tests.simulation.promises import SessionEnds
 from tests.simulation.warden import TEAMS, Warden
 from tests.simulation.workload import LOCK, USERS, Workload
 
@@ -41,6 +42,8 @@ class World:
     settings = Settings(FORMAT_LEVEL, bytes(32), bytes(16), digest_id(CREDENTIAL), False)
     """What the ensemble is founded with."""
     devices: Devices
+    session_ends: SessionEnds | None = None
+    """Set where clients are real, so that `history` does not follow the log."""
     life_class = Life
     network_class = SimulatedNetwork
 

@@ -14,7 +14,8 @@ from coord.client._network.distances import Distances
 from coord.client.testing.connections import ClientStream
 from tests.simulation.flavours import SECOND
 from tests.simulation.liveness.server import CLIENT_PORT, ip_of, replica_at
-from tests.simulation.tcp import Machine, Socket, TcpNetwork
+from tests.simulation.promises import ConnectionTap
+from tests.simulation.tcp import Machine, Socket
 
 PROGRAM: ContextVar[str] = ContextVar("program", default="a program")
 """The name of the program that a task belongs to."""
@@ -23,22 +24,32 @@ PROGRAM: ContextVar[str] = ContextVar("program", default="a program")
 class TcpStream(ClientStream):
     """The client's end of a connection."""
 
-    def __init__(self, network: TcpNetwork, sock: Socket) -> None:
-        super().__init__()
+    def __init__(self, world, sock: Socket) -> None:
+        super().__init__(f"{sock.machine.name}:{sock.other.fileno()}")
         self.up = self
-        self._network = network
+        self.tap = ConnectionTap(world)
+        self.is_dead = False
+        """Whether its process has died, so that nothing more leaves or arrives."""
+        self._network = world.tcp
         self._socket = sock
         sock.on_ready = self._read
 
     def send(self, data: bytes | None) -> None:
+        if self.is_dead:
+            return
         if data is None:
+            self._socket.closes_in_order = self.ends_in_order
             self._socket.close()
         else:
+            self.tap.sent(data)
             self._socket.send_all(data)
 
     def _read(self) -> None:
-        if self._socket.received:
-            self.arrived(self._socket.take())
+        if self.is_dead:
+            return
+        if data := self._socket.take():
+            self.tap.received(data)
+            self.arrived(data)
         if self._socket.has_ended:
             self.arrived(None)
         self._network.clock.wake()
@@ -55,7 +66,21 @@ class ClientMachine:
     def __init__(self, world, name: str, site: str, servers: Iterable[int]) -> None:
         self.machine = Machine(name, site)
         self.servers = tuple(servers)
+        self.unreachable: set[int] = set()
+        """The replicas to which it can open no new connection."""
+        self.streams: list[TcpStream] = []
         self._world = world
+
+    def reset_connections(self) -> None:
+        self._world.tcp.reset(self.machine, list(self._world.machines.values()))
+
+    def die(self, *, is_silent: bool) -> None:
+        """End all traffic. The kernel closes the connections, unless the host has died too."""
+        self.unreachable = set(self.servers)
+        for stream in self.streams:
+            if not is_silent:
+                stream.send(None)
+            stream.is_dead = True
 
     def connect(self, **options):
         hosts = ",".join(f"{ip_of(number)}:{CLIENT_PORT}" for number in self.servers)
@@ -71,7 +96,11 @@ class ClientMachine:
         server = self._world.machines[replica_at(host)]
         self._world.trace(self.machine.name, "dials", server.name)
         sock = await tcp.connect(self.machine, server, port)
-        return TcpStream(tcp, sock), tcp.round_trip_us(self.machine, server) / SECOND
+        if replica_at(host) in self.unreachable:
+            sock.close()
+            raise ConnectionRefusedError(f"{server.name} cannot be reached")
+        self.streams.append(TcpStream(self._world, sock))
+        return self.streams[-1], tcp.round_trip_us(self.machine, server) / SECOND
 
     def server_list(self, config: client.ClientConfig) -> near_servers.NearServers:
         async def resolve(host: str, port: int) -> list[tuple[str, int]]:

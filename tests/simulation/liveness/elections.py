@@ -22,6 +22,8 @@ class Elections:
         self._epoch = 0
         self._leader = None
         """The life that leads the newest epoch; None while that has no established leader."""
+        self.led_at = 0.0
+        """When the newest leader was established, in seconds."""
         self._resigned_at = -STEADY_US
         for number, machine in world.machines.items():
             machine.on_arrival = partial(self._arrived, number)
@@ -42,6 +44,7 @@ class Elections:
         if node.leader == life.id and node.epoch == self._epoch and node.established:
             if self._leader is None:
                 self._world.trace("leader", life.id)
+                self.led_at = self._world.clock.current_time()
             self._leader = life
             if node.is_resigning:
                 self._resigned_at = self._world.timeline.now
@@ -54,6 +57,9 @@ class Elections:
             return
         if world.timeline.now - self._resigned_at < STEADY_US:
             world.counts["hand-over"] += 1
+            return
+        if world.plan.recurrence is not None:
+            world.counts[f"election: {world.plan.fault.value}"] += 1
             return
         hearing = {number for number in world.living if self._hears(number, leader.machine)}
         require(

@@ -60,6 +60,7 @@ class NarrowLine(FaultInjector):
         world = self.world
         world.trace("fault: the line between", near, "and", far, self.plan.narrowing)
         world.counts[f"fault {self.plan.fault.value}"] += 1
+        self._programs.has_fault.set()
         for way in (near, far), (far, near):
             world.tcp.lines[way].mbit = self.plan.narrowing.narrow_mbit
 

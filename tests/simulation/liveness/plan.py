@@ -1,4 +1,4 @@
-"""Draws the ensemble and the faults of a liveness run. All timeouts are coord's defaults.
+"""Draws the ensemble and the faults of a liveness run. Replicas have coord's default timeouts.
 
 The class of faults, which `docs/operating/sites.md` also states:
 
@@ -18,6 +18,9 @@ A holder survives an outage of 4.4 s. These combinations take longer, and are le
 - A narrow line with packet loss, with several large writes at once between continents, or with a
   restart that leaves only quorums with a replica that lags. Writes are then slow, and so is
   resuming a session.
+
+Seeds 10 to 19, 30 to 39 and so on have a `Recurrence` instead, which may stop all writes. Their
+only programs are a writer, the doomed holders and their waiter.
 """
 
 import random
@@ -67,10 +70,23 @@ class Fault(Enum):
     """Some programs know only the replica that is stopped."""
     NARROW_LINE = "narrow line"
     """A line of the leader's site narrows as a `Burst` begins, so that replicas fall far behind."""
+    FOLLOWER_STALLS = "a follower keeps stalling"
+    LEADER_STALLS = "the leader keeps stalling"
+    BREAKING_LINK = "a link keeps breaking"
+    CRASH_LOOP = "crash loop"
+    LONG_PACKETS = "long packets vanish"
+    """One follower's links to the other replicas have a wrong MTU."""
+    NONE = "none"
 
 
 FAULTS = (*list(Fault)[:7], Fault.LARGE_WRITES, Fault.NARROW_LINE, Fault.SITES_CUT)
-"""The last digit of a seed picks one."""
+RECURRING_FAULTS = (
+    *(Fault.FOLLOWER_STALLS, Fault.LEADER_STALLS, Fault.LONG_PACKETS) * 2,
+    *(Fault.FOLLOWER_STALLS, Fault.BREAKING_LINK, Fault.CRASH_LOOP, Fault.NONE),
+)
+"""The last digit of a seed picks one of either list."""
+RELINK_S = 2
+"""Two replicas that have lost their link commit again within this time."""
 DURATIONS_MS = {
     Fault.LARGE_WRITES: 22_000,
     Fault.STALLS: 50_000,
@@ -92,6 +108,15 @@ class Burst:
 
 
 @attrs.frozen(kw_only=True)
+class Recurrence:
+    lasts_s: float
+    """How long the replica stalls, or is down."""
+    every_s: float
+    is_one_down: bool
+    """Whether another replica is down all the time."""
+
+
+@attrs.frozen(kw_only=True)
 class LivenessPlan(Plan):
     fault: Fault
     distance: str
@@ -101,11 +126,21 @@ class LivenessPlan(Plan):
     has_tls: bool
     crowd: int
     """The further connections of a replica that is stopped: they decide how long it drains."""
+    timeout_s: int
+    """The session timeout of the holders that die, and the time to live of their reservation."""
     narrowing: Burst | None = None
+    recurrence: Recurrence | None = None
+
+    @property
+    def passing_s(self) -> float:
+        """The longest that a dead holder keeps its lock while a minor fault lasts."""
+        return 3 * self.timeout_s + 2 * self.tick_ms / 1000
 
     @property
     def bound_s(self) -> float:
         """The longest that a small write may take."""
+        if self.recurrence is not None:
+            return self.recurrence.lasts_s + RELINK_S
         if self.fault is Fault.LARGE_WRITES:
             return 15
         if self.fault is Fault.NARROW_LINE:
@@ -117,7 +152,8 @@ class LivenessPlan(Plan):
 
 def draw_liveness_plan(seed: int) -> LivenessPlan:
     rng = random.Random(f"liveness {seed}")
-    fault = FAULTS[seed % len(FAULTS)]
+    faults = FAULTS + RECURRING_FAULTS
+    fault = faults[seed % len(faults)]
     sites = rng.choice(("AABBC", "AABBC", "ABC"))
     is_large = fault is Fault.LARGE_WRITES
     plan = LivenessPlan(
@@ -147,7 +183,10 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         loss=LOSS_MAX if is_large else rng.choice((0.0, LOSS_MAX / 10, LOSS_MAX)),
         has_tls=rng.random() < 0.75,
         crowd=rng.choice((0, 150, 900, 900)),
+        timeout_s=round(4 * 10 ** random.Random(f"timeout {seed}").random()),  # 4 to 40
     )
+    if fault in RECURRING_FAULTS:
+        return _with_recurrence(plan, rng)
     if fault is Fault.NARROW_LINE:
         burst = Burst(
             narrow_mbit=rng.choice((1, 2, 4)),
@@ -161,3 +200,21 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         return attrs.evolve(plan, loss=0.0, narrowing=burst)
     is_tight = fault is Fault.SITES_CUT and plan.distance == "continents"
     return attrs.evolve(plan, loss=0.0) if is_tight else plan
+
+
+def _with_recurrence(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
+    lasts_s = rng.choice((0.7, 1.1, 1.5, 1.5, 2.2, 3, 7))
+    every_s = lasts_s * rng.choice((2, 5, 5, 5, 7))
+    is_one_down = rng.random() < 0.6
+    if rng.random() < 0.5:  # of three replicas with one down, every write needs the faulty one
+        plan = attrs.evolve(plan, voters=3, sites="ABC", quorums="majority")
+    match plan.fault:
+        case Fault.BREAKING_LINK:
+            lasts_s = 0
+        case Fault.LONG_PACKETS:  # a TLS handshake has long packets, so it would make no link
+            plan = attrs.evolve(plan, has_tls=rng.random() < 0.2)
+        case Fault.NONE:
+            plan = attrs.evolve(plan, distance="zones", loss=0.0, leader_sites="")
+            is_one_down = False
+    recurrence = Recurrence(lasts_s=lasts_s, every_s=every_s, is_one_down=is_one_down)
+    return attrs.evolve(plan, recurrence=recurrence, flush_every=rng.choice((1, 100)))

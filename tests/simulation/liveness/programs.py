@@ -69,6 +69,8 @@ class Programs:
         if self.plan.fault is Fault.ONE_SERVER:
             site = world.machines[self.only_server].site
             wanted += [(self._hold, site, [self.only_server])] * HOLDERS
+        if self.plan.recurrence is not None:
+            wanted = []
         with trio.move_on_after(START_S) as limit:
             while world.leader is None:  # noqa: ASYNC110 - the world has no event for it
                 await trio.sleep(0.2)

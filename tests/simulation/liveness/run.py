@@ -1,4 +1,6 @@
-"""A run in which nobody may lose a lock. Its faults, which `plan` states, never heal.
+"""A run in which living holders keep their locks, and dead holders lose them, while a fault lasts.
+
+Under the lasting faults that `plan` states:
 
 90. No hold is lost.
 91. No program's session expires.
@@ -7,7 +9,15 @@
     quorum: see `elections`.
 94. While a line is narrow, every holder's watch shows each change within WATCH_BOUND_S.
 
-The invariants of the replicas, 1 to 5 and 7 to 14, are checked as well.
+Under the recurring faults too, with T as the dead holder's session timeout (see `deaths`):
+
+95. The waiter behind a dead holder enters within 3T and two ticks, and within T + 1 s if there is
+    no fault. The time counts from the death or the last election. It counts from the fault's end
+    if that fault stops the writes, or takes over a fifth of the time.
+96. Behind a reservation, it enters within the time to live and 1 s, plus the delay of two writes.
+97. It does not enter while the dead holder would have trusted its lock.
+
+The invariants of the replicas, 1 to 5 and 7 to 14, and of sessions, 29 and 33, are checked as well.
 """
 
 import os
@@ -26,10 +36,12 @@ from tests.simulation.liveness.clients import (
     client_log_in,
     put_clients_on_tcp,
 )
+from tests.simulation.liveness.deaths import Deaths
 from tests.simulation.liveness.faults import FaultInjector
 from tests.simulation.liveness.narrow_line import NarrowLine
 from tests.simulation.liveness.plan import Fault, draw_liveness_plan
 from tests.simulation.liveness.programs import Programs
+from tests.simulation.liveness.recurring import RecurringFault
 from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.run import Run
 
@@ -45,6 +57,7 @@ class LivenessRun(Run):
         super().__init__(plan, is_traced=is_traced)
         rng = random.Random(f"events {plan.seed}")
         self._programs = Programs(self.world, rng)
+        self._deaths = Deaths(self.world)
         injector = NarrowLine if plan.fault is Fault.NARROW_LINE else FaultInjector
         self._injector = injector(self.world, self._programs, rng)
 
@@ -82,7 +95,12 @@ class LivenessRun(Run):
         await self._programs.start(nursery)
 
     async def _inject(self, nursery: trio.Nursery) -> None:
-        await self._injector.inject(nursery)
+        if self.plan.recurrence is None:
+            await self._deaths.start(nursery, self._programs.has_fault, faulty=set())
+            await self._injector.inject(nursery)
+        else:
+            await RecurringFault(self.world, self._deaths).inject(nursery)
+        await self._deaths.finish()
 
     def __str__(self) -> str:
         plan = self.plan
@@ -91,5 +109,6 @@ class LivenessRun(Run):
         return (
             f"{plan.fault.value}, {plan.distance}, {plan.loss:.1%} loss, {plan.mbit} Mbit/s"
             f"{', TLS' * plan.has_tls}: writes took up to {self._programs.longest_s:.1f} s"
-            f"{watches}; {super().__str__()}"
+            f"{watches}, dead holders {self._deaths.longest_s:.1f} s at T = {plan.timeout_s} s;"
+            f" {super().__str__()}"
         )

@@ -120,7 +120,9 @@ class TcpConnection(ConnectionEnd):
     def _read(self) -> None:
         if self._socket.received:
             self.receive(self._socket.take())
-        if self._socket.has_ended:
+        if self._socket.has_ended_in_order:
+            self.closed_in_order()
+        elif self._socket.has_ended:
             self.close()
 
     def _send_down(self, frames: list[bytes]) -> None:
@@ -173,6 +175,7 @@ class ServerLife(Life):
     def warn(self, line: str) -> None:
         super().warn(line)
         self.host.world.counts["far behind"] += FAR_BEHIND in line
+        self.host.world.counts["released on a crash"] += "release_on_crash" in line
 
     def _tell(self, line: Line) -> None:
         self.warn(line.text)

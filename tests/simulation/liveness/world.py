@@ -12,6 +12,7 @@ from tests.simulation.liveness.clients import ClientMachine
 from tests.simulation.liveness.elections import Elections
 from tests.simulation.liveness.plan import DELAYS_MS, LivenessPlan
 from tests.simulation.liveness.server import ServerLife
+from tests.simulation.promises import SessionEnds
 from tests.simulation.tcp import Line, Machine, TcpNetwork
 from tests.simulation.world import World
 
@@ -57,6 +58,7 @@ class LivenessWorld(World):
         self.sessions: dict[int, str] = {}
         """The program of each session."""
         self.elections = Elections(self)
+        self.session_ends = SessionEnds(self)
 
     def start_all(self) -> bool:
         """Start nothing: these replicas have tasks, so they need `start` and a nursery."""

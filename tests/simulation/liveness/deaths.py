@@ -1,0 +1,198 @@
+"""Holders that die while the fault lasts, each with a waiter behind it (invariants 95 to 97)."""
+
+import math
+import random
+from collections.abc import Callable
+from contextlib import suppress
+
+import attrs
+import trio
+
+from coord import client
+from tests.simulation.invariants import require
+from tests.simulation.liveness.clients import PROGRAM, ClientMachine
+from tests.simulation.liveness.plan import Fault
+from tests.simulation.liveness.world import LivenessWorld
+
+RECIPES = ("lock", "election", "shards", "reservation", "release_on_crash")
+SHARDS = 2
+"""The holder and the waiter share these. The waiter has entered when it owns all."""
+STEP_S = 6
+"""A holder moves within this time after the fault's start, and dies within as long again."""
+
+
+@attrs.define
+class Succession:
+    """One lock, its doomed holder and its waiter."""
+
+    recipe: str
+    program: ClientMachine
+    zk: client.Client | None = None
+    holds: list = attrs.field(factory=list)
+    life: trio.CancelScope = attrs.field(factory=trio.CancelScope)
+    died_at: float = math.inf
+    trusted_until: float = 0.0
+    """Until when the dead holder would have relied on its lock."""
+    has_passed: bool = False
+
+
+class Deaths:
+    def __init__(self, world: LivenessWorld) -> None:
+        self._world = world
+        self._plan = world.plan
+        self._random = random.Random(f"deaths {world.plan.seed}")
+        self._successions: list[Succession] = []
+        self.bounded_from = 0.0
+        """The bounds count from this time at the earliest. It is infinite while none applies."""
+        self.longest_s = 0.0
+        """The longest wait of a waiter that a bound has applied to."""
+
+    @property
+    def have_all_passed(self) -> bool:
+        return all(each.has_passed for each in self._successions)
+
+    async def start(self, nursery: trio.Nursery, has_fault: trio.Event, faulty: set[int]) -> None:
+        """Return when all holders have their locks.
+
+        Most holders begin at the replicas in `faulty`, if any are known. The waiters avoid those.
+        """
+        world, rng = self._world, self._random
+        async with trio.open_nursery() as starting:
+            for recipe in RECIPES:
+                home = rng.choice([*world.living, *sorted(faulty) * len(world.living)])
+                program = self._program(f"the holder of /{recipe}", world.replicas)
+                program.unreachable = set(world.replicas) - {home}
+                self._successions.append(Succession(recipe, program))
+                starting.start_soon(nursery.start, self._hold, self._successions[-1])
+        waiter = self._program("the waiter", sorted(set(world.living) - faulty))
+        await nursery.start(self._wait_for_all, waiter)
+        for each in self._successions:
+            nursery.start_soon(self._kill, each, has_fault)
+
+    async def finish(self) -> None:
+        while not self.have_all_passed:  # noqa: ASYNC110 - invariants 95 and 96 bound the wait
+            await trio.sleep(0.2)
+
+    def _program(self, name: str, servers) -> ClientMachine:
+        program = ClientMachine(self._world, name, self._random.choice("AB"), servers)
+        self._world.programs.append(program)
+        return program
+
+    async def _hold(self, succession: Succession, task_status: trio.TaskStatus) -> None:
+        def entered(holds: list) -> None:
+            if succession.zk is None:
+                succession.zk, succession.holds = zk, holds
+                task_status.started()
+
+        PROGRAM.set(succession.program.machine.name)
+        connecting = succession.program.connect(
+            session_timeout=self._plan.timeout_s,
+            release_on_crash=succession.recipe == "release_on_crash",
+        )
+        with succession.life, suppress(client.ClientClosed):
+            async with connecting as zk:
+                with suppress(client.LockLost):  # a short timeout does not survive every fault
+                    await self._take(zk, succession.recipe, entered)
+                await trio.sleep_forever()
+
+    async def _take(self, zk: client.Client, recipe: str, entered: Callable[[list], None]) -> None:
+        """Take a recipe's locks, pass the holds to `entered`, and keep them."""
+        path = f"/{recipe}"
+        holds = []
+
+        async def keep(held) -> None:
+            holds.append(held)
+            try:
+                if recipe != "shards" or len(holds) == SHARDS:
+                    entered(holds)
+                await trio.sleep_forever()
+            finally:
+                holds.remove(held)
+
+        if recipe == "shards":
+            await zk.run_shards(path, SHARDS, keep, grace=0)
+            return
+        if recipe == "reservation":
+            ticket = await zk.reserve(path, self._plan.timeout_s)
+            block = zk.reservation(path, ticket.id)
+        else:
+            block = zk.lead(path, b"") if recipe == "election" else zk.lock(path)
+        async with block as held:
+            await keep(held)
+
+    async def _wait_for_all(self, program: ClientMachine, task_status: trio.TaskStatus) -> None:
+        PROGRAM.set(program.machine.name)
+        async with program.connect() as zk, trio.open_nursery() as waiters:
+            for each in self._successions:
+                waiters.start_soon(self._wait, zk, each)
+            task_status.started()
+
+    async def _wait(self, zk: client.Client, succession: Succession) -> None:
+        def entered(_holds: list) -> None:
+            early_s = self._trusted_until(succession) - trio.current_time()
+            require(early_s <= 0, f"97: /{succession.recipe} passes on {early_s:.2f} s early")
+            self._world.counts["premise 97"] += 1
+            self._world.trace("the waiter enters", succession.recipe)
+            self._check_wait(succession)
+            succession.has_passed = True
+            scope.cancel()
+
+        with trio.CancelScope() as scope:
+            while True:
+                with suppress(client.LockLost):  # an outage may outlast a new reservation
+                    await self._take(zk, succession.recipe, entered)
+
+    def _trusted_until(self, succession: Succession) -> float:
+        if succession.died_at < math.inf:
+            return succession.trusted_until
+        left_s = max((held.seconds_left() for held in succession.holds), default=0)
+        return trio.current_time() + left_s
+
+    async def _kill(self, succession: Succession, has_fault: trio.Event) -> None:
+        world, rng, program = self._world, self._random, succession.program
+        await has_fault.wait()
+        home = set(program.servers) - program.unreachable
+        program.unreachable = set()
+        await trio.sleep(rng.uniform(0, STEP_S))
+        if rng.random() < 0.5:
+            world.counts["a doomed holder moves"] += 1
+            program.unreachable = home
+            program.reset_connections()
+        await trio.sleep(rng.uniform(0, STEP_S))
+        is_silent = rng.random() < 0.5
+        world.trace(program.machine.name, "loses its host" if is_silent else "is killed")
+        if succession.recipe == "release_on_crash" and not is_silent:
+            for stream in program.streams:
+                world.history.give_up(stream.tap.session)
+        else:
+            succession.trusted_until = self._trusted_until(succession)
+        succession.died_at = trio.current_time()
+        program.die(is_silent=is_silent)
+        succession.life.cancel()
+        succession.zk._calls.loop.halt("its process has died")
+        while not succession.has_passed:
+            self._check_wait(succession)
+            await trio.sleep(1)
+
+    def _check_wait(self, succession: Succession) -> None:
+        since = max(succession.died_at, self._world.elections.led_at, self.bounded_from)
+        if since == math.inf:
+            return
+        waited_s = trio.current_time() - since
+        self.longest_s = max(self.longest_s, waited_s)
+        number = 96 if succession.recipe == "reservation" else 95
+        bound_s = self._bound_s(succession.recipe)
+        require(
+            waited_s <= bound_s,
+            f"{number}: a dead holder has /{succession.recipe} for over {bound_s:.1f} s",
+        )
+        self._world.counts[f"premise {number}"] += 1
+
+    def _bound_s(self, recipe: str) -> float:
+        plan = self._plan
+        if plan.fault is Fault.NONE:
+            return plan.timeout_s + 1
+        if recipe == "reservation":  # one write starts its time, and another ends it
+            return plan.timeout_s + 1 + 2 * plan.bound_s
+        has_slow_writes = plan.fault in (Fault.LARGE_WRITES, Fault.NARROW_LINE)
+        return plan.passing_s + has_slow_writes * plan.bound_s

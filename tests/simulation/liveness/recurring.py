@@ -1,0 +1,103 @@
+"""Injects a fault that keeps coming back at one replica, the *victim*. Another may be down."""
+
+import math
+import random
+
+import trio
+
+from coord import client
+from tests.simulation.flavours import SECOND
+from tests.simulation.liveness.clients import PROGRAM, ClientMachine
+from tests.simulation.liveness.deaths import STEP_S, Deaths
+from tests.simulation.liveness.plan import RELINK_S, Fault
+from tests.simulation.liveness.world import LivenessWorld
+from tests.simulation.tcp import SEGMENT_BYTES
+
+OUTAGE_SHARE_MAX = 1 / 5
+
+
+class RecurringFault:
+    def __init__(self, world: LivenessWorld, deaths: Deaths) -> None:
+        """Choose the victim, and stop the replica that is to be down. Some replica must lead."""
+        self._world = world
+        self._plan = plan = world.plan
+        self._deaths = deaths
+        self._random = random.Random(f"recurring {plan.seed}")
+        follower, other = self._random.sample(sorted(set(world.replicas) - {world.leader}), 2)
+        self._victim = world.leader if plan.fault is Fault.LEADER_STALLS else follower
+        if plan.recurrence.is_one_down:
+            world.counts["fault one replica down"] += 1
+            world.hosts[other].stop()
+
+    async def inject(self, nursery: trio.Nursery) -> None:
+        """Return when the dead holders' locks have passed on, or else when the fault has ended."""
+        world, plan, deaths = self._world, self._plan, self._deaths
+        has_fault = trio.Event()
+        await nursery.start(self._write, has_fault)
+        await deaths.start(nursery, has_fault, {self._victim})
+        await trio.sleep(self._random.uniform(0, 4))
+        world.trace("fault:", plan.fault.value, "victim", self._victim, plan.recurrence)
+        world.counts[f"fault {plan.fault.value}"] += 1
+        has_fault.set()
+        if self._is_minor():
+            ends_at = trio.current_time() + 2 * STEP_S + plan.passing_s + 1
+        else:
+            ends_at = trio.current_time() + 2 * STEP_S + plan.timeout_s
+            deaths.bounded_from = math.inf
+        while trio.current_time() < ends_at and not deaths.have_all_passed:
+            next_at = trio.current_time() + plan.recurrence.every_s
+            await self._strike(nursery)
+            with trio.move_on_at(next_at):
+                await deaths.finish()
+        world.trace("the fault ends")
+        world.counts["a lock outlasts the fault"] += not deaths.have_all_passed
+        world.tcp.pass_long_packets()
+        deaths.bounded_from = min(deaths.bounded_from, trio.current_time())
+
+    def _is_minor(self) -> bool:
+        """Whether writes commit, and stalls or outages take at most a fifth of the time."""
+        fault, recurrence = self._plan.fault, self._plan.recurrence
+        others = set(self._world.living) - {self._victim}
+        if fault in (Fault.FOLLOWER_STALLS, Fault.LEADER_STALLS):
+            outage_s = recurrence.lasts_s
+        elif fault is Fault.NONE or self._world.system.is_replication_quorum(others):
+            return True
+        elif fault is Fault.LONG_PACKETS:
+            return False
+        else:
+            outage_s = recurrence.lasts_s + RELINK_S
+        return outage_s / OUTAGE_SHARE_MAX <= min(recurrence.every_s, self._plan.passing_s) + 1e-6
+
+    async def _strike(self, nursery: trio.Nursery) -> None:
+        world, lasts_s = self._world, self._plan.recurrence.lasts_s
+        host, machine = world.hosts[self._victim], world.machines[self._victim]
+        world.trace(self._plan.fault.value, self._victim)
+        match self._plan.fault:
+            case Fault.FOLLOWER_STALLS | Fault.LEADER_STALLS:
+                host.pause(int(lasts_s * SECOND))
+            case Fault.BREAKING_LINK:
+                world.tcp.reset(machine, list(world.machines.values()))
+            case Fault.CRASH_LOOP:
+                host.stop()
+                await trio.sleep(lasts_s)
+                world.start(self._victim, nursery)
+            case Fault.LONG_PACKETS:
+                world.tcp.drop_long_packets(machine, world.machines.values())
+
+    async def _write(self, has_fault: trio.Event, task_status: trio.TaskStatus) -> None:
+        """Write long values from the fault's start on. Few writes let the replicas fall idle."""
+        world = self._world
+        program = ClientMachine(world, "a writer", "A", sorted(set(world.living) - {self._victim}))
+        PROGRAM.set(program.machine.name)
+        pause_s = self._random.choice((0.7, 8, math.inf))
+        async with program.connect() as zk:
+            task_status.started()
+            await has_fault.wait()
+            while True:
+                try:
+                    await zk.put("/long", bytes(2 * SEGMENT_BYTES), idempotent=True)
+                    world.answered += 1
+                except (client.ConnectionLoss, client.SessionExpired):
+                    if self._is_minor():
+                        raise
+                await trio.sleep(pause_s)
