@@ -138,6 +138,7 @@ class Replica:
         self.sessions = SessionTracker(
             node, origin, lease, reserve, clients.activity, driver.wall_ms
         )
+        self.sessions.installed(self.applied.index)
         self.writes = WritePath(node, origin, links, self.sessions, driver)
         self._long_steps = LongSteps(origin)
         self.placement = LeaderPlacement(self, driver.warn)

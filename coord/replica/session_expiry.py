@@ -13,11 +13,13 @@ A replica
 
 1. answers pings only while it has a lease.
 2. lists a session that attaches there, or that it hears, until the leader has echoed a later
-   report. Its first report to a leader, or on a new link, lists all its living connections.
+   report. Its first report to a leader lists all its living connections. Its first report on a
+   new link lists exactly those, and leaves the other sessions to rule 7.
 3. cuts a connection that was silent for T, or has waited T for its ATTACH.
 4. cuts a connection after 2T/3 without a lease, before it handles any input.
 
-The leader finds a session overdue when no replica has a *claim* on it:
+The leader finds a session overdue when no replica has a *claim* on it. It keeps the claims for its
+whole epoch, also while it has no quorum:
 
 5. A report that lists the session gives its replica a claim. The claim ends when the replica has
    reported for T without the session (see rule 3), or has been silent for T + L (see rule 4).
@@ -39,6 +41,10 @@ The remaining rules only delay an expiry, so that a client has time to resume it
     because clients that failed meanwhile have backed off. A gap in a replica's reports does the
     same for the sessions that it claims. Restarting all timeouts instead would let the sessions of
     dead clients live for ever on a machine that often pauses briefly.
+
+The rules add up to about 3T for a dead client. If its host dies, new links list its connection for
+T more. The last listing gives a claim for T, and rule 7 can add another T. Rules 6 and 7 reach the
+same sum. Stalls that take a fifth of the time stretch the T of rule 10 to about 2T.
 
 Clocks may drift by 1%. That must never let a connection outlive its claim, since the client could
 then go on for as long as its replica lags. Rule 3 and the first end of a claim use the same clock,

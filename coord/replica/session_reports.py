@@ -12,6 +12,7 @@ from itertools import islice
 from typing import Final
 
 from coord.consensus import checks
+from coord.consensus.epochs import owner_of
 from coord.consensus.node import Node
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import ExpireRequest, Internal, ReapRequest
@@ -43,9 +44,14 @@ DIGESTS_KEPT: Final = 4096
 
 
 class Leadership:
-    """What a leader has learnt from the reports of its epoch."""
+    """What a leader has learnt from the reports of its epoch.
 
-    def __init__(self, lease_ms: int, now_ms: int, last_index: int) -> None:
+    This outlasts a time without a quorum. Followers may not notice such a time, and would not list
+    their connections again. Beginning anew would also restart the timeouts of dead sessions.
+    """
+
+    def __init__(self, epoch: int, lease_ms: int, now_ms: int, last_index: int) -> None:
+        self.epoch = epoch
         self.expiry = SessionExpiry(lease_ms, now_ms, last_index)
         self.divergence = DivergenceCheck()
         self.reports: dict[int, tuple[int, Report]] = {}
@@ -105,25 +111,41 @@ class SessionTracker:
         self._activity.attached.clear()
 
     def installed(self, index: int) -> None:
-        """Forget what belonged to the state that a snapshot has replaced."""
+        """Begin with the state after entry `index`, from the disk or from a snapshot."""
         self._reaper.forget_ages()
         self._applied_index = index
         self._digests.clear()
 
     def led_by(self, leader: int, machine: StateMachine, now_ms: int) -> None:
         """Take a new leader, or 0. The next report lists all sessions that are connected here."""
-        self._leadership = None
-        if leader == self._origin.replica:
-            self._leadership = Leadership(self._lease.duration_ms, now_ms, self._node.last_index)
-            self._watch_all(self._leadership.expiry, machine, now_ms)
-        self._activity.hear_all(now_ms)
+        node = self._node
+        self._forget_if_deposed()
         self._led_since_ms = now_ms
         self._withheld_since_ms = -1
+        if self._leadership is not None:
+            return  # this leader has only lost or regained its quorum
+        if leader == self._origin.replica:
+            lease_ms = self._lease.duration_ms
+            self._leadership = Leadership(node.epoch, lease_ms, now_ms, node.last_index)
+            self._watch_all(self._leadership.expiry, machine, now_ms)
+        self._activity.hear_all(now_ms)
+
+    def _forget_if_deposed(self) -> None:
+        """Drop the leadership of a past epoch. Without a quorum, no `led_by` tells of its end."""
+        node, leadership = self._node, self._leadership
+        if leadership is None:
+            return
+        if node.epoch != leadership.epoch or node.leader != self._origin.replica:
+            self._leadership = None
 
     def link_renewed(self, peer: int, now_ms: int) -> None:
         """Forget a peer's clock and state: it may have restarted. A leader forgets ours, too."""
         self._bans.linked.add(peer)
-        if peer == self._node.leader:
+        if peer == owner_of(self._node.epoch):
+            # Rule 7 of `session_expiry` covers what was heard before. Links that carry a report
+            # but never its echo would otherwise keep the sessions of former clients for ever.
+            self._unechoed.clear()
+            self._activity.heard.clear()
             self._activity.hear_all(now_ms)
         if self._leadership is not None:
             self._leadership.divergence.forget(peer)
@@ -135,20 +157,23 @@ class SessionTracker:
         self._bans.linked.discard(peer)
 
     def tick(self, machine: StateMachine, now_ms: int) -> None:
-        """Note the ages of recent writes; a leader also reaps znodes and expires sessions."""
+        """Note the ages of recent writes; a leader with a quorum also reaps and expires."""
+        self._forget_if_deposed()
         leadership = self._leadership
+        leads = leadership is not None and self._node.established
         has_lease = self._lease.holds(now_ms)
         self._disk_reserve.members = 1 + len(self._node.membership.others)
         if self._reaper.is_due(now_ms, has_lease=has_lease):
             wall_ms = self.leaders_time_ms(now_ms)
-            self._reaper.tick(machine, wall_ms, now_ms, leads=leadership is not None)
+            self._reaper.tick(machine, wall_ms, now_ms, leads=leads)
         if now_ms >= self.timekeeper.next_poll_ms:
-            self.timekeeper.poll(machine, now_ms, leads=leadership is not None)
+            self.timekeeper.poll(machine, now_ms, leads=leads)
         if leadership is None:
             self._activity.ended.clear()
             return
         self._watch_all(leadership.expiry, machine, now_ms)
-        if has_lease:  # else the leader may be back from a pause that it has not noticed yet
+        # Without a lease, the leader may be back from a pause that it has not noticed yet.
+        if leads and has_lease:
             self._expire(leadership, machine, now_ms)
 
     # --------------------------------------------------------------------------- every replica
@@ -239,6 +264,8 @@ class SessionTracker:
         return echoes
 
     def _echo(self, leadership: Leadership, peer: int, report: Report, now_ms: int) -> Echo | None:
+        if not self._node.established:
+            return None
         if peer != self._origin.replica:
             self._compare(leadership, peer, report, now_ms)
         since_ms = now_ms - self._lease.duration_ms
@@ -293,13 +320,14 @@ class SessionTracker:
     def _is_ensemble_short(self, leadership: Leadership, since_ms: int) -> bool:
         """Whether full disks leave no replication quorum among the voters heard since `since_ms`.
 
-        A new leader counts all voters as heard. If no disk is full, the answer is False.
+        A leader that has only just got its quorum counts all voters as heard. If no disk is full,
+        the answer is False.
         """
         is_any_short = False
         with_room: set[int] = set()
         for voter in self._node.membership.voters:
             at_ms, report = leadership.reports.get(voter, (self._led_since_ms, None))
-            if at_ms < since_ms:
+            if max(at_ms, self._led_since_ms) < since_ms:
                 continue
             if report is not None and report.is_short:
                 is_any_short = True

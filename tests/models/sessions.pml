@@ -21,9 +21,20 @@ delay an expiry; so what holds for this replica holds for each.
 What is assumed. A replica reports at least once in L before it forwards a write, and the write does
 not overtake that report (OVERTAKES shows the need). All replicas have the same L.
 
-What is left out. The drift of clocks. Rule 11, which only delays an expiry. A replica that is ahead
-of its leader. A process that is paused between reading its clock and reading its sockets. Closing,
-release_on_crash and local sessions. That sessions do end: the tests of session_expiry.py show that.
+What is left out. Invariant 29 of the simulation checks the real code under most of these.
+  - That sessions do end. The simulation's liveness run checks that.
+  - Changes of members and quorums, and replaced disks. Here the leader knows exactly until when no
+    successor existed; the code derives that time from its quorums.
+  - A time in which the leader has no quorum. Here it never forgets a claim within its epoch.
+  - Snapshots, a state that is reloaded, and a restart that sets the applied index back.
+  - The fast path, and any other way in which a replica gets ahead of its leader.
+  - Replicas of different releases.
+  - The drift of clocks, a clock that stands still, and a process that is paused between reading its
+    clock and reading its sockets.
+  - Closing, release_on_crash, local and read-only sessions, reservations, and restores.
+  - What only delays an expiry: rule 11, and listings beyond rule 2. The code also lists its
+    connections when it regains its leader on the same link, and repeats unechoed sessions to a new
+    leader.
 
 The invariant. The expiry may take effect at any time after the leader's decision. So
   I1  the client holds no promise when the leader decides, and gets none afterwards.
@@ -170,7 +181,7 @@ inline start_link() {
   fresh = L + 1;
   write = (write == FORWARDED -> BEHIND_REPORT : write);
 #ifndef NO_RELISTING
-  is_listed = is_listed || connection == OPEN                                          /* rule 2 */
+  is_listed = connection == OPEN                                                       /* rule 2 */
 #endif
 }
 

@@ -12,6 +12,7 @@ from coord.replica.session_expiry import NOTES_MAX, SessionExpiry, WriteAges
 from coord.replica.session_reports import EXPIRED_AT_ONCE
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest, CreateTtlRequest, DeleteRequest
+from coord.wire.reservations import ReserveRequest
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import OPEN, ServedClient
 
@@ -114,6 +115,14 @@ def test_the_reports_of_a_lagging_replica_keep_a_session_alive():
 def test_a_replica_that_lacks_the_attachment_has_a_claim_for_a_bounded_time(last_ms, overdue_ms):
     expiry = leader_of_a_session()
     assert first_overdue_ms(expiry, reports_until_ms=last_ms, index=19) == overdue_ms
+
+
+def test_a_lagging_replica_keeps_the_claim_of_its_report_when_that_of_the_attachment_has_ended():
+    expiry, listed_ms = leader_of_a_session(), 9 * TIMEOUT_MS
+    expiry.reported(HOME, 50_000 + listed_ms, [7], listed_ms, 19)
+    last_ms = listed_ms + 3000
+    overdue_ms = first_overdue_ms(expiry, from_ms=listed_ms, reports_until_ms=last_ms, index=19)
+    assert overdue_ms == last_ms + TIMEOUT_MS + LEASE_MS
 
 
 def test_a_report_ahead_of_the_leader_claims_a_session_that_the_leader_learns_of_later():
@@ -333,6 +342,20 @@ def ask(ensemble: ServedEnsemble, path: str) -> int:
     client.exists(path)
     ((_, error, body),) = client.replies()
     return error or int(unpack_from(">qqq", body)[2])
+
+
+def test_a_leader_without_a_quorum_proposes_no_expiry_no_reaping_and_no_time(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    create(ensemble, "/a")
+    ensemble.client(leader.id).send(OpCode.RESERVE, ReserveRequest("/r", b"", OPEN, b"", 9000, 0))
+    ensemble.run(2200)  # the sessions fall due when the quorum is lost, but the lease still holds
+    assert leader.machine.reservations.clock() is not None
+    ensemble.pause(*ensemble.followers)
+    ensemble.until(lambda: not leader.node.established)
+    leader.sessions.timekeeper._proposed_number = 0  # as if its last write had been committed
+    number = leader.origin.next_number
+    ensemble.run(2 * TTL_MS)
+    assert leader.origin.next_number == number
 
 
 def test_a_clock_that_jumps_ahead_ends_no_node_before_its_time(ensemble):

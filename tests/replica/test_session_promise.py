@@ -9,6 +9,7 @@ import pytest
 from coord import jute
 from coord.consensus.settings import Limits
 from coord.operations.sessions import Internal, SessionRequest
+from coord.replica.messages import Echo
 from coord.server import _settings_of
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.records import ConnectRequest
@@ -27,6 +28,13 @@ def five(**plan) -> ServedEnsemble:
     ensemble = ServedEnsemble.led(5, limits=Limits(), log_kept=1000, **plan)
     ensemble.await_leader()
     ensemble.run(7000)  # a new leader's own wait would hide a fault
+    return ensemble
+
+
+def two_of_three() -> ServedEnsemble:
+    """One replica is down, so the leader has no quorum while its only follower stalls."""
+    ensemble = ServedEnsemble.led(3, limits=Limits(), log_kept=1000, sleeps=True)
+    ensemble.stop(ensemble.followers[0])
     return ensemble
 
 
@@ -160,6 +168,81 @@ def test_a_replica_that_keeps_stalling_does_not_keep_a_dead_holders_lock(has_mov
     assert 0 <= holder.fall_silent() <= 2 * holder.timeout_ms
 
 
+def test_links_that_carry_reports_but_no_echo_do_not_keep_a_dead_holders_lock():
+    """With a wrong MTU, each new link stops at the first long entry, ahead of the echo."""
+    ensemble = five()
+    former, home = ensemble.followers[:2]
+    holder = Holder(ensemble, former)
+    ensemble[former].replica._receivers[Echo] = lambda _peer, _echo: None
+    holder.ping()
+    holder.resume(home)
+    holder.ping()
+    for _ in range(10):
+        ensemble.network.break_link(ensemble.leader, former)
+        ensemble.run(1000)
+    assert 0 <= holder.fall_silent() <= REPORTING_MS
+
+
+@pytest.mark.parametrize("is_at_leader", [True, False])
+def test_a_leader_that_keeps_losing_its_quorum_ends_a_dead_holders_session(is_at_leader):
+    ensemble = two_of_three()
+    leader, [follower] = ensemble.leader, ensemble.followers
+    epoch = ensemble.node(leader).epoch
+    holder = Holder(ensemble, leader if is_at_leader else follower, 10_000)
+    holder.ping()
+    for _ in range(4):
+        ensemble.hosts[follower].pause(1_500_000)
+        ensemble.until(lambda: ensemble.leader is None, 1500)
+        ensemble.run(6500)
+    assert ensemble.node(leader).epoch == epoch
+    assert 0 <= holder.fall_silent() <= (REPORTING_MS if is_at_leader else 2 * holder.timeout_ms)
+
+
+def test_a_claim_outlasts_a_loss_of_the_quorum_that_its_replica_has_not_noticed():
+    ensemble = two_of_three()
+    leader, [home] = ensemble.leader, ensemble.followers
+    holder = Holder(ensemble, home, 30_000)
+    holder.keep_pinging(2000)
+    ensemble.run(1000)
+    ensemble.pause(home)
+    ensemble.until(lambda: ensemble.leader is None, 1500)
+    ensemble.network.partition({(leader, home)})  # it misses the heartbeats that would tell it
+    ensemble.resume()
+    ensemble.until(lambda: ensemble.leader == leader)
+    ensemble.network.mend()
+    ensemble.start_all()
+    ensemble.run(9000)
+    holder.ping()
+    ensemble.network.isolate({home})
+    assert holder.fall_silent() >= 0
+
+
+def test_a_follower_that_restarts_with_nothing_to_replay_delays_no_expiry():
+    ensemble = five(flush_every=1)
+    home, other = ensemble.followers[:2]
+    holder = Holder(ensemble, home)
+    ensemble.run(500)
+    ensemble.stop(other)
+    ensemble.start(other)
+    assert ensemble.is_level()
+    holder.ping()
+    assert 0 <= holder.fall_silent() <= REPORTING_MS
+
+
+def test_an_election_restarts_the_timeout_also_if_the_same_replica_leads_again():
+    ensemble = five()
+    first = ensemble.leader
+    holder = Holder(ensemble, ensemble.followers[0])
+    holder.ping()
+    for heir in ensemble.followers[1], first:
+        ensemble.run(3000)
+        hand_over(ensemble, heir)
+    elected_ms = ensemble.now_ms
+    holder.fall_silent()
+    waited_ms = holder.freed_ms - elected_ms
+    assert abs(waited_ms - holder.timeout_ms - 2 * LEASE_MS) <= REPORTING_MS
+
+
 def test_pings_at_a_lagging_replica_count_after_an_abandoned_handshake_has_committed():
     ensemble = five()
     home, other = ensemble.followers[:2]
@@ -287,3 +370,18 @@ def test_a_session_survives_an_outage_of_the_whole_ensemble(outage):
     ensemble.run(3500)
     holder.resume(ensemble.await_leader())
     assert holder.timeout_ms == 4000
+
+
+@pytest.mark.parametrize("outage_ms", [1500, 1900, 3000, 8000, 30_000])
+def test_a_time_without_a_quorum_costs_a_client_at_most_a_tick_of_its_timeout(outage_ms):
+    ensemble = two_of_three()
+    leader, [follower] = ensemble.leader, ensemble.followers
+    holder = Holder(ensemble, leader, 10_000)
+    holder.ping()
+    ensemble.run(3000)
+    ensemble.hosts[follower].pause(1000 * outage_ms)
+    ensemble.run(outage_ms)
+    back_ms = ensemble.now_ms
+    holder.fall_silent()
+    least_ms = 0.99 * holder.timeout_ms if outage_ms >= 8000 else 7000 - 2 * LEASE_MS
+    assert holder.freed_ms - back_ms >= least_ms

@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from coord.replica.messages import Echo, Report
+from coord.replica.messages import Echo, Forward, Report
 from coord.replica.session_reports import DIGESTS_KEPT
 from coord.wire.numbers import CreateFlag, OpCode
 from tests.replica.ensemble import ServedEnsemble
@@ -110,6 +110,53 @@ def test_the_first_report_on_a_new_link_lists_the_living_connections(ensemble, f
     for silent_ms, sessions in ((4000, ()), (3999, (connection.session_id,))):
         follower.sessions.link_renewed(ensemble.leader, connection.heard_ms + silent_ms)
         assert listed(follower, 0) == sessions
+
+
+def test_only_a_new_link_to_the_leader_drops_the_sessions_that_have_left(ensemble, follower):
+    for peer, sessions in ((ensemble.followers[1], (7, 8)), (ensemble.leader, ())):
+        follower.clients.activity.heard.add(7)
+        listed(follower, 0)
+        follower.clients.activity.heard.add(8)
+        follower.sessions.link_renewed(peer, follower.now_ms)
+        assert listed(follower, 0) == sessions
+
+
+def test_a_session_is_reported_when_it_attaches_though_its_client_sends_nothing(ensemble, follower):
+    session_id = ensemble.client(follower.id).connection.session_id
+    expiry = ensemble[ensemble.leader].replica.sessions._leadership.expiry
+    assert session_id in expiry._reporters[follower.id].claims
+
+
+def test_after_a_pause_a_replica_reports_before_it_forwards_a_write():
+    """A write needs no lease, so only that report keeps its promise."""
+    ensemble = ServedEnsemble(3, election_ms=5000)
+    ensemble.run(12_000)
+    number = ensemble.followers[0]
+    client = ensemble.client(number)
+    ensemble.pause(number)
+    ensemble.run(1500)
+    arrived = []
+    for kind in Report, Forward:
+        receivers = ensemble[ensemble.leader].replica._receivers
+        receivers[kind] = lambda peer, message: arrived.append((peer, type(message)))
+    ensemble[number].input(client.create, "/a")
+    ensemble.resume()
+    ensemble.run(50)
+    assert [kind for peer, kind in arrived if peer == number] == [Report, Forward]
+
+
+def test_a_leader_that_is_deposed_while_it_has_no_quorum_forgets_the_reports(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    known = leader.sessions._leadership
+    ensemble.network.isolate({leader.id})
+    ensemble.await_leader(other_than=leader.id)
+    ensemble.run(1000)
+    assert leader.sessions._leadership is known
+    ensemble.network.starved_until[leader.id] = 1 << 62  # so it follows no established leader
+    ensemble.network.mend()
+    ensemble.until(lambda: leader.node.leader != leader.id)
+    ensemble.run(100)
+    assert (leader.node.established, leader.sessions._leadership) == (False, None)
 
 
 @pytest.mark.usefixtures("lagging_replicas_keep_their_clients")

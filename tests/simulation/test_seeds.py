@@ -155,12 +155,12 @@ def test_leadership_moves_to_a_preferred_site_and_away_from_slow_links_under_fau
         (0, Fault.LARGE_WRITES, {"fault lost segment", "drain"}),
         (29, Fault.SITES_CUT, {"planned stop"}),
         (2, Fault.PAIR_CUT, set()),
-        (3, Fault.DEATH, {"planned stop"}),
+        (23, Fault.DEATH, {"planned stop"}),
         (4, Fault.STALLS, {"client moved"}),
         (25, Fault.SLOW_LINKS, {"hand-over for links"}),
-        (16, Fault.ONE_SERVER, {"drain"}),
-        (58, Fault.NARROW_LINE, {"far behind", "planned stop", "premise 94"}),
-        (138, Fault.NARROW_LINE, {"far behind", "change during lag", "premise 94"}),
+        (46, Fault.ONE_SERVER, {"drain"}),
+        (48, Fault.NARROW_LINE, {"far behind", "planned stop", "premise 94"}),
+        (88, Fault.NARROW_LINE, {"far behind", "change during lag", "premise 94"}),
     ],
 )
 def test_nobody_loses_a_lock_under_a_fault_that_never_heals(seed, fault, met):
@@ -168,7 +168,26 @@ def test_nobody_loses_a_lock_under_a_fault_that_never_heals(seed, fault, met):
     run = LivenessRun.of(seed)
     run.to_the_end()
     counted = {name for name, count in run.world.counts.items() if count}
-    assert {f"fault {fault.value}", "premise 90", *met} <= counted
+    assert {f"fault {fault.value}", "premise 29", "premise 90", "premise 95", *met} <= counted
+
+
+@pytest.mark.parametrize(
+    ("seed", "fault", "met"),
+    [
+        (19, Fault.NONE, set()),
+        (73, Fault.FOLLOWER_STALLS, {"fault one replica down", "released on a crash"}),
+        (11, Fault.LEADER_STALLS, {"fault one replica down"}),
+        (72, Fault.LONG_PACKETS, {"a doomed holder moves"}),
+        (12, Fault.LONG_PACKETS, {"fault one replica down", "a lock outlasts the fault"}),
+        (37, Fault.BREAKING_LINK, set()),
+        (18, Fault.CRASH_LOOP, set()),
+    ],
+)
+def test_a_dead_holders_lock_passes_on_in_time_under_a_fault_that_recurs(seed, fault, met):
+    run = LivenessRun.of(seed)
+    run.to_the_end()
+    counted = {name for name, count in run.world.counts.items() if count}
+    assert {f"fault {fault.value}", "premise 29", "premise 95", "premise 97", *met} <= counted
 
 
 def test_a_run_on_simulated_tcp_replays_exactly():

@@ -159,6 +159,8 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     liveness.a_replica_without_a_leader_keeps_its_clients: _has(Fault.SITES_CUT),
     liveness.a_replica_that_is_far_behind_keeps_its_clients: _has(Fault.NARROW_LINE),
     liveness.a_drain_shuts_holders_out_first: _has(Fault.ONE_SERVER),
+    liveness.each_new_link_repeats_the_unechoed_sessions: _has(Fault.LONG_PACKETS),
+    liveness.a_lost_quorum_restarts_all_timeouts: _has(Fault.FOLLOWER_STALLS),
 }
 """What a seed must bring along for a bug to show, or to show often; other seeds are passed over."""
 

@@ -8,6 +8,7 @@ from coord.driver import draining
 from coord.replica import lag
 from coord.replica.clients.leaderless import Leaderless
 from coord.replica.peers import links
+from coord.replica.session_reports import SessionTracker
 
 
 def heartbeats_wait_behind_a_large_entry(patch: pytest.MonkeyPatch) -> None:
@@ -32,3 +33,24 @@ def a_drain_shuts_holders_out_first(patch: pytest.MonkeyPatch) -> None:
     kept = draining._drain_order
     patch.setattr(draining, "_drain_order", lambda one, store: not kept(one, store)[0])
     patch.setattr(draining.Drain, "turns_away", lambda _drain, _session_id: True)
+
+
+def each_new_link_repeats_the_unechoed_sessions(patch: pytest.MonkeyPatch) -> None:
+    kept = SessionTracker.link_renewed
+
+    def link_renewed(tracker: SessionTracker, peer: int, now_ms: int) -> None:
+        unechoed = dict(tracker._unechoed)
+        kept(tracker, peer, now_ms)
+        tracker._unechoed = unechoed
+
+    patch.setattr(SessionTracker, "link_renewed", link_renewed)
+
+
+def a_lost_quorum_restarts_all_timeouts(patch: pytest.MonkeyPatch) -> None:
+    kept = SessionTracker.led_by
+
+    def led_by(tracker: SessionTracker, *arguments) -> None:
+        tracker._leadership = None
+        kept(tracker, *arguments)
+
+    patch.setattr(SessionTracker, "led_by", led_by)

@@ -58,8 +58,7 @@ class Elections:
         if world.timeline.now - self._resigned_at < STEADY_US:
             world.counts["hand-over"] += 1
             return
-        if world.plan.recurrence is not None:
-            world.counts[f"election: {world.plan.fault.value}"] += 1
+        if world.plan.recurrence is not None:  # a closed link starts an election without silence
             return
         hearing = {number for number in world.living if self._hears(number, leader.machine)}
         require(
