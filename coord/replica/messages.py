@@ -94,8 +94,10 @@ class Report:
     """How many more bytes of writes the sender can store after entry `index`; 0 if unknown."""
     settled_index: jute.AddedLong = 0
     """The sender has no write left that it took before this entry (`bans`); 0 if unknown."""
-    sum_check: jute.TrailingLong = 0
+    sum_check: jute.AddedLong = 0
     """The `SumCheck` of the sender's tree."""
+    is_behind: jute.TrailingBool = None
+    """Whether the sender is behind, or not ready yet (`lag`); None from an older release."""
 
 
 @record

@@ -604,7 +604,10 @@ class Replica:
 
     def _report(self) -> None:
         if self._leader:
-            report = self.sessions.take_report(self.machine, self.now_ms, self.idleness.allowed_ms)
+            is_behind = self.lag.is_behind or not self.lag.is_ready
+            report = self.sessions.take_report(
+                self.machine, self.now_ms, self.idleness.allowed_ms, is_behind=is_behind
+            )
             self._tell(self._leader, report)
 
     def _reported(self, peer: int, message: Report) -> None:

@@ -178,7 +178,9 @@ class SessionTracker:
 
     # --------------------------------------------------------------------------- every replica
 
-    def take_report(self, machine: StateMachine, now_ms: int, idle_ms: int) -> Report:
+    def take_report(
+        self, machine: StateMachine, now_ms: int, idle_ms: int, *, is_behind: bool = False
+    ) -> Report:
         """Return the next report.
 
         It lists the sessions heard since the last one, and again those of reports without an echo:
@@ -199,6 +201,7 @@ class SessionTracker:
             room_bytes=self._disk_reserve.room_bytes,
             settled_index=self._bans.settled_index(self._applied_index),
             sum_check=int(sum_check),
+            is_behind=is_behind,
         )
 
     def echoed(self, echo: Echo, now_ms: int) -> None:
@@ -248,6 +251,11 @@ class SessionTracker:
             leadership.early.setdefault(peer, report)
             return None
         return self._echo(leadership, peer, report, now_ms)
+
+    def reported_behind(self) -> set[int]:
+        """Return the replicas whose newest reports say that they are behind."""
+        reports = {} if self._leadership is None else self._leadership.reports
+        return {peer for peer, (_at_ms, report) in reports.items() if report.is_behind}
 
     def caught_up(self, now_ms: int) -> list[tuple[int, Echo]]:
         """Return the echoes of the early reports that the leader has caught up with."""

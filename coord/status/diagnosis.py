@@ -44,10 +44,10 @@ WAYS_OUT: Final = {
     ),
     UNHEARD: "Start the process if it is stopped. If it runs, it hangs or the network to it is cut",
 }
-CATCHES_UP: Final = (
-    "Such a replica has a leader, and catches up by itself: do not restart it, or stop another. If"
-    " its lag does not shrink, its link to the leader, its disk or its processor is too slow for"
-    " the writes"
+BEHIND_ADVICE: Final = (
+    "Such a replica has a leader: do not restart it, or stop another. If its lag shrinks, wait. If"
+    " the lag keeps growing, check its link to the leader: the link may be too narrow, or drop long"
+    " packets because of a wrong MTU. Then check its disk and its processor"
 )
 AWAITS_QUORUM: Final = (
     "there is a leader, but no replica that was asked serves: writes work only if a replication"
@@ -160,7 +160,7 @@ def _lagging(lags: Mapping[int, int]) -> list[str]:
         f"replica {replica} by {ms // 1000} s" if ms >= 1000 else f"replica {replica}"
         for replica, ms in lags.items()
     ]
-    return [f"behind: {', '.join(listed)}. {CATCHES_UP}"] if listed else []
+    return [f"behind: {', '.join(listed)}. {BEHIND_ADVICE}"] if listed else []
 
 
 def _exit_status(rows: Sequence[Report], *, is_degraded: bool) -> int:

@@ -107,8 +107,8 @@ HOPELESS: Final = Line(
 )
 BEHIND: Final = Line(
     Level.WARNING,
-    "this replica is behind its leader: it catches up by itself, so do not restart it. If this"
-    " lasts, its link to the leader, its disk or its processor is too slow for the writes",
+    "this replica is behind its leader: do not restart it. If its lag keeps growing, check the"
+    " bandwidth and the MTU of its link to the leader, then its disk and its processor",
 )
 CAUGHT_UP: Final = Line(Level.INFO, "this replica has caught up with its leader")
 TREE_BYTES_TOLD: Final = 64 << 20

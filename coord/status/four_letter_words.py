@@ -13,7 +13,6 @@ from typing import Final
 
 from coord.operations.slices import Slices
 from coord.replica.clients.connections import Connection
-from coord.replica.lag import FAR_MS
 from coord.status.metrics import FULL_VERSION, Figures, extremes, figures, spaced
 from coord.status.report import one_line
 from coord.status.status import Listing, Status
@@ -210,7 +209,7 @@ def _tell(status: Status) -> str:
         ("coord_counting", spaced(sorted(status.voters.counting))),
         ("coord_without_vote", spaced(sorted(status.voters.lost))),
         ("coord_lacks_tree", str(int(status.replica.reload.is_needed))),
-        ("coord_far_behind", spaced(peer for peer, ms in status.member_lags() if ms >= FAR_MS)),
+        ("coord_far_behind", spaced(status.far_behind)),
         ("coord_unlinked", " ".join(f"{a}_{b}" for a, b in status.unlinked())),
         ("coord_lossy", " ".join(f"{a}_{b}" for a, b in status.lossy())),
         ("coord_foreign", spaced(sorted(status.replica.links.foreign))),

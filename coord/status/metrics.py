@@ -147,14 +147,14 @@ def _leaders_figures(status: Status) -> Iterator[Metric]:
     node = status.replica.node
     learning = {each.id for each in status.members if each.role == MemberRole.LEARNER}
     yield gauge("synced_followers", sum(each.counts for each in status.in_step)).help(
-        "On the leader: voters whose logs match its own."
+        "On the leader: voters that follow it and are not behind."
     )
     yield gauge("synced_observers", sum(not each.counts for each in status.in_step)).help(
-        "On the leader: members without a vote whose logs match its own."
+        "On the leader: members without a vote that follow it and are not behind."
     )
     yield gauge(
         "synced_non_voting_followers", sum(each.peer in learning for each in status.in_step)
-    ).help("On the leader: learners whose logs match its own.")
+    ).help("On the leader: learners that follow it and are not behind.")
     yield gauge("learners", len(status.heard)).help("On the leader: replicas that answer it.")
     yield plain("followers", len(status.heard))  # its name in ZooKeeper 3.4, which Solr reads
     yield gauge("quorum_size", len(node.membership.voters)).help(

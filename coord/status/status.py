@@ -8,6 +8,7 @@ from coord.frozen import frozen
 from coord.operations.slices import SLICE_NAMES
 from coord.quorums.tolerance import named
 from coord.replica.clients.connections import Connection
+from coord.replica.lag import FAR_MS
 from coord.replica.replica import Replica
 from coord.state.store import SumCheck
 from coord.status.quorums import counted_voters, missing, silent
@@ -71,8 +72,10 @@ class Status:
         heard = replica.links.ready.keys() - silent(replica)
         self.heard = [each for each in node.peers if each.peer in heard]
         """On a leader: the members that answer."""
-        self.in_step = [each for each in self.heard if each.stored >= 0]
-        """On a leader: the members that answer, and whose logs are known to match its own."""
+        self.far_behind = [peer for peer, ms in self.member_lags() if ms >= FAR_MS]
+        behind = replica.sessions.reported_behind().union(self.far_behind)
+        self.in_step = [each for each in self.heard if each.stored >= 0 and each.peer not in behind]
+        """On a leader: the members that answer, have matching logs, and are not behind."""
         self.warnings = self.server.warnings + tuple(_warnings(replica))
         self.uptime_ms = replica.now_ms - self.server.started_ms
         self.zxid = machine.zxid

@@ -22,7 +22,7 @@ groups:
         expr: coord_behind == 1
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} is behind its leader: do not restart it. Check its link to the leader, its disk and its load"
+          summary: "{{ $labels.instance }} is behind its leader: do not restart it. Check the bandwidth and the MTU of its link to the leader, then its disk and its load"
       - alert: CoordVoteLost
         # Only the leader, which alone has a quorum_size, hears everybody whose vote counts for it.
         expr: max by (job) (coord_voters_configured - coord_voters_counting and quorum_size) > 0

@@ -1,6 +1,7 @@
 """What operators and clients see of a replica that a burst of writes has left behind."""
 
 import re
+from itertools import groupby
 
 import pytest
 
@@ -29,6 +30,11 @@ def left_behind(ensemble, burst=LARGE, seconds=30):
 
 def exit_status(rows, *, strict=False):
     return diagnose(reports(rows)).status_for(len(rows), strict=strict)
+
+
+def synced_followers(ensemble):
+    told = answer("mntr", Status(ensemble[ensemble.leader].replica))
+    return int(re.search(rb"zk_synced_followers\t(\d+)", told)[1])
 
 
 def lacks(ensemble, number):
@@ -72,6 +78,26 @@ def test_a_replica_that_is_far_behind_sends_its_clients_away_and_says_so(burst):
     ensemble.pinging(far)
 
 
+@pytest.mark.parametrize(("seconds", "counts"), [(5, [2]), (20, [2, 1, 2])])
+def test_a_follower_counts_as_synced_unless_status_calls_it_behind(seconds, counts):
+    ensemble = NarrowEnsemble()
+    left_behind(ensemble, seconds=seconds)
+    seen = []
+    for _ in range(2 * seconds + 20):
+        ensemble.run(500)
+        seen.append(synced_followers(ensemble))
+    assert [count for count, _ in groupby(seen)] == counts
+
+
+def test_status_names_the_mtu_for_a_follower_that_gets_no_entry():
+    ensemble = NarrowEnsemble()
+    ensemble.network.starved_until[ensemble.far] = 1 << 62
+    ensemble.write_ms()
+    ensemble.run(11_000)
+    assert "wrong MTU" in str(diagnose(reports(ensemble.rows())))
+    assert synced_followers(ensemble) == 1
+
+
 @over_bursts
 def test_no_change_of_the_ensemble_counts_on_a_replica_that_lags(burst):
     ensemble = NarrowEnsemble()
@@ -113,6 +139,7 @@ def test_a_rolling_restart_that_waits_for_readiness_stops_no_write(burst):
         assert ensemble.passes(far, "/health")
         assert exit_status(ensemble.rows(), strict=True) == NOT_SERVING
         assert exit_status(ensemble.rows(far)) == WELL
+        assert synced_followers(ensemble) == 1
         ensemble.run(700)
     ensemble.stop(ensemble.near[0])
     assert ensemble.write_ms() < 100
