@@ -3,10 +3,12 @@
 import shutil
 import socket
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from coord.client import blocking
 from coord.operations.slices import BUDGET
 from coord.server import COMMIT
 from coord.state.genesis import FORMAT_LEVEL
@@ -157,16 +159,24 @@ def _descendants(probe: Probe, path: str) -> int:
     return probe.call(frames.GET_ALL_CHILDREN_NUMBER, frames.text(path)).reader().int32()
 
 
+@contextmanager
+def _held_lock(ensemble: CoordEnsemble) -> Iterator[None]:
+    """Hold a lock throughout a block. The last write fails unless the servers still know it."""
+    with blocking.connect(ensemble.hosts) as zk, zk.lock("/held") as held:
+        yield
+        held.client.put("/written-by-the-holder", b"")
+
+
 def upgraded(
     release: Path, folder: Path, use_console: Callable[[OldEnsemble], None] | None = None
 ) -> int:
-    """Upgrade all replicas while clients write and watch; how many writes were acknowledged.
+    """Upgrade all replicas while clients write, watch and hold a lock; return the writes' count.
 
     use_console: is called before the first step, and after each one.
     """
     old = OldEnsemble(folder, release, has_console=use_console is not None)
     use_console = use_console or (lambda _ensemble: None)
-    with old as ensemble, Storm(ensemble) as storm:
+    with old as ensemble, Storm(ensemble) as storm, _held_lock(ensemble):
         use_console(ensemble)
         _limit(ensemble)
         # The leader last: each of the others then follows one of another release for a while.

@@ -195,7 +195,7 @@ def test_a_leader_that_keeps_losing_its_quorum_ends_a_dead_holders_session(is_at
         ensemble.until(lambda: ensemble.leader is None, 1500)
         ensemble.run(6500)
     assert ensemble.node(leader).epoch == epoch
-    assert 0 <= holder.fall_silent() <= (REPORTING_MS if is_at_leader else 2 * holder.timeout_ms)
+    assert 0 <= holder.fall_silent() <= (0.5 if is_at_leader else 2) * holder.timeout_ms
 
 
 def test_a_claim_outlasts_a_loss_of_the_quorum_that_its_replica_has_not_noticed():

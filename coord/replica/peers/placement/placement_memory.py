@@ -9,6 +9,9 @@ a new leader. Nothing is stored on disk, so the record lasts as long as any repl
    to a more preferred site.
 3. The failures are forgotten when one leader has lasted LONG_TERM_S beyond the end of the wait.
    The wait itself proves nothing, because no hand-over is tried during it.
+
+Each election restarts the timeouts of all sessions. By rule 1, hand-overs that keep recurring soon
+leave a term in which the sessions of dead clients expire.
 """
 
 from typing import Any, Final

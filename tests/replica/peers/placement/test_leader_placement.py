@@ -4,10 +4,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from coord import jute
 from coord.consensus.settings import Limits
 from coord.replica.peers.placement.quiet_probes import QuietProbes
 from coord.state.genesis import SITES_LEVEL
-from tests.replica.ensemble import ServedEnsemble
+from coord.wire.records import ConnectRequest
+from tests.replica.ensemble import ServedEnsemble, WakingClient
 from tests.replica.peers.placement.sites import TWO_SITES, Sites
 
 pytestmark = pytest.mark.costly
@@ -240,6 +242,22 @@ def test_a_preferred_replica_that_keeps_crashing_gets_at_most_ten_hand_overs_an_
     ensemble.await_site("A", 920)
     assert ensemble.stays(610)
     assert ensemble.back_off_s == 0
+
+
+@pytest.mark.parametrize("preferred", ["", "ABC"])
+def test_hand_overs_keep_no_dead_session_even_if_each_new_leader_gets_slow_links(preferred):
+    """Each election restarts the longest timeout, 40 s. The back-off soon outgrows that."""
+    ensemble = Sites(preferred=preferred, delays={})
+    client = WakingClient(ensemble[ensemble.leader])
+    client.send_frame(jute.encode(ConnectRequest(0, 0, 40_000, 0, b"", None)))
+    ensemble.run(200)
+    session_id, died_ms = client.welcome().session_id, ensemble.now_ms
+    client.served.clients.closed(client.connection)
+    while ensemble[1].replica.machine.session(session_id) is not None:
+        ensemble.network.slow_us = {ensemble.await_leader(): 200_000}
+        ensemble.run(1000)
+        assert ensemble.now_ms - died_ms < 180_000
+    assert 1 <= ensemble.moves <= 4
 
 
 @pytest.mark.parametrize("chosen", [2, 3])
