@@ -81,3 +81,62 @@ BROKEN = (
     _fault("a write overtakes the reports", "WRITES OVERTAKES"),
 )
 """Faults, all of which are found."""
+
+CAUGHT_IN_THE_CODE = {
+    "HOMES": [
+        "test_a_report_of_one_replica_does_not_end_the_claim_of_another",
+    ],
+    "NO_LEASE": [
+        "test_a_ping_without_a_lease_is_answered_when_the_lease_is_back",
+    ],
+    "ATTACH_UNLISTED": [
+        "test_a_session_is_reported_when_it_attaches_though_its_client_sends_nothing",
+    ],
+    "LISTED_ONCE": [
+        "test_a_session_is_reported_until_a_report_with_it_is_echoed",
+    ],
+    "WITHDRAWS": [
+        "test_a_session_that_has_moved_is_cut_here_and_its_last_request_is_still_reported",
+    ],
+    "NO_RELISTING": [
+        "test_an_answered_ping_holds_the_session_of_a_home_cut_off_at_once",
+        "test_a_claim_outlasts_a_loss_of_the_quorum_that_its_replica_has_not_noticed",
+    ],
+    "NO_SILENCE_CUT": [
+        "test_a_client_that_was_silent_for_its_timeout_is_cut_and_may_resume_its_session",
+    ],
+    "NO_HANDSHAKE_CUT": [
+        "test_a_client_that_has_waited_its_whole_timeout_for_its_session_is_cut",
+    ],
+    "PAUSE_UNCOUNTED": [
+        "test_a_replica_that_was_paused_and_cut_off_answers_no_ping_when_echoes_overtake_the_expiry",
+    ],
+    "LAGGING_IGNORED": [
+        "test_pings_at_a_lagging_replica_count_after_an_abandoned_handshake_has_committed",
+    ],
+    "NO_LEASE_TO_WAIT": [
+        "test_a_claim_ends_when_its_replica_has_been_silent_for_a_timeout_and_a_lease",
+    ],
+    "NO_LACKING": [
+        "test_a_replica_that_lacks_the_attachment_has_a_claim_for_a_bounded_time",
+    ],
+    "SHORT_GRACE": [
+        "test_a_new_leader_waits_two_leases_longer_for_a_session_of_an_earlier_epoch",
+    ],
+    "LINK_FORGOTTEN": [
+        "test_the_claims_of_an_old_link_end_a_timeout_after_its_lease",
+    ],
+    "NO_CONTACT": [
+        "test_silence_counts_only_while_no_newer_leader_can_exist",
+    ],
+    "SHORTENS": [
+        "test_a_handshake_whose_answer_is_lost_does_not_shorten_the_timeout",
+    ],
+    "OVERTAKES": [
+        "test_after_a_pause_a_replica_reports_before_it_forwards_a_write",
+    ],
+}
+"""For each macro that plants a fault: the tests in tests/replica that catch it in the real code.
+
+tests/faults has the change to the code that each of them catches.
+"""

@@ -5,6 +5,7 @@ Here a few of each kind, in small sizes; `python -m tests.models` searches all, 
 
 import pytest
 
+from tests.faults.catalog import listed_faults
 from tests.models import requests, sessions, windows
 from tests.models.checker import ABSENT, PromelaModel, SearchResult, search
 from tests.models.configurations import (
@@ -48,6 +49,13 @@ def test_a_broken_variant_is_found(fault):
 @pytest.mark.parametrize("fault", sessions.BROKEN, ids=str)
 def test_sessions_end_too_early_under_the_rules_of_0_7_and_without_any_one_rule(fault):
     assert searched(fault.model).broken == fault.breaks
+
+
+def test_each_planted_fault_of_sessions_is_planted_and_caught_in_the_real_code_too():
+    macros = {macro for fault in sessions.BROKEN for macro in fault.model.variant.split()}
+    assert macros - set(sessions.EVERYTHING.split()) == sessions.CAUGHT_IN_THE_CODE.keys()
+    catchers = {fault.test.partition("::")[2] for fault in listed_faults()}
+    assert {name for names in sessions.CAUGHT_IN_THE_CODE.values() for name in names} <= catchers
 
 
 def test_the_correct_model_reaches_the_states_that_it_is_about():

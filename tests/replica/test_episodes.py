@@ -30,6 +30,7 @@ MAY_DIFFER = {
     "unanswered_bytes": "it depends on the moment",
     "Link.received_bytes": "a counter",
     "Link.bulk_bytes": "a counter",
+    "Leadership.epoch": "a counter",
     "Link.sent_bytes": "a counter",
     "ProposalQueue.taken": "a counter",
     "Lag.<number>": "times and indexes",

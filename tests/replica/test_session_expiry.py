@@ -348,10 +348,12 @@ def test_a_leader_without_a_quorum_proposes_no_expiry_no_reaping_and_no_time(ens
     leader = ensemble[ensemble.leader].replica
     create(ensemble, "/a")
     ensemble.client(leader.id).send(OpCode.RESERVE, ReserveRequest("/r", b"", OPEN, b"", 9000, 0))
-    ensemble.run(2200)  # the sessions fall due when the quorum is lost, but the lease still holds
+    session_id = ensemble.client(leader.id).connection.session_id
     assert leader.machine.reservations.clock() is not None
     ensemble.pause(*ensemble.followers)
     ensemble.until(lambda: not leader.node.established)
+    # The session falls due while the leader's own lease still holds.
+    leader.sessions._leadership.expiry.attached(session_id, 100, leader.now_ms, 0)
     leader.sessions.timekeeper._proposed_number = 0  # as if its last write had been committed
     number = leader.origin.next_number
     ensemble.run(2 * TTL_MS)

@@ -205,11 +205,13 @@ def test_a_claim_outlasts_a_loss_of_the_quorum_that_its_replica_has_not_noticed(
     holder.keep_pinging(2000)
     ensemble.run(1000)
     ensemble.pause(home)
-    ensemble.until(lambda: ensemble.leader is None, 1500)
-    ensemble.network.partition({(leader, home)})  # it misses the heartbeats that would tell it
+    ensemble.run(500)
+    # The heartbeat that tells of the loss arrives together with the one that tells of its end.
+    ensemble.network.held_until[leader, home] = ensemble.timeline.now + 1_000_000
+    ensemble.until(lambda: ensemble.leader is None, 800)
     ensemble.resume()
-    ensemble.until(lambda: ensemble.leader == leader)
-    ensemble.network.mend()
+    ensemble.run(1000)
+    assert ensemble.leader == leader
     ensemble.start_all()
     ensemble.run(9000)
     holder.ping()
@@ -374,10 +376,11 @@ def test_a_session_survives_an_outage_of_the_whole_ensemble(outage):
 
 @pytest.mark.parametrize("outage_ms", [1500, 1900, 3000, 8000, 30_000])
 def test_a_time_without_a_quorum_costs_a_client_at_most_a_tick_of_its_timeout(outage_ms):
-    ensemble = two_of_three()
-    leader, [follower] = ensemble.leader, ensemble.followers
-    holder = Holder(ensemble, leader, 10_000)
+    ensemble = ServedEnsemble.led(3)
+    home, follower = ensemble.followers
+    holder = Holder(ensemble, home, 10_000)
     holder.ping()
+    ensemble.stop(home)
     ensemble.run(3000)
     ensemble.hosts[follower].pause(1000 * outage_ms)
     ensemble.run(outage_ms)
