@@ -4,14 +4,12 @@ import argparse
 import atexit
 import gc
 import importlib
-import itertools
 import os
 import random
 import shutil
 import signal
 import sys
 import tempfile
-import zlib
 from collections.abc import Generator
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +19,7 @@ import pytest
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
+from tests.support.plugins.selection import is_long, names_no_tests
 from tests.support.pure import run_sources
 from tests.support.source_only import SOURCE_ONLY_FILES, SOURCE_ONLY_TESTS
 from tests.support.systems.stubs import LIKE, SYSTEMS, environment_like, is_like_windows
@@ -42,6 +41,7 @@ hypothesis.settings.load_profile("suite")
 
 pytest_plugins = [
     "coord.client.testing.pytest_plugin",
+    "tests.support.plugins.selection",
     "tests.support.plugins.stalls",
     "tests.support.plugins.chance",
     "tests.support.plugins.leaks",
@@ -56,14 +56,14 @@ MEMORY = Path("/dev/shm")
 SERVERS = ("[coord", "[zookeeper")
 """What the ids of tests tell that are run with servers of each kind."""
 
-LONG = ("ensemble", "gates", "exploration", "models", "simulation")
-"""Folders whose files take many seconds each: what is short fills the gaps at the end."""
+WAITING = ("benchmarks/", "tests/ensemble/")
+"""The tests of these folders spend much of their time waiting for real servers."""
 
 LONG_TIMEOUT_S = 1200
-"""The time limit of a test in those folders. pyproject.toml has that of the others."""
+"""The time limit of a test in the long folders. pyproject.toml has that of the others."""
 
-SHORT_FUNCTIONS = 3
-"""`-m short` has this many test functions from the top of each file of quick tests."""
+WORKERS_MAX = 8
+"""Each worker collects all tests, and a container may see cores that it may not use."""
 
 
 def use_memory() -> None:
@@ -116,14 +116,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="run the tests of the client against three real servers of this kind",
     )
     parser.addoption(
-        "--quick",
-        action="store_true",
-        help=f"leave out benchmarks, {', '.join(sorted(LONG))}, and what needs ZooKeeper",
-    )
-    parser.addoption(
-        "--sample", action="store_true", help="run about a tenth of the tests, chosen by --seed"
-    )
-    parser.addoption(
         "--like", choices=SYSTEMS, help="hide from coord, in every process, what this system lacks"
     )
 
@@ -136,48 +128,41 @@ def pytest_cmdline_main(config: pytest.Config) -> None:
         config.option.numprocesses = 0
 
 
-def is_long(item: pytest.Item) -> bool:
-    return item.nodeid.startswith(("benchmarks/", *(f"tests/{folder}/" for folder in LONG)))
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
+    """Start more workers than there are cores, because tests with real servers mostly wait."""
+    if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ:
+        return None
+    cores = os.cpu_count() or 1
+    if hasattr(os, "sched_getaffinity"):
+        cores = len(os.sched_getaffinity(0))
+    few_wait = names_no_tests(config) or config.option.markexpr == "short" or config.option.sample
+    return min(cores + 1 if few_wait else 2 * cores, WORKERS_MAX)
 
 
-def is_quick(item: pytest.Item) -> bool:
-    return not (is_long(item) or item.get_closest_marker("zookeeper"))
+def shares_servers(test: str) -> bool:
+    return any(part in test for part in SERVERS)
 
 
-def is_among_the_first(item: pytest.Function) -> bool:
-    """Count functions and not their cases, whose number may depend on what is installed.
+def order_for_workers(items: list[pytest.Item]) -> None:
+    """Keep the cores busy: mix the slow files that wait for servers with those that compute.
 
-    CI runs `-m short` and the other tests in two environments, and must miss none.
+    The largest unit of work, the tests that share servers, comes first. Quick files come last,
+    and fill the gaps at the end.
     """
-    names = (name for name in vars(item.module) if name.startswith("test_"))
-    return item.originalname in itertools.islice(names, SHORT_FUNCTIONS)
-
-
-def is_sampled(item: pytest.Item) -> bool:
-    """Choose by a hash of the test's id, so that adding a test does not change the other choices.
-
-    The checks of other packages' private names always run: a new version breaks those first.
-    """
-    digest = zlib.crc32(f"{item.config.option.seed} {item.nodeid}".encode())
-    return digest % 10 == 0 or item.path.name == "test_private_names.py"
+    waiting = sorted({item.path for item in items if item.nodeid.startswith(WAITING)})
+    slow = [item.path for item in items if is_long(item.nodeid)]
+    slow += [item.path for item in items if item.get_closest_marker("costly")]
+    computing = [path for path in dict.fromkeys(slow) if path not in waiting]
+    place = {path: at / len(kind) for kind in (waiting, computing) for at, path in enumerate(kind)}
+    items.sort(key=lambda item: -1 if shares_servers(item.nodeid) else place.get(item.path, 1))
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Put the long tests first, add the automatic marks, and apply the selecting options."""
-    items.sort(key=lambda item: not is_long(item))
+    if hasattr(config, "workerinput"):
+        order_for_workers(items)
     for item in items:
-        if is_long(item) and config.getoption("timeout") is None:
+        if is_long(item.nodeid) and config.getoption("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
-        if config.getoption("--servers") == "zookeeper" or "[zookeeper" in item.nodeid:
-            item.add_marker("zookeeper")
-        if is_quick(item):
-            item.add_marker("quick")
-            if is_among_the_first(item) and not item.get_closest_marker("costly"):
-                item.add_marker("short")
-    if config.getoption("--quick"):
-        items[:] = filter(is_quick, items)
-    if config.getoption("--sample"):
-        items[:] = filter(is_sampled, items)
     if TESTS_COMPILED_CODE:
         omitted = tuple(f"tests/client/{test}" for test in SOURCE_ONLY_TESTS)
         items[:] = [item for item in items if not item.nodeid.startswith(omitted)]
@@ -187,15 +172,17 @@ class Scopes(LoadScopeScheduling):
     """A file goes to one worker as a whole, and so does all that shares the same servers."""
 
     def _split_scope(self, nodeid: str) -> str:
-        if self.config.getoption("--servers") or any(part in nodeid for part in SERVERS):
+        if self.config.getoption("--servers") or shares_servers(nodeid):
             return "servers"
         return nodeid.partition("::")[0]
 
 
-def import_shuffled(folders: list[str], worker: str) -> None:
+def import_shuffled(config: pytest.Config, worker: str) -> None:
     """Import the tests in an order of this worker's own, so that it compiles a part of them."""
-    found = sorted(path for folder in folders for path in Path(folder).rglob("test_*.py"))
+    found = sorted(path for folder in config.args for path in Path(folder).rglob("test_*.py"))
     for path in random.Random(worker).sample(found, len(found)):
+        if config.hook.pytest_ignore_collect(collection_path=path.absolute(), config=config):
+            continue
         with suppress(Exception, pytest.skip.Exception):  # pytest imports it again, and tells
             importlib.import_module(".".join(path.with_suffix("").parts))
 
@@ -206,7 +193,7 @@ def pytest_collection(session: pytest.Session) -> Generator[None, object, object
     gc.disable()
     try:
         if hasattr(session.config, "workerinput"):
-            import_shuffled(session.config.args, session.config.workerinput["workerid"])
+            import_shuffled(session.config, session.config.workerinput["workerid"])
         return (yield)
     finally:
         gc.collect()

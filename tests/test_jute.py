@@ -8,6 +8,8 @@ import pytest
 
 from coord import jute
 
+pytestmark = pytest.mark.short
+
 
 @attrs.frozen
 class AllNumbers:

@@ -9,6 +9,8 @@ import pytest
 from coord.__main__ import SERVER_EXTRA
 from tests.support.commands import ROOT, run
 
+pytestmark = pytest.mark.short
+
 
 def coord_without(module, line):
     program = f"import sys; sys.modules[{module!r}] = None; import coord.__main__ as it; it.main()"

@@ -5,6 +5,8 @@ import trio
 
 from coord.parallel import AT_ONCE, for_each, results_of
 
+pytestmark = pytest.mark.short
+
 
 async def test_only_so_many_run_at_once(autojump_clock):
     await for_each(trio.sleep, [1] * (2 * AT_ONCE + 1))

@@ -15,6 +15,8 @@ from coord.config import load
 from coord.wire.address import certified_name
 from tests.support.commands import coord_here
 
+pytestmark = pytest.mark.short
+
 OUTPUT = Path("coord-ensemble")
 
 

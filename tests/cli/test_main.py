@@ -10,6 +10,8 @@ from click.testing import CliRunner
 from coord.cli.main import COMMANDS, GUESSES, main
 from coord.cli.shell.command import shell
 
+pytestmark = pytest.mark.short
+
 
 def test_each_listed_command_can_be_loaded(monkeypatch):
     monkeypatch.setattr("coord.cli.main.lasting_imports", nullcontext)  # it freezes the heap

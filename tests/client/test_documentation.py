@@ -11,8 +11,6 @@ from documentation import HANDLED, UNSEEN, is_shared, modules, names
 from coord.client import testing
 from tests.client.example_world import names_in, run_example, run_plain_example
 
-pytestmark = pytest.mark.short  # a change to the client's interface must pass all of these
-
 NAMES = list(names())
 PAGE = reference.Page()
 
@@ -26,6 +24,7 @@ def shown(word, codes):
     return any(re.search(rf"\b{word}\b", code) for code in codes)
 
 
+@pytest.mark.short
 def test_every_public_name_has_an_example():
     """A class and a function in its own documentation; a method there, or in that of its class.
 
@@ -47,6 +46,7 @@ def test_every_public_name_has_an_example():
     assert missing == [], "add an example to the docstring of each"
 
 
+@pytest.mark.short
 def test_every_parameter_is_explained():
     untold = {each.name: each.untold for each in NAMES if each.untold}
     assert untold == {}, "nothing is said of these"
@@ -59,6 +59,7 @@ def test_no_field_or_parameter_is_described_twice():
         assert len(described) == len(set(described)), entry
 
 
+@pytest.mark.short
 def test_the_reference_page_says_the_same():
     page = reference.PAGE.read_text(encoding="utf-8")
     assert page == PAGE.text, "run python3 .build/generate.py"

@@ -4,6 +4,8 @@ import pytest
 
 from tests.consensus.transcript import TRANSCRIPTS, replayed
 
+pytestmark = pytest.mark.short
+
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
 def test_the_nodes_produce_the_transcript(path):

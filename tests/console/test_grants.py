@@ -12,6 +12,8 @@ from coord.wire.requests import CreateRequest
 from tests.console.queues import HEX
 from tests.console.teams import SUPER, TwoTeams, children, data
 
+pytestmark = pytest.mark.short
+
 
 @pytest.fixture
 def teams():

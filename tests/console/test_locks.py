@@ -13,6 +13,8 @@ from tests.console.steps import ended
 from tests.console.visitors import BOBS
 from tests.replica.served import OPEN
 
+pytestmark = pytest.mark.short
+
 
 @pytest.fixture
 def stage():

@@ -1,6 +1,10 @@
 """The lists of faults match the code, and a sample of them is repeatable."""
 
+import pytest
+
 from tests.faults.catalog import listed_faults, sample
+
+pytestmark = pytest.mark.short
 
 
 def test_each_fault_matches_its_source_once_and_names_an_existing_test():

@@ -7,6 +7,8 @@ from coord.gateway import data
 from coord.wire.numbers import OpCode
 from tests.support.processes import wait_for
 
+pytestmark = pytest.mark.short
+
 
 def test_bytes_are_put_read_and_deleted(http, zk):
     value = bytes(range(256)) + b"a=%41+b"

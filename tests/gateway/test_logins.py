@@ -10,6 +10,8 @@ from coord.wire.numbers import OpCode
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
 
+pytestmark = pytest.mark.short
+
 
 def test_requests_use_the_callers_credentials_and_never_those_of_the_gateway(start, servers):
     with servers.connect(auth="digest:ann:ä:1", default_acl="auth::cdrwa") as ann:

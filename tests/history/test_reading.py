@@ -14,6 +14,8 @@ from coord.history.reading import FolderReader, NoSuchVersion, read_history
 from tests.history.folders import QUOTA, night
 from tests.operations.server import TIME_MS
 
+pytestmark = pytest.mark.short
+
 __all__ = ["night"]
 
 FIRST = "found in a backup 0 0"

@@ -6,6 +6,8 @@ from coord.backups.replay import WantedState
 from coord.wire.errors import NoAuth
 from tests.history.own_folders import ANN, own
 
+pytestmark = pytest.mark.short
+
 __all__ = ["own"]
 
 CLOSE = "sasl:ann:31"

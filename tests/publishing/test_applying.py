@@ -16,6 +16,8 @@ from coord.wire.numbers import OpCode
 from tests.client.conftest import autojump_clock, fake
 from tests.publishing.folders import apply, data_below, fetch, files_in, planned, write
 
+pytestmark = pytest.mark.short
+
 __all__ = ["autojump_clock", "fake"]
 
 

@@ -14,6 +14,8 @@ from tests.client.conftest import autojump_clock, fake
 from tests.publishing.folders import apply, fetch, files_in, planned, write
 from tests.support.commands import committed, run
 
+pytestmark = pytest.mark.short
+
 __all__ = ["autojump_clock", "fake"]
 
 

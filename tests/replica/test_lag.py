@@ -9,6 +9,8 @@ from coord import jute
 from coord.replica.lag import CALM_MS, STEP_MS, STEPS_KEPT, CommitTimes, Lag, WritePace
 from coord.replica.messages import Echo
 
+pytestmark = pytest.mark.short
+
 
 def test_the_lag_is_the_age_of_the_oldest_commit_that_is_lacking():
     times = CommitTimes()

@@ -14,6 +14,8 @@ from tests.status.figures import command, status, told
 from tests.status.moments import moments
 from tests.support.commands import run
 
+pytestmark = pytest.mark.short
+
 __all__ = ["status"]
 
 

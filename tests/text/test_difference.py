@@ -6,6 +6,8 @@ import pytest
 
 from coord.text.difference import difference
 
+pytestmark = pytest.mark.short
+
 TEN = b"".join(b"%d\n" % number for number in range(1, 11))
 BOM = b"\xef\xbb\xbf"
 CASES = {

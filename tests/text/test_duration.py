@@ -4,6 +4,8 @@ import pytest
 
 from coord.text.duration import seconds_of
 
+pytestmark = pytest.mark.short
+
 
 @pytest.mark.parametrize("text", ["", " ", "s", "1s and"])
 def test_a_duration_without_a_number_or_with_extra_words_is_refused(text):

@@ -2,7 +2,11 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from coord.virtual.process import leader_among
+
+pytestmark = pytest.mark.short
 
 
 def test_of_two_established_leaders_the_later_one_counts():

@@ -1,7 +1,11 @@
 """The network in memory: its cuts and partitions."""
 
+import pytest
+
 from coord.virtual.network import Pipe, VirtualNetwork
 from coord.virtual.timeline import Timeline
+
+pytestmark = pytest.mark.short
 
 
 def test_data_wait_for_the_end_of_their_own_cut_each_time():

@@ -9,6 +9,8 @@ from hypothesis import strategies as st
 
 from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame
 
+pytestmark = pytest.mark.short
+
 
 @given(st.lists(st.binary(max_size=40)), st.lists(st.integers(0, 60)))
 def test_frames_are_the_same_wherever_the_stream_is_cut(bodies, cuts):

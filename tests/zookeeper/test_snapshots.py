@@ -17,6 +17,8 @@ from coord.zookeeper.transactions import DamagedFile
 from coord.zookeeper.tree import SEALED_ACL, scratch_tree, stored_acl
 from tests.zookeeper.files import SNAPPY, resealed, snapshot_of
 
+pytestmark = pytest.mark.short
+
 
 def test_a_snapshot_may_be_compressed_with_snappy_and_is_none_when_it_is_cut_short(tmp_path):
     path = tmp_path / "snapshot.0.snappy"

@@ -10,6 +10,8 @@ from coord.zookeeper.transactions import DamagedFile
 from coord.zookeeper.tree import scratch_tree
 from tests.zookeeper.files import create, replayed, write_log
 
+pytestmark = pytest.mark.short
+
 EPOCH = 1 << 32
 
 

@@ -14,6 +14,8 @@ from coord.cli.znodes.watch import Watching
 from coord.client import NoAuth
 from tests.cli.scripted import ScriptedChild, holding, stage, status_of, watching
 
+pytestmark = pytest.mark.short
+
 __all__ = ["stage"]
 
 RUNNING = {"hosts": "one:1", "path": "/a", "command": ["true"]}

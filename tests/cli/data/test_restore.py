@@ -20,6 +20,8 @@ from tests.operations.server import SETTINGS
 from tests.status.rows import report
 from tests.storage.survivors import StoredReplica
 
+pytestmark = pytest.mark.short
+
 __all__ = ["kept"]
 
 SECOND = '[[replicas]]\nid = 2\npeer = "127.0.0.1:2889"\nclient = "127.0.0.1:2182"\n'

@@ -11,6 +11,8 @@ from coord.cli.ensemble.status import _share_by_votes, status
 from tests.status.rows import replica, reports
 from tests.support.processes import has_ipv6, reserve_ports
 
+pytestmark = pytest.mark.short
+
 
 @pytest.fixture
 def port():

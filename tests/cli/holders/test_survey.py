@@ -8,6 +8,8 @@ import trio
 from coord.cli.holders.survey import Survey
 from coord.client import Acl, Id, Instrument, Permission
 
+pytestmark = pytest.mark.short
+
 UUID = "_c_01234567-0123-4123-8123-0123456789ab"
 
 

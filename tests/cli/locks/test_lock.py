@@ -6,6 +6,8 @@ from click.testing import CliRunner
 from coord.cli.locks.hold import Holding
 from coord.cli.locks.lock import elect, lock
 
+pytestmark = pytest.mark.short
+
 
 @pytest.mark.parametrize(("command", "what"), [(lock, "lock"), (elect, "lead")])
 def test_lock_takes_a_lock_and_elect_a_leadership(monkeypatch, command, what):

@@ -7,6 +7,8 @@ import pytest
 from coord.storage.folder import DataFolder
 from tests.support.commands import coord_here
 
+pytestmark = pytest.mark.short
+
 TOML = 'id = 1\ndata_dir = "data"\nreplicas = [{id = 1, peer = "a:2888", client = "a:2181"}]\n'
 
 

@@ -5,6 +5,8 @@ import pytest
 from tests.cli.shell.in_memory import outcome, shell
 from tests.client.conftest import autojump_clock, fake
 
+pytestmark = pytest.mark.short
+
 __all__ = ["autojump_clock", "fake", "shell"]
 
 

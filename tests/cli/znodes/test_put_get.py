@@ -11,6 +11,8 @@ from coord.cli.znodes.put_get_options import get, ls, put, rm
 from coord.client import Acl, Id, Permission
 from tests.cli.in_memory import KitCommands
 
+pytestmark = pytest.mark.short
+
 BINARY = bytes(range(256)) + b"\n"
 TREE = {"/app": b"", "/app/rate": b"5", "/app/grüße": b"", "/app/grüße/raw": BINARY}
 

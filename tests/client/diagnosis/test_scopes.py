@@ -5,6 +5,8 @@ import pytest
 from tests.client.recipes.holds import zk
 from tests.client.waiting import contenders
 
+pytestmark = pytest.mark.short
+
 __all__ = ["zk"]
 
 

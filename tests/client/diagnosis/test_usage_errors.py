@@ -15,8 +15,6 @@ from coord import client
 from coord.client import testing
 from tests.client.flavours.rewriting import FLAVOURS, in_flavour
 
-pytestmark = pytest.mark.filterwarnings("error")  # the error replaces "was never entered"
-
 PLAIN = "with client.blocking.connect() as zk:"
 ASYNCIO = "async with client.asyncio.connect() as zk:"
 

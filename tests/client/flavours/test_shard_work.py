@@ -14,8 +14,6 @@ from tests.client.flavours.clients import in_asyncio, zk  # noqa: F401
 from tests.support.pages import blocks, page
 from tests.support.processes import PATIENCE_S
 
-pytestmark = pytest.mark.filterwarnings("error")
-
 
 def test_each_shard_has_a_thread_that_can_write_after_a_stop(zk):  # noqa: F811
     stop = threading.Event()

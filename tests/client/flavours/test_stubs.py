@@ -21,8 +21,6 @@ from tests.client.flavours.stubs import CLASSES, STUBS
 from tests.support.commands import run
 from tests.support.pages import ROOT, blocks, page
 
-pytestmark = pytest.mark.short  # a change to the client's interface must pass all of these
-
 PROGRAMS = Path(programs.__file__).read_text()
 
 
@@ -52,6 +50,7 @@ def made_from(node):
 
 
 @pytest.mark.parametrize("name", STUBS)
+@pytest.mark.short
 def test_a_module_has_the_names_and_functions_of_its_stub(name):
     module, body = import_module(name), STUBS[name].body
     assert {*client.__all__, *module.__all__} <= set(declared(body))
@@ -164,6 +163,7 @@ def test_the_generator_needs_no_package_and_no_link(checkout):
     assert (checkout / "client" / "blocking.pyi").read_text() == stub.StubForThreads().text()
 
 
+@pytest.mark.short
 def test_the_committed_stubs_are_current():
     stale = [path.name for path, text in stub.stubs().items() if path.read_text("utf-8") != text]
     assert stale == [], "run python3 .build/generate.py, and commit the stubs"

@@ -12,6 +12,8 @@ from coord.client.testing.connections import ClientStream, Mishap
 from coord.wire.frames import encode_frame
 from coord.wire.numbers import OpCode
 
+pytestmark = pytest.mark.short
+
 
 async def test_a_request_on_a_connection_that_has_broken_uses_up_no_mishap(servers):
     async with servers.connect() as zk:

@@ -7,6 +7,8 @@ import pytest
 from coord.console.simulator.simulation import VERBS, SimulatedVoters
 from tests.console.simulator.films import film_of, having, names, roles, screen
 
+pytestmark = pytest.mark.short
+
 
 def said(film):
     return [text for _at, text in film["sentences"]]

@@ -9,6 +9,8 @@ from coord.driver.admin.console_logins import ConsoleLogins
 from coord.status.admin_pages import AdminRequest
 from tests.console.teams import TwoTeams
 
+pytestmark = pytest.mark.short
+
 
 async def try_login(logins, login, host="[::9]"):
     """Return the HTTP status of a login, and how many ms it took."""

@@ -18,8 +18,6 @@ from tests.ensemble.held import lose, verify
 from tests.support.commands import run_coord
 from tests.support.servers import CoordEnsemble
 
-pytestmark = pytest.mark.short
-
 SESSION_S = 15.0
 """Every margin is a share of it: the guardian has 0.3 s to be scheduled."""
 
@@ -54,6 +52,7 @@ def test_the_exit_status_is_that_of_the_command(coord, base, script, status):
 
 
 @pytest.mark.parametrize("elect", [False, True])
+@pytest.mark.short
 def test_the_command_finds_its_token_and_the_znode_to_check(coord, base, tmp_path, elect):
     found = tmp_path / "environment"
     assert status_of(coord.hosts, f"{base}/held", f"env > {found}", elect=elect) == 0
@@ -116,6 +115,7 @@ async def test_a_signal_while_waiting_ends_it_and_leaves_nothing_in_the_queue(co
     assert statuses == [128 + signal.SIGTERM]
 
 
+@pytest.mark.short
 def test_a_znode_that_somebody_deletes_ends_the_command_with_69(coord, base, capfd):
     # By the command itself: before it runs, a znode that has gone is only made anew.
     delete = f'{sys.executable} -m coord shell -- delete "$COORD_LOCK_ZNODE"'

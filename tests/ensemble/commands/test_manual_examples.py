@@ -16,8 +16,6 @@ from tests.support.commands import dev_port, run_coord
 from tests.support.pages import PAGES, blocks, examples, page
 from tests.support.servers import ProcessEnsemble
 
-pytestmark = pytest.mark.short
-
 FRAME = """\
 from coord import client
 
@@ -28,7 +26,12 @@ with client.blocking.connect() as zk:
 FRAMEWORKS = ("apscheduler", "celery", "fastapi", "flask")
 """Optional packages that some examples import; `.[dev]` installs them."""
 EXAMPLES = [
-    pytest.param(example, output, id=f"{name} {place}")
+    pytest.param(
+        example,
+        output,
+        id=f"{name} {place}",
+        marks=pytest.mark.short if name == "README.md" else (),
+    )
     for name, text in PAGES.items()
     for place, (example, output) in enumerate(examples(text, "python"), 1)
     if "pytest" not in example  # tests/client/testing/test_servers.py runs those
@@ -76,6 +79,7 @@ def test_no_page_claims_output_in_a_comment_where_no_test_would_compare_it():
     assert [name for name, text in PAGES.items() if '# prints "' in text] == []
 
 
+@pytest.mark.short
 def test_coord_dev_runs_the_readme_example_returns_its_exit_status_and_stops_its_servers(tmp_path):
     example, output = examples(PAGES["README.md"], "python")[0]
     program = tmp_path / "example.py"
@@ -105,6 +109,7 @@ def typed_beside_dev(script, *options):
     return done.stdout
 
 
+@pytest.mark.short
 def test_the_shell_examples_of_the_readme_print_exactly_the_output_that_it_shows():
     section = PAGES["README.md"].partition("## Examples")[2]
     commands, outputs = zip(*examples(section, "sh"), strict=True)

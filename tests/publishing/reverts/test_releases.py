@@ -8,6 +8,8 @@ from coord.publishing.notes import Note
 from coord.publishing.reverts.subtree_revert import before_last_release
 from coord.state.record import OPEN_ACL, NodeKind
 
+pytestmark = pytest.mark.short
+
 
 def history(script):
     """Build a history from transactions of the form `SESSION WORD…`, separated by semicolons.

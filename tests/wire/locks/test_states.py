@@ -12,6 +12,8 @@ from coord.wire.locks.strays import SHIELD
 from tests.console.visitors import Visitor, console
 from tests.support.reservations import first_and_waiting
 
+pytestmark = pytest.mark.short
+
 A, B, C = ("a" * 32, "b" * 32, "c" * 32)
 CURATOR = "_c_01234567-0123-4123-8123-0123456789ab"
 GO = f"_c_{'0' * 32}-lock-"

@@ -13,6 +13,8 @@ from coord.wire.numbers import OpCode
 from tests.client import mishaps
 from tests.client.waiting import until_quiet
 
+pytestmark = pytest.mark.short
+
 WHILE_ADDING = (OpCode.MULTI, OpCode.GET_DATA, OpCode.SYNC, OpCode.EXISTS)
 
 

@@ -14,6 +14,8 @@ from coord.replica.peers.placement.leader_choice import (
 )
 from tests.simulation.world import World
 
+pytestmark = pytest.mark.short
+
 SETTINGS = World.settings.with_site(1, "A").with_site(2, "B").with_leader_sites(["A", "B"])
 
 

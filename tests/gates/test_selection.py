@@ -1,0 +1,125 @@
+"""What plain `pytest` runs, what the other commands run, and which warnings fail them."""
+
+import re
+import shutil
+import sys
+
+import pytest
+
+from tests.support.commands import run
+from tests.support.pages import PAGES, ROOT
+from tests.support.plugins.selection import named_files
+
+COPIED = (
+    "README.md",
+    "pyproject.toml",
+    "tests/faults/catalog.py",
+    "tests/support/pages.py",
+    "tests/support/plugins/selection.py",
+)
+CONFTEST = """
+pytest_plugins = ["tests.support.plugins.selection"]
+def pytest_addoption(parser): parser.addoption("--servers")
+"""
+LOCKS = """
+import pytest
+def test_first(): pass
+def test_catcher(): pass
+def test_cited(): pass
+@pytest.mark.costly
+def test_costly(): pass
+@pytest.mark.parametrize("number", [1, 2])
+def test_case(number): pass
+"""
+CATCHERS = (
+    "tests/test_locks.py::test_catcher",
+    "tests/test_locks.py::test_costly",
+    "tests/test_locks.py::test_case[2]",
+    "tests/ensemble/test_kills.py::test_long",
+)
+FILES = {
+    "docs/guarantees.md": "[`test_cited`](../tests/test_locks.py), [all](../tests/test_model.py)",
+    "tests/__init__.py": "",
+    "tests/conftest.py": CONFTEST,
+    "tests/faults/locks.toml": "".join(
+        f"[[fault]]\nmodule = ''\nwhat = ''\nold = ''\nnew = ''\ntest = '{test}'\n"
+        for test in CATCHERS
+    ),
+    "tests/test_locks.py": LOCKS,
+    "tests/test_model.py": "def test_model(): pass",
+    "tests/test_other.py": "def test_other(): pass",
+    "tests/ensemble/test_kills.py": (
+        "import pytest\ndef test_long(): pass\n@pytest.mark.short\ndef test_marked(): pass"
+    ),
+}
+SHORT = {"catcher", "cited", "case[2]", "model", "marked"}
+ALL = SHORT | {"first", "costly", "case[1]", "other", "long"}
+
+LIBRARY = """
+import warnings
+def warn(text, kind, level=1): warnings.warn(text, kind, stacklevel=level)
+warn("at import", DeprecationWarning)
+"""
+WARNING_TESTS = """
+from library import warn
+def test_inside():
+    for kind in (DeprecationWarning, PendingDeprecationWarning, FutureWarning):
+        warn("old", kind)
+    warn("\\nThis package is deprecated.", UserWarning)
+def test_our_call(): warn("old", DeprecationWarning, level=2)
+def test_leak(): warn("unclosed socket", ResourceWarning)
+"""
+
+
+def passing(folder, files, *arguments):
+    """Run pytest in a small project with our settings. Return the passed tests, and the output."""
+    for name in (*COPIED, *files):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        if name in files:
+            (folder / name).write_text(files[name])
+        else:
+            shutil.copy(ROOT / name, folder / name)
+    command = (sys.executable, "-m", "pytest", "-n0", "-rp", "-p", "no:hypothesispytest")
+    done = run(*command, *arguments, folder=folder, PYTHONPATH="")
+    return set(re.findall(r"PASSED .*::test_(.*)", done.stdout)), done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("", SHORT),
+        ("-m short", SHORT),
+        ("--all", ALL),
+        ("tests", ALL),
+        ("-k other", {"other"}),
+        ("-m costly", {"costly"}),
+        ("--quick", ALL - {"long", "marked"}),
+    ],
+)
+def test_only_a_command_that_selects_nothing_gets_the_default(tmp_path, arguments, expected):
+    passed, output = passing(tmp_path, FILES, *arguments.split())
+    assert passed == expected, output
+    assert output.count("pytest --all") == (0 if arguments else 1)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"), [("", {"inside", "our_call"}), ("-m short", {"inside"})]
+)
+def test_a_deprecation_in_another_package_is_no_error(tmp_path, arguments, expected):
+    files = FILES | {"library.py": LIBRARY, "tests/test_model.py": WARNING_TESTS}
+    passed, output = passing(tmp_path, files, *arguments.split())
+    assert passed - SHORT == expected, output
+
+
+def test_the_short_selection_has_tests_of_every_package():
+    def has_short_tests(package):
+        files = (ROOT / "tests" / package).rglob("test_*.py")
+        return any(file in named_files() or b"mark.short" in file.read_bytes() for file in files)
+
+    packages = {path.parent.name for path in ROOT.glob("coord/[a-z]*/__init__.py")}
+    packages.discard("tasks")  # only a name that replicas of an older release start
+    assert [package for package in packages if not has_short_tests(package)] == []
+
+
+def test_the_test_command_of_the_readme_is_plain_pytest():
+    assert re.findall(r"&& \S*pytest(.*)", PAGES["README.md"]) == [""]

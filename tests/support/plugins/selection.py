@@ -1,0 +1,127 @@
+"""Decides which tests run. Plain `pytest` runs the short selection, and `pytest --all` the suite.
+
+A test is in the short selection for one of two reasons:
+1. A fault of tests/faults or a promise of docs/guarantees.md names it, and it is quick
+   and not costly.
+2. It has the mark `short`. These tests stand for the other packages, real servers and the README.
+
+A command that names a path, or has an option that selects, chooses from all tests.
+
+PYTEST_DONT_REWRITE, because tests/conftest.py imports this plugin before pytest does.
+"""
+
+import re
+import zlib
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from tests.faults.catalog import listed_faults
+from tests.support.pages import ROOT, page
+
+LONG = ("ensemble", "gates", "exploration", "models", "simulation")
+"""The folders of tests/ whose files take many seconds each."""
+
+SELECTING_OPTIONS = ("all", "keyword", "markexpr", "quick", "sample", "servers", "lf")
+
+OWN_WARNINGS_ARE_ERRORS = r"error:::(coord|client|tests|benchmarks)(\.|$)"
+"""pyproject.toml lets deprecations pass. This filter fails those that point at our own code."""
+
+IS_DEFAULT = pytest.StashKey[bool]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--all", action="store_true", help="run all tests, not the short selection")
+    parser.addoption(
+        "--quick",
+        action="store_true",
+        help=f"leave out benchmarks, {', '.join(sorted(LONG))}, and what needs ZooKeeper",
+    )
+    parser.addoption(
+        "--sample", action="store_true", help="run about a tenth of the tests, chosen by --seed"
+    )
+
+
+def names_no_tests(config: pytest.Config) -> bool:
+    selects = any(config.getoption(name, None) for name in SELECTING_OPTIONS)
+    return config.args_source is pytest.Config.ArgsSource.TESTPATHS and not selects
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.stash[IS_DEFAULT] = names_no_tests(config)
+    if config.stash[IS_DEFAULT]:
+        config.option.markexpr = "short"
+    else:  # the README's command must pass even if a package deprecates what coord uses
+        config.addinivalue_line("filterwarnings", OWN_WARNINGS_ARE_ERRORS)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    if terminalreporter.config.stash[IS_DEFAULT]:
+        terminalreporter.write_line("This was the short selection. `pytest --all` runs all tests.")
+
+
+def cited_by_guarantees() -> set[str]:
+    """Return the id of each cited test, or of the whole file if a link names no function."""
+    links = re.findall(r"(?:`(test_\w+)`)?\]\(\.\./(tests/[\w/]*test_\w+\.py)", page("guarantees"))
+    return {f"{file}::{function}" if function else file for function, file in links}
+
+
+@cache
+def named_tests() -> set[str]:
+    return {fault.test for fault in listed_faults()} | cited_by_guarantees()
+
+
+@cache
+def named_files() -> set[Path]:
+    return {ROOT / test.partition("::")[0] for test in named_tests()}
+
+
+def is_long(test: str) -> bool:
+    return test.startswith(("benchmarks/", *(f"tests/{folder}/" for folder in LONG)))
+
+
+def is_quick(item: pytest.Item) -> bool:
+    return not (is_long(item.nodeid) or item.get_closest_marker("zookeeper"))
+
+
+def is_named(item: pytest.Item) -> bool:
+    """Whether a fault or a promise names this case, its function or its file."""
+    names = {item.nodeid, item.nodeid.partition("[")[0], item.nodeid.partition("::")[0]}
+    return bool(names & named_tests())
+
+
+def is_sampled(item: pytest.Item) -> bool:
+    """Choose by a hash of the test's id, so that adding a test does not change the other choices.
+
+    The checks of other packages' private names always run: a new version breaks those first.
+    """
+    digest = zlib.crc32(f"{item.config.option.seed} {item.nodeid}".encode())
+    return digest % 10 == 0 or item.path.name == "test_private_names.py"
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leave out the files without a selected test, because every worker would import them."""
+    if not (collection_path.match("test_*.py") and collection_path.is_relative_to(ROOT)):
+        return None
+    long = is_long(collection_path.relative_to(ROOT).as_posix())
+    if long and config.option.quick:
+        return True
+    if config.option.markexpr == "short" and (long or collection_path not in named_files()):
+        return b"mark.short" not in collection_path.read_bytes() or None
+    return None
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Add the automatic marks before pytest applies `-m`, and apply our own options."""
+    for item in items:
+        if config.getoption("--servers") == "zookeeper" or "[zookeeper" in item.nodeid:
+            item.add_marker("zookeeper")
+        if is_quick(item):
+            item.add_marker("quick")
+            if is_named(item) and not item.get_closest_marker("costly"):
+                item.add_marker("short")
+    if config.option.quick:
+        items[:] = filter(is_quick, items)
+    if config.option.sample:
+        items[:] = filter(is_sampled, items)
