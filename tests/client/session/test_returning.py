@@ -234,6 +234,7 @@ async def test_a_client_with_a_local_session_does_not_switch_servers(kit):
     async with displaced(kit) as zk:
         assert zk.session.id in LOCAL_IDS
         await trio.sleep(MINUTE)
+        assert kit.requests[OpCode.CREATE_SESSION] == 1, "it must not even try"
         assert not has_moved(zk)
 
 
