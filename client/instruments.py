@@ -5,6 +5,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from inspect import iscoroutine
 from typing import TypeVarTuple
 
 import attrs
@@ -202,6 +203,8 @@ class Instruments(list[Instrument]):
         super().__init__(instruments)
         self._known = {id(each): each for each in self}
         """Includes the instruments that were dropped."""
+        self._async_methods: set[str] = set()
+        """The methods that the log has named as async."""
 
     def adopt(self, instruments: Iterable[Instrument], state: State) -> None:
         """Add the instruments that this client has never had, and tell them its state."""
@@ -252,7 +255,10 @@ class Instruments(list[Instrument]):
             if each not in self or (name in _OPTIONAL and not hasattr(each, name)):
                 continue
             try:
-                getattr(each, name)(*arguments)
+                result = getattr(each, name)(*arguments)
+                if result is not None and iscoroutine(result):
+                    result.close()
+                    self._report_async(f"{type(each).__name__}.{name}")
             except Exception:  # noqa: BLE001  (whatever it is, the client goes on)
                 _log.exception(
                     "the instrument %r has raised an error, so the client will not call it again:"
@@ -263,6 +269,16 @@ class Instruments(list[Instrument]):
             except SystemExit:
                 self.remove(each)  # otherwise the instrument would raise again during the cleanup
                 raise
+
+    def _report_async(self, method: str) -> None:
+        """Log an async method once. Its instrument stays, because the other methods work."""
+        if method not in self._async_methods:
+            self._async_methods.add(method)
+            _log.error(
+                "%s is async, so it never runs: the client cannot wait for an instrument. Write a"
+                " plain method",
+                method,
+            )
 
 
 class LogInstrument(Instrument):

@@ -133,6 +133,17 @@ def test_a_call_that_cannot_await_its_callback_refuses_an_async_one(zk, form):
 
 
 @forms
+async def test_an_async_method_of_an_instrument_is_logged_once_and_the_others_go_on(caplog, form):
+    counting = client.CountingInstrument()
+    counting.request = form(never_awaited)
+    async with testing.ensemble(replicas=1) as own, own.connect(instruments=[counting]) as zk:
+        await zk.exists("/a")
+        await zk.exists("/b")
+    assert caplog.text.count("CountingInstrument.request is async") == 1
+    assert counting.counts().requests["exists"].count == 2
+
+
+@forms
 def test_an_async_on_change_of_a_thread_is_logged(zk, caplog, form):
     zk.put("/a", b"1")
     with zk.config("/a", int, on_change=form(never_awaited)):
