@@ -6,13 +6,18 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import time
 from types import GenericAlias, NoneType, UnionType
-from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import attrs
 
 from coord.client import conversion
 from coord.client._configuration.empty_documents import Meaning, format_of, meaning_of_file
-from coord.client._conversion.field_types import Preprocessed, alternatives, has_fields
+from coord.client._conversion.field_types import (
+    Preprocessed,
+    alternatives,
+    declared_fields,
+    has_fields,
+)
 from coord.client._conversion.yaml_format import is_empty_yaml
 from coord.client._conversion.yaml_typing import has_times
 from coord.client._diagnosis.logs import LibraryLog
@@ -51,7 +56,7 @@ class Shape(NamedTuple):
     fields: dict[str, Any] | None
     is_nested: bool
     defaulted: set[str]
-    """The keys of `fields` that may be left out."""
+    """The keys of `fields` that have a default."""
 
 
 class FileFields:
@@ -213,7 +218,8 @@ class FileFields:
         if meaning in (Meaning.EMPTIED, Meaning.DEFAULTS):
             if is_yaml_file and data:
                 self._yaml_files.add(path)  # its key in a dict stays the same
-            if has_default and NoneType not in alternatives(cls):
+            may_be_typed = form == "toml" and not data  # until 0.7, `typed.put` wrote `{}` so
+            if has_default and not may_be_typed and NoneType not in alternatives(cls):
                 return _DEFAULT
         if self._is_folder(path, suffix, data, shape):
             return self._folder(path, cls)
@@ -381,7 +387,11 @@ def _fields_of(cls: Any) -> dict[str, Any] | None:
         return None
     kind = get_origin(cls) or cls
     untyped = {each.name: each.type or Any for each in getattr(kind, "__attrs_attrs__", ())}
-    return untyped | get_type_hints(kind)
+    fields = untyped | get_type_hints(kind)
+    for name, hint in fields.items():
+        if isinstance(hint, TypeVar) and has_fields(argument := declared_fields(cls)[name][0]):
+            fields[name] = argument  # as in `Settings[Limits]`: a comment asks for its defaults
+    return fields
 
 
 def _required_keys(cls: Any) -> set[str]:
@@ -398,7 +408,7 @@ def _required_keys(cls: Any) -> set[str]:
             for each in dataclasses.fields(kind)
             if each.default is dataclasses.MISSING and each.default_factory is dataclasses.MISSING
         }
-    return set(kind.__required_keys__)
+    return {*kind.__required_keys__, *kind.__optional_keys__}  # a TypedDict has no defaults
 
 
 def _key_of(name: str, fields: Mapping[str, Any] | None) -> str:

@@ -1,7 +1,7 @@
 """What running and starting readers make of a document without values."""
 
 from dataclasses import dataclass, field, make_dataclass
-from typing import NotRequired, TypedDict
+from typing import Generic, NotRequired, TypedDict, TypeVar
 
 import attrs
 import pydantic
@@ -54,7 +54,7 @@ TABLE = [
     ("a.json", YAML, "class", [INVALID] * 4),
     ("a.toml", JSON, "dict", [Emptied({}), Emptied({}), Emptied({}), INVALID]),
     ("a.toml", JSON, "class", [Emptied(Rate()), Emptied(Rate()), Rate(), INVALID]),
-    ("a.toml", JSON, "class = Rate(7)", [Emptied(Rate(7)), Emptied(Rate(7)), Rate(7), INVALID]),
+    ("a.toml", JSON, "class = Rate(7)", [Emptied(Rate()), Emptied(Rate(7)), Rate(7), INVALID]),
     ("a.toml", JSON, "optional", [Emptied(Rate()), Emptied(Rate()), Rate(), INVALID]),
     ("a.yaml", JSON, "list", [Emptied([])] * 4),
     ("a.yml", YAML, "dict", [Emptied({})] * 4),
@@ -146,14 +146,35 @@ class Aliased(pydantic.BaseModel):
     items: list[int] = pydantic.Field([7], alias="a")
 
 
-class Partial(TypedDict):
-    other: int
-    a: NotRequired[list[int]]
-
-
-@pytest.mark.parametrize("cls", [OfAttrs, Aliased, Partial])
+@pytest.mark.parametrize("cls", [OfAttrs, Aliased])
 async def test_a_comment_gives_the_declared_default_in_each_kind_of_class(zk, cls):
     assert await after_change(zk, cls, "a.yaml", b"- 5", b"---\n# none\n") == cls(other=1)
+
+
+class Partial(TypedDict):
+    other: int
+    a: NotRequired[Rate]
+
+
+Part = TypeVar("Part")
+
+
+@dataclass
+class Of(Generic[Part]):
+    other: int
+    a: Part
+
+
+@pytest.mark.parametrize("cls", [Partial, Of[Rate]])
+@pytest.mark.parametrize(("file", "full"), [("a.toml", b"rate = 5"), ("a.yaml", b"rate: 5")])
+async def test_a_comment_gives_the_defaults_of_the_fields_class(zk, cls, file, full):
+    assert await after_change(zk, cls, file, full, b"# none\n") == cls(other=1, a=Rate())
+
+
+async def test_toml_that_an_older_typed_put_left_without_bytes_keeps_its_value(zk):
+    cls = pydantic.create_model("Settings", other=(int, ...), a=(dict[str, int], {"guest": 1}))
+    await zk.put_many({"/app/other": b"1", "/app/a.toml": b""})
+    assert (await anext(zk.config("/app", cls))).a == {}
 
 
 async def test_a_yaml_file_keeps_its_key_in_a_dict_when_it_asks_for_the_defaults(zk):
