@@ -48,6 +48,7 @@ from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.acquiring import in_line
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.local_waiters import Position
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.renewing import RenewedHold
 from coord.client.recipes._writes import multi
@@ -168,7 +169,8 @@ class LeaseContender(Acquirer):
     async def acquire(self, deadlines: Deadlines) -> LeaseTerm:
         """Begin a term once no other term is running."""
 
-        def beginning(_position: object) -> Steps[Place]:
+        def beginning(position: Position) -> Steps[Place]:
+            position.enter()  # this line admits one task at a time
             term: Place = yield partial(self._acquire, deadlines)
             return term
 

@@ -39,7 +39,7 @@ from coord.client.recipes._writes import multi
 from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_ending
 from coord.frozen import record
-from coord.wire.errors import BadVersion, NoNode, SessionExpired
+from coord.wire.errors import BadVersion, NoNode, QuotaExceeded, SessionExpired
 from coord.wire.locks.names import BARE_KAZOO
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import (
@@ -114,6 +114,9 @@ class Semaphore(Acquirer):
                 return await self._enter(entry, deadlines)
             except (SessionExpired, Displaced):
                 continue
+            except QuotaExceeded:
+                if not self.lines.make_room(self.door.parent):
+                    raise
             finally:
                 await self.door.release(entry)
 

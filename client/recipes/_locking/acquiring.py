@@ -22,6 +22,7 @@ round trip, because the listing travels behind the create. These rules keep the 
 8. At its timeout a waiter *withdraws*: one multi deletes its znodes and checks that a blocker, the
    *witness*, still exists. A waiter therefore never leaves while it is first, and an overloaded
    lock stays in use. If the witness is gone, the waiter enters or withdraws with another witness.
+9. A waiter joins and enters only when its client's line allows it: see `local_waiters`.
 """
 
 import math
@@ -40,7 +41,7 @@ from coord.client._session.sender import AnySender
 from coord.client._session.watch_registry import WatchRegistry
 from coord.client.errors import WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
-from coord.client.recipes._locking.contender_requests import created
+from coord.client.recipes._locking.contender_requests import created, read_children
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.joining import (
     SETBACKS,
@@ -51,13 +52,14 @@ from coord.client.recipes._locking.joining import (
 )
 from coord.client.recipes._locking.layouts import Layout, leaves_nothing
 from coord.client.recipes._locking.leftovers import Place
-from coord.client.recipes._locking.local_waiters import Lines, Position
+from coord.client.recipes._locking.local_waiters import Line, Lines, Position
 from coord.client.recipes._locking.order import Listing, nearest_groups
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._locking.queue_view import FEW, QueuePlace, Queues, persistent_among
-from coord.client.session import Session
+from coord.client.session import Prove, Session
 from coord.client.znodes import read_stat
-from coord.wire.errors import SessionExpired
+from coord.wire.connection import Reply
+from coord.wire.errors import QuotaExceeded, SessionExpired
 from coord.wire.locks.names import Contender, Kind
 from coord.wire.numbers import OpCode
 from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Request, SyncRequest
@@ -74,17 +76,17 @@ def in_line(
     alone: bool,
     until: float,
 ) -> Steps[Place]:
-    """Wait behind this client's other tasks that want the lock, then acquire it at the servers.
+    """Wait until this client's line admits the task, then acquire the lock at the servers.
 
     The returned place keeps its position in the local line until the release.
 
     until: when to stop waiting; minus infinity for a single try.
     """
-    position = yield from lines.taking(path, alone=alone, wait=until > -math.inf, until=until)
+    position = yield from lines.taking(path, alone=alone, until=until)
     try:
         place = yield from acquiring(position)
     except BaseException:
-        position.leave()
+        position.give_up()
         raise
     place.position = position
     return place
@@ -116,6 +118,8 @@ class Acquisition:
         self._deadlines = deadlines
         self._until: float = deadlines.waiting
         self._waits = self._until > -math.inf
+        self._position: Position | None = None
+        """None for an upgrade, which bypasses the line."""
 
     def steps(self) -> Steps[Place]:
         """Wait for this client's other tasks, and then for the other clients."""
@@ -129,6 +133,7 @@ class Acquisition:
     def _acquire(self, position: Position | None) -> Steps[Place]:
         queues = self._queues
         base = self._base
+        self._position = position
         sweeps = bool(self._layout.twins)
         while True:
             session = base.session if base else self._sender.attached_now
@@ -139,27 +144,62 @@ class Acquisition:
             yield None  # a cancelled task sends nothing
             marker = self._layout.marker()
             place = queues.new_place(session, self._parent, marker, self._kind, sweeps=sweeps)
+            if position is not None:
+                place.view.line = position.line
             failure: BaseException | None = None
             try:
                 listing = yield from self._join(place)
                 if position is not None:
-                    position.joined()
+                    position.note_joined()
                 yield from self._wait_for_blockers(place, listing)
             except BaseException as error:  # noqa: BLE001  (no step may wait in here)
                 failure = error
             if failure is None:
                 return place
-            place.remove_by = self._deadlines.cleanup_from_now()
             try:
-                yield from queues.janitor.removing(place)
-                is_over = base is not None and session.ended is not None  # nothing to upgrade
-                if is_over or not isinstance(failure, (SessionExpired, Displaced)):
+                if not (yield from self._leaving(place, failure)):
                     raise failure
-                if isinstance(failure, Misread):
-                    self._layout = self._layout.exact()
             finally:
                 failure = None  # its traceback refers to this frame
             yield trio.lowlevel.checkpoint
+            if position is not None and (position.is_alone or position.line.has_lost_holder):
+                yield from position.returning(queues.janitor.timers)
+
+    def _leaving(self, place: QueuePlace, failure: BaseException) -> Steps[bool]:
+        """Delete the znodes of a waiter that has failed; return whether it joins again."""
+        position = self._position
+        may_rejoin = isinstance(failure, (SessionExpired, Displaced))
+        if isinstance(failure, Misread):
+            self._layout = self._layout.exact()
+        elif position is not None:
+            if isinstance(failure, QuotaExceeded):
+                may_rejoin = position.is_recalled or position.line.make_room()
+            elif isinstance(failure, SessionExpired) and position.is_alone:
+                position.line.recall()
+            elif isinstance(failure, trio.Cancelled):
+                self._check_for_waste(place, position.line)
+        place.remove_by = self._deadlines.cleanup_from_now()
+        yield from self._queues.janitor.removing(place)
+        is_over = self._base is not None and place.session.ended is not None  # nothing to upgrade
+        return may_rejoin and not is_over
+
+    def _check_for_waste(self, place: QueuePlace, line: Line) -> None:
+        """List the queue ahead of a cancelled waiter's delete (rule 4 of `line_bound`)."""
+        is_checking = line.waste_check is not None and not line.waste_check.is_settled
+        connection = self._sender.ready_for(1, place.session)
+        if is_checking or connection is None or not place.path or len(line.writers) < 2:
+            return
+        name = place.name
+
+        def on_reply(reply: Reply) -> None:
+            if not reply.error:
+                queue = Listing(read_children(reply.body)[0]).queue
+                if queue and queue[0].name == name:
+                    line.note_wasted_turn()
+
+        request = GetChildren2Request(self._parent, watch=False)
+        line.waste_check = Pending(OpCode.GET_CHILDREN2, request, on_reply)
+        connection.post(line.waste_check)
 
     def _is_one_of_many(self, session: Session, *, sweeps: bool) -> bool:
         is_reader = self._kind == "read"
@@ -207,7 +247,7 @@ class Acquisition:
                 requests.insert(0, parent_create(calls, parent, container=layout.container))
             setback: type[Exception] | None = None
             try:
-                yield from view.exchanging(requests)
+                yield from self._sending_create(place, requests)
                 made, place.token = created(calls, write, paths)
                 place.path = made[0]
                 place.twins = tuple(made[1:])
@@ -228,6 +268,11 @@ class Acquisition:
         if not (is_older or place.is_in(listing)):
             raise Displaced
         return listing
+
+    def _sending_create(self, place: QueuePlace, requests: list[Pending]) -> Steps[None]:
+        if self._position is not None and self._sender.ready_for(len(requests), place.session):
+            self._position.note_sent()  # the next task runs only after these requests have left
+        return place.view.exchanging(requests)
 
     def _read_behind_create(self, place: QueuePlace, *, is_one_of_many: bool) -> Pending:
         """Build the read that is pipelined after our create: a listing of the lock's queue.
@@ -262,30 +307,38 @@ class Acquisition:
                     raise Misread
                 # A sole blocker has probably left already. One listing costs less than its watches.
                 is_outdated = wait is None and len(blockers) == 1 and place.has_seen_change
-                wait = wait or _Wait(self._sender.watches, place, is_syncing=prove == "sync")
+                wait = wait or _Wait(self._sender.watches, place, self._position, prove)
                 if not (is_late or is_outdated) and (
                     yield from wait.for_all(blockers, self._until)
                 ):
                     break
-                witness = wait.witness_among(blockers)
-                listing = yield from self._listed_again(place, witness, is_busy=is_busy)
+                listing = yield from self._listed_again(place, wait, blockers, is_busy=is_busy)
             yield from self._proving(place.session)
         finally:
             if wait is not None:
                 wait.close()
         self._enter(place)
 
-    def _listed_again(self, place: QueuePlace, witness: str, *, is_busy: bool) -> Steps[Listing]:
-        """Return a new listing. After the timeout, withdraw instead if `witness` still exists."""
+    def _listed_again(
+        self, place: QueuePlace, wait: "_Wait", blockers: list[Contender], *, is_busy: bool
+    ) -> Steps[Listing]:
+        """Return a new listing. After the timeout, withdraw instead if a blocker still exists."""
         listing: Listing
-        if witness and self._waits and self._sender.now() >= self._until:
-            listing = yield partial(place.withdraw, self._queues.calls, witness)
+        if self._waits and self._sender.now() >= self._until:
+            listing = yield partial(self._withdraw, place, wait, blockers)
         else:
             listing = yield from place.view.listed(again=True, is_busy=is_busy)
         if not place.is_in(listing):
             # Also if only a twin is gone: the znode by which kazoo or Curator sees us.
             raise Displaced
         return listing
+
+    async def _withdraw(
+        self, place: QueuePlace, wait: "_Wait", blockers: list[Contender]
+    ) -> Listing:
+        if witness := wait.witness_among(blockers):
+            return await place.withdraw(self._queues.calls, witness)
+        return await place.view.listing(again=True, is_busy=True)
 
     def _proving(self, session: Session) -> Steps[None]:
         if not self._sender.is_proved(session, self._source.prove):
@@ -295,6 +348,10 @@ class Acquisition:
     def _enter(self, place: QueuePlace) -> None:
         if place.presence.gone:
             raise Displaced
+        if self._position is not None and not self._position.enter():
+            raise Displaced
+        if self._base is not None and self._base.position is not None:
+            place.position = self._base.position.upgraded()
         place.view.come_to_front()
         place.view.cover(place)
 
@@ -317,7 +374,10 @@ class Acquisition:
 class _Wait:
     """Watches the znodes ahead of one contender in a lock's queue, until they are deleted."""
 
-    def __init__(self, watches: WatchRegistry, place: QueuePlace, *, is_syncing: bool) -> None:
+    def __init__(
+        self, watches: WatchRegistry, place: QueuePlace, position: Position | None, prove: Prove
+    ) -> None:
+        self._position = position
         self._watches = watches
         self._place = place
         self._ahead = Presence()
@@ -328,7 +388,7 @@ class _Wait:
         self._sees_all = False
         self._news = Flag()
         # The session's proofs are kept as fresh as a holder's, so that entering needs none.
-        self._syncing = int(is_syncing)
+        self._syncing = int(prove == "sync")
         place.session.syncing += self._syncing
 
     def for_all(self, blockers: Sequence[Contender], until: float) -> Steps[bool]:
@@ -348,9 +408,11 @@ class _Wait:
         questions += ahead.questions(self._watches, theirs, are_own=False)
         if questions:
             yield from place.view.reading(questions)
-        if not (self._is_over or own.gone or own.is_blind or ahead.is_blind):
+        if not (self._is_over or self._is_displaced or own.is_blind or ahead.is_blind):
+            if self._position is not None:
+                self._position.news = self._news
             yield from place.view.janitor.timers.waiting(self._news, until)
-        if own.gone:
+        if self._is_displaced:
             raise Displaced
         is_sure = self._sees_all and not own.is_blind and all(leaves_nothing(it) for it in blockers)
         return is_sure and self._is_over
@@ -359,22 +421,31 @@ class _Wait:
         """Return the path of a blocker that is not known to be gone; "" for none.
 
         It is the nearest writer, if any. A reader ahead withdraws sooner, so with that witness only
-        writers would stay beyond their timeouts, and would crowd the readers out.
+        writers would stay beyond their timeouts, and would crowd the readers out. If many writers
+        of a client withdraw, they avoid each other, or only half would leave in each round trip.
         """
-        reader = ""
+        place = self._place
+        is_one_of_many = place.kind != "read" and len(place.view.withdrawing) > FEW
+        leaving = {each.path for each in place.view.withdrawing} if is_one_of_many else set()
+        second_best = ""
         for each in reversed(blockers):
-            path = f"{self._place.parent}/{each.name}"
+            path = f"{place.parent}/{each.name}"
             if path not in self._ahead.gone:
-                if each.kind != "read":
+                if each.kind != "read" and path not in leaving:
                     return path
-                reader = reader or path
-        return reader
+                second_best = second_best or path
+        return second_best
 
     def close(self) -> None:
         """Stop watching the blockers."""
         self._ahead.close()
         self._place.presence.then = None
         self._place.session.syncing -= self._syncing
+
+    @property
+    def _is_displaced(self) -> bool:
+        is_recalled = self._position is not None and self._position.is_recalled
+        return is_recalled or bool(self._place.presence.gone)
 
     @property
     def _is_over(self) -> bool:

@@ -1,9 +1,21 @@
 """Orders the tasks of one client that want the same lock.
 
-The tasks wait in a *line* inside the process, first come first served; a `Position` is one task's
-position in it. Only the first task joins the lock's queue at the servers. A process therefore has
-one znode per lock, however many of its writers wait. A reader waits in the line only until the
-writers ahead of it have joined at the servers.
+The tasks stand in a *line* inside the process; a `Position` is one task's position in it. A task
+first waits locally. Once the line has *admitted* it, it joins the lock's queue at the servers. At
+the front of that queue it *enters* its block. A *writer* wants the lock exclusively.
+
+1. No task enters while an exclusive block of its line is open. The servers' queue does not ensure
+   that, because a thread that has lost its lock runs on. Only `Position.enter` decides this.
+   A reader's upgrade bypasses the line, but its block counts as exclusive.
+2. The line admits tasks in the order in which they asked, and writers only up to a bound: see
+   `line_bound`. A task is admitted once those that it must not pass have sent their creates.
+3. The line can *recall* writers: they delete their znodes, and wait locally again in their order.
+   It recalls all when the session has expired or the lock is jammed, and some at a quota.
+4. If rule 1 refuses a task, the line recalls all writers, and admits nobody until the open block
+   has ended. A thread that hangs after `coord unlock` therefore blocks no other client.
+5. If a writer times out at the bound, the oldest local waiters would join with no time left. So the
+   next is the oldest that can still wait as long as that writer did, or else the newest. A task
+   without a timeout is never passed.
 
 A task that would certainly wait for itself gets an error. If a deadlock is only possible, as when
 the holder's child task asks for the same lock, the task waits and a warning names both.
@@ -18,9 +30,11 @@ import trio
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, PARENTS, Asker, TrioAsker, note_parent
+from coord.client._network.pipeline import Pending
 from coord.client._requests.steps import Flag, Run, Steps, Timers
 from coord.client._requests.waiting import WaitOver
 from coord.client.errors import WouldBlock
+from coord.client.recipes._locking.line_bound import LineBound
 
 _log = LibraryLog("recipes.lines")
 
@@ -45,29 +59,103 @@ def _warn_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
         )
 
 
-class _Line:
+class Line:
+    """The tasks of one client that hold one lock or wait for it."""
+
     def __init__(self) -> None:
         self.positions: dict[Position, None] = {}
-        self.waiting: OrderedDict[Position, Flag] = OrderedDict()
-        """The positions that are not admitted yet, in order of arrival."""
-        self.writer: Position | None = None
-        """The position of the admitted task that wants the lock exclusively, if any."""
+        """All positions, in order of arrival."""
+        self.waiting: OrderedDict[Position, None] = OrderedDict()
+        """The positions that are not admitted, in the order in which they will be."""
+        self.writers: list[Position] = []
+        """The admitted writers, in order of admission."""
+        self.unsent: set[Position] = set()
+        """The admitted positions that have not sent their creates."""
+        self.joining: set[Position] = set()
+        """The admitted writers that have no reply to their creates."""
+        self.recalled: set[Position] = set()
+        """The recalled writers that are not back yet."""
+        self.exclusive_blocks = 0
+        """How many exclusive blocks are open."""
+        self.has_lost_holder = False
+        """Whether an exclusive block is known to run on without the lock (rule 4)."""
+        self.is_unsorted = False
+        """Whether a position has returned to the end of `waiting`."""
+        self.waste_check: Pending | None = None
+        """The latest listing for a cancelled waiter. One at a time suffices to see a jam."""
+        self._may_fill_quota = False
+        """Whether the line has had several writers since a quota last reduced them to one."""
+        self.bound = LineBound()
         self.by_asker: dict[int, list[Position]] = {}
         """The positions indexed by task or thread, to avoid scanning thousands of waiters."""
         self.watching: trio.CancelScope | None = None
         self.notes: dict[str, list[str]] = {}
 
-    def admits(self, position: "Position") -> bool:
-        """Admit a position unless it must wait for the writer; return whether it is admitted."""
-        if self.writer is None or (self.writer.has_joined and not position.is_alone):
-            position.is_through = True
-            self.writer = position if position.is_alone else self.writer
-        return position.is_through
+    def can_admit(self, position: "Position") -> bool:
+        """Whether a position may join the servers' queue, if no other is waiting ahead of it."""
+        if self.has_lost_holder or self.recalled or len(self.joining) >= self.bound.joining:
+            return False
+        if not position.is_alone:
+            return not (self.writers and self.writers[-1] in self.unsent)
+        if position.is_single_try:
+            return not self.writers
+        return not self.unsent and len(self.writers) < self.bound.writers
+
+    def admit(self, position: "Position") -> None:
+        """Let a position join the servers' queue."""
+        self.unsent.add(position)
+        if position.is_alone:
+            if self.writers:
+                self._may_fill_quota = True
+            self.writers.append(position)
+            self.joining.add(position)
+
+    def dismiss(self, position: "Position") -> None:
+        """Undo `admit`."""
+        self.unsent.discard(position)
+        self.joining.discard(position)
+        self.recalled.discard(position)
+        if position in self.writers:
+            self.writers.remove(position)
 
     def move_up(self) -> None:
-        """Admit waiting positions in order, up to the first that must wait for a writer."""
-        while self.waiting and self.admits(next(iter(self.waiting))):
-            self.waiting.popitem(last=False)[1].set()
+        """Admit waiting positions in order, up to the first that must wait."""
+        if self.is_unsorted and not (self.has_lost_holder or self.recalled):
+            self.is_unsorted = False
+            for each in self.positions:
+                if each in self.waiting:
+                    self.waiting.move_to_end(each)
+        while self.waiting and self.can_admit(next(iter(self.waiting))):
+            position = self.waiting.popitem(last=False)[0]
+            self.admit(position)
+            position.wake()
+
+    def prefer_lasting(self, until: float) -> None:
+        """Put the oldest waiter first that waits until that time, or else the newest (rule 5)."""
+        newest = next(reversed(self.waiting))
+        chosen = next((each for each in self.waiting if each.until >= until), newest)
+        self.waiting.move_to_end(chosen, last=False)
+
+    def recall(self, *, keep: int = 0) -> None:
+        """Have the writers behind the first `keep` leave the servers' queue (rule 3)."""
+        for each in self.writers[keep:]:
+            if not each.has_entered:
+                self.recalled.add(each)
+                each.wake()
+
+    def note_wasted_turn(self) -> None:
+        """Record that a cancelled writer was first in the queue. In a jam, recall all."""
+        if self.bound.note_wasted_turn(trio.current_time()):
+            self.recall()
+
+    def make_room(self) -> bool:
+        """Recall writers after a refusal by a quota; return False if they are not its cause."""
+        if not self._may_fill_quota:
+            return False
+        keep = self.bound.note_quota(len(self.writers), trio.current_time())
+        self._may_fill_quota = keep > 1
+        self.recall(keep=keep)
+        return True
 
     async def watch(self, path: str, scope: trio.CancelScope) -> None:
         """Warn, once per holder, if a holder seems to wait for a task behind it."""
@@ -88,7 +176,7 @@ class _Line:
         behind: dict[bool, dict[int | None, Position]] = {False: {}, True: {}}
         for position in reversed(self.positions):
             if (
-                position.is_through
+                position.has_entered
                 and not position.is_named
                 and (later := behind[position.is_alone])
             ):
@@ -105,29 +193,113 @@ class _Line:
 class Position:
     """One task's position in a line, until `leave` or the end of a `with` block."""
 
-    def __init__(self, lines: dict[str, _Line], path: str, asker: Asker, *, is_alone: bool) -> None:
+    def __init__(
+        self, lines: dict[str, Line], path: str, asker: Asker, until: float, *, is_alone: bool
+    ) -> None:
         self._lines = lines
         self._path = path
+        self.line = lines[path]
         self.asker = asker
+        self.until = until
+        """When its wait ends; minus infinity for a single try."""
+        self._asked_at = trio.current_time() if -math.inf < until < math.inf else 0.0
         self.is_alone = is_alone
-        self.is_through = False
-        """Whether its wait in the line is over."""
-        self.has_joined = False
-        """Whether the task has joined the queue at the servers."""
+        self.has_entered = False
+        self.news: Flag | None = None
+        """The flag that the task waits for. An admission and a recall set it."""
         self.is_named = False
         """Whether the log has said that another task waits for it."""
         self.parents = PARENTS.get()
+        self.line.positions[self] = None
+        self.line.by_asker.setdefault(asker.key, []).append(self)
 
     @property
     def notes(self) -> dict[str, list[str]]:
         """What the tasks in this line pass on to each other, until the line is empty."""
-        return self._lines[self._path].notes
+        return self.line.notes
 
-    def joined(self) -> None:
-        """Admit the readers behind this task, which has now joined the queue at the servers."""
-        self.has_joined = True
-        if (line := self._lines[self._path]).waiting:
-            line.move_up()
+    @property
+    def is_single_try(self) -> bool:
+        """Whether the task does not wait for others."""
+        return self.until == -math.inf
+
+    @property
+    def is_recalled(self) -> bool:
+        """Whether the task must leave the servers' queue, and go through `returning`."""
+        return self in self.line.recalled
+
+    def wake(self) -> None:
+        """End the task's current wait."""
+        if self.news is not None:
+            self.news.set()
+
+    def waiting(self, timers: Timers) -> Steps[None]:
+        """Wait locally for the admission. Raise WaitOver, or WouldBlock for a single try."""
+        line = self.line
+        line.waiting[self] = None
+        line.bound.note_time(trio.current_time())
+        line.move_up()
+        if self not in line.waiting:
+            return
+        if self.is_single_try:
+            raise WouldBlock(
+                f"another thread or task of this client holds or waits for {self._path}: try"
+                " later, or pass a longer timeout"
+            )
+        self.news = Flag()
+        yield from timers.waiting(self.news, self.until)
+        if self in line.waiting:
+            raise WaitOver
+
+    def returning(self, timers: Timers) -> Steps[None]:
+        """Wait for a new admission, ahead of the tasks that have asked later."""
+        line = self.line
+        line.dismiss(self)
+        line.is_unsorted = bool(line.waiting)
+        return self.waiting(timers)
+
+    def note_sent(self) -> None:
+        """Admit the next task, whose create will follow this task's."""
+        self.line.unsent.discard(self)
+        self.line.move_up()
+
+    def note_joined(self) -> None:
+        """Record that the task's znode is in the servers' queue."""
+        self.line.joining.discard(self)
+        self.note_sent()
+
+    def enter(self) -> bool:
+        """Open the task's block; return False if it must go through `returning` (rules 1 and 4)."""
+        line = self.line
+        if line.exclusive_blocks:
+            line.has_lost_holder = True
+            line.recall()
+            return False
+        if self.is_recalled:
+            return False
+        self.has_entered = True
+        if self.is_alone:
+            line.exclusive_blocks += 1
+            line.bound.note_entry()
+        return True
+
+    def upgraded(self) -> "Position":
+        """Return a second position for a reader's exclusive block, which has bypassed the line."""
+        inner = Position(self._lines, self._path, self.asker, math.inf, is_alone=True)
+        inner.has_entered = True
+        inner.is_named = True  # the warnings name the reader
+        self.line.exclusive_blocks += 1
+        return inner
+
+    def give_up(self) -> None:
+        """Leave the line after an error has ended the wait in the servers' queue."""
+        line = self.line
+        is_at_bound = line.bound.is_shared and len(line.writers) >= line.bound.writers
+        if is_at_bound and line.waiting and self in line.writers and not self.is_single_try:
+            now = trio.current_time()
+            if now >= self.until:
+                line.prefer_lasting(now + self.until - self._asked_at)
+        self.leave()
 
     def __enter__(self) -> "Position":
         return self
@@ -137,11 +309,13 @@ class Position:
 
     def leave(self) -> None:
         """Leave the line, and admit the next task."""
-        line = self._lines[self._path]
+        line = self.line
         del line.positions[self]
         line.waiting.pop(self, None)
-        if line.writer is self:
-            line.writer = None
+        line.dismiss(self)
+        if self.is_alone and self.has_entered:
+            line.exclusive_blocks -= 1
+            line.has_lost_holder = False
         line.move_up()
         line.by_asker[self.asker.key].remove(self)
         if not line.by_asker[self.asker.key]:
@@ -157,7 +331,7 @@ class Lines:
 
     def __init__(self, timers: Timers) -> None:
         self._timers = timers
-        self._lines: dict[str, _Line] = {}
+        self._lines: dict[str, Line] = {}
 
     async def take(
         self, path: str, *, alone: bool, wait: bool, until: float = math.inf
@@ -167,12 +341,20 @@ class Lines:
         Raises RuntimeError when this task would wait for itself. Raises WouldBlock instead of
         waiting without `wait`, and WaitOver at the time `until`.
         """
-        return await Run(self.taking(path, alone=alone, wait=wait, until=until)).finish()
+        steps = self.taking(path, alone=alone, until=until if wait else -math.inf)
+        position = await Run(steps).finish()
+        position.enter()  # without a queue at the servers, the bound stays at one
+        return position
 
-    def taking(self, path: str, *, alone: bool, wait: bool, until: float) -> Steps[Position]:
-        """Queue behind this client's other tasks for `path`: the generator form of `take`."""
+    def make_room(self, path: str) -> bool:
+        """Call `Line.make_room`, if there is a line for `path`."""
+        return path in self._lines and self._lines[path].make_room()
+
+    def taking(self, path: str, *, alone: bool, until: float) -> Steps[Position]:
+        """Join the line for `path`, and wait for the admission. The errors are those of `take`."""
+        wait = until > -math.inf
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
-        line = self._lines[path] = self._lines.get(path) or _Line()
+        line = self._lines[path] = self._lines.get(path) or Line()
         own = line.by_asker.get(asker.key)
         if wait and own and any(asker.stops(each.asker) for each in own):
             raise RuntimeError(
@@ -182,20 +364,12 @@ class Lines:
         if wait and line.positions and line.watching is None:
             line.watching = trio.CancelScope()
             trio.lowlevel.spawn_system_task(line.watch, path, line.watching)
-        position = Position(self._lines, path, asker, is_alone=alone)
-        line.positions[position] = None
-        line.by_asker.setdefault(asker.key, []).append(position)
-        if line.waiting or not line.admits(position):
+        position = Position(self._lines, path, asker, until, is_alone=alone)
+        if not line.waiting and line.can_admit(position):
+            line.admit(position)
+        else:
             try:
-                if not wait:
-                    raise WouldBlock(  # noqa: TRY301
-                        f"another thread or task of this client holds or waits for {path}: try"
-                        " later, or pass a longer timeout"
-                    )
-                admitted = line.waiting[position] = Flag()
-                yield from self._timers.waiting(admitted, until)
-                if not position.is_through:
-                    raise WaitOver  # noqa: TRY301
+                yield from position.waiting(self._timers)
             except BaseException:
                 position.leave()
                 raise

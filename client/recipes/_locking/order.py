@@ -43,6 +43,14 @@ class Listing:
         for prefix in (marker, f"_c_{marker}"):
             yield from names[bisect_left(names, prefix) : bisect_left(names, f"{prefix}~")]
 
+    def has_only(self, markers: set[str]) -> bool:
+        """Whether each contender has one of these markers, which have 32 or 36 characters."""
+        for each in self.queue:
+            name = each.name.removeprefix("_c_")
+            if name[:32] not in markers and name[:36] not in markers:
+                return False
+        return True
+
     def leave_out(self, names: Collection[str]) -> None:
         """Drop contenders that have been deleted, or that turned out to be none."""
         self.queue = [each for each in self.queue if each.name not in names]

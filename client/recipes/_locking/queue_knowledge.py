@@ -12,6 +12,7 @@
    its znode for a *stand-in* and lists the queue. The stand-in blocks no contender of ours, and
    makes Go fail until the sweep is done. Either way the lock passes with the first round trip.
    A waiter that withdraws leaves the strays to its witness, if that is another client's sweeper.
+5. Each listing tells the client's line whether other clients are in the queue: see `line_bound`.
 """
 
 from functools import partial
@@ -24,6 +25,7 @@ from coord.client._session.watch_registry import WatchRegistry
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import read_children
 from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.local_waiters import Line
 from coord.client.recipes._locking.order import Listing
 from coord.client.session import Session
 from coord.wire.connection import Reply
@@ -49,6 +51,7 @@ class QueueKnowledge:
         self.session = session
         self.parent = parent
         self.sweeps = sweeps
+        self.line: Line | None = None
         self.places: dict[Place, None] = {}
         self.staying: dict[Place, None] = {}
         """The places that a listing has shown, and whose release has not begun."""
@@ -67,6 +70,9 @@ class QueueKnowledge:
         self._answers = 0
         self._reply: Reply | None = None
         """The latest listing, until somebody needs it decoded."""
+        self._listed_bytes = 0
+        self._listed_places: list[Place] = []
+        """The places when the latest listing arrived. Some may leave before it is decoded."""
         self._latest = _NO_LISTING
         self._cleaned: Listing | None = None
         self._czxid = 0
@@ -168,6 +174,7 @@ class QueueKnowledge:
         if not self.places:
             self._watches.forget(self._changes)
             self._changes.then = None  # or only the garbage collector would free the view
+            self._listed_places.clear()
             self._end()
 
     def _on_listing(self, is_busy: bool, reply: Reply) -> None:  # noqa: FBT001
@@ -176,6 +183,8 @@ class QueueKnowledge:
                 self._watches.arms(self.parent, WatcherType.CHILDREN)
             self._answers += 1
             self._reply = reply
+            self._listed_bytes = len(reply.body)
+            self._listed_places = list(self.places)
             self._is_excused = False
             was_current = self._is_current  # by an earlier watch, which still stands
             self._is_current = was_current or (self._has_watch and not (is_busy or reply.error))
@@ -185,6 +194,11 @@ class QueueKnowledge:
     def _on_change(self, event: EventType | None) -> None:
         if event is None:  # the watch is lost, also that of a listing in flight
             self._has_watch = self._is_excused = False
+        elif (
+            self.line is not None and not self.sweeps and len(self.places) == len(self.staying) == 1
+        ):
+            self.line.bound.note_change()  # in this layout no patrol lists the queue
+            self.line.move_up()
         self._is_current = False
         while self._covered:
             self._covered.pop().presence.go_blind()
@@ -201,8 +215,21 @@ class QueueKnowledge:
             if not reply.error:
                 listing.zxid = pzxid
             if listing.is_all_ours or not self._needs_cleaning(listing):
-                self._cleaned = listing
+                self._note_clean(listing)
         return self._latest
+
+    def _note_clean(self, listing: Listing) -> None:
+        """Record a listing whose queue has only real contenders, and tell the line (rule 5)."""
+        if listing is not self._cleaned and self.line is not None:
+            self.line.bound.note_listing(self._listed_bytes, is_shared=self._has_others(listing))
+            self.line.move_up()
+        self._cleaned = listing
+
+    def _has_others(self, listing: Listing) -> bool:
+        count = len(listing.queue)
+        if count > len(self._listed_places):
+            return True
+        return count > 1 and not listing.has_only({each.marker for each in self._listed_places})
 
     def _needs_cleaning(self, listing: Listing) -> bool:
         is_suspect = self.sweeps and go_strays.are_possible(listing)

@@ -51,6 +51,10 @@ PATROLLED_PER_SECOND: Final = 100
 FEW: Final = 8
 """With more contenders than this a listing is long: a client avoids asking for one each time."""
 
+WITHDRAWALS_LISTED: Final = 32
+"""So many withdrawals at a time take a listing along. More would take quadratic time, and share one
+afterwards. They stay longer, which under overload wins them turns from other clients."""
+
 KNOWN_SECONDS: Final = 1.0
 """For this long after a join, the client assumes that the servers have not reaped the parent."""
 
@@ -128,8 +132,8 @@ class QueuePlace(Place):
         view = self.view
         view.withdrawing.add(self)
         must_sweep = view.must_sweep_despite(witness)
-        # Many readers share a listing afterwards: one for each would take quadratic time.
-        behind = [view.question(is_busy=True)] if must_sweep or len(view.places) <= FEW else []
+        must_list = must_sweep or len(view.withdrawing) <= WITHDRAWALS_LISTED
+        behind = [view.question(is_busy=True)] if must_list else []
         with suppress(ReplyLost):
             if must_sweep:
                 has_left = await self._swap(calls, [], behind, multi.check(witness))
@@ -295,7 +299,7 @@ class QueueView(QueueKnowledge):
                     await self._calls.read_all([self.question(is_busy=is_busy)], self.session)
                 listing = self._decoded()
                 if listing is self._cleaned or await self._clean(listing):
-                    self._cleaned = listing
+                    self._note_clean(listing)
                     return listing
                 again = True
                 answers = self._answers

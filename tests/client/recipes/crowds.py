@@ -10,13 +10,24 @@ import attrs
 import trio
 
 from coord import client
+from coord.wire.numbers import OpCode
 from tests.client.fake import Fake
+
+READS = {OpCode.EXISTS, OpCode.GET_DATA, OpCode.GET_CHILDREN2, OpCode.PING, OpCode.REMOVE_WATCHES}
+
+
+def _only_reads(frames: bytes) -> bool:
+    while frames and int.from_bytes(frames[8:12]) in READS:
+        frames = frames[4 + int.from_bytes(frames[:4]) :]
+    return not frames
 
 
 class DelayedLink(trio.abc.Stream):
     """A connection whose requests arrive after a delay, in order. Replies arrive at once."""
 
     def __init__(self, fake: Fake, stream: trio.abc.Stream, seconds: float) -> None:
+        self.read_seconds = seconds
+        """The delay of requests that a replica answers by itself."""
         self._stream = stream
         self._seconds = seconds
         self._stall = (inf, 0.0)
@@ -36,7 +47,8 @@ class DelayedLink(trio.abc.Stream):
     async def send_all(self, data: bytes) -> None:
         sends, seconds = self._stall
         self._stall = (sends - 1, seconds)
-        delay = seconds if sends == 0 else self._seconds
+        usual = self.read_seconds if _only_reads(data) else self._seconds
+        delay = seconds if sends == 0 else usual
         self._sent.send_nowait((trio.current_time() + delay, bytes(data)))
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:

@@ -19,3 +19,11 @@ class Room:
             assert len(self.inside) == 1 or not any(each.startswith("w") for each in self.inside)
             await trio.sleep(seconds)
             self.inside.remove(name)
+
+    async def line_up(self, nursery, holds, seconds=0.01):
+        """Start a task for each hold, one after the other; return their names."""
+        names = [f"w{number}" for number in range(len(holds))]
+        for name, hold in zip(names, holds, strict=True):
+            nursery.start_soon(self.stay, name, hold, seconds)
+            await trio.sleep(0.001)
+        return names

@@ -1,12 +1,26 @@
 """Tasks of one client line up for a lock, and the log names those that wait for each other."""
 
+from contextlib import asynccontextmanager, suppress
+
 import pytest
 import trio
 import trio.testing
 
+from coord import client
 from coord.client._requests.steps import Timers
 from coord.client.recipes._locking.local_waiters import Lines
-from tests.client.waiting import contenders, is_taken, is_waited_for, until_quiet
+from tests.client.recipes.crowds import distant_clients
+from tests.client.recipes.room import Room
+from tests.client.waiting import contenders, enter, is_taken, is_waited_for, until_quiet
+
+QUEUEING = {
+    "lock": lambda zk: zk.lock("/x"),
+    "kazoo's lock": lambda zk: zk.lock("/x", layout="kazoo"),
+    "Curator's write lock": lambda zk: zk.write_lock("/x", layout="curator"),
+    "lock_all": lambda zk: zk.lock_all(["/x", "/y"]),
+    "election": lambda zk: zk.lead("/x"),
+    "semaphore": lambda zk: zk.semaphore("/x", 1),
+}
 
 
 @pytest.mark.parametrize(
@@ -56,22 +70,97 @@ async def test_a_reader_that_leaves_admits_no_second_writer_of_its_client(fake, 
     assert queued == [1, 1]
 
 
-async def test_tasks_of_one_client_stand_in_line_with_one_znode(fake, zk, other):
-    order = []
-
-    async def contend(who, name):
-        async with who.lock("/x"):
-            order.append(name)
-            assert len(contenders(fake, "/x")) <= 2
-            await trio.sleep(1)
-
+@pytest.mark.parametrize("recipe", QUEUEING)
+async def test_callers_of_two_clients_enter_in_the_order_in_which_they_asked(zk, other, recipe):
+    room = Room()
+    names = [f"w{number}" for number in range(9)]
+    clients = [zk, zk, zk, other, zk, other, zk, zk, other]
     async with trio.open_nursery() as nursery:
-        for number in range(10):
-            nursery.start_soon(contend, zk, number)
+        for name, who in zip(names, clients, strict=True):
+            nursery.start_soon(room.stay, name, QUEUEING[recipe](who))
             await trio.sleep(0.01)
-        nursery.start_soon(contend, other, 99)
-    assert order == [0, 99, *range(1, 10)], "clients take turns, however many tasks they have"
+    # The first caller of `other` passes those that `zk` has kept local while it was alone.
+    assert [each for each in room.came if each != "w3"] == [*names[:3], *names[4:]]
     assert zk._lines._lines == {}
+
+
+async def test_readers_and_writers_that_ask_within_one_round_trip_keep_their_order(fake, other):
+    room = Room()
+    names = [f"{'wrw'[number % 3]}{number}" for number in range(45)]
+    async with (
+        distant_clients(fake, 1, 0.1) as [far],
+        trio.open_nursery() as nursery,
+        other.lock("/x"),
+    ):
+        for name in names:
+            take = far.read_lock if name.startswith("r") else far.write_lock
+            nursery.start_soon(room.stay, name, take("/x"), 0)
+            await trio.sleep(0.001)
+        await trio.sleep(1)
+        assert len(contenders(fake, "/x")) == 46
+    assert room.came == names
+
+
+async def test_waiters_keep_their_order_when_their_session_expires(fake, zk, other):
+    room = Room()
+    async with trio.open_nursery() as nursery, other.lock("/x"):
+        names = await room.line_up(nursery, [zk.lock("/x") for _ in range(8)])
+        fake.expire(zk.session.id)
+        await trio.sleep(3)
+    assert room.came == names
+
+
+@asynccontextmanager
+async def upgraded(zk):
+    async with zk.read_lock("/x") as reading, reading.upgrade() as alone:
+        yield alone
+
+
+@pytest.mark.parametrize("first", [QUEUEING["lock"], upgraded], ids=["writer", "upgrade"])
+@pytest.mark.parametrize("second", ["lock", "read_lock", "lead"])
+async def test_a_lost_block_that_runs_on_keeps_out_its_own_client_and_no_other(
+    fake, zk, other, first, second
+):
+    async def outstay(task_status):
+        with suppress(client.LockLost):
+            async with first(zk):
+                task_status.started()
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(20)
+
+    room = Room()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(outstay)
+        holders = fake.tree.names("/x")
+        nursery.start_soon(enter, other.lock("/x"))
+        await until_quiet()
+        names = await room.line_up(nursery, [getattr(zk, second)("/x"), zk.lock("/x")])
+        async with other.transaction() as unlocking:
+            for name in holders:
+                unlocking.delete(f"/x/{name}")
+        await trio.sleep(5)
+        assert room.came == []
+        assert not await is_taken(other.lock("/x", wait=False))
+    assert room.came == names
+
+
+async def test_a_single_try_behind_a_waiter_of_its_client_fails_without_a_request(zk, other):
+    async with trio.open_nursery() as nursery, other.lock("/x"):
+        await Room().line_up(nursery, [zk.lock("/x")])
+        with pytest.raises(client.WouldBlock, match="another thread or task of this client"):
+            await enter(zk.lock("/x", wait=False))
+
+
+async def test_a_parent_that_only_waits_ahead_of_its_child_is_not_named(zk, other, caplog):
+    async def child():
+        await trio.sleep(0.1)
+        await enter(zk.lock("/x"))
+
+    await enter(zk.lock("/x"))
+    async with trio.open_nursery() as nursery, other.lock("/x"):
+        nursery.start_soon(child)
+        assert await is_waited_for(zk.lock("/x"), 10)
+    assert caplog.messages == []
 
 
 async def test_a_task_that_gives_up_in_line_lets_the_others_through(fake, zk):

@@ -1,0 +1,138 @@
+"""How many writers of one client join a lock's queue, and who is next at the bound."""
+
+import pytest
+import trio
+
+from coord import client
+from coord.client.recipes._locking.line_bound import (
+    JAM_SECONDS,
+    JOINING_MAX,
+    LISTING_BYTES_MAX,
+    WRITERS_MAX,
+    LineBound,
+)
+from tests.client.recipes.crowds import Crowd, distant_clients
+from tests.client.recipes.holds import CONTENDING
+from tests.client.recipes.room import Room
+from tests.client.waiting import contenders, enter, is_taken, until_quiet
+
+
+async def fill_listing(zk, size):
+    """Give the lock children that are no contenders, and take `size` bytes of a listing."""
+    for number in range(size // 400):
+        await zk.put(f"/x/{number:x<396}", b"")
+
+
+async def set_quota(zk, znodes):
+    await zk.create("/x")
+    await zk.put("/zookeeper/quota/x/zookeeper_limits", b"countHardLimit=%d" % znodes)
+    await zk.put("/zookeeper/quota/x/zookeeper_stats", b"")
+
+
+@pytest.mark.parametrize("layout", ["coord", "kazoo", "curator"])
+async def test_a_client_that_is_alone_again_returns_to_one_contender(zk, other, layout):
+    async def keep_locking():
+        for _ in range(4):
+            async with zk.lock("/x", layout=layout):
+                await trio.sleep(0.01)
+                waiting.append(len((await zk.describe_lock("/x", layout=layout)).waiting))
+
+    waiting = []
+    async with trio.open_nursery() as nursery, other.lock("/x", layout=layout):
+        for _ in range(5):
+            nursery.start_soon(keep_locking)
+        await until_quiet()
+    assert waiting[0] == 4
+    assert waiting[10:] == [0] * 10
+
+
+def test_a_jam_takes_two_wasted_turns_in_a_row_and_lowers_the_bound_for_a_while():
+    bound = LineBound()
+    bound.note_listing(1000, is_shared=True)
+    assert not bound.note_wasted_turn(0)
+    bound.note_entry()
+    assert not bound.note_wasted_turn(0)
+    assert bound.note_wasted_turn(0)
+    bound.note_time(JAM_SECONDS - 1)
+    assert bound.writers == 1
+    bound.note_time(JAM_SECONDS)
+    assert bound.writers == WRITERS_MAX
+
+
+@pytest.mark.parametrize("recipe", ["lock", "semaphore"])
+@pytest.mark.parametrize("znodes", [10, 16, 40])
+async def test_waiters_that_meet_a_quota_wait_locally_and_all_enter(zk, other, recipe, znodes):
+    await set_quota(zk, znodes)
+    take = CONTENDING[recipe]
+    room = Room()
+    async with trio.open_nursery() as nursery, take(other):
+        if recipe == "semaphore":  # only a waiter is in the door's queue
+            nursery.start_soon(enter, take(other))
+            await until_quiet()
+        names = await room.line_up(nursery, [take(zk) for _ in range(20)])
+    assert room.came == names
+
+
+async def test_a_client_that_has_met_a_quota_leaves_room_for_other_writes(zk, other):
+    await set_quota(zk, 28)
+    async with trio.open_nursery() as nursery, other.lock("/x"):
+        await Room().line_up(nursery, [zk.lock("/x") for _ in range(20)])
+        assert await other.get_all_children_number("/x") == 3 * (1 + 4)
+
+
+async def test_waiters_at_a_semaphores_door_make_room_for_the_permit(zk, other):
+    await set_quota(zk, 14)
+    room = Room()
+    async with trio.open_nursery() as nursery, other.lock("/x/door", layout="kazoo"):
+        names = await room.line_up(nursery, [zk.semaphore("/x", 1) for _ in range(11)])
+    assert sorted(room.came) == sorted(names)
+
+
+async def test_a_quota_without_room_for_the_first_waiter_is_an_error(zk, other):
+    await set_quota(zk, 5)
+    async with other.lock("/x"):
+        with pytest.raises(client.QuotaExceeded):
+            await enter(zk.lock("/x"))
+
+
+@pytest.mark.parametrize(("spare", "joined"), [(-400, 1), (2000, 1 + JOINING_MAX)])
+async def test_a_long_listing_stops_all_but_the_first_waiter(fake, other, spare, joined):
+    await fill_listing(other, LISTING_BYTES_MAX - spare)
+    async with (
+        distant_clients(fake, 1, 0.1) as [far],
+        other.lock("/x"),
+        trio.open_nursery() as nursery,
+    ):
+        await Room().line_up(nursery, [far.lock("/x") for _ in range(50)])
+        await trio.sleep(2)
+        assert joined <= len((await other.describe_lock("/x")).waiting) < 2 * joined
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("timeout", "first"), [(1.1, "newest"), (60, "older"), (None, "older")])
+async def test_at_the_bound_only_a_caller_that_runs_out_of_time_is_passed(
+    zk, other, timeout, first
+):
+    async def call(name, timeout):
+        if not await is_taken(zk.lock("/x", timeout=timeout)):
+            came.append(name)
+
+    came = []
+    await fill_listing(other, LISTING_BYTES_MAX + 400)
+    async with trio.open_nursery() as nursery, other.lock("/x"):
+        for caller in (("joined", 1), ("older", timeout), ("newest", 1)):
+            nursery.start_soon(call, *caller)
+            await trio.sleep(0.4)
+    assert came[0] == first
+
+
+async def test_waiters_beyond_the_bound_stay_local_and_all_time_out_in_time(fake, other):
+    async with distant_clients(fake, 1, 0.1) as [far], other.lock("/x"):
+        crowd = Crowd([far], lambda zk, _number, timeout: zk.lock("/x", timeout=timeout), hold=0)
+        async with trio.open_nursery() as nursery:
+            for _ in range(2 * WRITERS_MAX):
+                nursery.start_soon(crowd.call, far, 3)
+            await trio.sleep(2.9)
+            assert len(contenders(fake, "/x")) == 1 + WRITERS_MAX
+        assert crowd.most_late < 0.5
+        assert len(contenders(fake, "/x")) == 1
