@@ -11,11 +11,19 @@ from coord.consensus.entry_log import ENTRY_OVERHEAD
 from coord.consensus.epochs import make_epoch
 from coord.consensus.journal import Journal
 from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry
-from coord.consensus.messages import Fetch, History, LogPrefix, Prepare, Promise, TimeoutNow
+from coord.consensus.messages import (
+    Fetch,
+    History,
+    LogPrefix,
+    Prepare,
+    Promise,
+    TimeoutNow,
+    VotersPromise,
+)
 from coord.consensus.node import Node
 from coord.consensus.role import Follow, Lead, NodeState, RoleName
 from coord.consensus.settings import Limits, NodeSettings, Recovered
-from tests.consensus.scripted import FIRST, ScriptedNode, prefix
+from tests.consensus.scripted import FIRST, ScriptedNode, entries_after, prefix
 from tests.simulation.disk import SimulatedDisk
 
 MEMBERS = tuple(EnsembleMember(n, 100 + n, MemberRole.VOTER, "p:1", "c:1") for n in range(1, 6))
@@ -297,3 +305,34 @@ def test_a_candidate_that_needs_a_slow_history_asks_its_owner_to_stand():
     candidate, core = fetching(11)
     assert isinstance(tick_until_change(candidate, core), Follow)
     assert core.effects.send[-1] == (2, TimeoutNow(OWN))
+
+
+@pytest.mark.rule("C6")
+def test_a_candidate_waits_for_more_promises_while_lost_votes_may_have_decided_an_entry():
+    one = ScriptedNode(5, "simple L=3 R=3 F=4")
+    one.stand()
+
+    def promise_with(peer, votes, *, are_all):
+        log = (FIRST, 1, (prefix(one.first),), 0)
+        one.hear(peer, VotersPromise(one.node.epoch, 0, peer, *log, votes, are_all))
+
+    for peer in (2, 3):
+        promise_with(peer, (), are_all=False)
+    assert one.node.role is RoleName.CANDIDATE
+    promise_with(4, entries_after(one.first, FIRST, b"decided"), are_all=True)
+    assert one.node.role is RoleName.LEADER
+    assert one.disk.entries[1].payload == b"decided"
+
+
+def test_a_history_is_fetched_in_pieces_and_a_repeated_piece_changes_nothing():
+    one = ScriptedNode()
+    one.stand()
+    epoch = one.node.epoch
+    second, third = entries_after(one.first, FIRST, b"2", b"3")
+    one.hear(2, Promise(epoch, 0, 2, FIRST, 3, (prefix(third), prefix(one.first)), 0))
+    one.take(Fetch)
+    for _ in range(2):
+        one.hear(2, History(epoch, prefix(one.first), 3, (second,)))
+    assert one.take(Fetch) == [(2, Fetch(epoch, (prefix(second),)))]
+    one.hear(2, History(epoch, prefix(second), 3, (third,)))
+    assert one.disk.entries[:3] == [one.first, second, third]

@@ -151,3 +151,14 @@ def test_a_voter_joins_a_window_only_if_its_log_ends_where_the_leaders_does():
     one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 2, (missed,)))
     one.hear(2, m.OpenWindow(FIRST, 1, prefix(missed)))
     assert one.node.window == 1
+
+
+@pytest.mark.rule("W5")
+@pytest.mark.parametrize(("decided", "reported"), [(b"2", [b"3"]), (b"another", [])])
+def test_a_final_word_has_the_votes_behind_an_entry_that_only_the_leader_has(decided, reported):
+    one = voter()
+    for payload in (b"2", b"3"):
+        one.hear(3, m.Offer(FIRST, 1, payload))
+    one.hear(2, m.CloseWindow(FIRST, 1, prefix(*entries_after(one.first, FIRST, decided))))
+    [(_, word)] = one.take(m.FinalWord)
+    assert [entry.payload for entry in word.entries] == reported

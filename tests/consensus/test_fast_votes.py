@@ -74,3 +74,17 @@ def test_a_vote_stays_lost_across_writes_and_restarts_until_the_voter_joins_a_la
         open_window(one, window)
         one.hear(2, m.CloseWindow(FIRST, window, prefix(one.last)))
     assert [word.are_all for _, word in one.take(m.FinalWord)] == [False, False, True]
+
+
+def test_votes_go_with_the_entries_that_a_new_history_truncates():
+    one = voter()
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries_after(one.first, FIRST, b"2")))
+    open_window(one, 2)
+    one.hear(3, m.Offer(FIRST, 2, b"vote"))
+    assert [entry.payload for entry in one.disk.entries[1:]] == [b"2", b"vote"]
+    history = entries_after(one.first, LATER, b"")
+    one.hear(3, m.Heartbeat(ENSEMBLE, LATER, 1, 0, 2, 1, True, 3, 2))
+    one.hear(3, m.Propose(LATER, 2, prefix(one.first), 1, history))
+    one.restart()
+    assert one.disk.entries == [one.first, *history]
+    assert not one.node.newest_votes(1)

@@ -3,7 +3,8 @@
 import pytest
 
 from coord.consensus import messages as m
-from coord.consensus.epochs import make_epoch
+from coord.consensus.effects import InstalledSnapshot
+from coord.consensus.epochs import make_epoch, owner_of
 from coord.consensus.role import RoleName
 from coord.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
@@ -290,3 +291,44 @@ def test_a_follower_with_a_damaged_log_does_not_stand_and_promises_with_what_it_
     assert not one.take(m.PreVote)
     one.hear(3, m.Prepare(ENSEMBLE, LATER, 3))
     assert [(each.last_index, each.owed) for _, each in one.take(m.Promise)] == [(1, 2)]
+
+
+@pytest.mark.parametrize("epoch", [FIRST, LATER], ids=["adopted", "not yet adopted"])
+def test_entries_behind_a_gap_are_ignored_until_the_gap_is_filled(epoch):
+    one, leader = ScriptedNode(), owner_of(epoch)
+    one.hear(leader, m.Heartbeat(ENSEMBLE, epoch, 1, 0, 1, 1, True, leader, 1))
+    second, third = entries_after(one.first, epoch, b"2", b"3")
+    one.hear(leader, m.Propose(epoch, 1, prefix(second), 3, (third,)))
+    assert (one.disk.entries, one.node.commit_index) == ([one.first], 1)
+    one.hear(leader, m.Propose(epoch, 1, prefix(one.first), 3, (second, third)))
+    assert one.disk.entries == [one.first, second, third]
+
+
+@pytest.mark.parametrize(("epoch", "index"), [(LATER, 4), (LATER, 2), (FIRST, 2)])
+def test_a_snapshot_of_another_history_does_not_replace_an_adopted_log(epoch, index):
+    one = ScriptedNode()
+    entries = entries_after(one.first, FIRST, b"2", b"3")
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries))
+    one.node.snapshot_received(InstalledSnapshot(index, epoch, 99, "tree", one.configuration))
+    one.run()
+    assert (one.disk.entries, one.node.commit_index) == ([one.first, *entries], 1)
+
+
+def test_a_snapshot_that_the_log_holds_only_commits_and_keeps_the_entries_behind_it():
+    one = ScriptedNode()
+    second, third = entries_after(one.first, FIRST, b"2", b"3")
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, (second, third)))
+    one.node.snapshot_received(InstalledSnapshot(2, FIRST, second.chain, "tree", one.configuration))
+    one.run()
+    assert (one.disk.entries, one.node.commit_index) == ([one.first, second, third], 2)
+
+
+@pytest.mark.rule("F4")
+def test_a_late_fetch_gets_no_answer_from_a_log_that_has_adopted_the_epoch():
+    one, fetch = ScriptedNode(), m.Fetch(LATER, ())
+    one.hear(3, m.Heartbeat(ENSEMBLE, LATER, 1, 0, 2, 1, True, 3, 2))
+    one.hear(3, fetch)
+    assert one.take(m.History)
+    one.hear(3, m.Propose(LATER, 2, prefix(one.first), 1, entries_after(one.first, LATER, b"")))
+    one.hear(3, fetch)
+    assert not one.take(m.History)

@@ -117,3 +117,11 @@ def test_without_a_tree_a_trimmed_log_is_checked_from_its_base(path, start):
 def test_a_log_that_ends_before_its_commit_index_lacks_entries(start):
     start().log.write([persist(*ENTRIES[:2], hard=HardState(1, 1, 3))])
     assert start(may_lack_entries=True).damaged_index == 3
+
+
+def test_a_trim_never_makes_a_damaged_entry_the_base_of_the_log(path, start):
+    spoil(path, 2)
+    log = start(may_lack_tree=True).log
+    log.write([], trim_to=2)
+    assert log.base.index == 0
+    assert start(may_lack_tree=True).log.read(3, 10, 1 << 20) == ENTRIES[2:]

@@ -133,3 +133,16 @@ def test_an_interrupted_write_removes_what_it_made_and_nothing_else(tmp_path, be
     with pytest.raises(SystemExit), new_folder(tmp_path / below) as made, whole_file(made / "file"):
         raise SystemExit
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_commit_or_a_flush_that_fails_is_never_taken_for_done(tmp_path):
+    environment = Environment(
+        tmp_path, map_bytes=1 << 20, locked=True, durable=True, damage=DamagedTree
+    )
+    transaction = environment.write()
+    transaction.abort()
+    with pytest.raises(StorageFailed):
+        environment.commit(transaction)
+    environment.close()
+    with pytest.raises(StorageFailed):
+        environment.flush()

@@ -586,3 +586,12 @@ async def test_lock_at_least_prints_no_waiting_message_once_it_holds_the_lock(zk
     async with holding._hold(zk, None, waiting):
         await trio.sleep(5)
     assert capsys.readouterr().err == ""
+
+
+async def test_a_write_of_a_block_whose_ticket_was_entered_again_raises_lock_lost(zk, other):
+    ticket = await zk.reserve("/x", 600)
+    async with zk.reservation("/x", ticket.id) as held:
+        await other.set(held.guard().path, b"")  # a block that enters raises this version
+        with pytest.raises(client.LockLost, match="nothing was written"):
+            await held.client.create("/late")
+    assert await zk.exists("/late") is None

@@ -11,6 +11,7 @@ from coord.client.recipes._locking import queue_view
 from coord.wire.locks.names import SWEEPS
 from coord.wire.numbers import OpCode
 from tests.client.fake import FakeConnection
+from tests.client.recipes.attempts import KAZOOS
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
 
 
@@ -82,7 +83,7 @@ async def test_one_of_many_readers_waits_for_a_writer_that_has_come_in_between(z
 
 
 async def test_one_of_many_readers_waits_for_a_writer_at_a_path_that_was_made_again(
-    fake, zk, other, nursery
+    fake, zk, nursery
 ):
     async def hold(lock):
         with pytest.raises(LockLost):
@@ -90,17 +91,21 @@ async def test_one_of_many_readers_waits_for_a_writer_at_a_path_that_was_made_ag
                 with trio.CancelScope(shield=True):
                     await trio.sleep(60)
 
-    count = queue_view.FEW + 2
-    for _ in range(count):
+    def make_again():
+        """Fill the new path with writers, until its numbers go on where the readers' have ended."""
+        names = fake.tree.names("/x")
+        for name in names:
+            fake.tree.delete(f"/x/{name}")
+        fake.tree.delete("/x")
+        fake.tree.put("/x", b"")
+        for number in range(len(names)):
+            fake.tree.put(f"/x/{KAZOOS.format(number)}", b"", owner=99)
+
+    for _ in range(queue_view.FEW + 2):
         nursery.start_soon(hold, zk.read_lock("/x"))
         await until_quiet()
-    await trio.sleep(0.5)
-    await other.delete("/x", recursive=True)
-    for _ in range(count - 1):  # until the numbers go on where the readers' have ended
-        async with other.write_lock("/x"):
-            pass
-    async with other.write_lock("/x"):
-        assert await is_waited_for(zk.read_lock("/x"))
+    fake.before(OpCode.MULTI, make_again)  # too late for the client to list the path first
+    assert await is_waited_for(zk.read_lock("/x"))
 
 
 async def test_a_read_lock_is_released_even_if_the_next_waiter_left_and_listing_fails(fake, zk):
