@@ -12,7 +12,8 @@ storage, sessions, access and locks:
 
 `old` must match once. Keep it to short code without comments; '''...''' holds several lines.
 `test` is a test's id, or files and folders separated by spaces. The runner searches those, and
-writes the id of the first test that fails into the list.
+writes the id of the first test that fails into the list. Plain `pytest` runs the quick tests that
+the lists name, so name one case of a test whose cases take seconds.
 
 A fault is found if the test fails or hangs with it, and passes without it. An error at import or
 collection does not count, nor does a NameError. The exit status is 0 if all faults are found.

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from tests.support.commands import run
+from tests.faults.catalog import listed_faults
+from tests.support.commands import run, run_python
 from tests.support.pages import PAGES, ROOT
-from tests.support.plugins.selection import named_files
 
 COPIED = (
     "README.md",
@@ -111,14 +111,15 @@ def test_a_deprecation_in_another_package_is_no_error(tmp_path, arguments, expec
     assert passed - SHORT == expected, output
 
 
-def test_the_short_selection_has_tests_of_every_package():
-    def has_short_tests(package):
-        files = (ROOT / "tests" / package).rglob("test_*.py")
-        return any(file in named_files() or b"mark.short" in file.read_bytes() for file in files)
+def test_the_short_selection_has_tests_of_every_package_and_of_nine_in_ten_faults():
+    cases = set(run_python("-m", "pytest", "-n0", "--collect-only").splitlines())
+    tests = cases | {case.partition("[")[0] for case in cases}
+    faults = listed_faults()
+    assert sum(fault.test in tests for fault in faults) >= 0.9 * len(faults)
 
     packages = {path.parent.name for path in ROOT.glob("coord/[a-z]*/__init__.py")}
-    packages.discard("tasks")  # only a name that replicas of an older release start
-    assert [package for package in packages if not has_short_tests(package)] == []
+    tested = {test.split("/")[1] for test in tests if test.startswith("tests/")}
+    assert packages - tested == {"tasks"}  # only a name that replicas of an older release start
 
 
 def test_the_test_command_of_the_readme_is_plain_pytest():
