@@ -44,7 +44,7 @@ The remaining rules only delay an expiry, so that a client has time to resume it
 
 The rules add up to about 3T for a dead client. If its host dies, new links list its connection for
 T more. The last listing gives a claim for T, and rule 7 can add another T. Rules 6 and 7 reach the
-same sum. Stalls that take a fifth of the time stretch the T of rule 10 to about 2T.
+same sum. Rule 11 adds twice the time of all stalls to that.
 
 Clocks may drift by 1%. That must never let a connection outlive its claim, since the client could
 then go on for as long as its replica lags. Rule 3 and the first end of a claim use the same clock,

@@ -198,6 +198,20 @@ def test_a_leader_that_keeps_losing_its_quorum_ends_a_dead_holders_session(is_at
     assert 0 <= holder.fall_silent() <= (0.5 if is_at_leader else 2) * holder.timeout_ms
 
 
+def test_at_worst_a_dead_holder_lasts_three_timeouts_two_ticks_and_twice_the_stalls():
+    ensemble = two_of_three()
+    leader, [home] = ensemble.leader, ensemble.followers
+    holder = Holder(ensemble, home, 10_000)
+    holder.ping()
+    for _ in range(2):  # the first new link lists the connection, and the second ends that claim
+        ensemble.run(9000)
+        ensemble.network.break_link(leader, home)
+    ensemble.run(9000)
+    ensemble.hosts[leader].pause(5_000_000)
+    lasted_ms = holder.timeout_ms + holder.fall_silent()
+    assert 0 < lasted_ms - 3 * holder.timeout_ms - 4 * LEASE_MS <= 2 * 5000
+
+
 def test_a_claim_outlasts_a_loss_of_the_quorum_that_its_replica_has_not_noticed():
     ensemble = two_of_three()
     leader, [home] = ensemble.leader, ensemble.followers

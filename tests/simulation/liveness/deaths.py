@@ -33,6 +33,8 @@ class Succession:
     died_at: float = math.inf
     trusted_until: float = 0.0
     """Until when the dead holder would have relied on its lock."""
+    has_lost_host: bool = False
+    """Whether the holder's host has died with it, so that its connection stays open."""
     has_passed: bool = False
 
 
@@ -44,6 +46,7 @@ class Deaths:
         self._successions: list[Succession] = []
         self.bounded_from = 0.0
         """The bounds count from this time at the earliest. It is infinite while none applies."""
+        self.stalls_ended_at: list[float] = []
         self.longest_s = 0.0
         """The longest wait of a waiter that a bound has applied to."""
 
@@ -158,8 +161,9 @@ class Deaths:
             world.counts["a doomed holder moves"] += 1
             program.unreachable = home
             program.reset_connections()
-        await trio.sleep(rng.uniform(0, STEP_S))
-        is_silent = rng.random() < 0.5
+        # `release_on_crash` needs a connection, so without a fault the move ends first.
+        await trio.sleep(rng.uniform(2 if self._plan.fault is Fault.NONE else 0, STEP_S))
+        is_silent = succession.has_lost_host = rng.random() < 0.5
         world.trace(program.machine.name, "loses its host" if is_silent else "is killed")
         if succession.recipe == "release_on_crash" and not is_silent:
             for stream in program.streams:
@@ -181,18 +185,22 @@ class Deaths:
         waited_s = trio.current_time() - since
         self.longest_s = max(self.longest_s, waited_s)
         number = 96 if succession.recipe == "reservation" else 95
-        bound_s = self._bound_s(succession.recipe)
+        bound_s = self._bound_s(succession, since)
         require(
             waited_s <= bound_s,
             f"{number}: a dead holder has /{succession.recipe} for over {bound_s:.1f} s",
         )
         self._world.counts[f"premise {number}"] += 1
 
-    def _bound_s(self, recipe: str) -> float:
-        plan = self._plan
+    def _bound_s(self, succession: Succession, since: float) -> float:
+        plan, recipe = self._plan, succession.recipe
         if plan.fault is Fault.NONE:
-            return plan.timeout_s + 1
+            is_released = recipe == "release_on_crash" and not succession.has_lost_host
+            return 1 if is_released else plan.timeout_s + 1
         if recipe == "reservation":  # one write starts its time, and another ends it
             return plan.timeout_s + 1 + 2 * plan.bound_s
+        if plan.recurrence is not None and succession.has_lost_host:
+            stalls = sum(at > since for at in self.stalls_ended_at)
+            return plan.passing_s + 2 * stalls * plan.recurrence.lasts_s
         has_slow_writes = plan.fault in (Fault.LARGE_WRITES, Fault.NARROW_LINE)
         return plan.passing_s + has_slow_writes * plan.bound_s

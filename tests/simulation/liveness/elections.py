@@ -22,6 +22,7 @@ class Elections:
         self._epoch = 0
         self._leader = None
         """The life that leads the newest epoch; None while that has no established leader."""
+        self.are_excused = False
         self.led_at = 0.0
         """When the newest leader was established, in seconds."""
         self._resigned_at = -STEADY_US
@@ -58,7 +59,7 @@ class Elections:
         if world.timeline.now - self._resigned_at < STEADY_US:
             world.counts["hand-over"] += 1
             return
-        if world.plan.recurrence is not None:  # a closed link starts an election without silence
+        if self.are_excused:
             return
         hearing = {number for number in world.living if self._hears(number, leader.machine)}
         require(

@@ -211,6 +211,8 @@ def _with_recurrence(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
     match plan.fault:
         case Fault.BREAKING_LINK:
             lasts_s = 0
+        case Fault.CRASH_LOOP if is_one_down:
+            every_s *= (lasts_s + RELINK_S) / lasts_s
         case Fault.LONG_PACKETS:  # a TLS handshake has long packets, so it would make no link
             plan = attrs.evolve(plan, has_tls=rng.random() < 0.2)
         case Fault.NONE:

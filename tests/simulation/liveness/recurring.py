@@ -28,6 +28,7 @@ class RecurringFault:
         if plan.recurrence.is_one_down:
             world.counts["fault one replica down"] += 1
             world.hosts[other].stop()
+        self._is_spare = world.system.is_replication_quorum(set(world.living) - {self._victim})
 
     async def inject(self, nursery: trio.Nursery) -> None:
         """Return when the dead holders' locks have passed on, or else when the fault has ended."""
@@ -40,7 +41,7 @@ class RecurringFault:
         world.counts[f"fault {plan.fault.value}"] += 1
         has_fault.set()
         if self._is_minor():
-            ends_at = trio.current_time() + 2 * STEP_S + plan.passing_s + 1
+            ends_at = trio.current_time() + 2 * STEP_S + 2 * plan.passing_s
         else:
             ends_at = trio.current_time() + 2 * STEP_S + plan.timeout_s
             deaths.bounded_from = math.inf
@@ -57,10 +58,9 @@ class RecurringFault:
     def _is_minor(self) -> bool:
         """Whether writes commit, and stalls or outages take at most a fifth of the time."""
         fault, recurrence = self._plan.fault, self._plan.recurrence
-        others = set(self._world.living) - {self._victim}
         if fault in (Fault.FOLLOWER_STALLS, Fault.LEADER_STALLS):
             outage_s = recurrence.lasts_s
-        elif fault is Fault.NONE or self._world.system.is_replication_quorum(others):
+        elif self._is_spare:
             return True
         elif fault is Fault.LONG_PACKETS:
             return False
@@ -72,9 +72,12 @@ class RecurringFault:
         world, lasts_s = self._world, self._plan.recurrence.lasts_s
         host, machine = world.hosts[self._victim], world.machines[self._victim]
         world.trace(self._plan.fault.value, self._victim)
+        # A closed link causes an election without any silence, if the leader needs that link.
+        world.elections.are_excused |= not self._is_spare or world.leader in (None, self._victim)
         match self._plan.fault:
             case Fault.FOLLOWER_STALLS | Fault.LEADER_STALLS:
                 host.pause(int(lasts_s * SECOND))
+                self._deaths.stalls_ended_at.append(trio.current_time() + lasts_s)
             case Fault.BREAKING_LINK:
                 world.tcp.reset(machine, list(world.machines.values()))
             case Fault.CRASH_LOOP:

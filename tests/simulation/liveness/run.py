@@ -13,7 +13,8 @@ Under the recurring faults too, with T as the dead holder's session timeout (see
 
 95. The waiter behind a dead holder enters within 3T and two ticks, and within T + 1 s if there is
     no fault. The time counts from the death or the last election. It counts from the fault's end
-    if that fault stops the writes, or takes over a fifth of the time.
+    if that fault stops the writes, or takes over a fifth of the time. If the holder's host has died
+    too, each recurring stall adds twice its length. Without a fault, `release_on_crash` takes 1 s.
 96. Behind a reservation, it enters within the time to live and 1 s, plus the delay of two writes.
 97. It does not enter while the dead holder would have trusted its lock.
 
