@@ -2,13 +2,16 @@
 
 import shutil
 from contextlib import closing
+from math import inf
 
 import pytest
 from kazoo.security import make_digest_acl_credential
 
 from coord.backups.catch_up import bring_up_to_date
+from coord.state.store import SumCheck
 from coord.storage.storage import Storage
-from tests.ensemble.upgrade import OldEnsemble, has, unpack
+from coord.storage.tree_file import checkpoint_in
+from tests.ensemble.upgrade import RELEASES, OldEnsemble, has, unpack
 from tests.storage.survivors import outdate
 from tests.support.commands import coord_here
 from tests.support.processes import wait_for
@@ -108,3 +111,25 @@ def test_three_equally_stale_trees_survive_their_upgrade_and_fill_a_new_disk(tmp
         empty(ensemble, ensemble.followers()[0])
         assert states(ensemble) == [(b"old", True)] * 3
         assert not any(FETCHED in each.output for each in ensemble.processes.values())
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_tree_that_an_earlier_release_has_written_raises_no_alarm(tmp_path, release):
+    if not has(release):
+        pytest.skip(f"this clone has no history: {release} is not in it")
+    ensemble = CoordEnsemble(tmp_path, 1, tick_ms=PATIENT_MS)
+    ensemble.processes[1].environment = {"PYTHONPATH": str(unpack(release, tmp_path / "release"))}
+    with ensemble, kazoo(ensemble.hosts) as client:
+        client.create("/a/b/c/" + "n" * 600, makepath=True, ephemeral=True)
+        client.delete(client.create("/a/job-", sequence=True))
+        undone = client.transaction()
+        undone.create("/a/undone", ephemeral=True)
+        undone.check("/a", 9)
+        undone.commit()
+        for _ in range(12):  # enough for a checkpoint
+            client.create("/a/large-", b"x" * 900_000, sequence=True)
+        wait_for(lambda: checkpoint_in(data_dir(ensemble, 1) / "tree.1"), "a checkpoint")
+    with closing(Storage.open(data_dir(ensemble, 1), 1)) as storage:
+        storage.tree.scrub(inf)
+        assert storage.tree.get(b"/a/b") is not None
+        assert storage.tree.sum_check() is SumCheck.RIGHT
