@@ -7,8 +7,10 @@ from coord.consensus.log import EntryKind, LogEntry, LogPosition, position_after
 from coord.operations import batch
 from coord.operations.context import SILENCE
 from coord.operations.machine import StateMachine
+from coord.state.mending import mend
 from coord.state.tree import DataTree
 from coord.storage.log import DurableLog
+from coord.storage.snapshots import SnapshotReader
 from coord.storage.tree import TreeStore
 
 LOOK_S: Final = 1.0
@@ -97,6 +99,11 @@ def finish_checkpoint(tree: TreeStore) -> None:
 def accept_stale(tree: TreeStore) -> None:
     """Give a stale tree the digest of the records that it has. Only for a new ensemble's state."""
     state = DataTree(tree)
+    mend(state)
+    write_checkpoint(tree, tree.point, tree.configuration)
+    # Add up the records again: a write that has met an outdated row may have changed the excess.
+    for _chunk in SnapshotReader.begin(tree) or ():
+        pass
     state.sum += tree.file.excess
     state.save()
     write_checkpoint(tree, tree.point, tree.configuration)

@@ -339,7 +339,9 @@ def _next_paths(context: Context, session_id: int, room: int) -> tuple[list[byte
         path = path_in(row)
         last = key
         record = context.tree.store.get(path)
-        assert record is not None, path
+        if record is None:
+            assert context.tree.store.may_be_stale(), path
+            continue
         paths.append(path)
         context.deleted += work_of(len(path) + len(record))
     return paths, None

@@ -111,6 +111,10 @@ class Store(ABC):
         """Whether the stored records added up to the digest when they were last all read."""
         return SumCheck.UNKNOWN
 
+    def may_be_stale(self) -> bool:
+        """Whether records may contradict each other, so that an index lists a missing znode."""
+        return self.sum_check() in (SumCheck.PENDING, SumCheck.WRONG)
+
     def add(self, path: bytes, record: bytes) -> None:
         """Create a znode that does not exist. Its parent exists."""
         self.put(path, record)

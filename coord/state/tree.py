@@ -193,6 +193,12 @@ class DataTree:
         self._add(path, record, znode.data_length_of(record))
         self._count_deeper(path[: last_slash(path)], 1)
 
+    def count_again(self, path: bytes, record: bytes) -> None:
+        """Count and index a stored znode, after `mending` has cleared the counts and indexes."""
+        self.node_count += 1
+        if record[KIND_AT]:
+            self._list(path, record)
+
     def _add(self, path: bytes, record: bytes, data_length: int) -> None:
         if self._undo is not None:
             self._undo.nodes.append((path, None))

@@ -47,7 +47,9 @@ def reapable(
     for _key, value in _seem_due(store, latest_ms, limit, emptied=emptied):
         path = value[4:]
         record = store.get(path)
-        assert record is not None, path
+        if record is None:
+            assert store.may_be_stale(), path
+            continue
         stat = znode.stat_of(record)
         due_ms = due_of(record)
         if due_ms and age_of is not None and age_of(stat.mzxid, stat.mtime) <= due_ms - stat.mtime:

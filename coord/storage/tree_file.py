@@ -144,8 +144,8 @@ class RecordSum:
     """Adds up a tree's records, for the scrub, for snapshots and for backups.
 
     Each record begins with its term of the digest. The state row holds the sum of all other terms,
-    which a replica only ever adjusts. So an outdated record leaves an excess, and later writes do
-    not change that excess.
+    which a replica only ever adjusts. So an outdated record leaves an excess, and overwriting
+    the record does not change that excess.
     """
 
     def __init__(self) -> None:

@@ -10,11 +10,13 @@ import pytest
 from coord.backups.backup_file import read
 from coord.backups.catch_up import finish_checkpoint
 from coord.backups.offline import stopped_backup
+from coord.backups.restore import Rescue
 from coord.cli.data.rescue import rescue
 from coord.driver.disk.tree_transfers import TreeExport
 from coord.operations.machine import StateMachine
 from coord.replica.peers.snapshot_transfers import TransferBrokenError
 from coord.state.store import SumCheck
+from coord.state.ttl_and_containers import reapable
 from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.tree import TreeStore
@@ -124,3 +126,27 @@ def test_a_stale_tree_without_its_log_can_still_be_saved(stale):
     assert reading.is_complete
     assert "this tree is stale" in said[-1]
     assert verdicts(stale / "tree.1") == {SumCheck.WRONG}
+
+
+@pytest.mark.parametrize("last", ["set /l y", "close", "create:1 /l/k06 x"])
+@pytest.mark.parametrize("mark", [b"held-%02d", b"/l/k%02d"], ids=["znodes", "index"])
+def test_a_stale_block_of_locks_is_rescued_and_leaves_no_holder(tmp_path, start, mark, last):
+    replica, file = StoredReplica(tmp_path / "data"), tmp_path / "data/tree.1/data.mdb"
+    replica.run("create /l x; create:1 /l/k00 held-00; ttl:5 /t00 60000 x")
+    for turn in range(1, 10):
+        old = file.read_bytes()
+        replica.run(f"delete /l/k{turn - 1:02}; create:1 /l/k{turn:02} held-{turn:02}")
+        replica.run(f"delete /t{turn - 1:02}; ttl:5 /t{turn:02} 60000 x")
+        replica.flush()
+    replica.run(last)
+    replica.storage.close()
+    new = file.read_bytes()
+    at = new.index(mark % 9) // 4096 * 4096
+    file.write_bytes(new[:at] + old[at : at + 4096] + new[at + 4096 :])
+    with closing(TreeStore.open(file.parent)) as tree:
+        assert (tree.sum_check(), reapable(tree, 1 << 60, 10)) == (SumCheck.WRONG, [])
+    with closing(Rescue(tmp_path / "data")) as found:
+        found.carry_out()
+    tree = start().tree
+    assert (tree.sum_check(), tree.children(b"/l")) == (SumCheck.RIGHT, [])
+    assert (StateMachine(tree).ephemeral_count, len(reapable(tree, 1 << 60, 10))) == (0, 1)
