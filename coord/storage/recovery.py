@@ -38,6 +38,9 @@ MAP_BYTES: Final = 1 << 38
 """Reserved address space, far more than the log grows to."""
 _ALL_FLUSHED: Final = (1 << 64) - 1
 """Replaces a missing flush mark. The first release wrote none, and never tore a transaction."""
+_TOO_OLD: Final = "the tree does not fit the log"
+"""Begins the only reason for distrust that each start checks again: an old volume may have hidden
+the right tree of the same name."""
 
 
 def way_out(path: Path) -> str:
@@ -210,6 +213,8 @@ def open_tree(
         tree = _named_tree(folder, log, cache_bytes)
         try:
             _check_fit(folder, log, tree)
+            if log.distrust:  # see _TOO_OLD
+                log.name_tree(tree.file.environment.path.name)
         except BaseException:
             tree.close()
             raise
@@ -231,7 +236,7 @@ def _named_tree(folder: DataFolder, log: DurableLog, cache_bytes: int) -> TreeSt
         tree = TreeStore.create(folder.tree_path(name), cache_bytes=cache_bytes)
         log.name_tree(name)
         return tree
-    if log.distrust:
+    if log.distrust and not log.distrust.startswith(_TOO_OLD):
         raise DamagedTree(log.distrust)
     path = folder.tree_path(log.tree)
     if not path.is_dir():
@@ -252,9 +257,7 @@ def _check_fit(folder: DataFolder, log: DurableLog, tree: TreeStore) -> None:
     if point.index > log.last_index:
         raise pairing.unmatched(folder, extents)
     if point.index < log.base.index:
-        raise DamagedTree(
-            f"the tree does not fit the log: {extents}; check whether one of them is an older copy"
-        )
+        raise DamagedTree(f"{_TOO_OLD}: {extents}; check whether one of them is an older copy")
     known = log.base
     if point.index > known.index:
         try:

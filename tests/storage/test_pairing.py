@@ -127,3 +127,14 @@ def test_meta_pages_from_the_first_start_cost_no_file(tmp_path, start):
     with pytest.raises(DamagedLog, match="holds no transaction"):
         start(may_lack_tree=True)
     assert sorted(data.rglob("*")) == before
+
+
+@pytest.mark.parametrize("has_peers", [False, True])
+def test_a_start_on_an_old_data_volume_does_not_cost_the_right_tree(tmp_path, start, has_peers):
+    data, old = make(tmp_path / "data"), make(tmp_path / "old", base=2, point=5)
+    swap_logs(data, old)
+    with closing(Storage.open(old, 1, may_lack_tree=True)) as storage:
+        assert storage.lacks_tree
+    swap_logs(data, old)
+    storage = start(may_lack_tree=has_peers)
+    assert (storage.lacks_tree, storage.tree.point.index) == (False, 20)
