@@ -11,6 +11,7 @@ from typing import Final
 
 import trio
 
+from coord import jute
 from coord.admin_requests import backup_piece, log_entries
 from coord.backups.backup_file import BackupReader
 from coord.backups.followed_backup import (
@@ -26,6 +27,8 @@ from coord.backups.rehearsal import rehearsed_s
 from coord.cli.data.backup_file import copy, described
 from coord.cli.output import shown_time, warn
 from coord.client import Client
+from coord.consensus.configuration import shown_number
+from coord.consensus.log import LogEntry
 from coord.parallel import for_each
 from coord.wire.errors import BadArguments
 
@@ -78,7 +81,9 @@ class Following:
                 f"{writer.loss}. Asking the ensemble for the lost entries now, to repair the"
                 " backup folder; no action is needed"
             )
-        check_s = trio.current_time()
+        async with self._copying:  # first, because `append` cannot check the chain of every entry
+            await self._refuse_if_ahead()
+        check_s = trio.current_time() + AHEAD_EVERY_S
         while True:
             if self._cut:
                 await self._fetch_again()
@@ -107,21 +112,28 @@ class Following:
         newest = self._writer.newest
         if newest is None:
             return
-        last = max(self._writer.position.index, newest.position.index)
+        last = max(self._writer.position, newest.position, key=lambda each: each.index)
         try:
-            if (await log_entries(self._zk, last - 1)).entries:
-                return
-        except BadArguments:  # the replica has trimmed that entry, so it has had it
+            reply = await log_entries(self._zk, last.index - 1)
+        except BadArguments:  # the replica has trimmed that entry, so nothing can be compared
             return
-        head = await self._head_of_backup()
-        reached = head.checkpoint.position.index
-        if head.summary.ensemble == newest.summary.ensemble and reached < last:
+        if reply.entries:
+            ensemble = shown_number(reply.ensemble)
+            is_lost = jute.decode_all(LogEntry, reply.entries[0]).chain != last.chain
+            found = "has another entry in its place"
+        else:
+            head = await self._head_of_backup()
+            ensemble, reached = head.summary.ensemble, head.checkpoint.position.index
+            is_lost = reached < last.index
+            found = f"has only reached entry {reached}"
+        if is_lost and ensemble == newest.summary.ensemble:
             raise FollowedBackupError(
-                f"{self._writer.folder} is ahead of its ensemble: it holds entry {last}, but the"
-                f" ensemble has only reached entry {reached}. The replicas have lost writes, as"
-                " when they are started on older copies of their data folders, and fencing tokens"
-                " may repeat. Nothing was recorded or deleted. Stop the replicas, and restore this"
-                ' folder: see "Copies of data folders" in docs/operating/backups.md'
+                f"{self._writer.folder} is ahead of its ensemble: it holds entry {last.index}, but"
+                f" the ensemble {found}. The replicas have lost writes, as when they are started on"
+                " older copies of their data folders, and fencing tokens may repeat. Nothing was"
+                ' recorded or deleted. Stop the replicas, and restore this folder: see "Copies of'
+                ' data folders" in docs/operating/backups.md. To go on without those writes, name'
+                " a new folder"
             )
 
     async def _head_of_backup(self) -> BackupReader:

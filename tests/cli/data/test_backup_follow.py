@@ -166,12 +166,13 @@ async def test_the_hook_waits_for_the_first_backup_and_runs_at_most_once_a_minut
 
 
 @pytest.mark.parametrize("task", [Following._follow, Following._back_up])
+@pytest.mark.parametrize("lead", [1, 0], ids=["longer", "overtaken"])
 async def test_a_folder_that_is_ahead_of_its_ensemble_is_an_error_and_stays_whole(
-    guarded, backup_writer, autojump_clock, task
+    guarded, backup_writer, autojump_clock, task, lead
 ):
     follower = Following(FlushingClient(guarded), backup_writer, 1e9, 1, None)
     await follower._bridge_gap()
-    backup_writer.go_on_at(LogPosition(backup_writer.position.index + 1, 1, 1))
+    backup_writer.go_on_at(LogPosition(backup_writer.position.index + lead, 1, 1))
     before = sorted(backup_writer.folder.iterdir())
     with trio.fail_after(1), pytest.raises(FollowedBackupError, match="ahead of its ensemble"):
         await task(follower)
