@@ -89,8 +89,8 @@ class SessionTracker:
         """The leader's time of day minus this replica's monotonic time."""
         self._applied_index = 0
         self._digests: dict[int, int] = {}
-        self._is_stale = False
-        """Whether this replica's tree was stale at its last report."""
+        self._sum_check = SumCheck.PENDING
+        """What this replica has last reported about its tree."""
         self._withheld_since_ms = -1
         """When this leader was first asked for a snapshot of its stale tree; -1: not yet."""
         self._unechoed: dict[int, int] = {}
@@ -189,8 +189,7 @@ class SessionTracker:
         for session in self._activity.heard:
             self._unechoed[session] = now_ms
         self._activity.heard.clear()
-        sum_check = machine.store.sum_check()
-        self._is_stale = sum_check is SumCheck.WRONG
+        self._sum_check = machine.store.sum_check()
         return Report(
             now_ms,
             tuple(self._unechoed),
@@ -200,7 +199,7 @@ class SessionTracker:
             idle_ms=idle_ms,
             room_bytes=self._disk_reserve.room_bytes,
             settled_index=self._bans.settled_index(self._applied_index),
-            sum_check=int(sum_check),
+            sum_check=int(self._sum_check),
             is_behind=is_behind,
         )
 
@@ -297,7 +296,8 @@ class SessionTracker:
         if self._leadership is not None:
             for peer, (at_ms, report) in self._leadership.reports.items():
                 is_third = peer != receiver and peer in self._node.membership.other_voters
-                has_tree = report.index > 0 and at_ms >= now_ms - self._lease.duration_ms
+                is_in_log = report.index >= max(1, self._node.base_index)
+                has_tree = is_in_log and at_ms >= now_ms - self._lease.duration_ms
                 if is_third and has_tree and report.sum_check in (SumCheck.PENDING, SumCheck.RIGHT):
                     return False
         return now_ms - self._withheld_since_ms >= WAIT_MS
@@ -318,7 +318,7 @@ class SessionTracker:
         }
         in_contact.discard(self._origin.replica)
         voters = self._node.membership.voters
-        if index := divergence.judge(in_contact, now_ms, is_stale=self._is_stale, voters=voters):
+        if index := divergence.judge(in_contact, now_ms, own=self._sum_check, voters=voters):
             raise StateDiffersError(
                 f"the state of replica {self._origin.replica}, the leader, differs from those of"
                 f" most others after entry {index}, so its znodes are discarded (check its memory"

@@ -24,9 +24,11 @@ A *stale* tree has records that do not add up to its digest. That alone causes n
 every tree may be stale. The digests differ only once a write changes an outdated record.
 
 D6. A stale tree never outvotes another. A stale leader tells only stale replicas to reload. It
-    reloads itself when it differs from a voter whose sum is right.
+    reloads itself when it differs from a voter whose sum is right. A tree whose sum is still
+    being checked, as after a start, outvotes no other either.
 D7. A stale leader sends no snapshot while a voter other than the receiver reports a right sum, or
-    is still checking its sum. Otherwise the leader's tree is the best there is. The receiver's
+    is still checking its sum. A voter that needs a snapshot itself does not count: two of them
+    would wait for each other. Otherwise the leader's tree is the best there is. The receiver's
     scrub then finds it stale too.
 """
 
@@ -84,12 +86,12 @@ class DivergenceCheck:
         in_contact: AbstractSet[int],
         now_ms: int,
         *,
-        is_stale: bool = False,
+        own: SumCheck = SumCheck.UNKNOWN,
         voters: Collection[int] = (),
     ) -> int:
         """Update `wrong`; if the leader is outvoted, return the first differing entry, else 0.
 
-        `in_contact` are the other replicas that have reported a state recently. `is_stale` is about
+        `in_contact` are the other replicas that have reported a state recently. `own` is about
         the leader's own tree.
         """
         differ = {replica: at for replica, at in self._differs.items() if replica in in_contact}
@@ -106,9 +108,12 @@ class DivergenceCheck:
             return 0
         stale = {each: at for each, at in differ.items() if self.sums.get(each) == SumCheck.WRONG}
         is_refuted = any(self.sums.get(each) == SumCheck.RIGHT for each in differ if each in voters)
-        if len(differ) - len(stale) > len(agree) + 1 or (is_stale and is_refuted):
+        pending = [each for each in differ if self.sums.get(each) == SumCheck.PENDING]
+        margin = len(differ) - len(stale) - (len(agree) + 1)
+        if margin > len(pending) or (own is SumCheck.WRONG and is_refuted):
             return first
-        self.wrong = stale if is_stale else differ
+        is_in_doubt = margin > 0 or own in (SumCheck.PENDING, SumCheck.WRONG)
+        self.wrong = stale if is_in_doubt else differ
         return 0
 
 

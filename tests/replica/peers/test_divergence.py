@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
+from coord.consensus.log import LogPosition
 from coord.replica.messages import TreeRequest, decode
 from coord.replica.peers.divergence import (
     ASK_EVERY_MS,
@@ -244,20 +245,25 @@ def test_a_replica_that_has_fallen_silent_does_not_help_to_outvote_the_leader(en
 
 # ------------------------------------------------------------------------------- stale trees
 @pytest.mark.parametrize(
-    ("is_stale", "differ", "leader_at", "wrong"),
+    ("own", "differ", "leader_at", "wrong"),
     [
-        (False, {2: SumCheck.WRONG, 3: SumCheck.WRONG}, 0, {2, 3}),
-        (True, {2: SumCheck.RIGHT}, 7, set()),
-        (True, {2: SumCheck.PENDING}, 0, set()),
-        (True, {2: SumCheck.UNKNOWN}, 0, set()),
-        (True, {4: SumCheck.RIGHT}, 0, set()),  # an observer could not lead
-        (True, {2: SumCheck.WRONG, 3: SumCheck.WRONG}, 0, {2, 3}),
+        (SumCheck.PENDING, {2: SumCheck.RIGHT}, 0, set()),
+        (SumCheck.PENDING, {2: SumCheck.PENDING}, 0, set()),
+        (SumCheck.PENDING, {2: SumCheck.RIGHT, 3: SumCheck.RIGHT}, 7, set()),
+        (SumCheck.RIGHT, {2: SumCheck.PENDING, 3: SumCheck.PENDING}, 0, set()),
+        (SumCheck.RIGHT, {2: SumCheck.PENDING}, 0, {2}),
+        (SumCheck.RIGHT, {2: SumCheck.WRONG, 3: SumCheck.WRONG}, 0, {2, 3}),
+        (SumCheck.WRONG, {2: SumCheck.RIGHT}, 7, set()),
+        (SumCheck.WRONG, {2: SumCheck.PENDING}, 0, set()),
+        (SumCheck.WRONG, {2: SumCheck.UNKNOWN}, 0, set()),
+        (SumCheck.WRONG, {4: SumCheck.RIGHT}, 0, set()),  # an observer could not lead
+        (SumCheck.WRONG, {2: SumCheck.WRONG, 3: SumCheck.WRONG}, 0, {2, 3}),
     ],
 )
-def test_a_stale_tree_outvotes_no_sound_one(is_stale, differ, leader_at, wrong):
+def test_a_stale_tree_outvotes_no_sound_one(own, differ, leader_at, wrong):
     check = compared({}, dict.fromkeys(differ, 7))
     check.sums.update(differ)
-    assert check.judge(set(differ), 0, is_stale=is_stale, voters=(1, 2, 3)) == leader_at
+    assert check.judge(set(differ), 0, own=own, voters=(1, 2, 3)) == leader_at
     assert set(check.wrong) == wrong
 
 
@@ -272,6 +278,18 @@ def test_a_stale_leader_sends_its_tree_only_if_no_voter_may_have_a_better_one(en
     ensemble.run(10 * WAIT_MS)
     is_withheld = of_third in (SumCheck.RIGHT, SumCheck.PENDING)
     assert ensemble[receiver].replica.reload.is_needed == is_withheld
+
+
+def test_a_voter_that_needs_a_snapshot_itself_withholds_none_from_another(ensemble):
+    leader, (receiver, third) = ensemble[ensemble.leader].replica, ensemble.followers
+    sessions, machine, now_ms = leader.sessions, leader.machine, leader.now_ms + WAIT_MS
+    machine.store.sum_check = lambda: SumCheck.WRONG
+    sessions.may_send_tree(receiver, machine, leader.now_ms)
+    sound = attrs.evolve(sessions.take_report(machine, now_ms, 0), sum_check=SumCheck.RIGHT)
+    sessions.reported(third, sound, now_ms)
+    assert not sessions.may_send_tree(receiver, machine, now_ms)
+    leader.node._log._new_base = LogPosition(sound.index + 1, 1, 1)
+    assert sessions.may_send_tree(receiver, machine, now_ms)
 
 
 def test_replicas_without_any_tree_name_the_way_out(ensemble):
