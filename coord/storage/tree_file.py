@@ -27,7 +27,7 @@ import lmdb
 
 from coord.consensus.log import ORIGIN, LogPosition
 from coord.frozen import frozen
-from coord.state.record import checksum_of
+from coord.state.record import HEAD_AT, checksum_of
 from coord.state.store import Listing, Table
 from coord.state.tree import STATE_KEY, counts_in
 from coord.storage.checksum import verified, with_checksum
@@ -156,7 +156,13 @@ class RecordSum:
     def add(self, database: bytes, key: bytes, stored: bytes) -> None:
         """Add a stored value, if it is a znode or a row."""
         if database == b"nodes":
-            self.total += checksum_of(record_in(key, stored))
+            record = record_in(key, stored) if len(key) > TAG_AT else b""
+            if len(record) < HEAD_AT:  # the outdated page was one of another database
+                raise DamagedTree(
+                    f"the tree is damaged: its key {key.hex()} is not that of a znode; check the"
+                    " disk"
+                )
+            self.total += checksum_of(record)
         elif database == b"rows":
             self.total += checksum_of(stored)
             if key == STATE_ROW:

@@ -18,8 +18,10 @@ from coord.replica.peers.snapshot_transfers import TransferBrokenError
 from coord.state.store import SumCheck
 from coord.state.ttl_and_containers import reapable
 from coord.storage.checkpoint import CheckpointLimits
+from coord.storage.lmdb_pages import PageChecker, meta_pages
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.tree import TreeStore
+from coord.storage.tree_file import DATABASES
 from tests.cli.others import others_say, run
 from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell, outdate
 
@@ -150,3 +152,14 @@ def test_a_stale_block_of_locks_is_rescued_and_leaves_no_holder(tmp_path, start,
     tree = start().tree
     assert (tree.sum_check(), tree.children(b"/l")) == (SumCheck.RIGHT, [])
     assert (StateMachine(tree).ephemeral_count, len(reapable(tree, 1 << 60, 10))) == (0, 1)
+
+
+def test_a_stale_block_of_another_database_is_damage_that_peers_repair(replica, start):
+    replica.storage.close()
+    file = replica.storage.folder.path / "tree.1/data.mdb"
+    data = bytearray(file.read_bytes())
+    trees = PageChecker(bytes(data), meta_pages(data)[1]).trees(DATABASES)
+    nodes, state = (trees[name].root * 4096 for name in (b"nodes", b"state"))
+    data[nodes + 8 : nodes + 4096] = data[state + 8 : state + 4096]  # all but the page's number
+    file.write_bytes(data)
+    assert start(may_lack_tree=True).lacks_tree
