@@ -156,13 +156,14 @@ class Acquisition:
                 failure = error
             if failure is None:
                 return place
+            must_return = self._kind == "write" or isinstance(failure, QuotaExceeded)
             try:
                 if not (yield from self._leaving(place, failure)):
                     raise failure
             finally:
                 failure = None  # its traceback refers to this frame
             yield trio.lowlevel.checkpoint
-            if position is not None and (position.is_alone or position.line.has_lost_holder):
+            if position is not None and (must_return or position.line.has_lost_holder):
                 yield from position.returning(queues.janitor.timers)
 
     def _leaving(self, place: QueuePlace, failure: BaseException) -> Steps[bool]:
@@ -173,7 +174,7 @@ class Acquisition:
             self._layout = self._layout.exact()
         elif position is not None:
             if isinstance(failure, QuotaExceeded):
-                may_rejoin = position.is_recalled or position.line.make_room()
+                may_rejoin = position.make_room()
             elif isinstance(failure, SessionExpired) and position.is_alone:
                 position.line.recall()
             elif isinstance(failure, trio.Cancelled):

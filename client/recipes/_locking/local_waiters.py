@@ -150,6 +150,8 @@ class Line:
 
     def make_room(self) -> bool:
         """Recall writers after a refusal by a quota; return False if they are not its cause."""
+        if self.recalled:
+            return True  # their deletes are under way
         if not self._may_fill_quota:
             return False
         keep = self.bound.note_quota(len(self.writers), trio.current_time())
@@ -257,6 +259,11 @@ class Position:
         line.dismiss(self)
         line.is_unsorted = bool(line.waiting)
         return self.waiting(timers)
+
+    def make_room(self) -> bool:
+        """Call `Line.make_room` for this lock, or else for one that the task holds."""
+        own = [each for each in self._lines.values() if self.asker.key in each.by_asker]
+        return self.line.make_room() or any(each.make_room() for each in own)
 
     def note_sent(self) -> None:
         """Admit the next task, whose create will follow this task's."""

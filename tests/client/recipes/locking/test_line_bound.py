@@ -73,6 +73,30 @@ async def test_waiters_that_meet_a_quota_wait_locally_and_all_enter(zk, other, r
     assert room.came == names
 
 
+async def test_readers_between_writers_that_meet_a_quota_all_enter(fake, other):
+    await set_quota(other, 22)
+    room = Room()
+    async with (
+        distant_clients(fake, 1, 0.01) as [far],
+        trio.open_nursery() as nursery,
+        other.lock("/x"),
+    ):
+        for number, kind in enumerate("wrr" * 10):
+            take = far.read_lock if kind == "r" else far.write_lock
+            nursery.start_soon(room.stay, f"{kind}{number}", take("/x"), 0.1)
+            await trio.sleep(0.001)
+        await trio.sleep(1)
+    assert len(room.came) == 30
+
+
+async def test_waiters_for_one_lock_make_room_for_its_holders_next_lock(zk, other):
+    await set_quota(zk, 20)
+    room = Room()
+    async with trio.open_nursery() as nursery, other.lock("/x/a"):
+        names = await room.line_up(nursery, [zk.lock_all(["/x/a", "/x/b"]) for _ in range(5)])
+    assert room.came == names
+
+
 async def test_a_client_that_has_met_a_quota_leaves_room_for_other_writes(zk, other):
     await set_quota(zk, 28)
     async with trio.open_nursery() as nursery, other.lock("/x"):
