@@ -172,8 +172,10 @@ class Acquisition:
         may_rejoin = isinstance(failure, (SessionExpired, Displaced))
         if isinstance(failure, Misread):
             self._layout = self._layout.exact()
-        elif position is not None:
-            if isinstance(failure, QuotaExceeded):
+        if position is not None:
+            if isinstance(failure, Misread) and position.is_alone:
+                position.line.recall(keep=position.line.writers.index(position))
+            elif isinstance(failure, QuotaExceeded):
                 may_rejoin = position.make_room()
             elif isinstance(failure, SessionExpired) and position.is_alone:
                 position.line.recall()

@@ -10,7 +10,8 @@ the front of that queue it *enters* its block. A *writer* wants the lock exclusi
 2. The line admits tasks in the order in which they asked, and writers only up to a bound: see
    `line_bound`. A task is admitted once those that it must not pass have sent their creates.
 3. The line can *recall* writers: they delete their znodes, and wait locally again in their order.
-   It recalls all when the session has expired or the lock is jammed, and some at a quota.
+   It recalls all when the session has expired or the lock is jammed, and some at a quota. If a
+   writer must rejoin for Curator's sake, it recalls those behind that one.
 4. If rule 1 refuses a task, the line recalls all writers, and admits nobody until the open block
    has ended. A thread that hangs after `coord unlock` therefore blocks no other client.
 5. If a writer times out at the bound, the oldest local waiters would join with no time left. So the

@@ -110,6 +110,18 @@ async def test_waiters_keep_their_order_when_their_session_expires(fake, zk, oth
     assert room.came == names
 
 
+async def test_waiters_keep_their_order_when_they_rejoin_for_curators_sake(fake, other):
+    name = "_c_12345678-1234-4234-8234-123456789012-__WRIT__"
+    curators = await other.create(f"/x/{name}", ephemeral=True, sequence=True, makepath=True)
+    room = Room()
+    async with distant_clients(fake, 1, 0.02) as [far], trio.open_nursery() as nursery:
+        names = await room.line_up(nursery, [far.lock("/x") for _ in range(30)])
+        await trio.sleep(1)
+        assert len((await other.describe_lock("/x")).waiting) == 30
+        await other.delete(curators)
+    assert room.came == names
+
+
 @asynccontextmanager
 async def upgraded(zk):
     async with zk.read_lock("/x") as reading, reading.upgrade() as alone:
