@@ -5,8 +5,8 @@ first waits locally. Once the line has *admitted* it, it joins the lock's queue 
 the front of that queue it *enters* its block. A *writer* wants the lock exclusively.
 
 1. No task enters while an exclusive block of its line is open. The servers' queue does not ensure
-   that, because a thread that has lost its lock runs on. Only `Position.enter` decides this.
-   A reader's upgrade bypasses the line, but its block counts as exclusive.
+   that, because a thread that has lost its lock runs on. `Position.enter` decides this.
+   A reader's upgrade bypasses the line, so it gets an error instead. Its block is exclusive.
 2. The line admits tasks in the order in which they asked, and writers only up to a bound: see
    `line_bound`. A task is admitted once those that it must not pass have sent their creates.
 3. The line can *recall* writers: they delete their znodes, and wait locally again in their order.
@@ -34,7 +34,7 @@ from coord.client._diagnosis.self_deadlock import ASKER, PARENTS, Asker, TrioAsk
 from coord.client._network.pipeline import Pending
 from coord.client._requests.steps import Flag, Run, Steps, Timers
 from coord.client._requests.waiting import WaitOver
-from coord.client.errors import WouldBlock
+from coord.client.errors import WouldBlock, WouldDeadlock
 from coord.client.recipes._locking.line_bound import LineBound
 
 _log = LibraryLog("recipes.lines")
@@ -293,6 +293,11 @@ class Position:
 
     def upgraded(self) -> "Position":
         """Return a second position for a reader's exclusive block, which has bypassed the line."""
+        if self.line.exclusive_blocks:
+            raise WouldDeadlock(
+                "upgrade() cannot begin, because an exclusive block of this client has lost the"
+                " lock and still runs: leave the read lock, then take zk.write_lock()"
+            )
         inner = Position(self._lines, self._path, self.asker, math.inf, is_alone=True)
         inner.has_entered = True
         inner.is_named = True  # the warnings name the reader

@@ -156,6 +156,24 @@ async def test_a_lost_block_that_runs_on_keeps_out_its_own_client_and_no_other(
     assert room.came == names
 
 
+async def test_no_upgrade_begins_while_a_lost_upgrade_runs_on(fake, zk, other):
+    async def outstay(task_status):
+        with suppress(client.LockLost):
+            async with reading.upgrade():
+                task_status.started()
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(5)
+
+    async with zk.read_lock("/x") as reading, trio.open_nursery() as nursery:
+        readers = set(fake.tree.names("/x"))
+        await nursery.start(outstay)
+        for name in set(fake.tree.names("/x")) - readers:
+            await other.delete(f"/x/{name}")
+        with pytest.raises(client.WouldDeadlock, match="still runs"):
+            await enter(reading.upgrade())
+        assert set(fake.tree.names("/x")) == readers
+
+
 async def test_a_single_try_behind_a_waiter_of_its_client_fails_without_a_request(zk, other):
     async with trio.open_nursery() as nursery, other.lock("/x"):
         await Room().line_up(nursery, [zk.lock("/x")])
