@@ -3,14 +3,18 @@
 import random
 from contextlib import suppress
 from functools import partial
+from uuid import UUID
 
 import pytest
 import trio
 
 from coord import client
 from coord.client import testing
+from coord.wire.locks.names import number_of
 from coord.wire.numbers import OpCode
+from tests.client.fake import FakeConnection
 from tests.client.pairs import OURS
+from tests.client.recipes.attempts import KAZOOS
 from tests.client.waiting import contenders, is_taken, is_waited_for, until_quiet
 
 STRANGER = 77
@@ -258,3 +262,46 @@ async def test_a_contender_goes_on_if_its_session_is_refused_amid_a_pipeline(
         await trio.sleep(1)
     await trio.sleep(20)
     assert came == ["next"]
+
+
+async def test_a_contender_takes_exact_twins_behind_a_writer_of_curators(fake, zk, nursery):
+    """That writer would take our usual twin for the first of the queue, and wait for us."""
+    fake.tree.put("/x", b"")
+    fake.tree.put(f"/x/{KAZOOS.format(0)}", b"", owner=STRANGER)
+    fake.tree.put(f"/x/_c_{UUID(int=1)}-__WRIT__{1:010d}", b"", owner=STRANGER)
+    nursery.start_soon(stay, zk.lock("/x"), "", [], 0)
+    await trio.sleep(1)
+    assert len(fake.tree.names("/x")) == 2 + 5
+
+
+@pytest.mark.parametrize(
+    ("layout", "when"),
+    [("coord", "unnoticed, before its last listing"), ("kazoo", "just after that listing")],
+)
+async def test_a_waiter_that_loses_a_znode_joins_again_before_it_enters(
+    fake, zk, nursery, monkeypatch, layout, when
+):
+    fake.tree.put("/x", b"")
+    fake.tree.put(holder := f"/x/{KAZOOS.format(0)}", b"", owner=STRANGER)
+    came: list[str] = []
+    nursery.start_soon(stay, zk.lock("/x", layout=layout), "waiter", came, 60)
+    await until_quiet()
+    _, *before = sorted(fake.tree.names("/x"), key=number_of)
+    send = FakeConnection.send
+
+    def send_and_delete(connection, frame):
+        send(connection, frame)
+        if before[0].encode() in frame:
+            monkeypatch.setattr(FakeConnection, "send", send)
+            fake.tree.delete(f"/x/{before[-1]}")
+
+    if when.startswith("unnoticed"):
+        fake.cut()
+        fake.tree.delete(f"/x/{before[-1]}")
+    else:
+        monkeypatch.setattr(FakeConnection, "send", send_and_delete)
+    fake.tree.delete(holder)
+    await trio.sleep(2)
+    after = fake.tree.names("/x")
+    assert (came, len(after)) == (["waiter"], len(before))
+    assert not {*before} & {*after}

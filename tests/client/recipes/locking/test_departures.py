@@ -11,6 +11,7 @@ import trio
 from coord.client import testing
 from coord.client.recipes._locking.reserving import Granted, Reservations
 from coord.state.genesis import WITHDRAWAL_LEVEL
+from coord.wire.numbers import OpCode
 from tests.support.reservations import stay_at_level
 
 
@@ -251,3 +252,15 @@ async def test_an_abandoned_waiter_expires_on_servers_too_old_to_withdraw_it(
         await trio.sleep(0.1)
         assert not zk._reservations._departures
         assert await ask(zk, "next", 7)
+
+
+async def test_the_request_of_a_caller_that_has_left_is_not_sent_again(autojump_clock):
+    async with testing.ensemble() as servers, servers.connect() as zk:
+        await zk._reservations.key("/x", "learns the servers' abilities")
+        async with trio.open_nursery() as caller:
+            dropped = servers.drop_next_request(zk, OpCode.RESERVE)
+            caller.start_soon(ask, zk, "impatient", 5)
+            await dropped.wait()
+            caller.cancel_scope.cancel()
+        await zk._reservations.settle("/x", "impatient")
+        assert await ask(zk, "next", 0)

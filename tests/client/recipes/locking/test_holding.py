@@ -523,3 +523,15 @@ async def test_a_task_that_gives_up_keeps_no_other_task_of_its_client_waiting(zk
     async with take(other):
         assert await is_waited_for(take(zk))
     assert not await is_waited_for(take(zk))
+
+
+async def test_a_lock_that_comes_as_the_limit_passes_is_released_unused(fake, autojump_clock):
+    class Slow(client.Instrument):
+        def lock_waited(self, *_):
+            autojump_clock.jump(2)
+
+    async with fake.connect(instruments=[Slow()]) as zk:
+        with pytest.raises(TimeoutError):
+            async with zk.lock("/x", timeout=0.1):
+                pytest.fail("entered")
+        assert fake.tree.names("/x") == []
