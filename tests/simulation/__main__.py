@@ -113,7 +113,7 @@ EXPECTED = {
     ),
     "timeouts": (
         *("a caller times out", "a caller is cancelled", "a body begins after its timeout"),
-        *(f"premise {number}" for number in (29, 50, 55, 59, 75, 76, 77)),
+        *(f"premise {number}" for number in (29, 50, 51, 55, 59, 75, 76, 77, 78)),
     ),
     "liveness": (
         *(f"fault {fault.value}" for fault in Fault),

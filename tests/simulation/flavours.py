@@ -124,6 +124,12 @@ class TrioFlavour:
     async def run(self, program: Callable[[], Awaitable[None]]) -> None:
         await program()
 
+    async def together(self, count: int, call: Callable[[], Awaitable[None]]) -> None:
+        """Run a call in several tasks."""
+        async with trio.open_nursery() as tasks:
+            for _ in range(count):
+                tasks.start_soon(call)
+
     async def is_cancelled_after(self, seconds: float, call: Callable[[], Awaitable[None]]) -> bool:
         """Cancel a call after so long; return whether it had not ended by then."""
         with trio.move_on_after(seconds) as limit:
@@ -156,6 +162,10 @@ class AsyncioFlavour:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 60):
                 await ended.wait()
         task.result()
+
+    async def together(self, count: int, call: Callable[[], Awaitable[None]]) -> None:
+        """Run a call in several tasks."""
+        await asyncio.gather(*(asyncio.Task(call(), loop=self._loop) for _ in range(count)))
 
     async def is_cancelled_after(self, seconds: float, call: Callable[[], Awaitable[None]]) -> bool:
         """Cancel a call after so long; return whether it had not ended by then."""

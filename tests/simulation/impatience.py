@@ -1,10 +1,12 @@
 """Callers of every recipe that queues, who time out and are cancelled at any step.
 
-The invariants 50, 55 and 59 of programs.py apply. In addition:
+Each client has several callers at once. The invariants 50, 51, 55 and 59 of programs.py apply.
+In addition:
 
 75. A call enters its block or raises at most 1 s after its timeout.
 76. Once the faults have ended, no znode of a caller stays, although its session lives.
 77. Without faults and cancellations, no entry of a queue dies, even with a single attempt.
+78. No caller enters a lock while an exclusive block of its own client runs on, even after a loss.
 """
 
 import random
@@ -40,10 +42,14 @@ FOLDERS = ("/a", "/b", "/permit/door", "/permit/permits", "/lease", "/queue/take
 NAME_LETTERS = 32
 """The names of waiters and holders are longer than this, and no others in these folders."""
 CALLS_A_STEP = 6
+PATIENT_SECONDS = 6
+"""The timeout of some callers, who so outlast a fault or their session."""
+CALLERS = 3
+"""The tasks among which a client divides the calls of a step."""
 
 
 class Impatient(Queueing):
-    """Timeouts and cancellations come after 0.1 ms to 0.3 s, so they hit each step of a call."""
+    """Most timeouts and cancellations come after 0.1 ms to 0.3 s, and hit each step of a call."""
 
     attempts = 1000
     cancels = True
@@ -51,10 +57,12 @@ class Impatient(Queueing):
     def __init__(self, rng: random.Random, counts: Counter[str], group: tuple[str, ...]) -> None:
         super().__init__(rng, counts)
         self._group = group
-        self._inside: list[tuple[str, client.Held]] = []
+        self._inside: list[tuple[object, str, client.Held]] = []
+        self._tokens = {"any": 0, "exclusive": 0}
+        """The greatest token so far, of any hold and of an exclusive one."""
         self._users = 0
         self._tickets: dict[object, str] = {}
-        """The ticket of each client that has not released it yet."""
+        """The ticket of each caller that has not released it yet."""
 
     def _queue(self, zk: client.Client):
         return zk.queue("/queue", attempts=self.attempts, bucket_entries=3)
@@ -86,18 +94,28 @@ class Impatient(Queueing):
             name = self.new_name()
             await self._queue(zk).put(name.encode())
             self._put.append(name)
-        for _ in range(CALLS_A_STEP):
-            call = partial(self._call, user, zk, self.rng.choice(self._group))
-            await self._release_ticket(zk)
-            if not self.cancels or self.rng.random() < 0.6:
-                await call()
-            elif await user.flavour.is_cancelled_after(self._moment(), call):
-                self._counts["a caller is cancelled"] += 1
-        await self._release_ticket(zk)
+        losses: list[Exception] = []
+        await user.flavour.together(CALLERS, partial(self._call_in_turn, user, zk, losses))
+        if losses:
+            raise losses[0]
 
-    async def _call(self, user, zk: client.Client, recipe: str) -> None:
+    async def _call_in_turn(self, user, zk: client.Client, losses: list[Exception]) -> None:
+        caller = object()
+        for _ in range(CALLS_A_STEP // CALLERS):
+            call = partial(self._call, user, zk, caller, self.rng.choice(self._group))
+            try:
+                if not self.cancels or self.rng.random() < 0.6:
+                    await call()
+                elif await user.flavour.is_cancelled_after(self._moment(), call):
+                    self._counts["a caller is cancelled"] += 1
+            except (client.LockLost, client.OutcomeUnknown, client.SessionChanged) as loss:
+                losses.append(loss)
+            await self._release_ticket(zk, caller)
+
+    async def _call(self, user, zk: client.Client, caller: object, recipe: str) -> None:
         now = user.line.world.clock.current_time
-        timeout = self._moment()
+        is_patient = recipe != "claim" and self.rng.random() < 0.3
+        timeout = PATIENT_SECONDS if is_patient else self._moment()
         deadline = now() + timeout
 
         def check_time() -> None:
@@ -105,7 +123,7 @@ class Impatient(Queueing):
             self.require(late <= 1, f"75: {recipe} has outlasted its timeout by {late:.3f} s")
 
         try:
-            async with self._block(zk, recipe, timeout, check_time) as held:
+            async with self._block(zk, caller, recipe, timeout, check_time) as held:
                 self._counts["a body begins after its timeout"] += now() > deadline
                 if recipe == "claim":
                     await self._finish(held)
@@ -116,11 +134,13 @@ class Impatient(Queueing):
             self._counts["a caller times out"] += 1
 
     @asynccontextmanager
-    async def _block(self, zk: client.Client, recipe: str, timeout: float, check_time):
+    async def _block(self, zk: client.Client, caller, recipe: str, timeout: float, check_time):
         if recipe == "reserve":
-            self._tickets[zk] = (await zk.reserve("/a", 600, timeout=timeout)).id
+            self._tickets[caller] = (await zk.reserve("/a", 600, timeout=timeout)).id
             check_time()
-            async with zk.reservation("/a", self._tickets[zk], timeout=None, takeover=1) as held:
+            async with zk.reservation(
+                "/a", self._tickets[caller], timeout=None, takeover=1
+            ) as held:
                 yield held
             return
         take = self._queue(zk).claim if recipe == "claim" else partial(RECIPES[recipe], zk)
@@ -128,25 +148,45 @@ class Impatient(Queueing):
             check_time()
             yield held
 
-    async def _release_ticket(self, zk: client.Client) -> None:
+    async def _release_ticket(self, zk: client.Client, caller: object) -> None:
         """A block that is lost, or cancelled before it begins, leaves the release to its caller."""
-        while zk in self._tickets:
+        while caller in self._tickets:
             try:
-                async with zk.reservation("/a", self._tickets[zk], timeout=None, takeover=1):
+                async with zk.reservation("/a", self._tickets[caller], timeout=None, takeover=1):
                     pass
             except client.LockLost as lost:
                 if "no reservation has this id" in lost.reason:
-                    del self._tickets[zk]
+                    del self._tickets[caller]
 
     async def _hold(self, user, recipe: str, held: client.Held) -> None:
-        beside = {kind for kind, each in self._inside if each.seconds_left()}
+        beside = {kind for _, kind, each in self._inside if each.seconds_left()}
         may_share = {recipe} & {"read_lock"}
         self.require(beside <= may_share, f"50: {recipe} holds beside {beside}")
-        self._inside.append((recipe, held))
+        self._check_token(held.token, is_shared=bool(may_share))
+        is_lock = recipe in GROUPS[0]
+        if is_lock:
+            own = {kind for who, kind, _ in self._inside if who is user} - {"read_lock", "reserve"}
+            self.require(not own, f"78: {recipe} enters beside {own} of its own client")
+        self._inside.append((user, recipe, held))
         try:
+            if is_lock and not self.is_over and self.rng.random() < 0.15:
+                await self._outstay(user, held.session.timeout)
             await user.flavour.sleep(self._moment())
         finally:
-            self._inside.remove((recipe, held))
+            self._inside.remove((user, recipe, held))
+
+    def _check_token(self, token: int, *, is_shared: bool) -> None:
+        before = self._tokens["exclusive" if is_shared else "any"]
+        self.require(token > before, f"51: token {token} comes after {before}")
+        self._tokens["any"] = max(self._tokens["any"], token)
+        if not is_shared:
+            self._tokens["exclusive"] = token
+
+    async def _outstay(self, user, session_seconds: float) -> None:
+        """Lose the session, and run on like a thread while the client's other callers rejoin."""
+        self._counts["a block runs on after its loss"] += 1
+        user.line.silence(2 * session_seconds)
+        await user.flavour.stand_still(2 * session_seconds + 2)
 
     async def audit(self, zk: client.Client) -> None:
         await super().audit(zk)
