@@ -168,3 +168,11 @@ def test_the_overload_row_reports_the_goodput_at_each_load(tmp_path):
     curve = rows["overload"]["figures"]["coord"]["curve"]
     assert list(curve) == ["25.0", "125.0"]
     assert all(rate > 0 for rate in curve.values())
+
+
+def test_the_web_row_counts_the_calls_that_are_served(tmp_path):
+    change = "from benchmarks.uses import turns as it"
+    change += f"; it.LENGTH = 1; it.WORKER_BODY_S = 0.02; it.TIMEOUT_S = {stretched(1)}"
+    rows, printed = run(tmp_path, "--rows", "web", "--peers", change=change)
+    assert 0 < rows["web"]["figures"]["coord"]["value"] <= 100
+    assert "the workers had" in printed

@@ -1,20 +1,21 @@
 """Goodput of one lock: the holds a second while ever more threads ask for it with a timeout.
 
-The threads share one client, whose link is delayed. Each asks once. All libraries are offered the
-same loads, which are multiples of what an ideal lock could serve over that link.
+The threads of a process share one client, whose link is delayed. Each asks once, and the processes
+take turns to start one. All libraries are offered the same loads, which are multiples of what an
+ideal lock could serve over that link.
 """
 
 import itertools
-import math
 import random
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from queue import Empty, SimpleQueue
-from typing import Any
+from typing import Any, NamedTuple
 
-from benchmarks.uses.crew import Failed, Report, crew_of
+from benchmarks.uses.crew import Crew, Failed, Report, crew_of
 from benchmarks.uses.libraries import Coord, PeerLibrary
 from benchmarks.uses.stage import Figure, UseStage
 from tests.support.machine import slow_links
@@ -33,7 +34,7 @@ SETTLING_S = 1.5 * TIMEOUT_S
 LENGTH = 2.5
 """Each load counts for this many times --seconds."""
 BUSY_THREADS = 8
-"""So many threads without a timeout measure the capacity."""
+"""So many threads without a timeout measure the capacity; at least one in each process."""
 
 Lock = Callable[[float | None], AbstractContextManager[object]]
 """Takes a timeout. Its block raises TimeoutError instead of beginning."""
@@ -41,80 +42,94 @@ Lock = Callable[[float | None], AbstractContextManager[object]]
 now = time.monotonic
 
 
-class Callers:
-    """The threads that ask for one lock, and when each has held it."""
+class Call(NamedTuple):
+    """The times of one call. All processes of a machine share the clock."""
 
-    def __init__(self, lock: Lock) -> None:
-        self._lock = lock
-        self._spans: list[tuple[float, float]] = []
-        self.longest_wait_s = 0.0
-        """Of the calls with a timeout."""
+    answered: float
+    """When it entered or timed out."""
+    asked: float
+    left: float
+    """When its body ended; 0 after a timeout."""
 
-    def capacity(self, seconds: float) -> float:
-        """Return the holds a second of threads that have no timeout, and ask again at once."""
 
-        def keep_calling() -> None:
-            while now() < begin + seconds:
-                self._call(None)
-
-        begin = now() + SETTLING_S
-        with ThreadPoolExecutor(BUSY_THREADS) as threads:
-            calls = [threads.submit(keep_calling) for _ in range(BUSY_THREADS)]
-        return self._rate(calls, begin, seconds)
-
-    def goodput(self, offered: float, seconds: float) -> float:
-        """Return the holds a second while `offered` callers a second come at random moments."""
-        start = now()
-        count = round(offered * (SETTLING_S + seconds))
-        chance = random.Random(0)
-        calls = []
-        with ThreadPoolExecutor(count) as threads:
-            for number in range(count):
-                time.sleep(max(0, start + (number + chance.random()) / offered - now()))
-                calls.append(threads.submit(self._call, TIMEOUT_S))
-        return self._rate(calls, start + SETTLING_S, seconds)
-
-    def _call(self, timeout: float | None) -> None:
-        began = now()
-        entered = math.inf
-        with suppress(TimeoutError), self._lock(timeout):
+def call(lock: Lock, timeout: float | None, body_s: float) -> Call:
+    """Ask for the lock once."""
+    asked = now()
+    try:
+        with lock(timeout):
             entered = now()
-            time.sleep(BODY_S)
-            self._spans.append((entered, now()))
-        if timeout is not None:
-            self.longest_wait_s = max(self.longest_wait_s, min(entered, now()) - began)
-
-    def _rate(self, calls: list[Future[None]], begin: float, seconds: float) -> float:
-        for each in calls:
-            each.result()  # raises the error of a lost lock
-        if any(after[0] < before[1] for before, after in itertools.pairwise(sorted(self._spans))):
-            raise Failed("two holders at once")
-        return sum(begin <= entered < begin + seconds for entered, _ in self._spans) / seconds
+            time.sleep(body_s)
+            return Call(entered, asked, now())
+    except TimeoutError:
+        return Call(now(), asked, 0)
 
 
-def goodput(stage: UseStage, _count: int) -> Figure:
+def holds_among(calls: list[Call]) -> list[Call]:
+    """Return the calls that got the lock. Raises Failed if two of them overlap."""
+    holds = sorted(each for each in calls if each.left)
+    if any(after.answered < before.left for before, after in itertools.pairwise(holds)):
+        raise Failed("two holders at once")
+    return holds
+
+
+def _call_without_rest(lock: Lock, count: int, until: float) -> list[Call]:
+    def keep_calling() -> list[Call]:
+        calls = []
+        while now() < until:
+            calls.append(call(lock, None, BODY_S))
+        return calls
+
+    with ThreadPoolExecutor(count) as threads:
+        busy = [threads.submit(keep_calling) for _ in range(count)]
+    return [each for thread in busy for each in thread.result()]
+
+
+def _call_at(lock: Lock, moments: list[float]) -> list[Call]:
+    calls = []
+    with ThreadPoolExecutor(1 + len(moments)) as threads:
+        for moment in moments:
+            time.sleep(max(0, moment - now()))
+            calls.append(threads.submit(call, lock, TIMEOUT_S, BODY_S))
+    return [each.result() for each in calls]
+
+
+def _arrivals(start: float, offered: float, seconds: float) -> list[float]:
+    chance = random.Random(0)
+    return [start + (each + chance.random()) / offered for each in range(round(offered * seconds))]
+
+
+def _next_load(crew: Crew, seconds: float) -> tuple[float, float]:
+    """Let the processes offer their next load; return the holds a second, and the longest wait."""
+    start = now()
+    crew.tell(start)
+    calls = [each for of_one in crew.hear() for each in of_one]
+    counted = sum(0 <= each.answered - start - SETTLING_S < seconds for each in holds_among(calls))
+    return counted / seconds, max((each.answered - each.asked for each in calls), default=0)
+
+
+def goodput(stage: UseStage, processes: int) -> Figure:
     """Return the lowest goodput at the judged loads, in per cent of the library's own capacity."""
     seconds = LENGTH * stage.seconds
 
-    def part(report: Report) -> None:
+    def part(number: int, report: Report) -> None:
         with stage.connect(("127.0.0.1", port)) as library:
-            callers = Callers(lock_of(library, stage.name))
-            report(callers.capacity(seconds))
+            lock = lock_of(library, stage.name)
+            until = report(None) + SETTLING_S + seconds
+            start = report(_call_without_rest(lock, max(1, BUSY_THREADS // processes), until))
             for load in LOADS:
-                report(callers.goodput(load * IDEAL, seconds))
-            report(callers.longest_wait_s)
+                moments = _arrivals(start, load * IDEAL, SETTLING_S + seconds)
+                start = report(_call_at(lock, moments[number::processes]))
 
     [port] = reserve_ports(1)
     [(_, replica)] = stage.addresses(1)
-    with slow_links(stage.servers.folder, DELAY_MS, {port: replica}), crew_of([part]) as crew:
-        [capacity] = crew.hear()
-        reports = []
-        for _ in range(len(LOADS) + 1):
-            crew.tell()
-            reports += crew.hear()
+    parts = [partial(part, number) for number in range(processes)]
+    with slow_links(stage.servers.folder, DELAY_MS, {port: replica}), crew_of(parts) as crew:
+        crew.hear()
+        capacity, _ = _next_load(crew, seconds)
+        rates, waits = zip(*[_next_load(crew, seconds) for _ in LOADS], strict=True)
     if not capacity:
         raise Failed(f"nothing was done within {seconds:g} s: try more --seconds")
-    *rates, longest_s = reports
+    longest_s = max(waits)
     served = dict(zip(LOADS, rates, strict=True))
     curve = {load * IDEAL: rate for load, rate in served.items()}
     notes = [

@@ -6,7 +6,7 @@ from functools import partial
 
 import attrs
 
-from benchmarks.uses import costs, over_http, overload, rates, releases, shards, trips, waits
+from benchmarks.uses import costs, over_http, overload, rates, releases, shards, trips, turns, waits
 from benchmarks.uses.libraries import (
     LIBRARIES,
     Coord,
@@ -123,6 +123,22 @@ ROWS = {
         overload.goodput,
         "% of capacity",
         beside=None,
+        libraries=(Coord, Kazoo),
+    ),
+    "overload16": UseRow(
+        "a lock's goodput while too many threads of {} processes ask with timeout=",
+        overload.goodput,
+        "% of capacity",
+        beside=None,
+        count=16,
+        libraries=(Coord, Kazoo),
+    ),
+    "web": UseRow(
+        "a web process asks ten times a second for a lock that {} workers keep busy",
+        turns.served,
+        "% served",
+        beside=None,
+        count=3,
         libraries=(Coord, Kazoo),
     ),
     "enter": _trips("entering a free lock", trips.entering(lambda zk, path: zk.lock(path))),

@@ -1,0 +1,58 @@
+"""The turns of a web process, whose many short calls share one lock with a few busy workers."""
+
+import random
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from benchmarks.uses.crew import Report, crew_of
+from benchmarks.uses.libraries import Address
+from benchmarks.uses.overload import Call, call, holds_among, lock_of
+from benchmarks.uses.stage import Figure, UseStage
+
+WORKER_BODY_S = 0.2
+WEB_BODY_S = 0.005
+CALLS_A_SECOND = 10
+TIMEOUT_S = 3.0
+LENGTH = 7.5
+"""The web process asks for this many times --seconds."""
+
+now = time.monotonic
+
+
+def served(stage: UseStage, workers: int) -> Figure:
+    """Return the calls of the web process that got the lock, in per cent."""
+    count = max(1, round(LENGTH * stage.seconds * CALLS_A_SECOND))
+    first, *others = stage.addresses(1 + workers)
+    parts = [partial(_web, stage, first, count)]
+    parts += [partial(_worker, stage, each, count / CALLS_A_SECOND + TIMEOUT_S) for each in others]
+    with crew_of(parts) as crew:
+        crew.hear()
+        crew.tell(now())
+        of_web, *of_workers = crew.hear()
+    holds = holds_among([each for calls in (of_web, *of_workers) for each in calls])
+    ours = len(holds_among(of_web))
+    note = f"{ours} of {count} calls; the workers had {len(holds) - ours} turns"
+    return Figure(100 * ours / count, notes=[note])
+
+
+def _web(stage: UseStage, address: Address, count: int, report: Report) -> None:
+    with stage.connect(address) as library, ThreadPoolExecutor(count) as threads:
+        lock = lock_of(library, stage.name)
+        chance = random.Random(0)
+        start = report(None)
+        calls = []
+        for number in range(count):
+            time.sleep(max(0, start + (number + chance.random()) / CALLS_A_SECOND - now()))
+            calls.append(threads.submit(call, lock, TIMEOUT_S, WEB_BODY_S))
+        report([each.result() for each in calls])
+
+
+def _worker(stage: UseStage, address: Address, seconds: float, report: Report) -> None:
+    with stage.connect(address) as library:
+        lock = lock_of(library, stage.name)
+        end = report(None) + seconds
+        calls: list[Call] = []
+        while now() < end:
+            calls.append(call(lock, None, WORKER_BODY_S))
+        report(calls)
