@@ -61,6 +61,7 @@ class Impatient(Queueing):
         self._tokens = {"any": 0, "exclusive": 0}
         """The greatest token so far, of any hold and of an exclusive one."""
         self._users = 0
+        self._outstaying: Counter[object] = Counter()
         self._tickets: dict[object, str] = {}
         """The ticket of each caller that has not released it yet."""
 
@@ -101,7 +102,9 @@ class Impatient(Queueing):
 
     async def _call_in_turn(self, user, zk: client.Client, losses: list[Exception]) -> None:
         caller = object()
-        for _ in range(CALLS_A_STEP // CALLERS):
+        calls = 0
+        while calls < CALLS_A_STEP // CALLERS or self._outstaying[user]:
+            calls += 1
             call = partial(self._call, user, zk, caller, self.rng.choice(self._group))
             try:
                 if not self.cancels or self.rng.random() < 0.6:
@@ -186,7 +189,9 @@ class Impatient(Queueing):
         """Lose the session, and run on like a thread while the client's other callers rejoin."""
         self._counts["a block runs on after its loss"] += 1
         user.line.silence(2 * session_seconds)
+        self._outstaying[user] += 1
         await user.flavour.stand_still(2 * session_seconds + 2)
+        self._outstaying[user] -= 1
 
     async def audit(self, zk: client.Client) -> None:
         await super().audit(zk)

@@ -102,7 +102,7 @@ def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
 
 
 @needs_device
-@pytest.mark.parametrize("seed", [1, 4, 9])
+@pytest.mark.parametrize("seed", [1, 4, 9, 15])
 def test_callers_that_time_out_or_are_cancelled_leave_no_znode_and_lose_no_entry(seed):
     run = ImpatientRun.of(seed)
     run.to_the_end()
