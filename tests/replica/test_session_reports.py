@@ -181,3 +181,14 @@ def test_no_replica_keeps_the_ids_of_ended_sessions(ensemble):
         activity.ended.add(7)
     ensemble.run(500)
     assert [activity.ended for activity in activities] == [set()] * 3
+
+
+@pytest.mark.parametrize(("late_ms", "echoes"), [(0, 1), (1, 0)])
+def test_an_early_report_is_echoed_later_only_while_a_quorum_answers(ensemble, late_ms, echoes):
+    leader = ensemble[ensemble.leader].replica
+    sessions, index = leader.sessions, leader.node.commit_index + 1
+    report = Report(0, (), index, 0, is_short=False)
+    assert sessions.reported(ensemble.followers[0], report, leader.now_ms) is None
+    now_ms = leader.node.contact_ms + leader.lease.duration_ms + late_ms
+    sessions.applied(index, leader.machine, now_ms)
+    assert len(sessions.caught_up(now_ms)) == echoes

@@ -138,3 +138,14 @@ def test_a_start_on_an_old_data_volume_does_not_cost_the_right_tree(tmp_path, st
     swap_logs(data, old)
     storage = start(may_lack_tree=has_peers)
     assert (storage.lacks_tree, storage.tree.point.index) == (False, 20)
+
+
+@pytest.mark.parametrize("has_file", [False, True])
+def test_a_tree_that_a_crash_has_left_empty_does_not_stop_the_first_start(
+    tmp_path, start, has_file
+):
+    opened_log(tmp_path / "data").close()
+    (tmp_path / "data/tree.1").mkdir()
+    if has_file:
+        (tmp_path / "data/tree.1/data.mdb").touch()
+    assert start().folder.trees() == ["tree.1"]
