@@ -17,8 +17,6 @@ import pytest
 from coord import frozen
 from tests.support.commands import run
 
-pytestmark = pytest.mark.short
-
 
 def classes(decorators):
     @decorators.frozen(order=True)

@@ -8,8 +8,6 @@ import pytest
 from coord.lazy import lazy_pattern
 from tests.support.commands import ROOT, run_python
 
-pytestmark = pytest.mark.short
-
 THREADS = """
 import typing
 from concurrent.futures import ThreadPoolExecutor

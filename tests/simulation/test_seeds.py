@@ -74,8 +74,9 @@ def test_a_seeds_trace_is_independent_of_the_hash_seed_and_of_compilation():
 
 
 @needs_device
-@pytest.mark.short
-@pytest.mark.parametrize("seed", range(len(PROGRAMS)))
+@pytest.mark.parametrize(
+    "seed", [pytest.param(0, marks=pytest.mark.short), *range(1, len(PROGRAMS))]
+)
 def test_each_recipe_keeps_its_invariants_through_power_cuts_on_real_storage(seed):
     run = LibraryRun.of(seed)  # repeat with: python -m tests.simulation --only library --seeds A:B
     run.to_the_end()

@@ -9,12 +9,11 @@ from tests.ensemble.storm import Storm
 from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble
 
-pytestmark = pytest.mark.short
-
 GAP_S_MAX = 40.0
 """Much more than it takes, and much less than followers wait for a leader that is only silent."""
 
 
+@pytest.mark.short
 def test_followers_leaders_and_all_replicas_are_killed_and_nobody_else_is_disturbed(tmp_path):
     """Followers notice the death of a leader by their connections, or not for long.
 
