@@ -332,3 +332,12 @@ def test_a_late_fetch_gets_no_answer_from_a_log_that_has_adopted_the_epoch():
     one.hear(3, m.Propose(LATER, 2, prefix(one.first), 1, entries_after(one.first, LATER, b"")))
     one.hear(3, fetch)
     assert not one.take(m.History)
+
+
+def test_of_entries_that_begin_before_its_snapshot_a_follower_appends_only_the_new_ones():
+    one = ScriptedNode()
+    one.heartbeat()
+    _, third, fourth = entries = entries_after(one.first, FIRST, b"2", b"3", b"4")
+    one.node.snapshot_received(InstalledSnapshot(3, FIRST, third.chain, "tree", one.configuration))
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 3, entries))
+    assert one.disk.entries == [fourth]

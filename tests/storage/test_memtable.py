@@ -4,7 +4,7 @@ import pytest
 
 from coord.consensus.log import LogPosition
 from coord.state.store import Table
-from coord.storage.memtable import MISSING, Memtable, RecordCache, SortedKeys
+from coord.storage.memtable import MISSING, UNSORTED_MAX, Memtable, RecordCache, SortedKeys
 from tests.storage.samples import fill, flush_all, plant
 
 
@@ -88,3 +88,12 @@ def test_many_keys_are_found_in_order_from_any_key_on():
         found.add(key)
     for least in (b"", b"1", b"34", b"9996", b"x"):
         assert list(found.onward(least)) == [key for key in keys if key >= least]
+
+
+def test_more_new_rows_than_may_stay_unsorted_are_all_kept_in_order(tree):
+    plant(tree)
+    rows = [(b"%08d" % number, b"value") for number in range(UNSORTED_MAX + 2)]
+    for key, value in reversed(rows):
+        tree.add_row(Table.ORIGINS, key, value)
+    flush_all(tree, 1)
+    assert list(tree.rows(Table.ORIGINS, b"")) == rows
