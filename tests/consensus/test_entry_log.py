@@ -31,6 +31,18 @@ def test_entries_that_a_pending_write_truncates_are_not_durable(bench):
     assert bench.journal.log.durable_index == 2
 
 
+def test_cutting_the_disk_at_the_logs_end_keeps_a_deeper_truncation_of_the_same_write(bench):
+    bench.lead(1 << 16, 4)
+    bench.store()
+    journal = bench.journal
+    journal.promise(2 << 16)
+    journal.adopt(2 << 16, (), 2)
+    journal.append(chained(journal.log.last, 2 << 16, 1))
+    journal.log.truncate_disk()
+    bench.collect()
+    assert bench.disk.under_way[-1].truncate_after == 2
+
+
 def test_a_snapshot_voids_a_truncation_and_waits_for_its_own_write(bench):
     first, *_ = bench.lead(1 << 16, 4)
     bench.collect()
