@@ -66,7 +66,7 @@ def test_heartbeats_are_as_frequent_as_the_least_patient_replica_needs_them():
 def test_a_replica_of_an_older_release_gets_every_heartbeat():
     ensemble, _client = idle()
     sessions = ensemble[ensemble.followers[0]].replica.sessions
-    sessions.take_report = lambda state, now_ms, _, take=sessions.take_report: take(
+    sessions.take_report = lambda state, now_ms, _, take=sessions.take_report, **_new: take(
         state, now_ms, 0
     )
     ensemble.run(500)

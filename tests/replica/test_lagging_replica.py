@@ -252,7 +252,7 @@ def test_a_replica_whose_line_is_narrower_than_the_writes_never_gets_ready():
         each for each in diagnose(reports(ensemble.rows())).findings if each.startswith("behind")
     ]
     assert f"replica {far} by " in finding
-    assert "too slow for the writes" in finding
+    assert "the link may be too narrow" in finding
 
 
 @pytest.mark.parametrize("needs_snapshot", [False, True])
