@@ -6,6 +6,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOYMENT = ROOT / "docs" / "deployment"
 """What operators take as it is."""
+EXAMPLES = ROOT / "docs" / "examples"
+"""Programs that are too long for a page."""
 PAGES = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
     for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
@@ -27,3 +29,15 @@ def examples(text: str, language: str) -> list[tuple[str, str]]:
     return re.findall(
         rf"^```{language}\n{lines}```$(?:\n\n```output\n{lines})?", text, re.MULTILINE
     )
+
+
+def example_and_output(text: str, name: str) -> tuple[str, str]:
+    """Return the code block below the line `<!-- example: NAME -->`, and its output or ""."""
+    _, *marked = text.split(f"<!-- example: {name} -->\n")
+    assert len(marked) == 1, f"the page has {len(marked)} examples named {name!r}"
+    assert marked[0].startswith("```"), f"no code block follows the name {name!r}"
+    return examples(marked[0], r"\w+")[0]
+
+
+def example(text: str, name: str) -> str:
+    return example_and_output(text, name)[0]
