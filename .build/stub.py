@@ -293,7 +293,7 @@ class StubForThreads(Stub):
 
     def members(self, cls: Definition) -> Iterator[str]:
         for name, annotation, below in attributes(cls.node.body):
-            if not name.startswith("_"):
+            if not name.startswith("_") and ast.unparse(annotation) != OF_TRIO:
                 told = self.documentation(ast.Module([below], []), indent="")
                 yield f"{name}: {self.type(cls.module, annotation)}\n{told}\n"
         methods: dict[str, list[Function]] = {}

@@ -52,7 +52,7 @@ class ClientConfigError(PicklableError, ValueError):
 
     def __init__(self, faults: Sequence[str]) -> None:
         super().__init__("; ".join(faults))
-        self.faults = tuple(faults)
+        self.faults: tuple[str, ...] = tuple(faults)
         """All faults, each as "key: what is wrong and what to write"."""
 
     def below(self, key: str) -> list[str]:

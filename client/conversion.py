@@ -71,7 +71,7 @@ class BadData(PicklableError, ValueError):  # noqa: N818  (a public name)
 
     def __init__(self, problems: Sequence[str]) -> None:
         super().__init__("; ".join(problems))
-        self.problems = tuple(problems)
+        self.problems: tuple[str, ...] = tuple(problems)
         """Every problem, each with its key."""
 
 

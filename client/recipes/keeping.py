@@ -55,7 +55,7 @@ class Kept:
         """The znode."""
         self.seconds: float = seconds
         """Its time to live."""
-        self.scope = trio.CancelScope()
+        self.scope: trio.CancelScope = trio.CancelScope()
         """The body's cancel scope."""
         self.failure: Exception | None = None
         """The error that has ended the renewals."""

@@ -1,6 +1,8 @@
 """Every public name has an example in its documentation, and the examples do what they say."""
 
+import enum
 import re
+from typing import Literal, get_args, get_origin
 
 import pytest
 import reference
@@ -8,11 +10,13 @@ import trio
 import trio.testing
 from documentation import HANDLED, UNSEEN, is_shared, modules, names
 
-from coord.client import testing
+from coord import client
+from coord.client import asyncio, blocking, testing
 from tests.client.example_world import names_in, run_example, run_plain_example
+from tests.support.pages import blocks
 
 NAMES = list(names())
-PAGE = reference.Page()
+REFERENCE = reference.Reference()
 
 EXAMPLES = [(each.name, code) for each in [*NAMES, *modules()] for code in each.examples]
 
@@ -52,28 +56,73 @@ def test_every_parameter_is_explained():
     assert untold == {}, "nothing is said of these"
 
 
-def test_no_field_or_parameter_is_described_twice():
+@pytest.fixture(scope="module")
+def pages():
+    return REFERENCE.pages()
+
+
+@pytest.fixture(scope="module")
+def entries(pages):
+    """The text below each heading of the reference."""
+    sections = [each for text in pages.values() for each in re.split(r"\n##+ ", text)[1:]]
+    return dict(each.removeprefix("testing.").split("\n", 1) for each in sections)
+
+
+def test_no_field_or_parameter_is_described_twice(entries):
     """A class that users construct describes its fields itself; any other, at each field."""
-    for entry in re.split(r"\n(?:### |\*\*)", PAGE.text):
+    for entry in entries.values():
         described = re.findall(r"(?m)^\* `(\w+)`: ", entry)
         assert len(described) == len(set(described)), entry
 
 
 @pytest.mark.short
-def test_the_reference_page_says_the_same():
-    page = reference.PAGE.read_text(encoding="utf-8")
-    assert page == PAGE.text, "run python3 .build/generate.py"
+def test_the_reference_is_current(pages):
+    files = [reference.INDEX, *reference.INDEX.parent.glob("client/*.md")]
+    written = {path: path.read_text(encoding="utf-8") for path in files}
+    assert written == pages, "run python3 .build/generate.py"
 
 
-def test_the_reference_begins_with_connect_and_has_every_name():
-    sections = dict(each.split("\n", 1) for each in PAGE.text.split("\n### ")[1:])
-    assert next(iter(sections)) == "connect"
-    for name in {each.name for each in NAMES} - sections.keys():
+@pytest.mark.short
+def test_the_reference_has_a_heading_for_each_name_or_links_to_the_inherited_member(entries):
+    public = {each.name for each in NAMES}
+    public |= {f"blocking.{name}" for name in blocking.__all__ if name != "connect"}
+    public |= {f"asyncio.{name}" for name in asyncio.__all__ if name != "connect"}
+    for name in public - entries.keys():
         cls, _, member = name.rpartition(".")
-        assert re.search(f"`{member}[`(]", sections[cls or "ZooKeeperError"]), name
+        is_linked = f".{member}](" in entries.get(cls, "")
+        assert is_linked, f"add {name} to SUBJECTS in .build/reference.py"
 
 
-@pytest.mark.parametrize("example", PAGE.examples, ids=lambda example: example[0])
+def test_the_reference_shows_each_value_of_an_enum_or_a_literal(entries):
+    for name in client.__all__:
+        value = getattr(client, name)
+        if get_origin(value) is Literal:
+            assert all(f'"{each}"' in entries[name] for each in get_args(value)), name
+        elif isinstance(value, enum.EnumType):
+            assert all(f"    {each} = " in entries[name] for each in value.__members__), name
+
+
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [
+        ("Client.lock", '    layout: LayoutName = "coord",\n'),
+        ("Client.lock", ") -> AbstractContextManager[Held]:"),
+        ("Client.set", "version: int = -1"),
+        ("Client.config", "codec: Codec = JSON"),
+        ("Client.run_shards", "restart: Backoff | None = Backoff()"),
+        ("blocking.shared", ") -> Client:"),
+        ("ClientConfig", "session_timeout: float = 10.0"),
+        ("Held", "token: int"),
+        ("Held.lost", "lost: str | None"),
+        ("BadData", "problems: tuple[str, ...]"),
+        ("LockLost", "class LockLost(Exception):"),
+    ],
+)
+def test_the_reference_shows_types_and_real_defaults(entries, name, code):
+    assert code in "".join(blocks(entries[name], "python"))
+
+
+@pytest.mark.parametrize("example", REFERENCE.examples, ids=lambda example: example[0])
 def test_each_blocking_example_in_the_reference_runs_like_its_trio_original(example):
     async def in_trio():
         async with testing.ensemble(replicas=1) as servers:
