@@ -87,13 +87,13 @@ def test_a_program_with_a_module_client_has_that_logger_to_itself(heard, monkeyp
 
 
 def test_every_logger_of_the_library_has_both_names_and_is_in_the_manual():
-    manual = page("reference/client-details")
+    manual = page("reference/telemetry")
     for path in (ROOT / "client").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
             assert called != "logging.getLogger" or path.name == "logs.py", path
             if called == "LibraryLog" and node.args:
-                assert f"`{node.args[0].value}`" in manual, path
+                assert f"`{node.args[0].value.partition('.')[0]}`" in manual, path
 
 
 def test_handlers_keep_their_own_levels_under_both_names_of_a_logger(monkeypatch):

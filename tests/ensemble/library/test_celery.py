@@ -1,14 +1,16 @@
 """The guide's retried task, in a real Celery worker with forked processes."""
 
+import re
 import subprocess
 import sys
 
 import pytest
 
 from coord.client import blocking
-from tests.support.pages import blocks, page
+from tests.support.pages import EXAMPLES
 from tests.support.processes import ServerProcess, wait_for
 
+EXAMPLE = EXAMPLES / "celery_retry.py"
 BROKER = """
 app.conf.update(
     task_always_eager=False,
@@ -33,14 +35,19 @@ def write_export(number, token):
 """In this Celery application, the export task with argument N fails N times."""
 
 
+def test_the_example_runs_as_it_is_without_a_worker(coord, monkeypatch):
+    pytest.importorskip("celery")
+    monkeypatch.setenv("COORD_HOSTS", coord.hosts)
+    printed = subprocess.check_output([sys.executable, EXAMPLE], text=True)
+    assert re.fullmatch(r"exported 7 with token \d+\n", printed)
+
+
 def test_retries_keep_the_reservation_and_hide_its_ticket_and_the_last_attempt_releases_it(
     coord, tmp_path, monkeypatch
 ):
     pytest.importorskip("celery")
     monkeypatch.setenv("COORD_HOSTS", coord.hosts)
-    examples = blocks(page("reference/client-details"), "python")
-    [example] = [each for each in examples if "celery" in each]
-    (tmp_path / "exports.py").write_text(example + BROKER)
+    (tmp_path / "exports.py").write_text(EXAMPLE.read_text() + BROKER)
     (tmp_path / "queue").mkdir()
     request = "from exports import start_export; start_export(2); start_export(9)"
     subprocess.run([sys.executable, "-c", request], cwd=tmp_path, check=True)
