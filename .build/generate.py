@@ -2,7 +2,7 @@
 
     python3 .build/generate.py
 
-That is the client's stubs, its reference page, and the outputs in the transcripts of consensus.
+That is the client's stubs, the reference pages, and the outputs in the transcripts of consensus.
 tests/gates/released.txt is left alone, because only a release adds to it.
 """
 
@@ -10,7 +10,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-GENERATORS = (".build/stub.py", ".build/reference.py", "-m tests.consensus.transcript")
+GENERATORS = (
+    ".build/stub.py",
+    ".build/reference.py",
+    ".build/command_reference.py",
+    ".build/metric_reference.py",
+    "-m tests.consensus.transcript",
+)
 
 if __name__ == "__main__":
     for generator in GENERATORS:

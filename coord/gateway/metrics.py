@@ -20,20 +20,39 @@ BOUNDS_S: Final = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5
 METRICS: Final = {
     "coord_http_requests_total": ("counter", "Requests that have ended."),
     "coord_http_problems_total": ("counter", "Error responses, by their code."),
-    "coord_http_failed_logins_total": ("counter", "Requests with a wrong or malformed login."),
+    "coord_http_failed_logins_total": (
+        "counter",
+        "Requests with a wrong or malformed login. An unknown user counts as `forbidden` instead.",
+    ),
     "coord_http_request_seconds": ("histogram", "Time to answer a request without `wait`."),
     "coord_http_open_requests": ("gauge", "Requests in progress, including those that wait."),
     "coord_http_connections": ("gauge", "Open connections of callers."),
     "coord_http_connections_max": ("gauge", "Limit on connections."),
     "coord_http_logins": ("gauge", "Logins in use, each with one session."),
     "coord_http_logins_max": ("gauge", "Limit on logins."),
-    "coord_http_certificate_expiry_seconds": ("gauge", "Unix time at which the chain expires."),
-    "coord_http_certificate_expiring": ("gauge", "1 if the chain expires soon, or has expired."),
+    "coord_http_certificate_expiry_seconds": (
+        "gauge",
+        "With TLS: Unix time at which the certificate, or a signer in its file, expires.",
+    ),
+    "coord_http_certificate_expiring": (
+        "gauge",
+        (
+            "With TLS: 1 from 30 days before the expiry, or from the last fifth of the lifetime if"
+            " that is shorter."
+        ),
+    ),
     "coord_http_info": ("gauge", "The gateway's version, as a label."),
     "process_cpu_seconds_total": ("counter", "Processor time used."),
     "process_start_time_seconds": ("gauge", "Unix time of the gateway's start."),
 }
 """The type and the help text of each metric."""
+LABELS: Final[Mapping[str, tuple[str, ...]]] = {
+    "coord_http_requests_total": ("operation", "status"),
+    "coord_http_problems_total": ("code",),
+    "coord_http_request_seconds": ("operation",),
+    "coord_http_info": ("version",),
+}
+"""The labels of the metrics that have some, for the manual."""
 Sample = tuple[str, float]
 """What follows the metric's name (a suffix, labels), and the value."""
 

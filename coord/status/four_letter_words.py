@@ -13,7 +13,7 @@ from typing import Final
 
 from coord.operations.slices import Slices
 from coord.replica.clients.connections import Connection
-from coord.status.metrics import FULL_VERSION, Figures, extremes, figures, spaced
+from coord.status.metrics import FULL_VERSION, Figures, extremes, figures, tell_figures
 from coord.status.report import one_line
 from coord.status.status import Listing, Status
 
@@ -199,29 +199,7 @@ def _mntr(status: Status) -> str:
 
 
 def _tell(status: Status) -> str:
-    membership = status.replica.node.membership
-    in_force = () if membership.is_founding else membership.electorates
-    systems = (f"{spaced(each.voters)}: {each.system.text}" for each in in_force)
-    rows = [
-        ("coord_needed", "; ".join(systems)),
-        ("coord_not_compiled", dict(status.server.environment).get("coord.not_compiled", "")),
-        *([("coord_dev", "1")] if ("coord.dev", "1") in status.server.environment else []),
-        ("coord_counting", spaced(sorted(status.voters.counting))),
-        ("coord_without_vote", spaced(sorted(status.voters.lost))),
-        ("coord_lacks_tree", str(int(status.replica.reload.is_needed))),
-        ("coord_far_behind", spaced(status.far_behind)),
-        ("coord_unlinked", " ".join(f"{a}_{b}" for a, b in status.unlinked())),
-        ("coord_lossy", " ".join(f"{a}_{b}" for a, b in status.lossy())),
-        ("coord_foreign", spaced(sorted(status.replica.links.foreign))),
-        *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
-        *(
-            (f"coord_door_{place}", warning)
-            for place, warning in enumerate(status.server.security_warnings, 1)
-        ),
-        *((f"coord_site_{member}", site) for member, site in status.sites().items()),
-        ("coord_leader_sites", ",".join(status.replica.machine.settings.leader_sites)),
-    ]
-    return _lines([*figures(status), *rows])
+    return _lines([*figures(status), *tell_figures(status)])
 
 
 def _lines(rows: Figures) -> str:

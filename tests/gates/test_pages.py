@@ -12,15 +12,11 @@ from coord.cli.main import main
 from coord.cli.shell.table import COMMANDS as SHELL_COMMANDS
 from coord.config import Config, ReplicaConfig, load
 from coord.state.genesis import FORMAT_LEVEL
-from coord.status import admin_pages
-from coord.status.metrics import figures
-from coord.status.status import Status
 from tests.ensemble.upgrade import RELEASES
-from tests.replica.ensemble import ServedEnsemble
 from tests.support.pages import PAGES, ROOT, blocks, page
 
 SHARED_OPTIONS = {"--help", "--hosts"}
-"""Those that the page explains once for all commands."""
+"""Those that a page may name with any command."""
 
 
 def anchors(text):
@@ -83,14 +79,6 @@ def options(command):
                 yield "", name
 
 
-def test_each_command_has_a_section_with_all_its_options():
-    introduction, *sections = re.split("^## ", page("reference/commands"), flags=re.MULTILINE)
-    for command, option in options(main):
-        headed = [each for each in sections if f"`coord {command}`" in each.partition("\n")[0]]
-        [section] = headed if command else [introduction]
-        assert re.search(f"[` ]{option}[` ]", section), f"{option} of coord {command}"
-
-
 def test_a_command_that_a_page_names_is_there():
     """With its options, and those of the shell, so that whoever types it gets what it says."""
     context = click.Context(main)
@@ -119,26 +107,6 @@ def test_each_configuration_key_is_explained():
     explained = {key for row in rows for key in re.findall(r"`(\w+)`", row)}
     keys = {field.name for record in (Config, ReplicaConfig) for field in attrs.fields(record)}
     assert keys - explained == set()
-
-
-def test_each_metric_is_explained():
-    """Once for the figures of one kind: `process_…` stands for many, `fsynctime` for its mean."""
-    ensemble = ServedEnsemble.led(3)
-    status = Status(ensemble[ensemble.leader].replica)
-    exported = re.findall(
-        r"^# TYPE (\w+)", admin_pages.page("/metrics", status).body.decode(), re.MULTILINE
-    )
-    told = [re.sub(r"\d+", "N", name) for name, _value in figures(status)]
-    explained = re.findall(r"`(\w+)(…?)`", page("reference/metrics-and-log"))
-    whole = {name for name, more in explained if not more}
-    begun = tuple(name for name, more in explained if more)
-    missing = {
-        name
-        for name in (*exported, *told)
-        if not {name, re.sub("^(avg|min|max|cnt|sum)_", "", name)} & whole
-        if not name.startswith(begun)
-    }
-    assert missing == set()
 
 
 def test_a_module_that_a_page_names_is_there():

@@ -1,13 +1,13 @@
 """`/metrics` counts requests, and reveals no paths or user names."""
 
+import re
 import shutil
 import subprocess
 
 import pytest
 
-from coord.gateway.metrics import METRICS
+from coord.gateway.metrics import LABELS
 from tests.gateway.callers import Answer
-from tests.support.pages import page
 from tests.support.processes import wait_for
 
 
@@ -66,6 +66,8 @@ def test_the_metrics_page_passes_promtool(http):
     subprocess.run(["promtool", "check", "metrics"], input=answer.body, check=True)
 
 
-def test_the_manual_explains_each_metric():
-    manual = page("reference/metrics-and-log")
-    assert [name for name in METRICS if f"`{name}`" not in manual] == []
+def test_each_metric_has_its_declared_labels(http):
+    http("GET health")
+    for family in http("GET /metrics").body.decode().split("# TYPE ")[1:]:
+        name = family.split()[0]
+        assert set(re.findall(r'(\w+)="', family)) - {"le"} == set(LABELS.get(name, ())), name

@@ -108,7 +108,7 @@ def refuse_beside(config: Config) -> None:
 @option(
     "--at",
     callback=parsed(epoch_ms),
-    help="Restore the state at this time: 2026-12-20T10:30, in UTC.",
+    help="Restore the state at this time: 2026-12-20T10:30, in UTC unless it has a zone.",
 )
 @option(
     "--zxid",

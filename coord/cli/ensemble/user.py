@@ -138,7 +138,7 @@ def grant(name: str, reads: Sequence[str], writes: Sequence[str], hosts: str) ->
 @_paths_options
 @hosts_option
 def revoke(name: str, reads: Sequence[str], writes: Sequence[str], hosts: str) -> None:
-    """Take grants away from NAME. The znodes stay.
+    """Take grants away from NAME. The znodes stay. --read also takes the right to write PATH.
 
     A session whose lock, ephemeral znode or watch needs the grant is barred, and expires.
     """

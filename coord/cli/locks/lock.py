@@ -98,6 +98,7 @@ def lock(**options: Any) -> None:
     COMMAND are ended before the lock passes on; on macOS and BSD, only its group. If COMMAND ends
     by itself, only its group is ended, and daemons that have left the group stay. A
     process of another user cannot be ended, so write `sudo coord lock`, not `-- sudo COMMAND`.
+    After `coord unlock` the lock passes on at once, while COMMAND may still run.
 
     Exit status: that of COMMAND, or 128 + n after signal n; 1 the servers refuse; 2 wrong usage; 69
     the lock was lost, or no server answers; 75 the lock is taken (--no-wait, --timeout); 126 or
