@@ -12,7 +12,7 @@ import pytest
 
 from coord import jute
 from tests.support.commands import run
-from tests.support.pages import ROOT, blocks, page
+from tests.support.pages import ROOT, blocks, linked_programs, page
 from tests.support.source_only import SOURCE_ONLY_FILES, SOURCE_ONLY_TESTS
 
 SOURCES = sorted(
@@ -72,9 +72,8 @@ def test_an_import_against_the_layers_of_the_client_fails(tmp_path):
 @pytest.mark.lint
 def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
     checked = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["mypy"]["files"]
-    programs = blocks(
-        page("guide/programs") + page("guide/flavours") + page("guide/shards"), "python"
-    )
+    guides = page("guide/programs") + page("guide/flavours") + page("guide/shards")
+    programs = [*blocks(guides, "python"), *linked_programs(guides).values()]
     for number, program in enumerate(programs):
         if "celery" not in program:  # it has no types
             (tmp_path / f"program_{number}.py").write_text(program)

@@ -14,7 +14,7 @@ from documentation import names
 
 from coord import client
 from tests.client.flavours.rewriting import FLAVOURS, in_flavour
-from tests.support.pages import ROOT, blocks, page
+from tests.support.pages import ROOT, linked_programs, page
 
 SLIPS = """\
 from coord import client
@@ -95,9 +95,8 @@ def everything_public(flavour):
 def programs():
     folder = ROOT / "tests" / "client" / "flavours"
     yield "usage", (folder / "usage.py").read_text()
-    for number, program in enumerate(blocks(page("guide/programs"), "python")):
-        if "kazoo" not in program:
-            yield f"page_{number}", program
+    for name, program in linked_programs(page("guide/programs")).items():
+        yield f"page_{name.replace('.', '_')}", program
     for flavour in FLAVOURS:
         yield f"ten_{flavour}", in_flavour((folder / "programs.py").read_text(), flavour)
         yield f"slips_{flavour}", in_flavour(SLIPS, flavour) + OWN_SLIPS[flavour]

@@ -12,11 +12,19 @@ PAGES = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
     for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
 }
+PYTHON_PROGRAMS = {
+    path.stem: path.read_text(encoding="utf-8") for path in sorted(EXAMPLES.glob("python/*.py"))
+}
 
 
 def page(name: str) -> str:
     """The text of a page, such as `guide/locks`."""
     return PAGES[f"docs/{name}.md"]
+
+
+def linked_programs(text: str) -> dict[str, str]:
+    """Return the Python programs to which a page links, by their names."""
+    return {name: code for name, code in PYTHON_PROGRAMS.items() if f"/{name}.py)" in text}
 
 
 def blocks(text: str, language: str) -> list[str]:

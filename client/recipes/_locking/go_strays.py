@@ -12,6 +12,10 @@ is spared. The shield records the sequence number from which on no znode of Go's
 
 A Go program whose znode was deleted may still wait for an earlier znode, and then lists the queue
 again. The shield is deleted `QUIET_MS` after the last moment at which such a wait could end.
+
+While the shield exists, entering takes two more round trips. New strays block Curator until our
+next contender comes. Without a shield, a stray at the head of the queue blocks the lock until its
+session ends: it has arrived just as our last contender left, or has queued behind a killed waiter.
 """
 
 import attrs

@@ -11,7 +11,7 @@ import pytest
 from coord import client
 from coord.client._flavours import asyncio_tasks, thread_calls
 from tests.client.flavours.clients import in_asyncio, zk  # noqa: F401
-from tests.support.pages import blocks, page
+from tests.support.pages import PYTHON_PROGRAMS
 from tests.support.processes import PATIENCE_S
 
 
@@ -226,8 +226,7 @@ def test_an_async_check_runs_in_the_callers_loop_and_is_cancelled_if_it_hangs(zk
 
 
 def test_the_guides_way_to_run_blocking_code_keeps_a_shard_until_its_thread_has_ended():
-    [example] = [each for each in blocks(page("guide/flavours"), "python") if "in_thread" in each]
-    exec(example.partition("def export")[0], guide := {})
+    exec(PYTHON_PROGRAMS["in_thread"].partition("def export")[0], guide := {})
     stop, may_end = threading.Event(), threading.Event()
 
     def batch():

@@ -19,7 +19,7 @@ from tests.client.flavours import programs
 from tests.client.flavours.rewriting import FLAVOURS, in_flavour
 from tests.client.flavours.stubs import CLASSES, STUBS
 from tests.support.commands import run
-from tests.support.pages import ROOT, blocks, page
+from tests.support.pages import ROOT, linked_programs, page
 
 PROGRAMS = Path(programs.__file__).read_text()
 
@@ -133,7 +133,7 @@ def test_the_programs_that_type_checkers_accept_run(flavour):
 
 
 def test_those_programs_use_all_of_the_client_that_the_page_does():
-    ours = [each for each in blocks(page("guide/programs"), "python") if "kazoo" not in each]
+    ours = linked_programs(page("guide/programs")).values()
     used = r"\b(?:zk|held|client|term|queue|claim|both|web)\.(\w+)"
     flavours = {"asyncio", "blocking", "shared"}
     assert set(re.findall(used, "".join(ours))) - flavours <= set(re.findall(r"\.(\w+)", PROGRAMS))

@@ -12,12 +12,12 @@ import trio.testing
 from coord import client
 from coord.client import testing
 from coord.wire.numbers import OpCode
-from tests.support.pages import blocks, page
+from tests.support.pages import example, page
 
 KIT = testing.__doc__ or ""
 EXAMPLES = [
     textwrap.dedent(KIT[KIT.index("    import pytest") : KIT.index("A test controls")]),
-    *(block for block in blocks(page("guide/testing"), "python") if "async def" in block),
+    example(page("guide/testing"), "trio-test"),
 ]
 
 
@@ -26,14 +26,14 @@ async def test_the_examples_of_tests_pass(servers, text):
     """Their sessions of 30 s expire in milliseconds."""
     program: dict[str, Any] = {}
     exec(text, program)
-    (example,) = (value for name, value in program.items() if name.startswith("test_"))
-    await example(servers)
+    (test,) = (value for name, value in program.items() if name.startswith("test_"))
+    await test(servers)
     assert 15 <= trio.current_time() <= 32
 
 
 def test_the_manuals_example_of_a_plain_test_passes(servers):
     program: dict[str, Any] = {}
-    exec(blocks(page("guide/testing"), "python")[0], program)
+    exec(example(page("guide/testing"), "plain-test"), program)
     program["test_a_lock_is_lost_with_its_session"](servers)
 
 

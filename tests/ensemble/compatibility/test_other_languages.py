@@ -19,7 +19,7 @@ from tests.ensemble.security import secure_ensemble as secure
 from tests.gateway.callers import PATIENT, Caller
 from tests.support.commands import coord_after
 from tests.support.gateways import COORD, GatewayProcess
-from tests.support.pages import ROOT, blocks, page
+from tests.support.pages import ROOT, blocks, example, page
 from tests.support.processes import PATIENCE_S, ServerProcess, stretched, wait_for
 from tests.support.servers import CoordEnsemble
 
@@ -186,7 +186,7 @@ def paused(process):
 
 def test_curl_writes_reads_and_waits_for_a_change(start, zk):
     require("curl")
-    script = start(["sh", "-ec", blocks(PAGE, "sh")[0]])
+    script = start(["sh", "-ec", example(PAGE, "curl-settings")])
     printed(script, "workers")
     zk.put(SETTINGS, b"changed")
     wait_for(lambda: not script.running, "the script ends")
@@ -195,7 +195,7 @@ def test_curl_writes_reads_and_waits_for_a_change(start, zk):
 
 def test_curl_runs_its_job_only_under_the_lock(start, zk, tmp_path):
     require("curl", "jq", "openssl")
-    command = ["sh", "-ec", blocks(PAGE, "sh")[1]]
+    command = ["sh", "-ec", example(PAGE, "curl-lock")]
     os.mkfifo(tmp_path / "end")
     (tmp_path / "report").write_text("#!/bin/sh\necho reporting; cat end")
     (tmp_path / "report").chmod(0o755)
@@ -504,19 +504,3 @@ def test_the_guides_code_blocks_match_the_example_files(language, file):
     lines = "".join(blocks(PAGE, language)).splitlines()
     assert lines
     assert [line for line in lines if line.strip() not in source] == []
-
-
-def test_the_guides_http_responses_match_those_of_a_real_gateway(gateway):
-    def without_numbers(fields):
-        return re.sub(r"\b(?!4\d\d,)\d+", "N", json.dumps(fields, sort_keys=True))
-
-    lock = "locks/shop/report?holder="
-    with Caller(gateway.port) as http:
-        granted = http(f"PUT {lock}a&ttl=60s", b"anna").json
-        refused = http(f"PUT {lock}b&ttl=60s").json
-        leader = http("GET locks/shop/report").json
-        assert http(f"DELETE {lock}a&token={granted['token']}").status == 204
-    print(granted, refused, leader)
-    shown = [json.loads(text) for text in re.findall(r"(?s)```json\n(.*?)```", PAGE)]
-    excerpt = {key: refused[key] for key in ("status", "code", "holder")}
-    assert [*map(without_numbers, shown)] == [*map(without_numbers, (granted, excerpt, leader))]

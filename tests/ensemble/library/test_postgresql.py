@@ -1,7 +1,9 @@
 """The manual's fencing recipe, as it is printed, on a real PostgreSQL."""
 
+import os
 import re
 import runpy
+import signal
 import socket
 import subprocess
 import sys
@@ -12,14 +14,14 @@ import pytest
 
 from coord.client import blocking, shard_of
 from tests.support.commands import coord_here
-from tests.support.pages import blocks, examples, page
+from tests.support.pages import EXAMPLES, PYTHON_PROGRAMS, example, example_and_output, page
 from tests.support.postgres import PostgresServer, postgres_missing
-from tests.support.processes import PATIENCE_S, wait_for
+from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 from tests.support.servers import CoordEnsemble
 
-RECIPE = page("guide/locks").partition("### Fencing in PostgreSQL")[2].partition("\n## ")[0]
-[SCHEMA] = blocks(RECIPE, "sql")
-[(PROGRAM, OUTPUT)] = examples(RECIPE, "python")
+SCHEMA = example(page("guide/locks"), "fence-schema")
+PROGRAM, OUTPUT = example_and_output(page("guide/locks"), "fenced-write")
+SHIPPING = EXAMPLES / "python" / "shipping.py"
 FENCE = "SELECT fence('nightly', %s)"
 
 
@@ -90,8 +92,38 @@ def test_a_holder_that_pauses_in_its_transaction_is_rolled_back_and_the_next_one
     assert database.execute("SELECT * FROM reports").fetchall() == []
 
 
+def test_the_standby_takes_over_from_a_paused_leader_which_then_stands_by_again(
+    database, tmp_path, monkeypatch
+):
+    def tokens(process):
+        assert process.running, process.output
+        return [int(each) for each in re.findall(r"writing with token (\d+)\n", process.output)]
+
+    command = [sys.executable, "-c", example(page("guide/locks"), "standby")]
+    with CoordEnsemble(tmp_path / "servers", 1) as servers, ExitStack() as stack:
+        monkeypatch.setenv("COORD_HOSTS", servers.hosts)
+
+        def start(name):
+            (tmp_path / name).mkdir()
+            process = ServerProcess(command, tmp_path / name)
+            process.start()
+            stack.callback(process.kill)
+            return process
+
+        first = start("first")
+        wait_for(lambda: tokens(first), "the first one leads")
+        second = start("second")
+        os.kill(first.pid, signal.SIGSTOP)
+        wait_for(lambda: tokens(second), "the standby takes over")
+        token = max(tokens(second))
+        os.kill(first.pid, signal.SIGCONT)
+        assert max(tokens(first)) < token
+        second.kill()
+        wait_for(lambda: max(tokens(first)) > token, "the first one leads again")
+
+
 def test_the_statements_of_the_nightly_job_work_on_postgresql_with_large_tokens(database):
-    program = blocks(page("guide/programs"), "python")[0]
+    program = PYTHON_PROGRAMS["nightly_job"]
     database.execute(re.search(r'"(CREATE TABLE .*)"', program)[1])
     save = re.search(r'SAVE = """(.*?)"""', program, re.DOTALL)[1].replace("?", "%s")
     tokens = [5, 2**62, 2**41]
@@ -101,13 +133,11 @@ def test_the_statements_of_the_nightly_job_work_on_postgresql_with_large_tokens(
 def test_the_sharded_workers_ship_each_order_once_fence_each_shard_and_stop_at_sigterm(
     database, tmp_path, monkeypatch
 ):
-    guide = page("guide/shards")
-    database.execute(blocks(guide, "sql")[0])
-    (program := tmp_path / "shipping.py").write_text(blocks(guide, "python")[1])
+    database.execute(SHIPPING.with_name("orders.sql").read_text())
     customers = [f"customer-{number}" for number in range(200)]
 
     def ship_orders():
-        subprocess.run([sys.executable, program, *customers], check=True)
+        subprocess.run([sys.executable, SHIPPING, *customers], check=True)
         waiting = "SELECT 1 FROM orders WHERE shipped = 0"
         wait_for(lambda: not database.execute(waiting).fetchall(), "all orders are shipped")
 
@@ -119,7 +149,7 @@ def test_the_sharded_workers_ship_each_order_once_fence_each_shard_and_stop_at_s
 
         def start_worker(name):
             monkeypatch.setenv("WORKER_NAME", name)
-            worker = stack.enter_context(subprocess.Popen([sys.executable, program]))
+            worker = stack.enter_context(subprocess.Popen([sys.executable, SHIPPING]))
             stack.callback(worker.kill)
             return worker
 
@@ -143,14 +173,11 @@ def test_the_sharded_workers_ship_each_order_once_fence_each_shard_and_stop_at_s
         database.execute("SELECT fence(%s, %s)", earlier.popitem())
 
 
-def test_a_sharded_worker_stops_at_sigterm_before_any_server_has_answered(
-    database, tmp_path, monkeypatch
-):
-    (program := tmp_path / "shipping.py").write_text(blocks(page("guide/shards"), "python")[1])
+def test_a_sharded_worker_stops_at_sigterm_before_any_server_has_answered(database, monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(PATIENCE_S)
         monkeypatch.setenv("COORD_HOSTS", f"127.0.0.1:{silent.getsockname()[1]}")
-        with subprocess.Popen([sys.executable, program]) as worker, ExitStack() as stack:
+        with subprocess.Popen([sys.executable, SHIPPING]) as worker, ExitStack() as stack:
             stack.callback(worker.kill)
             stack.enter_context(silent.accept()[0])
             worker.terminate()
@@ -158,7 +185,7 @@ def test_a_sharded_worker_stops_at_sigterm_before_any_server_has_answered(
 
 
 def test_postgresql_computes_the_same_shard_for_a_key(database):
-    query = blocks(page("guide/shards"), "sql")[1]
+    query = example(page("guide/shards"), "shard-of")
     for key in ("", "customer-7", "zoë"):
         [number] = database.execute(query.replace("customer-7", key)).fetchone()
         assert str(number) == shard_of(key, 64)

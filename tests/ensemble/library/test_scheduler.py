@@ -9,7 +9,7 @@ from itertools import groupby
 import pytest
 
 from coord.client import blocking
-from tests.support.pages import blocks, page
+from tests.support.pages import PYTHON_PROGRAMS, example, page
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 
 SHOP = "from flask import Flask\napp = Flask(__name__)\n"
@@ -17,11 +17,6 @@ SERVERS = {
     "uvicorn": "uvicorn jobs:app --workers 2 --port {}",
     "gunicorn": "gunicorn --config gunicorn.conf.py --workers 2 --bind 127.0.0.1:{} shop:app",
 }
-
-
-def example(name, word):
-    [found] = [each for each in blocks(page(name), "python") if word in each]
-    return found
 
 
 def contenders(zk, path):
@@ -42,12 +37,12 @@ def zk(coord, monkeypatch):
 def test_one_worker_runs_the_jobs_and_another_takes_over_after_sigterm(zk, tmp_path, name):
     pytest.importorskip("apscheduler")
     pytest.importorskip(name)
-    program = example("guide/programs", "apscheduler").replace("minutes=1", "seconds=0.1")
+    program = PYTHON_PROGRAMS["jobs"].replace("minutes=1", "seconds=0.1")
     program = "import os\n" + program.replace("term.token,", 'f"{term.token} in {os.getpid()}",')
     if name == "gunicorn":  # as a Django model needs
         program = 'import sys\nassert "shop" in sys.modules, "imported too early"\n' + program
     (tmp_path / "jobs.py").write_text(program)
-    (tmp_path / "gunicorn.conf.py").write_text(example("guide/programs", "post_worker_init"))
+    (tmp_path / "gunicorn.conf.py").write_text(PYTHON_PROGRAMS["gunicorn.conf"])
     (tmp_path / "shop.py").write_text(SHOP)
     arguments = SERVERS[name].format(*reserve_ports(1)).split()
     server = ServerProcess([sys.executable, "-m", *arguments], tmp_path)
@@ -80,7 +75,7 @@ def test_one_worker_runs_the_jobs_and_another_takes_over_after_sigterm(zk, tmp_p
 
 
 def test_the_guides_handler_resigns_at_sigterm(zk, tmp_path):
-    program = example("guide/locks", "signal.SIGTERM, lambda") + "    signal.pause()\n"
+    program = example(page("guide/locks"), "sigterm") + "    signal.pause()\n"
     leader = ServerProcess([sys.executable, "-c", program], tmp_path)
     leader.start()
     try:
