@@ -59,11 +59,11 @@ def test_the_load_generator_takes_all_waiting_tls_records_at_once():
     with ThreadPoolExecutor() as pool:
         accepted = pool.submit(server_context.wrap_socket, server_end, server_side=True)
         client = client_context.wrap_socket(client_end, server_hostname="localhost")
-    with client:
-        with accepted.result() as server:
-            for reply in (b"one", b"two", b"three"):
-                server.sendall(reply)
-            assert receive_available(client) == b"onetwothree"
+    with client, accepted.result() as server:
+        for reply in (b"one", b"two", b"three"):
+            server.sendall(reply)
+        assert receive_available(client) == b"onetwothree"
+        server.shutdown(socket.SHUT_WR)  # a newer OpenSSL answers the end with an alert
         assert receive_available(client) == b""
 
 
