@@ -16,7 +16,7 @@ from coord.state.genesis import Settings
 
 _ANOTHER_SUPER: Final = (
     'the ensemble has another super password than the file (if its password is lost, see "A'
-    ' forgotten super password" in docs/operating/changing.md)'
+    ' forgotten super password" in docs/operating/access.md)'
 )
 
 

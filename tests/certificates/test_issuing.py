@@ -14,6 +14,7 @@ from coord.certificates import authority
 from coord.config import load
 from coord.wire.address import certified_name
 from tests.support.commands import coord_here
+from tests.support.pages import example, page
 
 pytestmark = pytest.mark.short
 
@@ -151,9 +152,7 @@ def test_gateway_certificates_are_renewed_and_do_not_verify_against_the_replicas
 
 
 def test_a_renewal_keeps_the_authority_that_has_replaced_the_first_as_the_manual_says():
-    page = Path(__file__).parents[2] / "docs/operating/access.md"
-    steps = page.read_text().partition("To replace the authority")[2]
-    script = steps.partition("```sh\n")[2].partition("```")[0]
+    script = example(page("operating/access"), "keep-new-authority")
     hosts = ("A.example.", "192.0.2.2", "2001:db8::3", "bücher.example")
     coord_here("init", "--secure", "--output", "new", *hosts)
     coord_here("certificates", "--folder", "new", "192.0.2.2", "--also", "b.example")

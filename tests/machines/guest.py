@@ -8,16 +8,25 @@ from pathlib import Path
 from tests.machines import power_cuts
 from tests.machines.qemu import ADDRESS, BOOT_S, Guest
 from tests.machines.steps import HERE, collect_wheels, emptied, run
-from tests.support.pages import DEPLOYMENT, blocks, page
+from tests.support.pages import DEPLOYMENT, example, page
+
+SCRIPTS = {
+    "install": "install-wheels",
+    "init": "init",
+    "host": "start-replica",
+    "super": "first-user",
+    "team": "team-shell",
+    "gateway": "start-gateway",
+    "curl": "http-lock",
+}
+"""The files that the guest runs, with the names of their examples in the install guide."""
 
 
 def manual() -> dict[str, str]:
     """Return the install guide's scripts by file name, adapted from three hosts to one guest."""
     text = re.sub(r"[ ,]10\.0\.0\.[23](:\d+)?", "", page("operating/install"))
-    before, _, after = text.replace("10.0.0.1", ADDRESS).partition("## The first hour\n")
-    commands = blocks(before, "sh")[-1:] + blocks(after.partition("\n## ")[0], "sh")
-    names = ("install", "init", "host", "super", "team", "gateway", "curl")
-    return dict(zip(names, commands, strict=True))
+    text = text.replace("10.0.0.1", ADDRESS)
+    return {file: example(text, name) for file, name in SCRIPTS.items()}
 
 
 def make_disks(root: Path, work: Path, wheel: Path | None) -> None:

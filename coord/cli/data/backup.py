@@ -79,7 +79,7 @@ def _ends(file: str, hosts: str) -> Ends:
     no_super = (
         "the backup is refused: take it as the super user, with COORD_AUTH=digest:super:PASSWORD;"
         " `coord settings` says whether there is one. If the password is lost, see"
-        ' "A forgotten super password" in docs/operating/changing.md'
+        ' "A forgotten super password" in docs/operating/access.md'
     )
     stuck = (
         "the server has no data to back up yet: see `coord status`, or retry to reach another"

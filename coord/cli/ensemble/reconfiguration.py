@@ -249,7 +249,7 @@ NOT_ALLOWED: Final = (
     "only the super user may change the ensemble: set COORD_AUTH=digest:super:PASSWORD. If the"
     ' password is lost, add super_users = ["digest:super:HASH"] to the file of one replica, restart'
     ' it, and run `coord settings --super-password` there: see "A forgotten super password" in'
-    " docs/operating/changing.md"
+    " docs/operating/access.md"
 )
 NOBODY_ALLOWED: Final = (
     "the ensemble has no super user, and only that user may change it: add super_digest to the file"

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.support.commands import COMMAND_S, ENVIRONMENT, run
-from tests.support.pages import blocks, page
+from tests.support.pages import example, page
 from tests.support.processes import ALONE
 
 NETWORK = """
@@ -36,8 +36,10 @@ def test_the_install_guide_creates_an_ensemble_with_access_control_a_user_and_hi
     probe = "ip link add switch type bridge && ip link add to1 type veth peer name eth0"
     if shutil.which("ip") is None or run(*ALONE, "sh", "-c", probe).returncode:
         pytest.skip("no network of namespaces can be made")
-    section = page("operating/install").partition("## The first hour\n")[2].partition("\n## ")[0]
-    at_first, on_each_host, as_super, as_program, gateway, curl = blocks(section, "sh")
+    install = page("operating/install")
+    at_first, curl = example(install, "init"), example(install, "http-lock")
+    on_each_host, gateway = example(install, "start-replica"), example(install, "start-gateway")
+    as_super, as_program = example(install, "first-user"), example(install, "team-shell")
     (tmp_path / "host.sh").write_text(HOST + on_each_host + gateway)
     (tmp_path / "coord").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m coord "$@"\n')
     (tmp_path / "coord").chmod(0o755)

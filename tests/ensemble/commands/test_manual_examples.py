@@ -17,7 +17,6 @@ from tests.support.commands import dev_port, run_coord
 from tests.support.pages import (
     PAGES,
     PYTHON_PROGRAMS,
-    blocks,
     example_and_output,
     examples,
     linked_programs,
@@ -157,7 +156,7 @@ def test_each_request_of_the_http_reference_gets_the_response_that_it_shows():
 
 
 def test_the_commands_of_the_access_page_keep_one_team_out_of_the_others_locks():
-    script = blocks(page("operating/access"), "sh")[0]
+    script, _ = example_and_output(page("operating/access"), "two-teams")
     *_, own, foreign = typed_beside_dev(script, "--super-password", "secret").splitlines()
     assert '"valid_ms"' in own
     assert '"status": 403' in foreign

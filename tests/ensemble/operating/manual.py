@@ -1,20 +1,22 @@
 """Takes commands from the pages of the operating manual."""
 
 import re
-from textwrap import dedent
 
-from tests.support.pages import page
+from tests.support.pages import example, page
 
-
-def block(name, words):
-    """Return the first block of code with these words on a page of the operating manual."""
-    found = re.findall(r"(?ms)^ *```\w*\n(.*?)^ *```$", page(f"operating/{name}"))
-    return dedent(next(each for each in found if words in each))
+STEP_INDENT = re.compile(r"(?m)^ {3}(?! )")
 
 
-def line(name, words):
-    return next(each for each in block(name, words).splitlines() if words in each)
+def block(page_name, name):
+    """Return a named example, which may be indented as a part of a numbered step."""
+    return example(STEP_INDENT.sub("", page(f"operating/{page_name}")), name)
 
 
-def inline(name, words):
-    return re.search(f"`({re.escape(words)}[^`]*)`", page(f"operating/{name}"))[1]
+def line(page_name, name, words):
+    """Return the one line of a named example that has these words."""
+    [found] = [each for each in block(page_name, name).splitlines() if words in each]
+    return found
+
+
+def inline(page_name, words):
+    return re.search(f"`({re.escape(words)}[^`]*)`", page(f"operating/{page_name}"))[1]

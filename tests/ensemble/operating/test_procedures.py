@@ -10,7 +10,7 @@ from tests.ensemble.operating.hosts import DESK, network
 from tests.ensemble.operating.manual import block, inline, line
 from tests.ensemble.security.go_host import build_go_host
 from tests.support.commands import run
-from tests.support.pages import DEPLOYMENT, blocks, page
+from tests.support.pages import DEPLOYMENT, blocks, example, example_and_output, page
 
 REPLICAS = (1, 2, 3)
 
@@ -19,11 +19,11 @@ def until(command):
     return f"until {command}; do sleep 0.5; done"
 
 
-AT_DESK = line("install", "super.env")
-ON_HOST = block("install", "COORD_TLS_CA=/etc/")
-AS_SHOP = block("install", "digest:shop")
+AT_DESK = line("install", "first-user", "super.env")
+ON_HOST = block("install", "operator-shell")
+AS_SHOP = block("install", "team-shell")
 HEALTHY = until("coord status --strict")
-RESTART = ON_HOST + line("changing", "systemctl restart")
+RESTART = ON_HOST + line("changing", "upgrade", "systemctl restart")
 
 
 def super_password(hosts):
@@ -31,20 +31,20 @@ def super_password(hosts):
 
 
 def as_super(hosts):
-    return f"{ON_HOST}{{ {block('install', 'read -rs')} }} <<< {super_password(hosts)}"
+    return f"{ON_HOST}{{ {block('install', 'super-login')} }} <<< {super_password(hosts)}"
 
 
 def install(hosts, host, name=None):
     folder = hosts.home(DESK) / "coord-ensemble" / (name or f"10.0.0.{host}")
     shutil.copytree(folder, hosts.home(host), dirs_exist_ok=True)
-    hosts.run(host, block("install", "coord serve --check"))
+    hosts.run(host, block("install", "start-replica"))
 
 
 def found(hosts):
-    hosts.run(DESK, block("install", "coord init"))
+    hosts.run(DESK, block("install", "init"))
     for host in REPLICAS:
         install(hosts, host)
-    hosts.run(DESK, block("install", "coord user add"), AS_SHOP)
+    hosts.run(DESK, block("install", "first-user"), AS_SHOP)
 
 
 def prepend(command):
@@ -70,9 +70,9 @@ def hosts(tmp_path_factory):
 
 
 def test_the_documented_manual_and_cron_backups_work(hosts):
-    by_hand = block("backups", "mkdir -p /backups")
+    by_hand = block("backups", "backup")
     hosts.run(1, as_super(hosts), by_hand, "rm /backups/coord-*")
-    crontab = block("backups", "* * *").replace("PASSWORD", super_password(hosts))
+    crontab = block("backups", "crontab").replace("PASSWORD", super_password(hosts))
     *variables, job = crontab.splitlines()
     command = job.partition(" root ")[2].replace(r"\%", "%")
     hosts.run(1, "touch -d '40 days ago' /backups/coord-old", "set -a", *variables, command)
@@ -80,12 +80,14 @@ def test_the_documented_manual_and_cron_backups_work(hosts):
 
 
 def test_a_partial_restore_recovers_znodes_with_their_acls(hosts):
-    programs = blocks(page("moving/from-zookeeper"), "python")
-    (hosts.home(1) / "bring.py").write_text(next(each for each in programs if "OLD_HOSTS" in each))
+    program = example(page("moving/from-zookeeper"), "copy-znodes")
+    (hosts.home(1) / "bring.py").write_text(program)
     hosts.run(DESK, AT_DESK, "coord user grant shop --write /app")
     hosts.run(DESK, AS_SHOP, "coord shell -- create /app/key private auth::cdrwa")
     hosts.run(1, as_super(hosts), "coord backup FILE", "coord shell -- deleteall /app")
-    hosts.run(1, as_super(hosts), block("backups", "> old.toml"), block("backups", "bring.py"))
+    hosts.run(
+        1, as_super(hosts), block("backups", "temporary-replica"), block("backups", "copy-back")
+    )
     output = hosts.run(DESK, AS_SHOP, "coord get /app/key", "coord shell -- getAcl /app/key")
     assert "private" in output
     assert "shop:" in output
@@ -95,14 +97,14 @@ def test_a_partial_restore_recovers_znodes_with_their_acls(hosts):
 def test_the_systemd_units_make_and_verify_a_continuous_backup_that_can_be_restored(hosts):
     shutil.copytree(DEPLOYMENT, hosts.home(2), dirs_exist_ok=True)
     shutil.copy(hosts.home(DESK) / "coord-ensemble/super.env", hosts.home(2))
-    hosts.run(2, block("backups", "coord-backup.service"))
+    hosts.run(2, block("backups", "backup-service"))
     hosts.run(2, until("ls /var/lib/coord-backup/*.backup"), "systemctl stop coord-backup")
     hosts.run(2, "cp coord-rehearsal.* /etc/systemd/system", "systemctl start coord-rehearsal")
     hosts.run(DESK, AS_SHOP, "coord put /shop/hello mistake")
 
-    on_one, on_others = block("backups", "coord restore FILE /etc").splitlines()
+    on_one, on_others = block("backups", "restore"), block("backups", "start-others")
     for host in REPLICAS:
-        hosts.run(host, block("failures", "old=.old-"))
+        hosts.run(host, block("failures", "empty-folder"))
     hosts.run(2, on_one.replace("FILE", "/var/lib/coord-backup"))
     for host in (1, 3):
         hosts.run(host, on_others)
@@ -116,11 +118,12 @@ def test_three_sites_are_set_up_and_restored_on_one_machine_without_systemd(empt
     output = empty.run(DESK, *blocks(text, "sh"))
     assert "sites: fra (1), ams (2), lon (3)" in output
     assert "access is closed" in output
-    assert output.splitlines()[-1] == blocks(text, "output")[-1].strip()
+    _, restored = example_and_output(text, "restored-value")
+    assert output.splitlines()[-1] == restored.strip()
 
 
 def test_a_replica_returns_after_its_disk_is_lost(hosts):
-    hosts.run(3, block("failures", "old=.old-"), "systemctl start coord", ON_HOST, HEALTHY)
+    hosts.run(3, block("failures", "empty-folder"), "systemctl start coord", ON_HOST, HEALTHY)
 
 
 def test_the_rescue_procedure_rebuilds_the_ensemble_from_one_surviving_replica(hosts):
@@ -134,8 +137,8 @@ def test_the_rescue_procedure_rebuilds_the_ensemble_from_one_surviving_replica(h
 
 
 def test_a_forgotten_super_password_is_replaced(hosts):
-    hosts.run(3, "PASSWORD=another", prepend(block("changing", "super_users")), RESTART)
-    change = inline("changing", "COORD_AUTH=").replace("ITS_ADDRESS", "10.0.0.3:2181")
+    hosts.run(3, "PASSWORD=another", prepend(block("access", "super-users")), RESTART)
+    change = inline("access", 'COORD_AUTH="').replace("ITS_ADDRESS", "10.0.0.3:2181")
     hosts.run(3, ON_HOST, "PASSWORD=another", f"yes another | {change}")
     hosts.run(3, "sed -Ei '/^(super_users|super_digest|access) /d' /etc/coord.toml", RESTART)
     login = "COORD_AUTH=digest:super:another"
@@ -145,29 +148,33 @@ def test_a_forgotten_super_password_is_replaced(hosts):
 def test_other_hosts_reach_the_metrics_and_the_health_check(hosts):
     hosts.run(1, "sed -i /^admin_address/s/127.0.0.1/10.0.0.1/ /etc/coord.toml")
     hosts.run(1, prepend(f"echo {quote(inline('monitoring', 'metrics_address ='))}"), RESTART)
-    target = re.search(r'targets: \["(.*?)"', block("monitoring", "targets"))[1]
+    target = re.search(r'targets: \["([\d.]+:7000)"', page("operating/monitoring"))[1]
     assert "coord_" in hosts.run(DESK, f"curl --fail {target}/metrics")
     hosts.run(DESK, "curl --fail 10.0.0.1:8181/health")
 
 
 def test_the_documented_commands_add_a_user_and_rotate_its_password(hosts):
-    steps = block("access", "--read /common") + block("access", "coord user passwd")
+    steps = block("access", "add-user") + block("access", "change-password")
     hosts.run(DESK, AT_DESK, steps.replace("shop", "blog"))
 
 
 def test_the_documented_commands_publish_and_revert_a_configuration_folder(hosts):
     files = "mkdir base prod; echo 1 > base/rate; echo 2 > prod/rate"
-    commands = [line("history", words) for words in ("fetch conf", "base prod", "undoes the last")]
+    commands = [
+        line("history", "config-folder", "fetch conf"),
+        line("history", "config-folder", "base prod"),
+        line("history", "revert", "undoes the last"),
+    ]
     confirmed = [each.partition("#")[0].replace("/app", "/shop") + " --yes" for each in commands]
     hosts.run(DESK, AS_SHOP, files, *confirmed, "coord config diff conf /shop")
 
 
 def test_the_documented_commands_change_members_quorums_and_addresses(empty):
     found(empty)
-    empty.run(DESK, block("changing", "# renews all"), "coord certificates 10.0.0.5 10.0.0.6")
+    empty.run(DESK, block("changing", "certificates"), "coord certificates 10.0.0.5 10.0.0.6")
     folder = empty.home(DESK) / "coord-ensemble"
     for host in (4, 5, 6):
-        text = re.sub(r"\b4\b", str(host), block("changing", "join ="))
+        text = re.sub(r"\b4\b", str(host), block("changing", "joining-replica"))
         (folder / f"10.0.0.{host}/coord.toml").write_text(text)
         shutil.copy(folder / "10.0.0.1/coord.service", folder / f"10.0.0.{host}")
         install(empty, host)
@@ -180,7 +187,7 @@ def test_the_documented_commands_change_members_quorums_and_addresses(empty):
 
     for host in (4, 5, 6):
         empty.run(host, until("curl 127.0.0.1:8181/health"))
-    empty.run(DESK, AT_DESK, "exec < <(yes another)", block("changing", "coord member add"))
+    empty.run(DESK, AT_DESK, "exec < <(yes another)", block("changing", "change-members"))
     empty.run(DESK, AS_SHOP.replace("10.0.0.2", "10.0.0.6"), HEALTHY)
 
 
@@ -198,9 +205,9 @@ def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
 
 def test_the_certificates_of_openssl_pass_strict_verification(empty):
     """Python 3.13 and later use strict X.509 verification by default."""
-    made = run("sh", "-ec", block("access", "openssl req"), folder=empty.home(1))
+    made = run("sh", "-ec", block("access", "openssl"), folder=empty.home(1))
     assert made.returncode == 0, made.stderr
-    keys = block("access", "tls_client_address")
+    keys = block("access", "tls-keys")
     empty.run(
         1,
         "openssl verify -x509_strict -CAfile authority.pem replica.pem",

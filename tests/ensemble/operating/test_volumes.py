@@ -69,11 +69,11 @@ def write(hosts, host=1):
 
 def empty(hosts, host):
     """Return the name of the subfolders with the old data."""
-    return hosts.run(host, block("failures", "old=.old-")).strip()
+    return hosts.run(host, block("failures", "empty-folder")).strip()
 
 
 def restore(hosts, host):
-    on_one, on_others = block("backups", "coord restore FILE /etc").splitlines()
+    on_one, on_others = block("backups", "restore"), block("backups", "start-others")
     for each in HOSTS:
         empty(hosts, each)
     hosts.run(host, on_one)
@@ -83,7 +83,7 @@ def restore(hosts, host):
 def assert_a_reboot_loses_nothing(hosts, earlier, some=HOSTS):
     await_service(hosts)
     later = write(hosts)
-    hosts.run(DESK, AS_SUPER, block("backups", "until coord status --strict"))
+    hosts.run(DESK, AS_SUPER, block("backups", "await-voters"))
     reboot(hosts, some)
     listed = hosts.run(some[0], f"COORD_HOSTS=10.0.0.{some[0]}:2181 coord shell -- ls /")
     assert (earlier in listed, later in listed) == (True, True)
@@ -94,7 +94,9 @@ def test_a_folder_with_a_damaged_write_ahead_file_is_saved_and_restored(hosts, h
     earlier = write(hosts, host)
     checkpoint = f"coord backup /dev/null --hosts 10.0.0.{host}:2181"
     hosts.run(host, AS_SUPER, checkpoint)
-    hosts.run(host, STOP, "echo damage > /var/lib/coord/log/ahead", block("failures", "copy=$("))
+    hosts.run(
+        host, STOP, "echo damage > /var/lib/coord/log/ahead", block("failures", "salvage-log")
+    )
     restore(hosts, host)
     assert_a_reboot_loses_nothing(hosts, earlier, [host])
 
@@ -115,7 +117,7 @@ def test_old_data_are_put_back(hosts):
     for host, old in {host: empty(hosts, host) for host in HOSTS}.items():
         hosts.run(host, START, "until test -d /var/lib/coord/tree.1; do sleep 0.1; done")
         empty(hosts, host)
-        hosts.run(host, block("failures", "mv log/OLD").replace("OLD", old))
+        hosts.run(host, block("failures", "put-back").replace("OLD", old))
     on(hosts, HOSTS, START)
     assert_a_reboot_loses_nothing(hosts, earlier)
 
@@ -142,11 +144,13 @@ def test_unequal_copies_lose_no_write_and_repeat_no_token(hosts):
         hosts.run(host, "pid=$(< /etc/coord.pid); kill -STOP $pid", snapshot, "kill -CONT $pid")
     before = token()
     on(hosts, HOSTS, STOP)
-    said = hosts.run(1, block("backups", "COPIES/*"))
+    said = hosts.run(1, block("backups", "compare-copies"))
     found = re.findall(r"(?ms)^(/\S+)$.*?^epoch (\d+), last entry (\d+)", said)
     newest = max(found, key=lambda each: (int(each[1]), int(each[2])))[0]
     assert (len(found), newest[-1]) == (3, "2")
-    hosts.run(1, f"work={newest[:-2]}", block("backups", "NEWEST").replace("NEWEST", newest))
+    hosts.run(
+        1, f"work={newest[:-2]}", block("backups", "back-up-newest").replace("NEWEST", newest)
+    )
     restore(hosts, 1)
     assert_a_reboot_loses_nothing(hosts, "before-copy-2")
     assert token() > before

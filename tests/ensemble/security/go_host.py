@@ -8,18 +8,17 @@ from pathlib import Path
 import pytest
 
 from tests.support.other_clients import GOPATH
-from tests.support.pages import blocks, page
+from tests.support.pages import EXAMPLES
 
 HERE = Path(__file__).parent
+SOURCES = (HERE / "team_host.go", EXAMPLES / "go-zookeeper" / "dialer.go")
 
 
 def build_go_host(folder):
     if shutil.which("go") is None or not Path(GOPATH, "src/github.com/samuel").exists():
         pytest.skip("golang-go or golang-github-samuel-go-zookeeper-dev is missing")
-    source = folder / "team_host.go"
-    [recipe] = blocks(page("operating/access"), "go")
-    source.write_text((HERE / source.name).read_text() + recipe)
+    copies = [shutil.copy(source, folder) for source in SOURCES]  # Go wants them in one folder
     built = str(folder / "go")
     environment = os.environ | {"GO111MODULE": "off", "GOPATH": GOPATH}
-    subprocess.run(["go", "build", "-o", built, source], env=environment, check=True)
+    subprocess.run(["go", "build", "-o", built, *copies], env=environment, check=True)
     return built

@@ -1,16 +1,12 @@
 // Does with go-zookeeper what each line says, and answers "done" or the error.
-// The tests append `connect` from the manual's page on access.
+// `connect` comes from docs/examples/go-zookeeper/dialer.go.
 package main
 
 import (
 	"bufio"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
-	"net"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/samuel/go-zookeeper/zk"
 )
