@@ -3,6 +3,9 @@
 A *window* is a period in which voters commit without the leader. An *offer* is a batch of writes
 sent to all voters. A *vote* is an entry made from an offer and stored beyond the end of the log;
 its *chain* is a checksum over it and all earlier entries. Rules W1 to W7 are in `fast_path`.
+
+The other voters do not wait for one that is slow or far behind. That voter gets entries or a
+snapshot from the leader as usual, and joins the window again when it has caught up.
 """
 
 from collections import deque

@@ -3,7 +3,7 @@
 import re
 from configparser import ConfigParser
 
-from tests.support.pages import ROOT, blocks, page
+from tests.support.pages import ROOT, example, page
 
 MAP = page("design/client")
 
@@ -11,7 +11,7 @@ MAP = page("design/client")
 def test_the_layer_diagram_matches_the_import_linter_contract():
     (rules := ConfigParser()).read(ROOT / ".importlinter")
     layers = rules["importlinter:contract:client-layers"]["layers"].strip().splitlines()
-    rows = re.split(r"\n(?=\w)", blocks(MAP, "text")[0])
+    rows = re.split(r"\n(?=\w)", example(MAP, "layers"))
     drawn = [set(re.findall(r"(\w+)(?:/|\.py)", row)) for row in rows]
     assert drawn == [set(re.findall(r"\w+", layer)) for layer in layers]
 

@@ -20,9 +20,10 @@ def test_each_promise_links_to_a_check():
 
 
 def test_each_cited_test_is_defined_in_the_linked_file():
-    cited = re.findall(r"\[`(test_\w+)`\]\((.*?)\)", PAGE)
+    cited = re.findall(r'\[test\]\((\S+) "(test_\w+)"\)', PAGE)
     assert cited
-    assert [name for name, path in cited if f"def {name}(" not in source(path)] == []
+    assert len(cited) == PAGE.count("[test]("), "a link's title must name its test"
+    assert [name for path, name in cited if f"def {name}(" not in source(path)] == []
 
 
 def test_each_cited_invariant_is_stated_in_the_linked_file():

@@ -13,7 +13,7 @@ from coord.cli.shell.table import COMMANDS as SHELL_COMMANDS
 from coord.config import Config, ReplicaConfig, load
 from coord.state.genesis import FORMAT_LEVEL
 from tests.ensemble.upgrade import RELEASES
-from tests.support.pages import PAGES, ROOT, blocks, page
+from tests.support.pages import PAGES, ROOT, blocks, example, page
 
 SHARED_OPTIONS = {"--help", "--hosts"}
 """Those that a page may name with any command."""
@@ -52,7 +52,8 @@ def found(pattern):
 
 
 def test_each_link_of_the_pages_has_a_target():
-    assert [link for link in found(r"\]\((?!https:)([^)]*)\)") if not leads_somewhere(*link)] == []
+    links = found(r'\]\((?!https:)([^)]*?)(?: "[^"]*")?\)')
+    assert [link for link in links if not leads_somewhere(*link)] == []
 
 
 def test_a_configuration_of_the_pages_loads(tmp_path):
@@ -60,7 +61,7 @@ def test_a_configuration_of_the_pages_loads(tmp_path):
         for block in blocks(text, "toml"):
             tomllib.loads(block)
     path = tmp_path / "replica.toml"
-    path.write_text(blocks(page("reference/configuration"), "toml")[0])
+    path.write_text(example(page("reference/configuration"), "replica"))
     assert load(path).id == 1
 
 
@@ -117,7 +118,7 @@ def test_a_module_that_a_page_names_is_there():
 
 
 def test_the_drawing_of_the_layers_has_every_folder():
-    drawn = re.findall(r"^  (\w+)/", blocks(page("design/architecture"), "text")[0], re.MULTILINE)
+    drawn = re.findall(r"^  (\w+)/", example(page("design/architecture"), "layers"), re.MULTILINE)
     folders = {path.parent.name for path in (ROOT / "coord").glob("[a-z]*/__init__.py")}
     assert set(drawn) == folders - {"tasks"} | {"client"}
 

@@ -38,7 +38,9 @@ CATCHERS = (
     "tests/ensemble/test_kills.py::test_long",
 )
 FILES = {
-    "docs/guarantees.md": "[`test_cited`](../tests/test_locks.py), [all](../tests/test_model.py)",
+    "docs/guarantees.md": (
+        '[test](../tests/test_locks.py "test_cited") [all](../tests/test_model.py)'
+    ),
     "tests/__init__.py": "",
     "tests/conftest.py": CONFTEST,
     "tests/faults/locks.toml": "".join(

@@ -11,7 +11,7 @@ from coord.cli.ensemble.quorum_figures import examples
 from coord.cli.main import main
 from coord.quorums import parse
 from tests.quorums.sited import ANY_TWO, delays
-from tests.support.pages import page
+from tests.support.pages import example, page
 
 DELAYS = """\
 # one-way, in ms; on the diagonal a replica's disk
@@ -195,9 +195,7 @@ def test_a_time_without_a_unit_is_in_hours(written):
 
 def test_the_manuals_delays_give_the_manuals_figures(tmp_path):
     path = tmp_path / "delays.txt"
-    path.write_text(
-        page("operating/quorums").partition("# two sites, 20 ms apart\n")[2].partition("```")[0]
-    )
+    path.write_text(example(page("operating/quorums"), "delays"))
     _, _, sentence = " ".join(page("operating/quorums").split()).partition(
         "With the delays above, "
     )
@@ -277,8 +275,8 @@ def test_plan_infers_sites_from_delays_and_prints_the_example_in_the_manual(thre
     said = " ".join(run("plan", "--delays", three_sites, "--objective", objective).split())
     assert "sites, inferred from the delays: A=1,2 B=3,4 C=5" in said
     assert "coord member site REPLICA SITE" in said
-    example = page("operating/quorums").partition("apart, one way:")[2].split("```")[1]
-    assert " ".join(example.split()) in said
+    shown = example(page("operating/quorums"), "plan")
+    assert " ".join(shown.split()) in said
     assert 'unless they use prove="ping"' in said
 
 

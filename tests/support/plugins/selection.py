@@ -63,8 +63,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 def cited_by_guarantees() -> set[str]:
     """Return the id of each cited test, or of the whole file if a link names no function."""
-    links = re.findall(r"(?:`(test_\w+)`)?\]\(\.\./(tests/[\w/]*test_\w+\.py)", page("guarantees"))
-    return {f"{file}::{function}" if function else file for function, file in links}
+    links = re.findall(r'\]\(\.\./(tests/[\w/]*test_\w+\.py)(?: "(test_\w+)")?', page("guarantees"))
+    return {f"{file}::{function}" if function else file for file, function in links}
 
 
 @cache

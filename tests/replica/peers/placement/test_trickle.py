@@ -1,6 +1,10 @@
 """A leader whose links alone trickle is replaced. If all links are slow, it stays.
 
 Whole replicas and the real client run on simulated TCP. No holder may lose its lock meanwhile.
+
+These cases are no general promise. On lines of 0.6 Mbit/s, an idle holder has lost its lock, and a
+late hand-over has made a write four times slower. If a single follower forwards the large write,
+the leader notices its narrow links only once it has received that write.
 """
 
 import math
