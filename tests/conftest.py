@@ -104,6 +104,8 @@ if is_like_windows():  # these files import the server, which does not run on Wi
         "client/flavours/test_connection_strings.py",
     ]
 os.environ["COORD_SCRATCH_DATA"] = "1"  # no replica warns of that
+# Tests read what their subprocesses print, and Python prints this kind of deprecation.
+os.environ.setdefault("PYTHONWARNINGS", "ignore::FutureWarning")
 # Where the environment forbids bytecode, hundreds of processes would compile the same sources.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False

@@ -130,6 +130,8 @@ def faults(path):
         yield "something is left to do"
     if re.search(r"\btime\.sleep\(", text) and path in SLEEPLESS:
         yield "a test sleeps that has no real servers"
+    if "pytest.mark" + ".short" in text and not path.match("test_*.py"):
+        yield "the mark `short` is outside a test file, where the short selection does not look"
     # Only in coord something is refused within an expression.
     for node in ast.walk(tree) if ROOT / "coord" in path.parents else statements(tree):
         if isinstance(node, LOOKED_AT):
