@@ -1,6 +1,43 @@
 """Each private name of Trio and CPython that coord reads is still there, and coord works without.
 
-The page on contributing has the table of these names.
+Nothing public tells the same. coord reads no private name of pytest or setuptools.
+
+* Trio: `_run._r`, `_ALLOW_DETERMINISTIC_SCHEDULING`, in client/testing/chance.py
+  Use: a seed decides the order of tasks.
+  Without it: the test kit warns that a seed may not replay. coord's own tests need these names.
+* Trio: `Task._runner`, with its `io_manager`, `runq` and `deadlines`, in client/_runtime/poller.py
+  Use: serves threads and asyncio without a turn of Trio's loop.
+  Without it: tasks serve them, at a higher cost (`tests/client/runtime/test_poller.py`).
+* Trio: the class `SystemClock`, in coord/host/clock.py
+  Use: `connect` changes the class of the run's default clock, even in the user's own run, so that
+  freezegun cannot stop it.
+  Without it: under freezegun, the client's pings and timers stop.
+* Trio: `THREAD_CACHE._idle_workers`, in client/_process/worker_threads.py
+  Use: a forked child forgets its parent's threads.
+  Without it: the child relies on Trio's own hook for forks.
+* asyncio: `_must_cancel`, `_fut_waiter`, `_children`, `_tasks`, the frames of `TaskGroup` and
+  `wait_for`, in client/_flavours/asyncio_cancelling.py
+  Use: tells a dropped cancellation from a cleanup.
+  Without it: the task is cancelled again by the time limits alone.
+* `sys._current_frames`, in client/_diagnosis/standstill.py
+  Use: finds where another thread stands.
+  Without it: warnings and errors name the thread, but not its line.
+* `ExitStack._exit_callbacks`, in client/_diagnosis/self_deadlock.py
+  Use: follows a block through `pop_all`.
+  Without it: the first stack counts as the block's owner, so a new request through it is refused as
+  a deadlock.
+* the bytecode of `with`, in client/_diagnosis/self_deadlock.py
+  Use: finds a thread that would wait for itself.
+  Without it: only a program with one thread is refused; others wait.
+* `multiprocessing.util.Finalize`, in client/_process/exit_and_fork.py
+  Use: closes sessions when a worker exits.
+  Without it: the sessions expire.
+* `_strptime`, in coord/driver/lifecycle.py
+  Use: imports it before an upgrade can replace it.
+  Without it: Python imports what it needs later.
+* `Popen._handle`, on Windows, in coord/cli/child/windows_jobs.py
+  Use: puts a command into its job.
+  Without it: coord opens the process by its id (`tests/cli/child/test_windows_jobs.py`).
 """
 
 import asyncio  # noqa: TID251 - the client reads its names

@@ -1,4 +1,7 @@
-"""Hooks for PyInstaller, which finds them by the entry point in pyproject.toml."""
+"""Hooks for PyInstaller, which finds them by the entry point in pyproject.toml.
+
+PyInstaller sees a `LazyModule` by the plain import under `if TYPE_CHECKING` beside it.
+"""
 
 import os
 

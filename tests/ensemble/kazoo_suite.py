@@ -1,6 +1,14 @@
 """A plugin for pytest: the tests that come with kazoo, run against replicas of coord.
 
 kazoo's harness starts ZooKeeper by a class of its own; this puts another one in its place.
+
+The tests need an older pyOpenSSL, so give them an environment of their own. Run them on an idle
+machine, because they allow a restarted replica only 10 s.
+
+    python3 -m venv /tmp/kazoo
+    COORD_PURE=1 /tmp/kazoo/bin/pip install '.[server]' 'kazoo[test,sasl]' 'pyOpenSSL<26.2'
+    /tmp/kazoo/bin/python -m pytest -c /dev/null --noconftest -W ignore \
+        -p tests.ensemble.kazoo_suite --pyargs kazoo.tests
 """
 
 import os

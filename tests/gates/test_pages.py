@@ -27,14 +27,14 @@ def anchors(text):
 
 
 def test_the_index_names_every_page():
-    missing = {name for name in PAGES if f"({name.removeprefix('docs/')})" not in page("README")}
+    index = page("README") + page("reference/client").replace("](", "](reference/")
+    missing = {name for name in PAGES if f"({name.removeprefix('docs/')})" not in index}
     assert missing == {"README.md", "docs/README.md"}
 
 
 def test_a_package_index_shows_the_example_of_the_readme():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    example = re.findall(r"```python.*?```", PAGES["README.md"], re.DOTALL)[0]
-    assert example in project["readme"]["text"]
+    assert example(PAGES["README.md"], "lock") in project["readme"]["text"]
 
 
 def leads_somewhere(name, target):

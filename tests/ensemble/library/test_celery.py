@@ -1,6 +1,5 @@
 """The guide's retried task, in a real Celery worker with forked processes."""
 
-import re
 import subprocess
 import sys
 
@@ -10,7 +9,7 @@ from coord.client import blocking
 from tests.support.pages import EXAMPLES
 from tests.support.processes import ServerProcess, wait_for
 
-EXAMPLE = EXAMPLES / "celery_retry.py"
+EXAMPLE = EXAMPLES / "python" / "celery_retry.py"
 BROKER = """
 app.conf.update(
     task_always_eager=False,
@@ -33,13 +32,6 @@ def write_export(number, token):
     zk.put(f"/exported/{number}", b"")
 """
 """In this Celery application, the export task with argument N fails N times."""
-
-
-def test_the_example_runs_as_it_is_without_a_worker(coord, monkeypatch):
-    pytest.importorskip("celery")
-    monkeypatch.setenv("COORD_HOSTS", coord.hosts)
-    printed = subprocess.check_output([sys.executable, EXAMPLE], text=True)
-    assert re.fullmatch(r"exported 7 with token \d+\n", printed)
 
 
 def test_retries_keep_the_reservation_and_hide_its_ticket_and_the_last_attempt_releases_it(

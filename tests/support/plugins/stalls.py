@@ -2,6 +2,10 @@
 
 On a busy machine, a stall would else end a session of the ensemble in memory, or a handshake, in
 the middle of a test. Real servers go on counting, so their tests keep the real time.
+
+The limits of asyncio and of `client.blocking.fail_after` count a stall in full, so a test must pass
+even if a short limit passes at once. The autojump clock does not wait for threads or child
+processes; see the fixture `beside_threads` in tests/client/conftest.py.
 """
 
 import math

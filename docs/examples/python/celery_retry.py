@@ -1,4 +1,8 @@
-"""A Celery task that keeps its reservation from one attempt to the next."""
+"""A Celery task that keeps its reservation from one attempt to the next.
+
+Output:
+    exported 7 with token 312
+"""
 
 from celery import Celery
 
@@ -15,7 +19,7 @@ def write_export(number, token):
     """Stand in for the real work."""
     if outages:
         raise outages.pop()
-    print("exported", number, "with token", token)  # noqa: T201
+    print("exported", number, "with token", token)
 
 
 @app.task(
