@@ -1,4 +1,4 @@
-"""Sphinx's settings for the manual as a site. In the checkout, with the extra `docs`:
+"""Sphinx's settings for the manual as a site, which needs the extra `docs`.
 
     sphinx-build -W -c .build/manual . build/manual
 
