@@ -10,6 +10,9 @@ would block in its epoll, this thread blocks in the poller's, which contains Tri
 
 Guest mode itself would wake a second thread before every task. Trio has no other public hook, so
 this uses private names. Without them, or without epoll, tasks do the same work: see `mailbox.Bell`.
+
+Compiled, a thread's lock takes about 350,000 instructions with the poller, and 630,000 without.
+If a task drives the lock instead of callbacks, it takes 780,000 and 1,130,000.
 """
 
 import os

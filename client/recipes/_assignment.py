@@ -22,6 +22,8 @@ class Rankings:
 
     Hashing every pair again at each change of a large group would delay the client's pings. The
     ranks themselves are not kept: few are needed, and they would take ten times the memory.
+    The lists take about 9 bytes for each pair and 100 for each shard: 0.6 MB for 1,024 shards and
+    50 workers.
     """
 
     def __init__(self) -> None:
