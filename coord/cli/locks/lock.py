@@ -53,7 +53,7 @@ _options = combined(
         type=click.Choice(LAYOUTS),
         help=(
             "Name the znodes only as this library does; zk is go-zookeeper. The default shares"
-            " PATH with kazoo and Curator."
+            " PATH with kazoo and Curator. With another layout, a third library can hold PATH too."
         ),
     ),
     click.argument("path"),

@@ -174,7 +174,7 @@ def history() -> None:
     "--audit",
     multiple=True,
     type=EXISTING_FILE,
-    help="Take users and addresses from this audit log of a replica. May be repeated.",
+    help="Take users and addresses from a replica's audit log, plain or .gz. May be repeated.",
 )
 @json_option(help="Print one line of JSON per change.")
 def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) -> None:
