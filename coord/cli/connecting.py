@@ -149,7 +149,10 @@ def shown(hosts: str) -> str:
 
 def no_answer(hosts: str) -> str:
     """Return the message for servers that did not open a session in time."""
-    advice = "Check the addresses, and that the servers run: `coord status` asks each"
+    advice = (
+        "Check the addresses, and that the servers run: `coord status` asks each."
+        " Servers with TLS need COORD_TLS_CA"
+    )
     if is_guessed(hosts):
         advice = "Name your servers, or start local ones with `coord dev`"
     return f"no server of {shown(hosts)} answers. {advice}"
