@@ -2,6 +2,7 @@
 
 import sys
 import time
+from functools import cache
 
 import pytest
 import trio
@@ -34,12 +35,18 @@ trio.run(main)
 """Holds what it reads until it reads on; ends with an empty line."""
 
 
+@pytest.fixture(scope="session")
+def unpacked(tmp_path_factory):
+    """Unpacks each release once, because compiling its bytecode takes longer than a test."""
+    return cache(lambda revision: unpack(revision, tmp_path_factory.mktemp(revision)))
+
+
 @pytest.mark.parametrize("revision", RELEASES)
-def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, tmp_path, revision):
+def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, unpacked, revision):
     if not has(revision):
         pytest.skip(f"this clone has no history: {revision} is not in it")
     program = [sys.executable, "-c", PROGRAM]
-    with obedient(program, unpack(revision, tmp_path)) as release:
+    with obedient(program, unpacked(revision)) as release:
         release(hosts)
         for ours, theirs, holders in (
             (lambda **given: zk.lock("/x", b"me", **given), 'lock("/x"', [b"me"]),
@@ -70,7 +77,7 @@ def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, tm
 
 @pytest.mark.parametrize("revision", RELEASES)
 def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
-    real_server, hosts, zk, tmp_path, revision
+    real_server, hosts, zk, unpacked, revision
 ):
     if not isinstance(real_server, CoordEnsemble):
         with pytest.raises(Unimplemented, match="keep no reservations"):
@@ -78,7 +85,7 @@ def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
         return
     if not has(revision):
         pytest.skip(f"this clone has no history: {revision} is not in it")
-    with obedient([sys.executable, "-c", PROGRAM], unpack(revision, tmp_path)) as release:
+    with obedient([sys.executable, "-c", PROGRAM], unpacked(revision)) as release:
         release(hosts)
         for theirs in ("lock", "read_lock", "lead"):
             with zk.reservation("/x", zk.reserve("/x", 600, b"me").id):

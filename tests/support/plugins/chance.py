@@ -64,3 +64,4 @@ def pytest_runtest_teardown(
     yield
     if nextitem is None or nextitem.path != item.path:
         gc.collect()
+        gc.freeze()  # or each later collection would search all that earlier files have left
