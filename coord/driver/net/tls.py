@@ -103,7 +103,7 @@ def timeout_text(seconds: float) -> str:
 
 def failure_text(error: OSError) -> str:
     """Describe the error of a handshake."""
-    if isinstance(error, ssl.SSLZeroReturnError):  # the other side has sent close_notify
+    if isinstance(error, ssl.SSLZeroReturnError | ssl.SSLEOFError):  # OpenSSL's versions differ
         return CLOSED_EARLY
     if isinstance(error, ssl.SSLError):
         return f"{reason_of(error)}. The TLS handshake has failed: check both sides' certificates"

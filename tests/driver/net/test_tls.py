@@ -160,7 +160,7 @@ def test_a_damaged_record_ends_the_stream_after_the_data_before_it_and_alerts_th
     pair[0].send(b"\x17\x03\x03\x00\x20" + bytes(0x20))
     assert [receive(acceptor), receive(acceptor)] == [b"whole", b""]
     assert receive(dialer) == b""
-    assert "bad record mac" in acceptor.fault
+    assert acceptor.fault.endswith(("bad record mac", "record layer failure"))  # by the version
     assert "bad record mac" in dialer.fault
 
 
