@@ -8,7 +8,7 @@ import attrs
 import pytest
 import trio
 
-from coord.client import testing
+from coord.client import Acl, Id, NoAuth, Permission, testing
 from coord.client.recipes._locking.reserving import Granted, Reservations
 from coord.state.genesis import WITHDRAWAL_LEVEL
 from coord.wire.numbers import OpCode
@@ -264,3 +264,11 @@ async def test_the_request_of_a_caller_that_has_left_is_not_sent_again(autojump_
             caller.cancel_scope.cancel()
         await zk._reservations.settle("/x", "impatient")
         assert await ask(zk, "next", 0)
+
+
+async def test_a_refused_caller_gets_the_error_and_no_place_in_the_queue(gateways):
+    one, _other = gateways
+    await one.create("/x", acl=[Acl(Permission.READ, Id("world", "anyone"))])
+    with pytest.raises(NoAuth):
+        await ask(one, "a" * 32, wait=5)
+    assert await one.get_children("/x") == []

@@ -7,7 +7,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._requests.steps import Timers
+from coord.client._requests.steps import Run, Timers
 from coord.client.recipes._locking.local_waiters import Lines
 from tests.client.recipes.crowds import distant_clients
 from tests.client.recipes.room import Room
@@ -211,6 +211,15 @@ async def test_a_busy_line_keeps_nothing_of_the_tasks_that_have_left_it(nursery)
     async with trio.open_nursery() as tasks:
         tasks.start_soon(pass_through)
     assert list(lines._lines["/x"].by_asker.values()) == [[staying]]
+
+
+async def test_a_writer_that_is_recalled_at_its_turn_enters_only_after_it_has_returned(nursery):
+    timers = Timers(nursery)
+    writer = await Run(Lines(timers).taking("/x", alone=True, until=float("inf"))).finish()
+    writer.line.recall()
+    assert not writer.enter()
+    await Run(writer.returning(timers)).finish()
+    assert writer.enter()
 
 
 async def test_a_turn_that_was_taken_without_waiting_keeps_the_next_out(nursery):
