@@ -36,6 +36,14 @@ from coord.host.clock import monotonic
 LOOK_SECONDS = 1.0
 """How often a waiting thread wakes to check for an interrupt."""
 
+LOOKS_AT_MOST: Final = 20
+"""How many such checks the long waits of a process make together in that time.
+
+A thread that waits for the GIL uses the processor every 5 ms. If a thousand threads woke each
+second, one pause would line them all up for the GIL, and the line would refill faster than it
+moves. The Trio thread would starve in it, and lose its sessions.
+"""
+
 _ENDING: Final = (
     "the block around this call is ending, as after term.resign() or a shard's grace period: let"
     " this error leave the block"
@@ -270,7 +278,7 @@ class ThreadBlock(ThreadBody):
                 self.body.end(Error(Abandoned()))
                 hurry()
                 if not self._is_left:
-                    _next_or_none(self._left)
+                    _next_or_none(self._left, LOOK_SECONDS)
             finally:
                 if not self._is_left:
                     _disown()
@@ -311,13 +319,16 @@ class ThreadBlock(ThreadBody):
         The exit is cancelled within 1 s of the caller's deadline, or of the loss of an outer hold.
         """
         assert self._life is not None
+        seconds = LOOK_SECONDS
         while True:
-            if isinstance(answer := _next_or_none(self._ended), Visit):
+            if isinstance(answer := _next_or_none(self._ended, seconds), Visit):
                 answer.refuse()
             elif answer is not None:
                 return answer
             elif seconds_left() == 0 or any(each.body.is_over for each in _around()):
                 self._life.cancel()
+            elif seconds_left() is None and not _around():
+                seconds = _seconds_between_looks()
 
 
 def _too_late(outcome: Outcome[Any]) -> TimeoutError:
@@ -325,32 +336,40 @@ def _too_late(outcome: Outcome[Any]) -> TimeoutError:
     return TimeoutError(f"the time limit of fail_after() has passed: {waits}".removesuffix(": "))
 
 
-def _next_or_none(answers: Answers) -> Outcome[Any] | Visit | None:
-    """Return the next answer, or None if none arrives within 1 s.
+def _next_or_none(answers: Answers, seconds: float) -> Outcome[Any] | Visit | None:
+    """Return the next answer, or None if none arrives in time.
 
     The thread must wake, because some interrupts do not end its sleep: a signal that comes just
     before or goes to another thread, and an exception that another thread sets.
     """
     try:
-        return answers.get(timeout=LOOK_SECONDS)
+        return answers.get(timeout=seconds)
     except Empty:
         pass
     notice_interrupts()  # outside the handler, or Empty would be the interrupt's context
     return None
 
 
+def _seconds_between_looks() -> float:
+    if threading.current_thread() is threading.main_thread():  # it runs the signal handlers
+        return LOOK_SECONDS
+    return LOOK_SECONDS * max(1.0, threading.active_count() / LOOKS_AT_MOST)
+
+
 def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
     while errand.outcome is None:
-        if isinstance(answer := _next_or_none(answers), Visit):
+        if isinstance(answer := _next_or_none(answers, _seconds_between_looks()), Visit):
             answer.refuse()
     return errand.outcome
 
 
 def _next(answers: Answers) -> Outcome[Any] | Visit:
     """Return the next answer, or raise Empty at the caller's deadline."""
-    while (left := seconds_left()) is None or left > LOOK_SECONDS:
-        if (answer := _next_or_none(answers)) is not None:
+    seconds = LOOK_SECONDS  # most calls end sooner, and need not count the threads
+    while (left := seconds_left()) is None or left > seconds:
+        if (answer := _next_or_none(answers, seconds)) is not None:
             return answer
+        seconds = _seconds_between_looks()
     return answers.get(timeout=left)
 
 

@@ -2,7 +2,9 @@
 
 import ctypes
 import gc
+import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, asynccontextmanager, nullcontext
 from functools import partial
@@ -18,6 +20,7 @@ from coord.client import blocking, testing
 from coord.client._diagnosis.self_deadlock import ThreadAsker
 from coord.client._flavours import thread_calls
 from coord.client._flavours.bridge import Block, Body
+from coord.client._flavours.interrupts import notice_interrupts
 from tests.support.processes import wait_for
 
 
@@ -127,6 +130,39 @@ def test_a_waiting_thread_notices_an_interrupt_that_does_not_wake_it(zk, without
     zk._thread.ask(noticed.set)
     assert not any(was_late)
     assert type(caught.value.__context__) is (TimeoutError if moment == "cleanup" else type(None))
+
+
+@pytest.mark.parametrize("moment", ["entry", "exit"])
+def test_many_waiting_threads_wake_no_more_often_than_twenty(zk, monkeypatch, moment):
+    @asynccontextmanager
+    async def slow():
+        if moment == "entry":
+            await enough.wait()
+        yield
+        await enough.wait()
+
+    def wait(times):
+        def note_look(frame, event, _argument):
+            if event == "call" and frame.f_code is notice_interrupts.__code__:
+                times.append(time.monotonic())
+
+        started.wait()
+        sys.setprofile(note_look)
+        with blocking.entered(slow()):
+            pass
+
+    monkeypatch.setattr(thread_calls, "LOOK_SECONDS", 0.05)
+    looks = [[] for _ in range(100)]
+    started = threading.Barrier(len(looks))
+    enough = trio.Event()
+    with ThreadPoolExecutor(len(looks)) as pool:
+        waits = pool.map(wait, looks)
+        try:
+            wait_for(lambda: all(len(times) >= 4 for times in looks), "four looks of each thread")
+        finally:
+            zk._thread.ask(enough.set)
+        list(waits)
+    assert min(times[3] - times[0] for times in looks) >= 2 * 5 * 0.05
 
 
 def test_a_block_reports_its_entry_once(zk):
