@@ -139,6 +139,7 @@ def test_a_lock_that_excludes_nobody_fails_its_row(tmp_path):
     rows, printed = run(tmp_path, "--rows", "two", "--peers", change=change)
     assert "two holders at once" in rows["two"]["failures"]["coord"]
     assert "FAILED: two holders at once" in printed
+    assert "replica 3: started" in printed, "the servers' logs may explain a failure"
 
 
 def test_a_peer_that_is_not_installed_is_skipped(tmp_path):

@@ -114,7 +114,14 @@ def measure(
                     rounds[label].append(way(stage, count_of(row, options)))
             except (Failed, NotCompiled) as failure:
                 failures[label] = str(failure)
+                print_logs(stage.servers)
     return {label: failures.get(label) or median(found) for label, found in rounds.items()}
+
+
+def print_logs(failed: ProcessEnsemble) -> None:
+    """Show the end of each server's log, which is deleted with its data after the run."""
+    for number, process in failed.processes.items():
+        print(f"\nThe log of server {number} ends:", *process.output.splitlines()[-40:], sep="\n")
 
 
 def count_of(row: UseRow, options: argparse.Namespace) -> int:
