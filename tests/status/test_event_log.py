@@ -295,6 +295,7 @@ def test_a_lasting_loss_of_the_quorum_logs_the_advice_once(quiet):
     assert quiet.lines[1].count(HOPELESS) == 1
 
 
+@pytest.mark.costly
 def test_each_long_outage_gets_the_advice(quiet):
     for outages in (1, 2):
         quiet.stop(2, 3)

@@ -458,6 +458,7 @@ async def at_a_follower(monkeypatch):
             yield kit, zk, near
 
 
+@pytest.mark.costly
 async def test_a_client_stops_returning_to_a_replica_that_keeps_hanging(
     autojump_clock, monkeypatch
 ):
