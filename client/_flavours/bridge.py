@@ -231,6 +231,12 @@ def trio_thread() -> TrioThread:
     return _working() or _begin_once()
 
 
+def count_unfinished() -> int:
+    """Return the number of this process's waiting calls and open blocks."""
+    thread = _thread
+    return 0 if thread is None else len(thread.unfinished)
+
+
 def _working() -> TrioThread | None:
     thread = _thread
     return None if thread is None or thread.has_failed else thread

@@ -36,12 +36,12 @@ from coord.host.clock import monotonic
 LOOK_SECONDS = 1.0
 """How often a waiting thread wakes to check for an interrupt."""
 
-LOOKS_AT_MOST: Final = 20
-"""How many such checks the long waits of a process make together in that time.
+LOOKS_AT_MOST = 20.0
+"""How many such checks the calls of a process make together in that time, on average.
 
 A thread that waits for the GIL uses the processor every 5 ms. If a thousand threads woke each
-second, one pause would line them all up for the GIL, and the line would refill faster than it
-moves. The Trio thread would starve in it, and lose its sessions.
+second, a full garbage collection would line them all up for the GIL. They would leave its holder
+no processor time, so the Trio thread would starve and lose its sessions.
 """
 
 _ENDING: Final = (
@@ -351,9 +351,12 @@ def _next_or_none(answers: Answers, seconds: float) -> Outcome[Any] | Visit | No
 
 
 def _seconds_between_looks() -> float:
-    if threading.current_thread() is threading.main_thread():  # it runs the signal handlers
+    """Return how long the caller may sleep. The main thread must run signal handlers promptly."""
+    # `threading.active_count` would take a lock, which an interrupt could leave locked.
+    waits = bridge.count_unfinished()
+    if waits <= LOOKS_AT_MOST or threading.current_thread() is threading.main_thread():
         return LOOK_SECONDS
-    return LOOK_SECONDS * max(1.0, threading.active_count() / LOOKS_AT_MOST)
+    return LOOK_SECONDS * waits / LOOKS_AT_MOST
 
 
 def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
@@ -365,7 +368,7 @@ def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
 
 def _next(answers: Answers) -> Outcome[Any] | Visit:
     """Return the next answer, or raise Empty at the caller's deadline."""
-    seconds = LOOK_SECONDS  # most calls end sooner, and need not count the threads
+    seconds = _seconds_between_looks()
     while (left := seconds_left()) is None or left > seconds:
         if (answer := _next_or_none(answers, seconds)) is not None:
             return answer

@@ -146,23 +146,42 @@ def test_many_waiting_threads_wake_no_more_often_than_twenty(zk, monkeypatch, mo
             if event == "call" and frame.f_code is notice_interrupts.__code__:
                 times.append(time.monotonic())
 
-        started.wait()
         sys.setprofile(note_look)
         with blocking.entered(slow()):
             pass
 
     monkeypatch.setattr(thread_calls, "LOOK_SECONDS", 0.05)
     looks = [[] for _ in range(100)]
-    started = threading.Barrier(len(looks))
     enough = trio.Event()
     with ThreadPoolExecutor(len(looks)) as pool:
         waits = pool.map(wait, looks)
         try:
+            wait_for(lambda: all(looks), "a look of each thread")
+            for times in looks:  # from now on, all threads wait
+                times.clear()
             wait_for(lambda: all(len(times) >= 4 for times in looks), "four looks of each thread")
         finally:
             zk._thread.ask(enough.set)
         list(waits)
     assert min(times[3] - times[0] for times in looks) >= 2 * 5 * 0.05
+
+
+@pytest.mark.parametrize("moment", ["entry", "exit"])
+def test_a_thread_that_wakes_seldom_keeps_its_deadline(zk, monkeypatch, moment):
+    @asynccontextmanager
+    async def slow():
+        await trio.sleep(10 if moment == "entry" else 0)
+        yield
+        await trio.sleep(10)
+
+    def wait():
+        with blocking.fail_after(0.2), blocking.entered(slow()):
+            pass
+
+    monkeypatch.setattr(thread_calls, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(thread_calls, "LOOKS_AT_MOST", 0.0001)
+    with ThreadPoolExecutor(1) as pool:
+        assert isinstance(pool.submit(wait).exception(timeout=9), TimeoutError)
 
 
 def test_a_block_reports_its_entry_once(zk):
