@@ -27,6 +27,7 @@ class Host:
         self.life: Life | None = None
         self.paused_until = 0
         self.slow_until = 0
+        self._disk_stalled_until = 0
         self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         self._is_due = False
         self._busy_until = 0
@@ -195,12 +196,16 @@ class Host:
 
     # -------------------------------------------------------------------------------- disk
 
+    def stall_disk(self, duration_us: int) -> None:
+        self._disk_stalled_until = self.world.timeline.now + duration_us
+
     def disk_us(self) -> int:
         """Draw the duration of a flush."""
         mean_us = self.world.faults.disk_us
         if self.world.timeline.now < self.slow_until:
             mean_us *= 40
-        return 20 + int(self.world.random.expovariate(1 / mean_us))
+        stalled_us = max(0, self._disk_stalled_until - self.world.timeline.now)
+        return stalled_us + 20 + int(self.world.random.expovariate(1 / mean_us))
 
     def commit_later(self, commit: Callable[[], None], done: Callable[[None], None]) -> None:
         """The disk begins with what was staged."""

@@ -13,14 +13,17 @@ A holder survives an outage of 4.4 s. These combinations take longer, and are le
 - A cut between continents, with packet loss. To notice the cut and resume the session in the third
   site takes up to 4.1 s, and TCP repeats a lost SYN only after 1 s.
 - A restart during a large write. To resume a session is a write, which waits up to 10 s behind it.
-- A holder that proves its session by `sync`, and writes during a large write: replies come in
-  order. Such holders use `prove="ping"` here. While a line is narrow, no holder writes.
+- A default holder that writes during a large write. If its replica lags, it needs a `sync`, and
+  replies come in order. Such holders use `prove="ping"` here. While a line is narrow, none writes.
 - A narrow line with packet loss, with several large writes at once between continents, or with a
   restart that leaves only quorums with a replica that lags. Writes are then slow, and so is
   resuming a session.
 
 Seeds 10 to 19, 30 to 39 and so on have a `Recurrence` instead, which may stop all writes. Their
 only programs are a writer, the doomed holders and their waiter.
+
+Seeds 50 to 59 and 90 to 99 of each hundred have a `DiskStall` instead, with all programs. They have
+no restart, and no packet loss while writes wait: a holder that reconnects needs a write.
 """
 
 import random
@@ -77,6 +80,7 @@ class Fault(Enum):
     LONG_PACKETS = "long packets vanish"
     """One follower's links to the other replicas have a wrong MTU."""
     NONE = "none"
+    STALLED_DISKS = "stalled disks"
 
 
 FAULTS = (*list(Fault)[:7], Fault.LARGE_WRITES, Fault.NARROW_LINE, Fault.SITES_CUT)
@@ -85,6 +89,7 @@ RECURRING_FAULTS = (
     *(Fault.FOLLOWER_STALLS, Fault.BREAKING_LINK, Fault.CRASH_LOOP, Fault.NONE),
 )
 """The last digit of a seed picks one of either list."""
+STALLED = ("a follower's", "the leader's", "a quorum's", "all", "all")
 RELINK_S = 2
 """Two replicas that have lost their link commit again within this time."""
 DURATIONS_MS = {
@@ -117,6 +122,22 @@ class Recurrence:
 
 
 @attrs.frozen(kw_only=True)
+class DiskStall:
+    disks: str
+    """One of `STALLED`."""
+    lasts_s: float
+    """Up to three session timeouts of the living holders."""
+    stagger_s: float
+    """Each disk stalls up to this long after the one before."""
+    times: int
+    pause_s: float
+
+    @property
+    def stops_writes(self) -> bool:
+        return self.disks in ("a quorum's", "all")
+
+
+@attrs.frozen(kw_only=True)
 class LivenessPlan(Plan):
     fault: Fault
     distance: str
@@ -130,6 +151,7 @@ class LivenessPlan(Plan):
     """The session timeout of the holders that die, and the time to live of their reservation."""
     narrowing: Burst | None = None
     recurrence: Recurrence | None = None
+    disk_stall: DiskStall | None = None
 
     @property
     def passing_s(self) -> float:
@@ -147,7 +169,10 @@ class LivenessPlan(Plan):
             return WATCH_BOUND_S
         if self.fault in (Fault.DEATH, Fault.STALLS):
             return SILENT_SERVER_BOUND_S
-        return 7 if self.distance == "continents" else 5
+        usual_s = 7 if self.distance == "continents" else 5
+        if (stall := self.disk_stall) is not None and stall.stops_writes:
+            return usual_s + stall.lasts_s + self.voters * stall.stagger_s
+        return usual_s
 
 
 def draw_liveness_plan(seed: int) -> LivenessPlan:
@@ -185,6 +210,8 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         crowd=rng.choice((0, 150, 900, 900)),
         timeout_s=round(4 * 10 ** random.Random(f"timeout {seed}").random()),  # 4 to 40
     )
+    if seed % 100 // 10 in (5, 9):
+        return _with_disk_stall(plan, rng)
     if fault in RECURRING_FAULTS:
         return _with_recurrence(plan, rng)
     if fault is Fault.NARROW_LINE:
@@ -200,6 +227,18 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         return attrs.evolve(plan, loss=0.0, narrowing=burst)
     is_tight = fault is Fault.SITES_CUT and plan.distance == "continents"
     return attrs.evolve(plan, loss=0.0) if is_tight else plan
+
+
+def _with_disk_stall(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
+    stall = DiskStall(
+        disks=STALLED[plan.seed % len(STALLED)],
+        lasts_s=rng.choice((1.5, 5, 8, 8, 15, 30)),
+        stagger_s=rng.choice((0, 0, 0.2, 3)),
+        times=rng.choice((1, 1, 3)),
+        pause_s=rng.choice((2, 6)),
+    )
+    loss = 0.0 if stall.stops_writes else plan.loss
+    return attrs.evolve(plan, fault=Fault.STALLED_DISKS, disk_stall=stall, loss=loss)
 
 
 def _with_recurrence(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:

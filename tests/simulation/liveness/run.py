@@ -43,6 +43,7 @@ from tests.simulation.liveness.narrow_line import NarrowLine
 from tests.simulation.liveness.plan import Fault, draw_liveness_plan
 from tests.simulation.liveness.programs import Programs
 from tests.simulation.liveness.recurring import RecurringFault
+from tests.simulation.liveness.stalled_disks import StalledDisks
 from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.run import Run
 
@@ -96,7 +97,10 @@ class LivenessRun(Run):
         await self._programs.start(nursery)
 
     async def _inject(self, nursery: trio.Nursery) -> None:
-        if self.plan.recurrence is None:
+        if self.plan.disk_stall is not None:
+            await self._deaths.start(nursery, self._programs.has_fault, faulty=set())
+            await StalledDisks(self.world, self._programs, self._deaths).inject()
+        elif self.plan.recurrence is None:
             await self._deaths.start(nursery, self._programs.has_fault, faulty=set())
             await self._injector.inject(nursery)
         else:

@@ -1,0 +1,68 @@
+"""Stalls quick disks without warning, once or again and again."""
+
+import math
+import random
+
+import trio
+
+from tests.simulation.flavours import SECOND
+from tests.simulation.liveness.deaths import Deaths
+from tests.simulation.liveness.programs import Programs
+from tests.simulation.liveness.world import LivenessWorld
+
+AFTER_ELECTION_S = 3
+"""No stall begins this soon after a hand-over, which needs the disks."""
+
+
+class StalledDisks:
+    def __init__(self, world: LivenessWorld, programs: Programs, deaths: Deaths) -> None:
+        self._world = world
+        self._stall = world.plan.disk_stall
+        self._programs = programs
+        self._deaths = deaths
+        self._random = random.Random(f"stalled disks {world.plan.seed}")
+
+    async def inject(self) -> None:
+        """Return when the last stall has ended."""
+        world = self._world
+        await trio.sleep(self._random.uniform(0, 12))
+        world.counts[f"fault {world.plan.fault.value}"] += 1
+        self._programs.has_fault.set()
+        for _ in range(self._stall.times):
+            while self._is_electing():  # noqa: ASYNC110 - the world has no event for it
+                await trio.sleep(0.2)
+            await self._strike()
+            await trio.sleep(self._stall.pause_s)
+
+    def _is_electing(self) -> bool:
+        world = self._world
+        if world.leader is None or world.hosts[world.leader].life.node.is_resigning:
+            return True
+        return trio.current_time() < world.elections.led_at + AFTER_ELECTION_S
+
+    async def _strike(self) -> None:
+        world, stall = self._world, self._stall
+        if stall.stops_writes:
+            self._deaths.bounded_from = math.inf
+        for number in self._victims():
+            await trio.sleep(self._random.uniform(0, stall.stagger_s))
+            world.trace("the disk of replica", number, "stalls for", stall.lasts_s)
+            world.hosts[number].stall_disk(int(stall.lasts_s * SECOND))
+        await trio.sleep(stall.lasts_s)
+        if stall.stops_writes:
+            self._deaths.bounded_from = trio.current_time()
+
+    def _victims(self) -> list[int]:
+        world = self._world
+        shuffled = self._random.sample(list(world.replicas), len(world.replicas))
+        match self._stall.disks:
+            case "a follower's":
+                return [next(each for each in shuffled if each != world.leader)]
+            case "the leader's":
+                return [world.leader]
+            case "a quorum's":
+                victims = []
+                while world.system.is_replication_quorum(set(shuffled)):
+                    victims.append(shuffled.pop())
+                return victims
+        return shuffled
