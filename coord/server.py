@@ -30,7 +30,7 @@ from coord.consensus.configuration import CHANCE_BITS, ensemble_number
 from coord.consensus.settings import NodeSettings
 from coord.driver import lifecycle, resources
 from coord.driver.bug_containment import Complaints
-from coord.driver.chores import Chore, Chores
+from coord.driver.chores import Chore, Chores, OneAtATime
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.driver.disk.folder_chores import AddressFile, LostDisks, OpenFiles
 from coord.driver.disk.live_backups import LiveBackups
@@ -107,6 +107,8 @@ class Server:
         self._poller = Poller()
         self._log_writers = [Writer(self._poller, "log writer") for _ in range(UNDER_WAY_MAX)]
         self._tree_writer = Writer(self._poller, "tree writer")
+        self._chore_writer = Writer(self._poller, "folder chores")
+        self._sizes = sizes = resources.FileSizes(config.data_dir)
         self._checkpointer = Checkpointer(storage, self._tree_writer, self.complain)
         # No methods of this class: every write calls them, and this module is not compiled.
         self.now_ms = clock_ms
@@ -121,7 +123,7 @@ class Server:
                 self._checkpointer,
                 self,
                 random.SystemRandom().randint,
-                Measurements(resources.process_usage, partial(resources.disk_use, config.data_dir)),
+                Measurements(resources.process_usage, lambda: sizes.latest),
             )
         except BaseException:
             self._stop()
@@ -131,7 +133,14 @@ class Server:
         self.loop = loop = ReplicaLoop(
             replica, self._poller, storage.log, self._log_writers, self._checkpointer
         )
-        reporter = Reporter(replica, config, service_manager, self.tell, lambda: loop.is_writing)
+        reporter = Reporter(
+            replica,
+            config,
+            service_manager,
+            self.tell,
+            log_writes=lambda: (loop.is_writing, replica.measurements.log_syncs.count),
+            tree_commits=lambda: (self._checkpointer.is_committing, self._checkpointer.commits),
+        )
         files = OpenFiles(storage, partial(is_spare, replica), self.tell)
         self._monitoring = Monitoring(config, replica, reporter, files, self.backups, self.complain)
         self.answer_command = self._monitoring.answer_command
@@ -185,20 +194,16 @@ class Server:
             return error
         for line in self._storage.warnings:
             self.warn(line)
-        disk_space = resources.DiskSpace(self._storage, self.replica.disk_reserve)
-        disk_space.measure()
         nursery.start_soon(self._end_on_signal, signals)
         for task in (lifecycle.warm_up, self._create_write_ahead_file, reporter.watch_certificates):
             nursery.start_soon(task)
         chores = Chores(
             listeners.follow_members,
-            disk_space.measure,
-            self._monitoring.open_files.log_lost_files,
+            *self._folder_chores(),
             AddressFile(config.data_dir).write_if_changed,
             resources.MemoryTrimmer().trim_if_grown,
             resources.collect_young,
             self.backups.close_abandoned,
-            LostDisks(self.replica, config.data_dir, is_alone=config.is_alone).update_file,
             reporter.report,
             *console_chores,
             *self._keep_history(nursery),
@@ -209,6 +214,19 @@ class Server:
         with suppress(StorageError):  # as on a full disk; no acknowledged write depends on it
             self.loop.write_last()
         return None
+
+    def _folder_chores(self) -> list[Chore]:
+        """Return the periodic jobs that touch the data folder. They do that in a thread."""
+        config = self.config
+        disk_space = resources.DiskSpace(self._storage, self.replica.disk_reserve)
+        disk_space.measure()
+        chores = (
+            disk_space.measure,
+            self._sizes.measure,
+            self._monitoring.open_files.log_lost_files,
+            LostDisks(self.replica, config.data_dir, is_alone=config.is_alone).update_file,
+        )
+        return [partial(chore, OneAtATime(self._chore_writer.submit).submit) for chore in chores]
 
     def _serve_http(self, nursery: trio.Nursery, listeners: Listeners) -> list[Chore]:
         """Open the admin and metrics addresses, if any; return the web console's periodic jobs."""
@@ -300,7 +318,7 @@ class Server:
             self._storage.distrust_tree(str(fault))
 
     def _stop(self) -> None:
-        writers = (*self._log_writers, self._tree_writer)
+        writers = (*self._log_writers, self._tree_writer, self._chore_writer)
         self._poller.close_sockets(kept=writers)
         self.backups.end()
         self._checkpointer.stop()

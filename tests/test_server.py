@@ -286,7 +286,7 @@ def test_tell_and_isro_are_answered_whichever_words_are_listed(built, refused):
 def test_the_servers_own_figures_are_in_its_answers(built):
     built.backups.followed_until_s = 11
     built.backups.rehearsed_s = 22
-    built._monitoring.reporter._disk.is_there = True
+    built._monitoring.reporter._log_disk.is_there = True
     assert {"zk_coord_disk_hangs\t1", "zk_coord_files_gone\t0"} <= told(built, "tell")
     built._monitoring.open_files.warning = "files are gone"
     assert {

@@ -1,7 +1,7 @@
 """The event loop of one replica. One Trio task runs it, and all that it calls is synchronous.
 
 Each round waits for input and handles all ready sockets. `Rounds` then lets the replica act, sends
-its output, and writes the log.
+its output, and hands log writes to threads.
 """
 
 import time
@@ -51,6 +51,7 @@ class ReplicaLoop:
         self._replica = replica
         self._poller = poller
         self._log = log
+        self._checkpointer = checkpointer
         self._rounds = Rounds(
             replica, poller, log, checkpointer, writers=writers, clock=time.monotonic
         )
@@ -73,7 +74,9 @@ class ReplicaLoop:
         while not self._is_stopping:
             has_more = self.round(linger_s)
             is_idle = replica.idleness.is_idle
-            chores.do(self._last_round_ms, is_idle=is_idle)
+            # A chore notices a disk that hangs, and an idle replica's chores run too rarely.
+            awaits_disk = self._rounds.is_writing or self._checkpointer.is_committing
+            chores.do(self._last_round_ms, is_idle=is_idle and not awaits_disk)
             is_shared = self._last_round_ms < self._shared_until_ms
             if has_more:
                 linger_s = 0.0
@@ -127,7 +130,7 @@ class ReplicaLoop:
         ready = self._poller.wait(linger_s)
         self._last_round_ms = now_ms = clock_ms()
         self._was_ready = bool(ready)
-        self._rounds.begin(now_ms, has_input=self._was_ready)
+        self._rounds.begin(now_ms)
         self._poller.serve(ready)
         has_more = self._rounds.finish()
         measurements = self._replica.measurements

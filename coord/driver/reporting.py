@@ -56,6 +56,21 @@ class LastingTrouble:
             yield Line(Level.INFO, self._relief)
 
 
+class DiskHang(LastingTrouble):
+    """Writes of one kind are in flight, and none of them finishes."""
+
+    def __init__(self, text: str, relief: str, progress: Callable[[], tuple[bool, int]]) -> None:
+        """`progress` tells whether a write is in flight, and how many have finished."""
+        super().__init__(text, relief)
+        self._progress = progress
+        self._last = False, 0
+
+    def look(self, now: float) -> Iterator[Line]:
+        """Yield a line if the hang has begun or ended."""
+        before, self._last = self._last, self._progress()
+        return self.observe(is_seen=before[0] and before == self._last, now=now)
+
+
 class FileComparison:
     """The differences between the configuration file and the ensemble's configuration.
 
@@ -108,15 +123,21 @@ class Reporter:
         config: Config,
         service_manager: ServiceManager,
         tell: Callable[[Line], None],
-        is_writing: Callable[[], bool] = lambda: False,
+        log_writes: Callable[[], tuple[bool, int]] = lambda: (False, 0),
+        tree_commits: Callable[[], tuple[bool, int]] = lambda: (False, 0),
     ) -> None:
         self._replica = replica
-        self._is_writing = is_writing
-        self._log_syncs = 0
-        self._disk = LastingTrouble(
+        self._log_disk = DiskHang(
             "the disk hangs: a log write does not finish. This replica stores no writes, so it"
             " cannot stand in when another one fails. Check the disk",
             "the disk no longer hangs: log writes finish again",
+            log_writes,
+        )
+        self._tree_disk = DiskHang(
+            "the disk hangs: a checkpoint of the tree does not finish. This replica stops storing"
+            " writes once their changes fill its memory. Check the disk of the data folder",
+            "the disk no longer hangs: checkpoints finish again",
+            tree_commits,
         )
         self._clock = LastingTrouble(
             "this host's clock and the leader's differ by more than 5 s: correct the clock that"
@@ -137,13 +158,14 @@ class Reporter:
     @property
     def warnings(self) -> tuple[str, ...]:
         """The present troubles with the file, the certificates, the disk and the clock."""
-        lasting = (each.text for each in (self._disk, self._clock) if each.is_there)
+        troubles = self._log_disk, self._tree_disk, self._clock
+        lasting = (each.text for each in troubles if each.is_there)
         return tuple(filter(None, (self._file.warning, self._certificate_warning, *lasting)))
 
     @property
     def disk_hangs(self) -> bool:
-        """Whether a log write has hung for LASTING_S."""
-        return self._disk.is_there
+        """Whether a log write or a checkpoint's commit has hung for LASTING_S."""
+        return self._log_disk.is_there or self._tree_disk.is_there
 
     def remember(self, line: Line) -> None:
         """Add a line to `events`."""
@@ -160,10 +182,9 @@ class Reporter:
 
     def _host(self) -> Iterator[Line]:
         """Check the disk and the clock. Other replicas cannot notice trouble with them."""
-        now, before = time.monotonic() - self._replica.paused_ms / 1000, self._log_syncs
-        self._log_syncs = self._replica.measurements.log_syncs.count
-        is_stuck = self._is_writing() and self._log_syncs == before
-        yield from self._disk.observe(is_seen=is_stuck, now=now)
+        now = time.monotonic() - self._replica.paused_ms / 1000
+        yield from self._log_disk.look(now)
+        yield from self._tree_disk.look(now)
         leaders_ms = self._replica.sessions.leaders_time_ms(self._replica.now_ms)
         apart_ms = time.time_ns() // 1_000_000 - leaders_ms
         is_wrong = self._replica.serves and abs(apart_ms) > CLOCKS_APART_MS

@@ -10,6 +10,7 @@ from pathlib import Path
 from time import monotonic, time
 from typing import Final
 
+from coord.driver.chores import Submit, run_now
 from coord.host import unix
 from coord.replica.disk_reserve import DiskReserve, Space
 from coord.replica.measurements import DiskUse, ProcessStats
@@ -35,20 +36,34 @@ class DiskSpace:
             folder = storage.folder.path
             self._has_log_volume = (folder / LOG).stat().st_dev != folder.stat().st_dev
 
-    def measure(self) -> float:
+    def measure(self, submit: Submit = run_now) -> float:
         """Measure the volumes. Return the seconds until the next call: few if one may fill soon."""
-        storage = self._storage
-        tree = self._storage.tree
-        with contextlib.suppress(OSError):  # the previous figures stay
-            # `ulimit -v` may limit the tree's file more than its volume does.
-            total, free = map(min, volume_bytes(storage.folder.path), storage.map_space())
-            self._room.measured(Space(total, free, tree.file.reusable_bytes, tree.unflushed_bytes))
-        if self._has_log_volume:
-            with contextlib.suppress(OSError):
-                total, free = volume_bytes(storage.folder.path / LOG)
-                self._room.log_measured(Space(total, free, storage.log.reusable_bytes, 0))
+        submit(self._ask_volumes, self._report)
         left = [each.space.free_bytes for each in self._room.volumes if each.space is not None]
         return ROOMY_EVERY_S if min(left, default=0) > ROOMY_BYTES else DISK_EVERY_S
+
+    def _ask_volumes(self) -> list[tuple[int, int] | None]:
+        """Return the size and the free bytes of both volumes. Network storage can block here."""
+        folder = self._storage.folder.path
+        return [_volume_of(folder), _volume_of(folder / LOG) if self._has_log_volume else None]
+
+    def _report(self, volumes: list[tuple[int, int] | None]) -> None:
+        storage = self._storage
+        tree = storage.tree
+        of_data, of_log = volumes
+        if of_data is not None:
+            # `ulimit -v` may limit the tree's file more than its volume does.
+            total, free = map(min, of_data, storage.map_space())
+            self._room.measured(Space(total, free, tree.file.reusable_bytes, tree.unflushed_bytes))
+        if of_log is not None:
+            self._room.log_measured(Space(*of_log, storage.log.reusable_bytes, 0))
+
+
+def _volume_of(folder: Path) -> tuple[int, int] | None:
+    try:
+        return volume_bytes(folder)
+    except OSError:
+        return None  # the previous figures stay
 
 
 MEMORY_EVERY_S: Final = 3.0
@@ -150,20 +165,35 @@ def _resident_bytes(peak: int) -> int:
         return peak if sys.platform == "darwin" else peak << 10
 
 
+SIZES_EVERY_S: Final = 4.0
+
+
+class FileSizes:
+    """Keeps a recent `disk_use`, so that admin commands need not wait for the disk."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
+        self.latest = disk_use(data_dir)
+
+    def measure(self, submit: Submit) -> float:
+        """Measure the files. Return the seconds until the next call."""
+        submit(lambda: disk_use(self._data_dir), self._keep)
+        return SIZES_EVERY_S
+
+    def _keep(self, use: DiskUse) -> None:
+        self.latest = use
+
+
 def disk_use(data_dir: Path) -> DiskUse:
     """Measure the files of the tree and the log."""
-    log = data_dir / LOG
-    log_bytes = _bytes_below(log)
-    counted_twice = 0 if log.is_symlink() else log_bytes  # os.walk follows no links
-    if not (history := data_dir / HISTORY).is_symlink():
-        counted_twice += _bytes_below(history)
-    return DiskUse(tree_bytes=_bytes_below(data_dir) - counted_twice, log_bytes=log_bytes)
+    return DiskUse(tree_bytes=_bytes_below(data_dir), log_bytes=_bytes_below(data_dir / LOG))
 
 
 def _bytes_below(folder: Path) -> int:
+    """Leave out the subfolders of the log and the history, and hidden ones: old data, set aside."""
     taken = 0
     for path, folders, files in os.walk(folder):
-        folders[:] = [name for name in folders if not name.startswith(".")]  # old data, set aside
+        folders[:] = [name for name in folders if name not in (LOG, HISTORY) and name[0] != "."]
         for name in files:
             with contextlib.suppress(OSError):
                 taken += os.stat(os.path.join(path, name)).st_blocks * 512  # type: ignore[attr-defined,unused-ignore]

@@ -1,8 +1,8 @@
 """Runs the rounds of a replica: decides when its log is written, and when a write is durable.
 
 The server, the simulation and the test kit all run this class, each with its own clock, sockets and
-disk. The replica requests log writes as numbered `Persist` records. `disk_waits` decides whether a
-write runs in the round or in a writer's thread.
+disk. The replica requests log writes as numbered `Persist` records. Writers' threads do them all,
+because even a quick disk can stall at any write.
 
 Rules:
 
@@ -11,21 +11,32 @@ Rules:
 3. No write begins while the checkpointer is overloaded, or the replica is behind with applying.
 4. A write counts as durable once it and all writes before it are flushed.
 5. A checkpoint does one slice of work in a round, after the round's acknowledgements are sent.
+6. A writer updates the log's flush mark when that lags, but at most once in MARK_EVERY_MS. The
+   rounds of an idle replica do that too, so the mark reaches the last write.
 """
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from coord.consensus.effects import Persist
-from coord.replica.disk_waits import DiskWaits
 from coord.replica.replica import Replica
 from coord.replica.rounds_interface import Checkpoints, LogWriter, Output, WritableLog
+
+MARK_EVERY_MS: Final = 20
+"""A mark after each write would double the hand-overs to threads. Meanwhile, each frame proves the
+flush of those before it."""
+QUICK_MS: Final = 1.5
+"""On a disk that takes longer for a write, group commit lets several writes be in flight."""
+SLOWER_MS: Final = 0.1
+"""One slow write raises the estimated duration by at most this. On a busy machine many writes are
+slow, and more of them would make it busier."""
 
 
 class Rounds:
     """Lets a `Replica` act on its input, sends its output, writes its log, and checkpoints."""
 
-    def __init__(  # noqa: PLR0913 - each is a part that a driver replaces
+    def __init__(
         self,
         replica: Replica,
         output: Output,
@@ -34,9 +45,8 @@ class Rounds:
         *,
         writers: Sequence[LogWriter],
         clock: Callable[[], float],
-        flushes_inline: bool = True,
     ) -> None:
-        """`clock` reads seconds. Without `flushes_inline`, the writers do every write."""
+        """`clock` reads seconds."""
         self._replica = replica
         self._output = output
         self._log = log
@@ -45,7 +55,6 @@ class Rounds:
         """A writer is free once it has reported its write, which may count as durable earlier."""
         self._writer_count = len(writers)
         self._clock = clock
-        self._flushes_inline = flushes_inline
 
         self.unwritten: list[Persist] = []
         self._handed_out = 0
@@ -53,22 +62,18 @@ class Rounds:
         """The log writes in flight: the number of the last Persist in each, and its start time."""
         self._is_held = False
         """Whether the next write must wait for those in flight."""
-
-        self._disk_waits = DiskWaits()
-        self._waited_until = 0.0
-        """When the last inline write ended."""
-        self._wanted_since = 0.0
-        """Since when there has been other work during a thread's write; 0: there has been none."""
+        self._write_ms = 0.0
+        """The estimated duration of a log write."""
+        self._is_marking = False
+        self._next_mark_ms = 0
 
     @property
     def is_writing(self) -> bool:
         """Whether a log write is in flight."""
         return bool(self._under_way)
 
-    def begin(self, now_ms: int, *, has_input: bool) -> None:
+    def begin(self, now_ms: int) -> None:
         """Begin a round. The driver then passes the input to the replica, and calls `finish`."""
-        if has_input and self._under_way and not self._wanted_since:
-            self._wanted_since = self._clock()
         self._replica.take_time(now_ms)
 
     def finish(self) -> bool:
@@ -77,9 +82,8 @@ class Rounds:
         self._take(replica.round())
         if self._may_write:
             self._write()
-            if not self._under_way:  # the write ran inline, so its acks can go out now
-                self._take(replica.round())
-        self._log.note()
+        if self._should_mark:
+            self._mark()
         filling = self._checkpointer.keep(
             replica.now_ms, self._handed_out, replica.applied, replica.configuration
         )
@@ -100,7 +104,7 @@ class Rounds:
         return bool(self._free_writers) and not self._replica.is_behind
 
     def _write(self) -> None:
-        """Write all waiting Persists in one log write, inline or in a thread."""
+        """Write all waiting Persists in one log write."""
         persists = self.unwritten
         trim_to = self._checkpointer.trim_to(self._replica.transfers.lowest_index)
         if not self._log.stage(persists, trim_to, self._checkpointer.configuration):
@@ -109,39 +113,32 @@ class Rounds:
             return
         self.unwritten = []
         begun = self._clock()
-        is_alone = not self._under_way
         self._under_way.append((persists[-1].number, begun))
-        size = 0
-        for persist in persists:
-            for entry in persist.entries:
-                size += len(entry.payload)
-        if is_alone and self._flushes_inline and self._disk_waits.is_for_loop(size):
-            self._flush_inline(begun)
-        else:
-            # Tell `DiskWaits` that without threads this write would wait for those in flight.
-            self._wanted_since = 0.0 if is_alone else self._under_way[0][1]
-            self._flush_in_thread(begun)
-
-    def _flush_inline(self, begun: float) -> None:
-        self._replica.writes.group_commit.writes_at_once = 1
-        self._log.commit()
-        now = self._clock()
-        self._disk_waits.written_in_loop((now - begun) * 1000, (begun - self._waited_until) * 1000)
-        self._waited_until = now
-        self._report_durable()
-
-    def _flush_in_thread(self, begun: float) -> None:
-        at_once = self._writer_count if self._log.writes_ahead else 1
-        self._replica.writes.group_commit.writes_at_once = at_once
         writer = self._free_writers.pop()
         writer.submit(self._log.commit, lambda _none: self._flushed_by(writer, begun))
 
     def _flushed_by(self, writer: LogWriter, begun: float) -> None:
         self._free_writers.append(writer)
-        now = self._clock()
-        awaited_since = max(begun, self._wanted_since or now)
-        self._disk_waits.written_in_thread((now - begun) * 1000, (now - awaited_since) * 1000)
+        self._write_ms = min((self._clock() - begun) * 1000, self._write_ms + SLOWER_MS)
+        overlaps = self._log.writes_ahead and self._write_ms > QUICK_MS
+        self._replica.writes.group_commit.writes_at_once = self._writer_count if overlaps else 1
         self._report_durable()
+
+    @property
+    def _should_mark(self) -> bool:
+        if self._is_marking or self._replica.now_ms < self._next_mark_ms:
+            return False
+        return self._log.mark_lags and bool(self._free_writers)
+
+    def _mark(self) -> None:
+        self._is_marking = True
+        self._next_mark_ms = self._replica.now_ms + MARK_EVERY_MS
+        writer = self._free_writers.pop()
+        writer.submit(self._log.note, lambda _none: self._marked_by(writer))
+
+    def _marked_by(self, writer: LogWriter) -> None:
+        self._free_writers.append(writer)
+        self._is_marking = False
 
     def _report_durable(self) -> None:
         """Report the writes that the log has finished (rule 4)."""

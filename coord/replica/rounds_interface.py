@@ -50,8 +50,13 @@ class WritableLog:
         """Make the committed writes visible, up to the first one that is not committed."""
         raise NotImplementedError
 
+    @property
+    def mark_lags(self) -> bool:
+        """Whether a write has finished that `note` has not recorded."""
+        return False
+
     def note(self) -> None:
-        """Do what may wait until the acknowledgements have been sent."""
+        """Record the finished writes in the flush mark; blocks on the disk."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -61,6 +66,11 @@ class Checkpoints:
     @property
     def overloaded(self) -> bool:
         """Whether the log must wait for a checkpoint."""
+        return False
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether a checkpoint waits for its thread."""
         return False
 
     @property

@@ -97,7 +97,7 @@ def _health(status: Status, *, asks_ready: bool) -> Page:
     }
     is_well = status.serving or status.is_behind
     if asks_ready:
-        is_fit = status.serving and replica.lag.is_ready
+        is_fit = status.serving and replica.lag.is_ready and not status.server.disk_hangs
         health["ready"] = is_well = is_fit and has_its_role(replica) and not replica.is_stopping
     return Page(200 if is_well else 503, JSON, _json({**health, "warnings": status.warnings}))
 

@@ -317,7 +317,7 @@ def _disk_figures(status: Status) -> Iterator[Metric]:
         "1 if the records of the tree do not add up to its digest."
     )
     yield gauge("coord_disk_hangs", int(server.disk_hangs)).help(
-        "1 while a write of the log has hung for over 10 s."
+        "1 while a write of the log or a checkpoint's commit has hung for over 10 s."
     )
     yield gauge("coord_disk_short", int(room.is_short)).help(
         "1 while the volume of the data folder or of the log has less room than the reserve."

@@ -37,7 +37,15 @@ from coord.storage.checksum import verified, with_checksum
 from coord.storage.errors import DamagedTree
 from coord.storage.lmdb_environment import Database, Transaction
 from coord.storage.memtable import Memtable
-from coord.storage.tree_file import NAME_MAX, Checkpoint, NameBounds, PathKeys, TreeFile, value_of
+from coord.storage.tree_file import (
+    NAME_MAX,
+    Checkpoint,
+    NameBounds,
+    PathKeys,
+    TreeFile,
+    TreeView,
+    value_of,
+)
 
 Change = tuple[bytes, bytes | None]
 """A key or a child's name, and its new value; None deletes it."""
@@ -218,7 +226,8 @@ class CheckpointWriter:
     ) -> None:
         """Use `TreeStore.freeze`. With `has_journal`, only the merge is left to do."""
         self.checkpoint = checkpoint
-        self.is_done = False
+        self.view: TreeView | None = None
+        """The tree at this checkpoint, once that is completely written."""
         self._file = file
         self._changes = changes
         self._transaction: Transaction | None = None
@@ -227,16 +236,23 @@ class CheckpointWriter:
         self._has_journal = has_journal
         self._is_exhausted = False
 
+    @property
+    def is_done(self) -> bool:
+        """Whether the checkpoint is completely written."""
+        return self.view is not None
+
     def commit(self) -> None:
         """Commit the filled transaction and begin the next one; blocks on the disk."""
         environment = self._file.environment
         if self._transaction is not None:
             environment.commit(self._transaction)
             self._transaction = None
+            self._file.count_free_pages()
         if self._is_exhausted:
-            self.is_done = True
+            self.view = TreeView(self._file)
         else:
             self._transaction = environment.write()
+            self._file.end_unused_readers()  # not before `write`: see `TreeView`
 
     def fill(self, seconds: float) -> bool:
         """Do puts for about so many seconds; return True when a commit is due."""

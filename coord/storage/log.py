@@ -16,8 +16,8 @@ Rules
 5. Readers see the log up to the first damaged entry (`find_damage`). The hidden entries stay on
    disk until new entries replace them, because the disk may be repaired.
 
-A write has three steps. The event loop calls `stage`, which does the puts. A thread calls `commit`,
-or the loop does if it is idle. The loop then calls `finish`, which makes the write visible. The
+A write has three steps. The event loop calls `stage`, which does the puts in memory. A thread calls
+`commit`, which writes and flushes. The loop then calls `finish`, which makes the write visible. The
 puts stay in the loop because each LMDB call releases the GIL: beside a busy loop, one entry takes
 0.25 ms (99 %: 1.1 ms) this way, and 0.36 ms (3.8 ms) if the thread does everything.
 
@@ -94,8 +94,9 @@ def _append(transaction: Transaction, database: Database, entries: Sequence[LogE
 class DurableLog(WritableLog):
     """The log of one replica; implements `LogReader`.
 
-    `commit` may run in any thread, and for frames in several at once. All other methods belong to
-    the loop's thread. Those that write a transaction need all commits to have ended.
+    `commit` and `note` may run in any thread, and commits of frames in several at once. All other
+    methods belong to the loop's thread. Those that write a transaction need all commits to have
+    ended.
     """
 
     def __init__(
@@ -130,7 +131,9 @@ class DurableLog(WritableLog):
         self._ahead = WriteAhead(environment.path, cycle)
         self._ends_ahead: deque[tuple[HardState, int]] = deque()
         """The hard state and the last index after each frame in flight."""
-        self._marked = cycle.number, 0
+        self._finished = cycle.number, 0
+        """The next flush mark. It is one object, so that no thread can pair a new transaction with
+        an old count of frames: that would look like a lost disk."""
         self.disk_id = records.disk_id(self._number(b"birth"))
         """Random and positive. It differs after the disk was wiped, so peers notice the loss."""
         self.start = records.next_start(self._number(b"start"))
@@ -185,6 +188,7 @@ class DurableLog(WritableLog):
         if self.stage(persists, trim_to, configuration):
             self.commit()
         self._finish_all()
+        self.note()
 
     @property
     def under_way(self) -> int:
@@ -243,13 +247,17 @@ class DurableLog(WritableLog):
             self._state, self._is_committed = self._next_state, False
         while self._ahead.finish():
             self._state.hard, self._state.last_index = self._ends_ahead.popleft()
+        self._finished = self._ahead.cycle.number, self._ahead.count
+
+    @property
+    def mark_lags(self) -> bool:
+        """Whether a write has finished that the flush mark does not cover."""
+        return self._finished > self._mark.written
 
     def note(self) -> None:
-        """Update the flush mark. Call it after the acknowledgements have been sent."""
-        transaction, frames = self._ahead.cycle.number, self._ahead.count
-        if (transaction, frames) != self._marked:
-            self._marked = transaction, frames
-            self._mark.write(transaction, frames)
+        """Bring the flush mark up to the last finished write; blocks on the disk."""
+        transaction, frames = self._finished
+        self._mark.write(transaction, frames)
 
     def write_ahead(self) -> None:
         """Send small writes to the write-ahead file from now on; may run in any thread."""
@@ -395,7 +403,6 @@ class DurableLog(WritableLog):
 
     def _finish_all(self) -> None:
         self.finish()
-        self.note()
         if self.under_way:
             raise StorageFailed(
                 f"the log cannot continue, because its last write in {self._environment.path} has"
@@ -417,6 +424,7 @@ class DurableLog(WritableLog):
         self._put_hard(transaction)
         self.commit()
         self._finish_all()
+        self.note()
 
     def _hide(self, index: int) -> int:
         assert self._transaction is None, (

@@ -10,6 +10,7 @@ import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from threading import Lock
 from typing import Final
 
 from coord.consensus.log import follows
@@ -49,32 +50,34 @@ def writing_to(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise _failure(error, path) from error
-
-
-def _failure(error: OSError, path: Path) -> StorageFailed:
-    return StorageFailed(f"a write in {path} failed: {error.strerror}; check the disk")
+        raise StorageFailed(
+            f"a write in {path} failed: {error.strerror}; check the disk"
+        ) from error
 
 
 class FlushMark:
     """Records the last transaction whose flush completed, and the flushed frames after it.
 
     The mark is usually written without a flush. After a power cut it may lag, but it is never
-    ahead.
+    ahead. Any thread may write it, and it never goes back: a late `write` must not undo a
+    `write_durably`, or recovery could drop an acknowledged transaction.
     """
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / FLUSHED
+        self._lock = Lock()
+        self.written = -1, 0
+        """The transaction and the frame count that this object has written last."""
         with writing_to(self._path):
             self._descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
 
     def write(self, transaction: int, frames: int = 0) -> None:
-        """Write the mark without flushing it."""
+        """Write the mark without flushing it, unless it is that far already."""
         packed = _pack_number(frames << _NUMBER_BITS | transaction)
-        try:
-            unix.pwrite(self._descriptor, with_checksum(_MARK_KEY, packed), 0)
-        except OSError as error:
-            raise _failure(error, self._path) from error
+        with self._lock, writing_to(self._path):
+            if (transaction, frames) > self.written:
+                unix.pwrite(self._descriptor, with_checksum(_MARK_KEY, packed), 0)
+                self.written = transaction, frames
 
     def write_durably(self, transaction: int, frames: int = 0) -> None:
         """Write the mark and flush it."""

@@ -85,6 +85,7 @@ class TreeStore(Store):
         self._flush: CheckpointWriter | None = None
         self._reach(Checkpoint())
         self._read_state()
+        file.count_free_pages()
         self._summing = self._finish_sum(scrubbed)
         if file.scrub is None:
             for _ in self._summing:
@@ -360,11 +361,11 @@ class TreeStore(Store):
         assert writer is self._flush, (
             "a bug in coord: only the checkpoint that was begun can be finished"
         )
-        assert writer.is_done, (
+        assert writer.view is not None, (
             "a bug in coord: a checkpoint must be completely written before it is finished"
         )
         self._view.drop()
-        self._view = TreeView(self.file)
+        self._view = writer.view
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
         self._reach(writer.checkpoint)
         self._frozen = None

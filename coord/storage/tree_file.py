@@ -194,13 +194,21 @@ class TreeFile:
         self.rows = environment.database(b"rows")
         self.journal = environment.database(b"journal")
         self.state = environment.database(b"state")
+        self.reusable_bytes = 0
+        """Bytes of free pages in the file, as of the last `count_free_pages`."""
+        self.unused_readers: list[Transaction] = []
+        """The read transactions of dropped views, which `end_unused_readers` has yet to end."""
 
-    @property
-    def reusable_bytes(self) -> int:
-        """Bytes of free pages in the file."""
+    def count_free_pages(self) -> None:
+        """Update `reusable_bytes`. `TreeView` says when that cannot block the loop."""
         databases = self.nodes, self.rows, self.journal, self.state
         with reading("tree", DamagedTree), self.environment.read() as transaction:
-            return self.environment.reusable_bytes(transaction, databases)
+            self.reusable_bytes = self.environment.reusable_bytes(transaction, databases)
+
+    def end_unused_readers(self) -> None:
+        """Let LMDB reuse their pages. `TreeView` says when that cannot block the loop."""
+        while self.unused_readers:
+            self.unused_readers.pop().abort()
 
     def put_state(self, transaction: Transaction, name: bytes, value: bytes) -> None:
         """Store a value in the database `state`."""
@@ -220,7 +228,13 @@ class TreeFile:
 
 
 class TreeView:
-    """A read transaction: the tree at one checkpoint. The tree, transfers and listings share it."""
+    """A read transaction: the tree at one checkpoint. The tree, transfers and listings share it.
+
+    Beginning or ending it writes to LMDB's mapped lock file, which blocks on a frozen file system.
+    LMDB's binding holds the GIL meanwhile, so that would stop the loop from any thread. The thread
+    of checkpoints therefore does both right after it has begun or committed a write transaction.
+    Those calls wait for the same file without the GIL.
+    """
 
     def __init__(self, file: TreeFile) -> None:
         self.file = file
@@ -233,10 +247,10 @@ class TreeView:
         return self
 
     def drop(self) -> None:
-        """Drop a reference; the last one ends the transaction."""
+        """Drop a reference; after the last one, the next checkpoint ends the transaction."""
         self._holders -= 1
         if self._holders == 0:
-            self.transaction.abort()
+            self.file.unused_readers.append(self.transaction)
 
     def listing(self, values: Generator[bytes, None, None]) -> Listing:
         """Return a listing of values that are read from this view, which it holds until closed."""

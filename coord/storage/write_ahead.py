@@ -14,9 +14,9 @@ Rules
    transaction's flush. So an intact first frame shows that its transaction was flushed.
 4. Each frame carries a secret that is drawn at each start, so a client's data cannot pass for a
    frame.
-5. A frame whose flush fails is erased. The kernel reports a failed write only once to each
-   descriptor, so concurrent flushes use separate descriptors: else one could hide the error from
-   another.
+5. One thread writes and flushes a frame, and erases it if either fails. The kernel reports a failed
+   write only once to each descriptor, so that thread keeps one descriptor for both steps: else
+   another flush could hide the error from it.
 """
 
 import errno
@@ -155,13 +155,14 @@ def _decoded(frame: bytes, index: int, hard_bytes: int) -> tuple[HardState, tupl
     return hard, tuple(entries)
 
 
-class _WrittenFrame:
+class _StagedFrame:
     """A frame in flight."""
 
-    __slots__ = ("at", "entries", "is_flushed")
+    __slots__ = ("at", "data", "entries", "is_flushed")
 
-    def __init__(self, at: int, entries: Sequence[LogEntry]) -> None:
+    def __init__(self, at: int, data: bytes, entries: Sequence[LogEntry]) -> None:
         self.at = at
+        self.data = data
         self.entries = entries
         self.is_flushed = False
 
@@ -182,8 +183,8 @@ class WriteAhead:
         self._end = 0
         self._staged_entries = 0
         """The number of entries in all frames, including those in flight."""
-        self._under_way: deque[_WrittenFrame] = deque()
-        self._unflushed: deque[_WrittenFrame] = deque()
+        self._under_way: deque[_StagedFrame] = deque()
+        self._unflushed: deque[_StagedFrame] = deque()
 
     def open(self) -> None:
         """Open the file, and allocate it if it is new; blocks on the disk."""
@@ -204,7 +205,7 @@ class WriteAhead:
         self.entries = []
 
     def stage(self, hard: HardState, entries: Sequence[LogEntry]) -> bool:
-        """Write a frame without flushing it; return False if it does not fit."""
+        """Encode a frame and give it its place; return False if it does not fit."""
         under_way = len(self._under_way)
         size = _HEAD_BYTES + records.HARD_BYTES_MAX + _bytes_of(entries)
         count = self._staged_entries + len(entries)
@@ -212,24 +213,19 @@ class WriteAhead:
         if is_large or size > FILE_BYTES - self._end or under_way == UNDER_WAY_MAX:
             return False
         frame = encode_frame(self.cycle, self.count + under_way, hard, entries, under_way)
-        try:
-            _write(self._descriptors[-1], frame, self._end)
-        except OSError as error:
-            raise failure(error, self._folder) from error
-        written = _WrittenFrame(self._end, entries)
-        self._under_way.append(written)
-        self._unflushed.append(written)
+        staged = _StagedFrame(self._end, frame, entries)
+        self._under_way.append(staged)
+        self._unflushed.append(staged)
         self._end += len(frame)
         self._staged_entries = count
         return True
 
     def flush(self) -> None:
-        """Flush the oldest frame that no other call has taken; blocks on the disk."""
-        # Take the descriptor first. Else another thread could use it in between, and be the only
-        # one that is told of this frame's error.
+        """Write and flush the oldest frame that no other call has taken; blocks on the disk."""
         descriptor = self._descriptors.pop()
         frame = self._unflushed.popleft()
         try:
+            _write(descriptor, frame.data, frame.at)
             flush_data(descriptor)
         except OSError as error:
             self._erase(descriptor, frame)
@@ -238,7 +234,7 @@ class WriteAhead:
             self._descriptors.append(descriptor)
         frame.is_flushed = True
 
-    def _erase(self, descriptor: int, frame: _WrittenFrame) -> None:
+    def _erase(self, descriptor: int, frame: _StagedFrame) -> None:
         with suppress(OSError):
             os.pwrite(descriptor, bytes(_HEAD_BYTES), frame.at)  # type: ignore[attr-defined,unused-ignore]
 
@@ -251,9 +247,7 @@ class WriteAhead:
         return True
 
     def close(self) -> None:
-        """Erase unflushed frames and close the file; may be repeated."""
-        while self._unflushed:
-            self._erase(self._descriptors[-1], self._unflushed.popleft())
+        """Close the file; may be repeated."""
         while self._descriptors:
             os.close(self._descriptors.pop())
 

@@ -111,7 +111,6 @@ class MemoryProcess(VirtualProcess):
             Checkpoints(),
             writers=[self],
             clock=lambda: self.now_ms() / 1000,
-            flushes_inline=ensemble.flushes_inline,
         )
         self._keep_ticking()
 
@@ -172,7 +171,10 @@ class MemoryProcess(VirtualProcess):
 
     def submit(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
         """Flush the log after the time that the disk takes."""
-        self._timeline.after(self._ensemble.flush_duration(), self._flush, job, done)
+        if duration := self._ensemble.flush_duration():
+            self._timeline.after(duration, self._flush, job, done)
+        else:
+            self._flush(job, done)
 
     def _flush(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
         if self.is_up:
@@ -213,9 +215,6 @@ class PipedLinkEnd(LinkEnd):
 class MemoryEnsemble:
     """The disks of all replicas, the processes that run, and the links between them."""
 
-    flushes_inline = True
-    """A flush within a round takes no time. A subclass whose flushes take time sets False."""
-
     def __init__(
         self, network: VirtualNetwork, settings: NodeSettings, disk_ids: Iterable[int], draw: Draw
     ) -> None:
@@ -229,7 +228,7 @@ class MemoryEnsemble:
         """By the ids of the replica that owns the end, and of its peer."""
 
     def flush_duration(self) -> float:
-        """Return how long the next flush takes, unless it runs within a round."""
+        """Return how long the next flush takes."""
         return 0
 
     def warn(self, number: int, line: str) -> None:

@@ -85,7 +85,7 @@ class VirtualProcess(Output, ABC):
 
     def run_round(self, inbox: Inbox) -> bool:
         """Run a round with the queued calls as input; return whether the next one is due."""
-        self.rounds.begin(self.now_ms(), has_input=bool(inbox))
+        self.rounds.begin(self.now_ms())
         for handler, arguments in inbox:
             handler(*arguments)
         return self.rounds.finish()

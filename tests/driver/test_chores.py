@@ -2,7 +2,8 @@
 
 import pytest
 
-from coord.driver.chores import Chores
+from coord.driver.chores import Chores, OneAtATime
+from tests.driver.disk.checkpoints import HeldJobs
 
 
 def times_done(wait_s, is_idle):
@@ -24,3 +25,13 @@ def test_an_idle_replica_stretches_short_waits_up_to_four_seconds(wait_s, busy_m
 
 def test_a_chore_that_was_put_off_is_done_in_the_first_round_with_work():
     assert times_done(0.25, lambda now_ms: now_ms != 700)[:2] == [0, 700]
+
+
+def test_the_jobs_of_a_chore_do_not_pile_up_behind_a_stalled_disk():
+    thread, results = HeldJobs(), []
+    jobs = OneAtATime(thread.submit)
+    for _ in range(2):
+        jobs.submit(lambda: "first", results.append)
+        jobs.submit(lambda: "second", results.append)
+        thread.run()
+    assert results == ["first", "first"]

@@ -105,12 +105,14 @@ async def test_expiring_and_changed_certificates_are_logged(
         assert reporter.warnings == (line.text,) * (line.level == Level.WARNING)
 
 
-def test_a_hung_disk_and_a_wrong_clock_are_logged_once_they_have_lasted():
+@pytest.mark.parametrize("disk", ["_log_disk", "_tree_disk"])
+def test_a_hung_disk_and_a_wrong_clock_are_logged_once_they_have_lasted(disk):
     ensemble, reporter, lines = narrated("majority")  # whose clocks are some years behind
     ensemble.run(2000)
     for is_writing, lasted_s, told, left in ((True, 1, 0, 0), (True, 11, 2, 2), (False, 11, 3, 1)):
-        reporter._is_writing = lambda writes=is_writing: writes
-        reporter._disk._lasted_s = reporter._clock._lasted_s = lasted_s
+        hang = getattr(reporter, disk)
+        hang._progress = lambda writes=is_writing: (writes, 0)
+        hang._lasted_s = reporter._clock._lasted_s = lasted_s
         reporter.log_changes()
         found = [line.text for line in lines if "the disk" in line.text or "clock" in line.text]
         assert (len(found), len(reporter.warnings), reporter.disk_hangs) == (told, left, left == 2)
@@ -150,12 +152,12 @@ def test_only_a_stuck_write_or_a_wrong_clock_is_a_trouble_of_the_host(monkeypatc
     offset_ms = {"ahead": 6000, "behind": -6000}.get(cause, 0)
     syncs = SimpleNamespace(count=0)
     replica = SimpleNamespace(paused_ms=0, now_ms=1000, serves=True)
-    replica.measurements = SimpleNamespace(log_syncs=syncs)
     replica.sessions = SimpleNamespace(leaders_time_ms=lambda now_ms: now_ms)
     monkeypatch.setattr(time, "monotonic", lambda: replica.now_ms / 1000)
     monkeypatch.setattr(time, "time_ns", lambda: (replica.now_ms + offset_ms) * 10**6)
     _ensemble, reporter, _lines = narrated("majority")
-    reporter._replica, reporter._is_writing = replica, lambda: not offset_ms
+    reporter._replica = replica
+    reporter._log_disk._progress = lambda: (not offset_ms, syncs.count)
     for _ in range(5):
         list(reporter._host())
         replica.now_ms += 4000

@@ -10,10 +10,9 @@ from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.operations import batch
-from coord.replica.disk_waits import LARGE_WRITE_BYTES
 from coord.replica.driver_interface import RecoveredState, ReplicaSettings
-from coord.replica.rounds import Rounds
-from coord.storage.log import DurableLog
+from coord.replica.rounds import MARK_EVERY_MS, Rounds
+from coord.storage.log_file import read_mark
 from coord.storage.storage import Storage
 from coord.virtual.process import VirtualProcess
 from coord.wire.numbers import OpCode
@@ -26,7 +25,7 @@ from tests.support.episodes import twice
 class Alone(VirtualProcess):
     """The leader of an ensemble of one. Its threads work only when the test lets them."""
 
-    def __init__(self, storage, *, writers=2, flushes_inline=False):
+    def __init__(self, storage, *, writers=2):
         self.time_ms = 1000
         self.log = storage.log
         self.tree = storage.tree
@@ -59,11 +58,12 @@ class Alone(VirtualProcess):
             self.checkpointer,
             writers=[self.log_jobs] * writers,
             clock=lambda: self.time_ms / 1000,
-            flushes_inline=flushes_inline,
         )
         while not self.replica.serves:
             self.time_ms += 50
             self.settle()
+        self.log.note()
+        self.rounds._next_mark_ms = self.time_ms + MARK_EVERY_MS
 
     def input(self, handler, *arguments):
         handler(*arguments)
@@ -129,40 +129,33 @@ def start(tmp_path):
             each.checkpointer.stop()
 
 
-def test_an_inline_write_is_applied_in_its_own_round_and_output_leaves_before_and_after_it(start):
-    alone = start(flushes_inline=True)
-    before = alone.replica.applied.index
-    sent_at = []
-    alone.flush_all = lambda: sent_at.append((alone.log.last_index, alone.replica.applied.index))
+def test_output_leaves_before_the_log_is_written(start):
+    alone = start()
+    jobs_at_output = []
+    alone.flush_all = lambda: jobs_at_output.append(len(alone.log_jobs))
     alone.write()
-    assert sent_at == [(before, before), (before + 1, before + 1)]
-    assert not alone.log_jobs
+    assert (jobs_at_output, len(alone.log_jobs)) == ([0], 1)
 
 
-def test_a_slow_inline_write_is_measured_in_full_and_slow_writes_move_to_a_thread(
-    start, monkeypatch
-):
-    alone = start(flushes_inline=True)
-    commit = DurableLog.commit
+@pytest.mark.parametrize("size", [0, 300_000], ids=["frame", "transaction"])
+def test_only_threads_write_to_the_files_of_log_and_tree(start, tmp_path, size):
+    """That includes the tree's lock file, which LMDB maps."""
+    alone = start()
 
-    def commit_slowly(log):
-        alone.time_ms += 20
-        commit(log)
+    def contents():
+        return {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
 
-    monkeypatch.setattr(DurableLog, "commit", commit_slowly)
-    alone.write()
-    assert alone.replica.measurements.log_syncs.sum_ms == pytest.approx(20)
-    for _ in range(20):
-        alone.write()
-    assert alone.log_jobs
-
-
-def test_a_thread_flushes_a_write_whose_entries_are_large_together(start):
-    alone = start(flushes_inline=True)
-    alone.write(LARGE_WRITE_BYTES // 2)
-    assert (alone.not_durable, len(alone.log_jobs)) == (0, 0)
-    alone.write(LARGE_WRITE_BYTES // 2, LARGE_WRITE_BYTES // 2)
-    assert (alone.not_durable, len(alone.log_jobs)) == (2, 1)
+    ended = []
+    for _ in range(40):
+        before = contents()
+        alone.time_ms += MARK_EVERY_MS
+        alone.run_round(ended)
+        alone.checkpointer._checkpoint_soon()
+        alone.write(size if alone.node.last_index < 5 else 0)
+        assert [path for path, data in contents().items() if data != before[path]] == []
+        ended = [(done, (job(),)) for job, done in alone.log_jobs + alone.tree_jobs]
+        del alone.log_jobs[:], alone.tree_jobs[:]
+    assert alone.tree.point.index > 1
 
 
 @pytest.mark.parametrize("writes_ahead", [True, False])
@@ -177,7 +170,7 @@ async def test_writes_in_threads_count_when_flushed_and_a_held_one_goes_on(start
             alone.flush_one()
             assert alone.not_durable == left
 
-    parts = ["<Replica>", "<Alone>", "<DiskWaits>", "<DurableLog>", "<Checkpointer>"]
+    parts = ["<Replica>", "<Alone>", "<DurableLog>", "<Checkpointer>"]
     changing = dict.fromkeys(parts, "it has its own tests") | {"Rounds.<number>*2": "they count"}
     twice(alone.rounds, write_three, may_grow=changing)
 
@@ -210,22 +203,35 @@ def test_a_thread_gets_no_write_before_it_has_reported_its_last_one(start):
 
 
 @pytest.mark.parametrize(
-    ("options", "at_once"), [({}, 2), ({"writes_ahead": False}, 1), ({"flushes_inline": True}, 1)]
+    ("writes_ahead", "durations_ms", "at_once"),
+    [
+        (True, [1] * 20, 1),
+        (True, [1, 500], 1),
+        (True, [4] * 20, 2),
+        (True, [4] * 20 + [1], 1),
+        (False, [4] * 20, 1),
+    ],
 )
-def test_group_commit_learns_how_many_writes_can_be_in_flight(start, options, at_once):
-    alone = start(**options)
-    group_commit = alone.replica.writes.group_commit
-    group_commit.writes_at_once = 4
-    alone.write()
-    assert group_commit.writes_at_once == at_once
+def test_group_commit_overlaps_writes_only_on_a_disk_that_stays_slow(
+    start, writes_ahead, durations_ms, at_once
+):
+    alone = start(writes_ahead=writes_ahead)
+    for ms in durations_ms:
+        alone.write()
+        alone.time_ms += ms
+        alone.settle()
+    assert alone.replica.writes.group_commit.writes_at_once == at_once
+    assert alone.replica.measurements.log_syncs.sum_ms == pytest.approx(sum(durations_ms))
 
 
 def test_the_log_waits_while_the_memtable_is_too_large(start):
-    alone = start(flushes_inline=True)
+    alone = start()
     alone.begin_checkpoint(is_overloaded=True)
     assert not alone.write()
+    alone.settle()
     assert alone.not_durable == 1
     alone.finish_checkpoint()
+    alone.settle()
     assert alone.not_durable == 0
 
 
@@ -257,17 +263,32 @@ def test_a_checkpoint_waits_for_all_writes_that_were_handed_out_before_it(start)
 
 
 def test_the_log_is_trimmed_up_to_the_checkpoint_and_keeps_its_configuration(start):
-    alone = start(writes_ahead=False, flushes_inline=True)
+    alone = start(writes_ahead=False)
     alone.begin_checkpoint(is_overloaded=False)
     alone.finish_checkpoint()
     alone.checkpointer._retention.given_up = alone.replica.applied.index
     alone.write()
+    alone.settle()
     assert alone.log.base == alone.tree.point
     assert alone.log.configuration == alone.replica.configuration != b""
 
 
-def test_a_round_updates_the_flush_mark(start):
-    alone = start(flushes_inline=True)
-    before = alone.log._marked
+def test_the_flush_mark_reaches_the_last_write_of_an_idle_replica(start, tmp_path):
+    alone = start()
+    for _ in range(2):
+        alone.write()
+        alone.settle()
+        alone.time_ms += MARK_EVERY_MS
+        alone.settle()
+        ahead = alone.log._ahead
+        assert read_mark(tmp_path / "log") == (ahead.cycle.number, ahead.count)
+
+
+def test_a_mark_that_hangs_takes_only_one_writer(start):
+    alone = start()
     alone.write()
-    assert alone.log._marked > before
+    alone.settle()
+    for _ in range(3):
+        alone.time_ms += MARK_EVERY_MS
+        alone.run_round([])
+    assert len(alone.log_jobs) == 1

@@ -49,7 +49,7 @@ OTHERS = (
     "removed, and ended", "removed while it was away", "Hello overtaken",
     "windows: by_votes", "windows: collisions", "windows: settled",
     "hand-over for a site", "hand-over for links", "hand-over in vain",
-    "inline flush", "log waits for a checkpoint",
+    "log waits for a checkpoint",
     "held back: Propose", "held back: Forward", "held back: SnapshotChunk",
 )  # fmt: skip
 CHANGES = (
@@ -74,7 +74,7 @@ LIBRARY_OTHERS = (
     "flavour trio", "flavour asyncio", "raised LockLost", "snapshot installed", "found DamagedLog",
     "log shown up to damage", "log writes ahead", "tree distrusted",
     "access: a holder is changed",
-    "inline flush", "log waits for a checkpoint", "checkpoint goes on in the next round",
+    "log waits for a checkpoint", "checkpoint goes on in the next round",
 )  # fmt: skip
 PARTS = {
     "protocol": Run,

@@ -28,6 +28,7 @@ from tests.simulation.device import Device
 from tests.simulation.disk import HostDisk
 from tests.simulation.invariants import require
 from tests.simulation.logs import SimulatedLog
+from tests.storage.samples import write_without_flush
 
 JOURNALED = CheckpointLimits(pages=2, records=4, piece_bytes=300, turn=2)
 """So small that a flush of the tree writes a journal, and takes several transactions."""
@@ -182,8 +183,13 @@ class FileLog(SimulatedLog):
         self._life.boundary()
         is_staged = self._log.stage(persists, trim_to, configuration)
         if is_staged:
+            write_without_flush(self._log)
             self.newest = self._disk.begin(persists)
         return is_staged
+
+    @property
+    def mark_lags(self) -> bool:
+        return self._log.mark_lags
 
     def note(self) -> None:
         self._log.note()

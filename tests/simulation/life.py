@@ -72,7 +72,6 @@ class Life(VirtualProcess):
             self.stock,
             writers=[SimulatedLogWriter(self) for _ in range(plan.writes_at_once)],
             clock=self.stock.log.clock,
-            flushes_inline=plan.flushes_inline,
         )
         self.replica.writes.group_commit.writes_at_once = plan.writes_at_once
         # This run is too short for real latency probes, so use the simulated round-trip times.

@@ -20,11 +20,9 @@ class SimulatedLog(WritableLog):
         self._disk = life.host.disk
         self._world = life.host.world
         self._is_alone = False
-        self._blocked_until = 0
 
     def clock(self) -> float:
-        """Read the seconds. The timeline stands still in a round, but an inline flush does not."""
-        return max(self._world.timeline.now, self._blocked_until) / (1000 * MS)
+        return self._world.timeline.now / (1000 * MS)
 
     @property
     def under_way(self) -> int:
@@ -42,19 +40,9 @@ class SimulatedLog(WritableLog):
         self.newest = self._disk.begin(persists)
         return True
 
-    def commit(self, taken: int = 0) -> None:
-        """Flush the write that a writer has `taken`. An inline flush blocks the process instead."""
-        if taken:
-            self._disk.commit(taken)
-            return
-        host = self._life.host
-        self._world.counts["inline flush"] += 1
-        self._life.boundary()
-        self._disk.commit(self.newest)
-        self._life.boundary()
-        duration_us = host.disk_us()
-        self._blocked_until = self._world.timeline.now + duration_us
-        host.pause(duration_us)
+    def commit(self, taken: int) -> None:
+        """Flush the write that a writer has `taken`."""
+        self._disk.commit(taken)
 
     def finish(self) -> None:
         if self._disk.finish():
@@ -70,5 +58,6 @@ class SimulatedLogWriter:
 
     def submit(self, job: Callable[..., Any], done: Callable[[Any], None]) -> None:
         life = self._life
-        life.host.commit_later(partial(job, life.stock.log.newest), done)
+        log = life.stock.log
+        life.host.commit_later(partial(job, log.newest) if job == log.commit else job, done)
         life.boundary()

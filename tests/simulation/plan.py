@@ -165,8 +165,6 @@ class Plan:
     """New sessions are those of one replica, until they create an ephemeral znode."""
     writes_at_once: int = 1
     """Of the log, that may be under way."""
-    flushes_inline: bool = False
-    """As in the server, a round may flush the log itself, and blocks the process meanwhile."""
     memtable_bytes_max: int = 0
     """Above this size, the log waits for a running checkpoint; 0: a size that no run reaches."""
     checkpoints_in_slices: bool = False
@@ -255,11 +253,10 @@ def with_placement(plan: Plan) -> Plan:
 
 
 def with_disk_waits(plan: Plan) -> Plan:
-    """Let rounds wait for the log's disk, and the log for checkpoints, each in many seeds."""
+    """Let the log wait for checkpoints in many seeds."""
     rng = random.Random(f"disk waits {plan.seed}")
     return attrs.evolve(
         plan,
-        flushes_inline=rng.random() < 0.5,
         memtable_bytes_max=rng.choice((0, 0, 400, 2000)),
         checkpoints_in_slices=rng.random() < 0.7,
     )

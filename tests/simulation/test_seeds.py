@@ -22,11 +22,10 @@ def test_a_simulated_run_keeps_all_invariants_and_recovers_after_its_faults():
     assert run.world.answered >= 200
 
 
-def test_an_ordinary_seed_flushes_inline_and_in_threads_and_overloads_the_checkpointer():
+def test_an_ordinary_seed_overloads_the_checkpointer():
     run = Run.of(9)
     run.to_the_end()
     counts = run.world.counts
-    assert 0 < counts["inline flush"] < counts["premise 13"]
     assert counts["log waits for a checkpoint"] > 0
 
 
@@ -36,7 +35,6 @@ def test_an_ordinary_seed_overloads_the_real_checkpointer_which_works_in_slices(
     run.to_the_end()
     counts = run.world.counts
     assert counts["log waits for a checkpoint"] > 0 < counts["checkpoint goes on in the next round"]
-    assert counts["inline flush"] > 0
 
 
 def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
@@ -189,6 +187,13 @@ def test_a_dead_holders_lock_passes_on_in_time_under_a_fault_that_recurs(seed, f
     run.to_the_end()
     counted = {name for name, count in run.world.counts.items() if count}
     assert {f"fault {fault.value}", "premise 29", "premise 95", "premise 97", *met} <= counted
+
+
+@pytest.mark.parametrize("seed", [50, 52, 53])
+def test_nobody_loses_a_lock_while_disks_stall(seed):
+    run = LivenessRun.of(seed)
+    run.to_the_end()
+    assert all(run.world.counts[f"premise {number}"] for number in (90, 95, 98))
 
 
 def test_a_run_on_simulated_tcp_replays_exactly():

@@ -23,7 +23,7 @@ from coord.storage import write_ahead
 from coord.storage.log_file import FLUSHED, LARGE_BYTES
 from coord.storage.recovery import open_log
 from coord.storage.write_ahead import AHEAD
-from tests.storage.samples import history, opened_log, persist, snapshot_named
+from tests.storage.samples import history, opened_log, persist, snapshot_named, write_without_flush
 
 PAGE = 4096
 FILES = ("data.mdb", AHEAD)
@@ -134,6 +134,7 @@ def writes_at_once(log, rng, folder):
         if rng.random() < 0.6 and log.stage([persist(*added, hard=hard)]):
             if log._transaction is not None:
                 break  # the file is full: this goes into LMDB
+            write_without_flush(log)
             files.append(files_in(folder))
             shown.append((hard, base, (*entries, *added), *rest))
             yield TornWrite(files[0], files[-1], [*shown], flushed)

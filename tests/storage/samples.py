@@ -1,5 +1,6 @@
 """Entries, Persists and trees to store, and a view of all that a store holds."""
 
+import os
 import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -126,3 +127,9 @@ def spoil(path: Path, index: int) -> None:
     folder = DataFolder(path, 1)
     flip_bit(folder.log_path, b"entries", index.to_bytes(8, "big"), 20)
     folder.close()
+
+
+def write_without_flush(log):
+    """Write the frames that are staged, as threads do that then wait for their flushes."""
+    for frame in log._ahead._unflushed:
+        os.pwrite(log._ahead._descriptors[-1], frame.data, frame.at)

@@ -31,9 +31,12 @@ pytestmark = pytest.mark.costly
 LOG_MOVES_ON = {
     **dict.fromkeys(("hard", "base", "last_index", "configuration"), "where the log stands"),
     "<running>": "the numbers of transactions",
+    "written": "the flush mark",
     "cycle": "names the last transaction",
 }
-TREE_MOVES_ON = dict.fromkeys(["TreeStore.<Checkpoint>", "TreeStore.point"], "the last checkpoint")
+TREE_MOVES_ON = dict.fromkeys(
+    ["TreeStore.<Checkpoint>", "TreeStore.point", "reusable_bytes"], "the last checkpoint"
+)
 TREE_CACHES = {"<RecordCache>": "bounded in bytes", "keys": "bounded in bytes"}
 
 

@@ -120,8 +120,8 @@ def test_a_short_write_of_the_write_ahead_file_is_a_full_disk(open_log, monkeypa
     refuses_short_writes(log.write_ahead)
     assert not log.writes_ahead
     log.write_ahead()
-    refuses_short_writes(log.stage, [persist(*ENTRIES)])
-    assert (log.under_way, log.last_index) == (0, 0)
+    refuses_short_writes(log.write, [persist(*ENTRIES)])
+    assert log.last_index == open_log().last_index == 0
 
 
 @pytest.mark.parametrize("count", [0, 1], ids=["a record", "an entry"])

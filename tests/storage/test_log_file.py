@@ -1,12 +1,14 @@
 """The flush mark and the transaction numbers of the log's file, when they are damaged."""
 
+from contextlib import closing
+
 import pytest
 
 from coord.consensus.log import HardState
 from coord.storage import write_ahead
 from coord.storage.errors import DamagedLog
 from coord.storage.lmdb_pages import NUMBER_AT, meta_pages
-from coord.storage.log_file import FLUSHED
+from coord.storage.log_file import FLUSHED, FlushMark, read_mark
 from tests.storage.power_cuts import AHEAD_BYTES, PAGE, ending_with, lagging_mark
 from tests.storage.samples import history, persist
 
@@ -21,6 +23,13 @@ def test_a_last_entry_that_is_not_the_one_in_the_hard_state_is_torn(open_log, tm
     with lagging_mark(log, tmp_path):
         log.write([persist(entry, hard=ending_with(other).hard)])
     assert open_log().hard == HardState()
+
+
+def test_a_late_write_does_not_take_the_mark_back(tmp_path):
+    with closing(FlushMark(tmp_path)) as mark:
+        mark.write_durably(8)
+        mark.write(7, 200)
+    assert read_mark(tmp_path) == (8, 0)
 
 
 def test_a_damaged_mark_costs_nothing(open_log, tmp_path):

@@ -34,6 +34,16 @@ def test_a_name_beyond_the_last_flushed_one_is_missing_until_it_is_flushed(tree,
     assert tree.get(missing[3]) is None, "not what LMDB had"
 
 
+def test_the_views_of_past_checkpoints_pin_no_pages(tree):
+    plant(tree)
+    pages = []
+    for index in range(1, 21):
+        tree.put(b"/a", b"%d" % index)
+        flush_all(tree, index)
+        pages.append(tree.file.environment.pages_used)
+    assert pages[-1] == pages[10]
+
+
 def test_pages_that_deletes_have_freed_are_counted(tree):
     fill(tree, 5000, value=b"v" * 500)
     flush_all(tree, 1)

@@ -170,7 +170,7 @@ def test_the_limit_of_entries_holds_for_all_frames_together(log, tmp_path, monke
     assert changed == [True, True, False]
 
 
-def test_a_frame_that_was_staged_and_not_flushed_is_erased_by_a_close(log, open_log):
+def test_a_frame_that_was_staged_and_not_flushed_is_lost_at_a_close(log, open_log):
     write(log, ENTRIES[0])
     assert log.stage([persist(ENTRIES[1])])
     assert open_log().last_index == 1

@@ -84,8 +84,6 @@ class MeteredNetwork(VirtualNetwork):
 class VirtualEnsemble(MemoryEnsemble):
     """Replicas under some `Conditions`."""
 
-    flushes_inline = False
-
     def __init__(self, voters: int, quorums: str, around: Conditions, seed: int = 0) -> None:
         """The first leader is established when this returns."""
         self.around = around

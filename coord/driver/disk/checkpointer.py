@@ -59,6 +59,8 @@ class Checkpointer(Checkpoints):
         """Whether that first commit has begun."""
         self._is_filling = False
         """Whether the loop may put changes now; otherwise the thread is committing."""
+        self.commits = 0
+        """How many commits have ended."""
         self.is_scrubbing = False
         self._begun_ms = 0
         self._replay_bytes = 0
@@ -99,6 +101,11 @@ class Checkpointer(Checkpoints):
         if not (self._is_started or self.is_scrubbing):
             return False
         return self._is_memtable_full()
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether the checkpoint waits for its thread."""
+        return self._is_started and not self._is_filling
 
     def _is_memtable_full(self) -> bool:
         bytes_max = min(MEMTABLE_BYTES_MAX, 2 * self.disk_reserve.data.under_way_bytes_max)
@@ -181,6 +188,7 @@ class Checkpointer(Checkpoints):
         self._writer.submit(checkpoint.commit, lambda _none: self._committed(checkpoint))
 
     def _committed(self, checkpoint: CheckpointWriter) -> None:
+        self.commits += 1
         if self._checkpoint is not checkpoint:
             return
         if checkpoint.is_done:

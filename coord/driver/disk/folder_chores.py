@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.driver.chores import Submit, run_now
 from coord.host import dns
 from coord.replica.replica import Replica
 from coord.status.event_log import Level, Line
@@ -49,9 +50,15 @@ class OpenFiles:
         self._known = {name: self._found(name) for name in self._names()}
         self.warning = ""
 
-    def log_lost_files(self) -> float:
+    def log_lost_files(self, submit: Submit = run_now) -> float:
         """Log it if files have gone or come back. Return the seconds until the next call."""
-        found = {name: self._found(name) for name in self._names()}
+        names = self._names()
+        submit(lambda: {name: self._found(name) for name in names}, self._compare)
+        return LOOK_EVERY_S
+
+    def _compare(self, found: dict[str, tuple[int, ...]]) -> None:
+        if list(found) != self._names():
+            return  # a snapshot may have replaced the tree meanwhile
         # New names appear when the tree is replaced, or the write-ahead file is created.
         self._known = {name: self._known.get(name) or now for name, now in found.items()}
         self._known[IDENTITY] = found[IDENTITY]  # not held open, so a new inode is harmless
@@ -61,7 +68,6 @@ class OpenFiles:
             self._tell(Line(Level.ERROR, self.warning))
         elif before and not gone:
             self._tell(Line(Level.INFO, "the files of the data folder are back"))
-        return LOOK_EVERY_S
 
     def _names(self) -> list[str]:
         storage = self._storage
@@ -143,7 +149,7 @@ class LostDisks:
         self._folder = folder
         self._known = lost_disks(folder)
 
-    def update_file(self) -> float:
+    def update_file(self, submit: Submit = run_now) -> float:
         """Add newly lost disks, and remove those that are back or were replaced."""
         configuration = self._replica.node.configuration
         if configuration is None:
@@ -156,7 +162,10 @@ class LostDisks:
         if not self._is_alone:
             found |= {(voter, disk_ids[voter]) for voter in voteless if voter != self._replica.id}
         if found != self._known:
-            with suppress(OSError):  # a full disk: retry at the next look
-                remember_lost_disks(self._folder, found)
-                self._known = found
+            submit(lambda: self._write(found), lambda _none: None)
         return LOOK_EVERY_S
+
+    def _write(self, disks: frozenset[tuple[int, int]]) -> None:
+        with suppress(OSError):  # a full disk: retry at the next look
+            remember_lost_disks(self._folder, disks)
+            self._known = disks

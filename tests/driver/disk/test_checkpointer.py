@@ -107,7 +107,7 @@ def test_on_a_nearly_full_disk_deletes_are_checkpointed_soon(checkpointer):
 
 
 RISING = dict.fromkeys(
-    ["applied_index", "applied_bytes", "Checkpointer.<number>*5"], "it follows the log"
+    ["applied_index", "applied_bytes", "commits", "Checkpointer.<number>*5"], "it follows the log"
 )
 STORED = {"<Storage>": "it has its own tests", "<LogRetention>": "it keeps the newest entries"}
 

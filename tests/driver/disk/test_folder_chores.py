@@ -9,6 +9,7 @@ from coord.driver.disk.folder_chores import OpenFiles
 from coord.status.event_log import Level
 from coord.storage.errors import StorageFailed
 from coord.storage.storage import Storage
+from tests.driver.disk.checkpoints import HeldJobs
 
 LOST, ANEW = "first take a backup", "restart this replica, and it creates the files again"
 
@@ -89,3 +90,15 @@ def test_a_file_that_is_emptied_counts_as_gone(storage):
     (storage.folder.log_path / "ahead").write_bytes(b"")
     files.log_lost_files()
     assert LOST in files.warning
+
+
+def test_a_look_that_began_before_the_tree_was_replaced_raises_no_alarm(storage):
+    files, lines = watched(storage)
+    thread = HeldJobs()
+    files.log_lost_files(thread.submit)
+    name, target = storage.begin_import()
+    target.finish(target.checkpoint)
+    storage.log.name_tree(name)
+    storage.install()
+    thread.run()
+    assert lines == []

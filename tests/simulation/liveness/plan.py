@@ -199,7 +199,6 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         log_kept=1000,
         faults=Faults(disk_us=rng.choice((500, 2000))),
         sleeps=True,
-        flushes_inline=True,
         sites=sites,
         leader_sites=rng.choice(("", "AB", "BA")),
         fault=fault,

@@ -18,6 +18,11 @@ Under the recurring faults too, with T as the dead holder's session timeout (see
 96. Behind a reservation, it enters within the time to live and 1 s, plus the delay of two writes.
 97. It does not enter while the dead holder would have trusted its lock.
 
+While disks stall:
+
+98. Every replica keeps its lease, unless packets are lost or writes still commit and the leader
+    hands over.
+
 The invariants of the replicas, 1 to 5 and 7 to 14, and of sessions, 29 and 33, are checked as well.
 """
 

@@ -6,6 +6,7 @@ import random
 import trio
 
 from tests.simulation.flavours import SECOND
+from tests.simulation.invariants import require
 from tests.simulation.liveness.deaths import Deaths
 from tests.simulation.liveness.programs import Programs
 from tests.simulation.liveness.world import LivenessWorld
@@ -48,9 +49,21 @@ class StalledDisks:
             await trio.sleep(self._random.uniform(0, stall.stagger_s))
             world.trace("the disk of replica", number, "stalls for", stall.lasts_s)
             world.hosts[number].stall_disk(int(stall.lasts_s * SECOND))
-        await trio.sleep(stall.lasts_s)
+        with trio.move_on_after(stall.lasts_s):
+            while True:
+                await trio.sleep(0.2)
+                self._check_leases()
         if stall.stops_writes:
             self._deaths.bounded_from = trio.current_time()
+
+    def _check_leases(self) -> None:
+        world = self._world
+        if world.plan.loss or (self._is_electing() and not self._stall.stops_writes):
+            return
+        for number, host in world.hosts.items():
+            has_lease = host.life.replica.lease.holds(host.clock.now_ms())
+            require(has_lease, f"98: replica {number} has no lease while disks stall")
+        world.counts["premise 98"] += 1
 
     def _victims(self) -> list[int]:
         world = self._world
