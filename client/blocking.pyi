@@ -1260,7 +1260,7 @@ class Held(BaseHold):
     print(held.lost)"""
 
     prove: Prove
-    """The request whose replies prove that the session still lives: "ping" or "sync"."""
+    """Which replies prove that the session still lives: "ping" or "sync"."""
 
     @property
     def session(self) -> Session:

@@ -583,8 +583,9 @@ class ClientConfig:
     in_flight: the limit of requests in flight, up to 100,000; further ones wait, but the release
         of a lock may pass them. The default is 1000, at which ZooKeeper stops reading from its
         clients.
-    prove: which replies prove that locks are held. "sync" is safe with every server. "ping" is safe
-        with coord only, costs less and survives longer silences.
+    prove: which replies prove that locks are held. "sync" is safe with every server: it trusts a
+        ping only if a coord server that is up to date says so, and otherwise sends a sync. "ping"
+        trusts every ping. It is safe with coord only, and survives longer silences.
     close_timeout: the time limit for cleanups, requests in flight and closing the session, all
         together; 1 s by default. If it passes, the session is left to expire.
     connect_timeout: the time limit for the first connection; None: no limit. Then `connect` raises

@@ -15,7 +15,13 @@ from typing import Any, Final
 import trio
 
 from coord import jute
-from coord.client._network.pipeline import RECEIVE_BYTES, ConnectionBroken, Pending, Pipeline
+from coord.client._network.pipeline import (
+    RECEIVE_BYTES,
+    ConnectionBroken,
+    Pending,
+    Pipeline,
+    new_sync,
+)
 from coord.client._network.release_on_crash import Lifeline
 from coord.client._runtime.poller import POLLER
 from coord.client._runtime.proofs import Proofs
@@ -34,6 +40,7 @@ from coord.wire.errors import (
 )
 from coord.wire.frames import FrameError
 from coord.wire.numbers import OpCode
+from coord.wire.pings import PROOF
 from coord.wire.records import ConnectRequest, ConnectResponse
 from coord.wire.requests import (
     AuthRequest,
@@ -41,7 +48,6 @@ from coord.wire.requests import (
     GetEphemeralsRequest,
     SaslReply,
     SaslRequest,
-    SyncRequest,
 )
 
 
@@ -119,6 +125,10 @@ class SessionConnection(Pipeline):
         """Whether replies and events must be handled in a task, as instruments may expect."""
         self.was_silent = False
         """Whether the client has dropped the connection because the server did not answer."""
+        self._asked: Pending | None = None
+        """The latest ping or sync that is to give holders their proof."""
+        self._asked_at = 0.0
+        self._throttled = trio.Event()
         self._early: list[Any] = []
         self._scope = trio.CancelScope()
 
@@ -248,16 +258,16 @@ class SessionConnection(Pipeline):
 
         The client pings after a third of the timeout without proof, and drops the connection after
         another third. That leaves a third to find another server. While a lock with prove="sync" is
-        held, the client sends syncs instead, and both times are halved. It asks even while other
-        requests are in flight, because their replies may be no proof.
+        held, both times are halved, and a sync follows each ping whose reply is no proof for that
+        lock. The client asks even while other requests are in flight, because their replies may be
+        no proof.
         """
         assert self.session is not None
-        asked: Pending | None = None
         while True:
             timeout = self.session.timeout
             almost = timeout / 100
             with trio.move_on_after(self._until_next_look(self.session)):
-                await self._insist(asked)
+                await self._insist()
             if self.lost is not None:
                 return
             silent_for = trio.current_time() - self.heard_at
@@ -266,28 +276,50 @@ class SessionConnection(Pipeline):
                     "the server stopped answering, so the client reconnects by itself"
                 )
             if self._needs_syncs():
-                if asked is not None and not asked.is_settled:
-                    is_repeated = self._clock() - asked.sent_at < timeout / 6 - almost
-                    if is_repeated or self._is_behind_replies(asked, timeout / 6):
-                        continue
-                    raise ConnectionBroken(
-                        "the server did not answer a sync, so it may be cut off from its leader:"
-                        " the client reconnects by itself"
-                    )
-                if self._clock() - self.session.proofs.ordered >= timeout / 6 - almost:
-                    asked = Pending(OpCode.SYNC, SyncRequest("/"))
-                    self.post(asked)
+                self._keep_proving(self.session, almost)
             elif not self._pings and (
                 self._clock() - self.session.proofs.heard >= timeout / 3 - almost
             ):
                 self.post_ping()
+
+    def _keep_proving(self, session: Session, almost: float) -> None:
+        """Ask for a holder's next proof if it is due; raise if the last request is overdue."""
+        pace = session.timeout / 6
+        if (asked := self._asked) is not None and not asked.is_settled:
+            is_recent = self._clock() - self._asked_at < pace - almost
+            if not is_recent and not self._is_behind_replies(asked, pace):
+                raise ConnectionBroken(
+                    f"the server did not answer a {asked.opcode.name.lower()}, so it may be cut"
+                    " off from its leader: the client reconnects by itself"
+                )
+        elif self._clock() - session.proofs.ordered >= pace - almost:
+            self._asked_at = self._clock()
+            if self._pings_may_prove:
+                # A replica that has waited for its lease answers several pings only once.
+                self._asked = self._pings[-1] if self._pings else self.post_ping()
+                self._asked.then = self._sync_unless_proved
+            else:
+                self._post_sync()
+
+    def _sync_unless_proved(self, reply: Reply) -> None:
+        if reply.body != PROOF:
+            self._post_sync()
+
+    def _post_sync(self) -> None:
+        self._asked = new_sync()
+        self._asked.then = self._note_throttling
+        self.post(self._asked)
+
+    def _note_throttling(self, reply: Reply) -> None:
+        if reply.error == ThrottledOp.code:
+            self._throttled.set()
 
     def _needs_syncs(self) -> bool:
         assert self.session is not None
         return self.session.syncing > 0 or any(hold.prove == "sync" for hold in self.session.holds)
 
     def _until_next_look(self, session: Session) -> float:
-        """Return a sixth of the timeout, or less if a holder's next sync is due earlier.
+        """Return a sixth of the timeout, or less if a holder's next proof is due earlier.
 
         Any write is a proof. At a fixed pace, the proof after a write could come a whole look
         late, and the holder would survive only a much shorter outage.
@@ -297,18 +329,15 @@ class SessionConnection(Pipeline):
         is_asked = due_in <= session.timeout / 100  # `_ping` asks that much early
         return min(pace, due_in) if self._needs_syncs() and not is_asked else pace
 
-    async def _insist(self, asked: Pending | None) -> None:
-        """Repeat a request for a proof while the server throttles it; then wait until cancelled."""
-        while asked is not None:
-            await asked.settled()
-            if asked.error != ThrottledOp.code:
-                break
+    async def _insist(self) -> None:
+        """Repeat the sync for a proof whenever the server throttles it, until cancelled."""
+        while True:
+            await self._throttled.wait()
             await trio.sleep(THROTTLED_SECONDS)
-            if self.lost is not None:
-                break
-            asked.renew()
-            self.post(asked)
-        await trio.sleep_forever()
+            self._throttled = trio.Event()
+            if self.lost is None and self._asked is not None and self._asked.is_settled:
+                self._asked_at = self._clock()
+                self._post_sync()
 
     async def _expect_replies(self) -> None:
         while self.lost is None:

@@ -44,11 +44,11 @@ from coord.wire.errors import (
 )
 from coord.wire.numbers import ABILITIES_PATH, CreateFlag, OpCode, Xid
 from coord.wire.opcodes import EXCHANGES
+from coord.wire.pings import PROOF, QUESTION
 from coord.wire.requests import (
     AuthRequest,
     CreateRequest,
     GetDataRequest,
-    PingRequest,
     SyncRequest,
 )
 
@@ -294,6 +294,8 @@ class Pipeline:
         """The zxid of the last reply, not counting pings, which may overtake other replies."""
         self._pending: deque[Pending] = deque()
         self._pings: deque[Pending] = deque()
+        self._pings_may_prove = True
+        """False once the server has ignored a ping's question: see `coord.wire.pings`."""
         self._auths: deque[Pending] = deque()
         self._outbox: list[bytes] = []
         self._outbox_bytes = 0
@@ -394,8 +396,9 @@ class Pipeline:
         return frame
 
     def post_ping(self) -> Pending:
-        """Send a ping."""
-        return self._post_aside(self._pings, Xid.PING, Pending(OpCode.PING, PingRequest()))
+        """Send a ping, which asks whether its reply is as good a proof as that of a sync."""
+        question = QUESTION if self._pings_may_prove else b""
+        return self._post_aside(self._pings, Xid.PING, Pending(OpCode.PING, question))
 
     def post_auth(self, scheme: Any, credential: Any) -> Pending:
         """Send a credential. The encoder judges the user's arguments: mypyc would be stricter."""
@@ -529,7 +532,7 @@ class Pipeline:
             if xid >= 0:
                 self._last_ordered_zxid = item.zxid
         if pending.opcode in _PROVING:
-            Pipeline._prove(self, pending, error)
+            Pipeline._prove(self, pending, item)
         if not error and self.session is not None and self.session.doubts:
             self.session.doubt_beside(pending.ephemerals)
         pending.settle(item)
@@ -544,11 +547,16 @@ class Pipeline:
                 Pipeline._take(self, each)
             self._abilities_xid = 0
 
-    def _prove(self, pending: Pending, error: int) -> None:
-        is_ordered = pending.opcode in ORDERED
-        if self.session is not None and (error in DECIDED if is_ordered else not error):
-            proofs: Proofs = self.session.proofs
-            proofs.add(pending.sent_at, ordered=is_ordered)
+    def _prove(self, pending: Pending, reply: Reply) -> None:
+        if self.session is None:
+            return
+        proofs: Proofs = self.session.proofs
+        if pending.opcode in ORDERED:
+            if reply.error in DECIDED:
+                proofs.add(pending.sent_at, ordered=True)
+        elif not reply.error:
+            self._pings_may_prove = bool(reply.body)
+            proofs.add(pending.sent_at, ordered=reply.body == PROOF)
 
     def _refuse_all(self, reply: Reply) -> NoReturn:
         """Fail all pending requests with the server's "login required" error.

@@ -15,7 +15,8 @@ Which replies are proofs depends on the server, and the setting `prove` chooses:
   the handshake. Even these do not renew the session at the leader; a follower reports its active
   sessions twice a tick. T is at least two ticks, so reports are at most T/4 apart. The client
   syncs every T/6, so the leader has at least heard of the sync that was sent T/3 before `sent_at`.
-  The deadline is therefore T/3 earlier.
+  The deadline is therefore T/3 earlier. The reply to a ping counts too if a coord server says so
+  (`coord.wire.pings`). The client then needs no sync, and keeps the same pace and deadline.
 
 The clock counts the time since boot, sleep included, if the system has such a clock. Other clocks
 stand still while a laptop or a virtual machine sleeps, and sessions expire meanwhile.
@@ -44,7 +45,7 @@ class Proofs:
     heard: float
     """When the latest answered ping, write, sync or handshake was sent."""
     ordered: float
-    """The same without pings: the others pass through the leader."""
+    """The same without those pings that the server has not called a proof."""
 
     def __init__(self, timeout: float, heard: float, ordered: float) -> None:
         self.timeout = timeout  # written out, so that mypyc makes a C struct of the class

@@ -53,7 +53,7 @@ class Held(BaseHold):
     """
 
     prove: Prove = attrs.field(init=False)
-    """The request whose replies prove that the session still lives: "ping" or "sync"."""
+    """Which replies prove that the session still lives: "ping" or "sync"."""
     _since: float = attrs.field(init=False, repr=False)
     _watching: trio.CancelScope | None = attrs.field(default=None, init=False, repr=False)
     """The scope of the task that sets the watches on its znodes, while that task runs."""

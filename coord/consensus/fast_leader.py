@@ -215,7 +215,9 @@ class WindowKeeper:
             now_ms, settings = self._node.now_ms, self._node.settings
             if now_ms - self._sent_ms >= settings.heartbeat_ms:
                 self._ask()
-            if now_ms - self._closing_ms > settings.election_ms:
+            if not self._journal.is_stored:  # the others' disks may stall with this one
+                self._closing_ms = now_ms
+            elif now_ms - self._closing_ms > settings.election_ms:
                 self._role.resign()  # W7
             return
         self._resume(forced)

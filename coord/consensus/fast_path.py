@@ -27,7 +27,7 @@ W6. A promise reports the voter's votes. A new leader extends the best history b
 W7. A voter whose disk has lost votes says so. Beyond the votes that it can read, it may have voted
     for anything. It votes again only beyond the lost ones or in a later window. A voter gives no
     final word if damage has cut its log short, or it has trimmed the entries asked for. A leader
-    with too few words resigns.
+    with too few words resigns, but not while its own disk stalls: an election needs disks too.
 """
 
 from coord.consensus import checks

@@ -222,6 +222,11 @@ class Journal:
             self.log.truncate(after)
             self.configurations.truncate(after, self.commit_index)
 
+    @property
+    def is_stored(self) -> bool:
+        """Whether every write that `collect` has returned is durable."""
+        return self.stored_number == self.number
+
     def collect(self) -> Persist | None:
         """Return one write with all changes since the last call; None when there are none.
 

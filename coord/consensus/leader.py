@@ -522,15 +522,16 @@ class LeaderRole(Role):
     def _disk_hangs(self) -> bool:
         """Tell whether this disk blocks writes, and the others can elect a leader (L8).
 
-        Only voters that have stored all committed entries count: a promise needs a working disk.
+        Only voters that have stored the whole log count, because a promise needs a working disk.
+        Disks that stall just after this one still have all committed entries.
         """
         node = self._node
-        committed = self._journal.commit_index
-        if self._log.durable_index >= committed:
+        last = self._log.last.index
+        if self._log.durable_index >= self._journal.commit_index:
             self._disk_ms = node.now_ms
         is_late = node.now_ms - self._disk_ms > node.settings.election_ms
         is_full = self._log.unstored_bytes >= node.settings.limits.uncommitted
-        able = {disk for disk in self._in_contact() if self._stored.get(disk, -1) >= committed}
+        able = {disk for disk in self._in_contact() if self._stored.get(disk, -1) >= last}
         return is_late and is_full and checks.promise_suffices(node.membership, able)
 
     def _beat(self) -> None:

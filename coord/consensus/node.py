@@ -178,6 +178,11 @@ class Node:
         return self._log.durable_index
 
     @property
+    def is_stored(self) -> bool:
+        """Whether no Persist waits for the disk."""
+        return self._journal.is_stored
+
+    @property
     def adopted_epoch(self) -> int:
         """The epoch of the last leader whose log this replica has durably taken over."""
         return self._journal.durable.current_epoch

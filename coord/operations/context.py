@@ -43,6 +43,9 @@ class Audience:
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         """A znode changed. `event` is an `EventType`; the ACL decides who may see the event."""
 
+    def deleted_by_other(self, owner: int) -> None:
+        """A session deletes an ephemeral znode of another one. A multi may still undo that."""
+
     def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
         """A write exceeds a quota's limit of "znodes" or "bytes"."""
 

@@ -260,6 +260,8 @@ def delete(context: Context, needs: int, fields: Fields) -> bytes:
     _remove(context, path, record, (parent_path, parent))
     if record[len(record) - STAT_SIZE + znode.OWNER] == _RESERVED:
         ReservationTable(tree).end_after_delete(znode.owner_of(record))
+    elif record[znode.KIND_AT] == _EPHEMERAL and znode.owner_of(record) != context.session_id:
+        context.audience.deleted_by_other(znode.owner_of(record))
     return b""
 
 

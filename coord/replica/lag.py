@@ -21,6 +21,8 @@ its leader. The leader reads each member's lag from what that member has stored.
    any write, nothing else shows that the next one would wait. An older leader never says so.
 7. Lag never withholds the lease. But a follower gets its first lease of an epoch only when it has
    the leader's initial history. Until then it counts as behind, not as leaderless.
+8. A ping proves a hold only at a replica that is nearly current, and has applied all that was
+   committed when it last regained its lease. It may have learnt of those commits late.
 """
 
 from bisect import bisect_right
@@ -75,7 +77,7 @@ class CommitTimes:
 
 
 class Lag:
-    """One replica's lag, and the decisions of rules 1 to 5 and 7."""
+    """One replica's lag, and the decisions of rules 1 to 5, 7 and 8."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -94,6 +96,7 @@ class Lag:
         self._is_catching_up = False
         """Whether the replica lags while it has no lease, or awaits the lease after that."""
         self._first_commit = 0
+        self._commit_at_lease = 0
         self._leaders_first_commit = 0
         self._lagged_ms = 0
         self._busy_until_ms = 0
@@ -104,6 +107,12 @@ class Lag:
         if self._has_lease:
             return self._is_far or not self.is_ready
         return self._is_catching_up and self._node.hears_leader
+
+    def allows_proofs(self, applied: int, now_ms: int) -> bool:
+        """Apply rule 8 now, which may be long after the last tick."""
+        if not self._has_lease or applied < self._commit_at_lease:
+            return False
+        return self._commits.lag_ms(applied, now_ms) < CURRENT_MS
 
     def of_member_ms(self, member: PeerStatus, now_ms: int) -> int:
         """Return a member's lag, on the leader.
@@ -128,6 +137,8 @@ class Lag:
             node.note_overdue(self._commits.index_at(now_ms - CURRENT_MS))  # rule 1
         if is_busy:
             self._busy_until_ms = now_ms + CURRENT_MS
+        if not self._has_lease:
+            self._commit_at_lease = committed
         self._has_lease = has_lease
         is_quick = has_lease and self.are_writes_quick
         self._is_trailing = ms >= (TRAILING_MS // 2 if self._is_trailing else TRAILING_MS)

@@ -31,6 +31,7 @@ from coord.consensus.propose_and_ack import decode_steady
 from coord.consensus.settings import NodeSettings, Recovered
 from coord.operations.context import ReplicaAccess
 from coord.operations.machine import StateMachine
+from coord.operations.sessions import ExpireRequest, Internal
 from coord.replica.clients.leaderless import Leaderless
 from coord.replica.clients.leases import NEVER, ReadBarriers, ReplicaLease
 from coord.replica.clients.origin import Origin
@@ -72,7 +73,13 @@ from coord.replica.session_reports import SessionTracker
 from coord.replica.writes.forwarding import decode_forward
 from coord.replica.writes.long_steps import LongSteps
 from coord.replica.writes.write_path import WritePath
-from coord.state.genesis import COUNTED_COMMITS_LEVEL, FAST_PATH_LEVEL, FORMAT_LEVEL, STOPPING_LEVEL
+from coord.state.genesis import (
+    COUNTED_COMMITS_LEVEL,
+    FAST_PATH_LEVEL,
+    FORMAT_LEVEL,
+    PING_PROOFS_LEVEL,
+    STOPPING_LEVEL,
+)
 from coord.state.store import Store
 from coord.state.watches import WatchTable
 
@@ -119,6 +126,7 @@ class Replica:
             lease=lease,
             barriers=self._barriers,
             disk_reserve=reserve,
+            allows_proofs=self._allows_proofs,
             clock=driver.now_ms,
             warn=driver.warn,
             audit=settings.audit,
@@ -151,6 +159,8 @@ class Replica:
         self._send = self._driver.send
         self._note_applied = self._driver.applied  # saves look-ups
         self.now_ms = self._reported_ms = 0
+        self._disk_ms = 0
+        """When the disk last finished a log write, or had none to do."""
         self._ticked_ms = NEVER
         self._next_tick_ms = 0
         """The time of the next tick, unless pending work for a client or peer needs one sooner."""
@@ -191,6 +201,16 @@ class Replica:
         """Whether the replica serves clients: the leader has recently renewed its lease."""
         return self.lease.holds(self.now_ms)
 
+    def _allows_proofs(self, now_ms: int) -> bool:
+        """Check rules 2 and 3 of `coord.wire.pings`."""
+        has_level = self.machine.settings.format_level >= PING_PROOFS_LEVEL
+        return has_level and self.lag.allows_proofs(self.applied.index, now_ms)
+
+    @property
+    def is_disk_stalled(self) -> bool:
+        """Whether the log has waited for the disk for an election timeout, without progress."""
+        return self.now_ms - self._disk_ms > self._election_ms
+
     @property
     def is_fit_to_lead(self) -> bool:
         """Whether the replica could serve as leader at once."""
@@ -209,6 +229,10 @@ class Replica:
             return True
         is_link_free = self.writes.awaits_link and not self.links.is_busy(self._leader)
         return is_link_free or self.clients.back_pressure.can_go_on
+
+    def probe_disks(self) -> None:
+        """Make a write that changes nothing, and that every release can apply."""
+        self.origin.submit(Internal.EXPIRE, ExpireRequest(0, 0))  # there is no session 0
 
     def reset_counts(self, command: str) -> None:
         """Carry out `crst` or `srst`, by either name; ignore other commands. Metrics count on."""
@@ -254,6 +278,8 @@ class Replica:
             if self.now_ms and now_ms - self.now_ms >= self._election_ms:
                 self.paused_ms += now_ms - self.now_ms
             self.now_ms = now_ms
+            if self.node.is_stored:
+                self._disk_ms = now_ms
             self.clients.take_time(now_ms)
             self.node.tick(now_ms)
 
@@ -469,6 +495,7 @@ class Replica:
 
     def stored(self, number: int) -> None:
         """Note that the persists up to this number are durable."""
+        self._disk_ms = self.now_ms
         self.node.stored(number)
         self.links.stored(number)
         self.writes.stored(self.now_ms)

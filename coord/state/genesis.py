@@ -24,8 +24,8 @@ from coord.state.record import (
 from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
-FORMAT_LEVEL: Final = 14
-"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 14.
+FORMAT_LEVEL: Final = 15
+"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 15.
 
 Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
 leader appends that entry when all members know the new level: see
@@ -102,6 +102,9 @@ SITES_LEVEL: Final = 13
 
 LASTING_TIMEOUTS_LEVEL: Final = 14
 """Resuming a session never shortens its timeout: see `coord.replica.session_expiry`."""
+
+PING_PROOFS_LEVEL: Final = 15
+"""The reply to a ping can prove a hold: see `coord.wire.pings`. Entries are applied as before."""
 
 OPEN: Final = "open"
 WARN: Final = "warn"

@@ -1,6 +1,7 @@
 """One connection: how requests share it, what is seen of them, and what their replies prove."""
 
 import logging
+import struct
 from types import SimpleNamespace
 
 import pytest
@@ -19,6 +20,7 @@ from coord.wire.connection import Reply, ServerConnection
 from coord.wire.digest_md5 import REALM
 from coord.wire.frames import encode_frame, encode_notification, encode_reply
 from coord.wire.numbers import OpCode
+from coord.wire.pings import NO_PROOF, PROOF
 from coord.wire.records import ConnectResponse
 from coord.wire.requests import (
     GetDataRequest,
@@ -193,6 +195,7 @@ async def test_replies_ahead_of_a_proof_extend_the_wait_while_they_keep_arriving
 ):
     """Nothing that proves the session can be answered before its end; after it, it must be."""
     connection, theirs = attached
+    connection._pings_may_prove = False  # as at ZooKeeper
     rest = Rest(prove)
     connection.session.holds.add(rest)
     reads = [Pending(OpCode.GET_DATA, GetDataRequest("/a", watch=False)) for _ in range(replies)]
@@ -210,6 +213,39 @@ async def test_replies_ahead_of_a_proof_extend_the_wait_while_they_keep_arriving
         assert reads[-1].reply.body == bytes(1000)
     assert why in connection.lost
     assert rest.lost_at is None
+
+
+@pytest.mark.parametrize(
+    ("body", "asked"),
+    [
+        (PROOF, "ping ping ping"),
+        (NO_PROOF, "ping sync ping sync ping sync"),
+        (b"", "ping sync sync sync"),
+    ],
+    ids=["a proof", "no proof", "ZooKeeper"],
+)
+async def test_a_holder_syncs_unless_its_ping_is_called_a_proof(attached, body, asked):
+    connection, theirs = attached
+    proofs = connection.session.proofs
+    connection.session.holds.add(Rest("sync"))
+    seen = []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(connection.run)
+        nursery.cancel_scope.deadline = proofs.timeout / 2 + 0.1
+        async for frame in theirs:
+            xid, opcode = struct.unpack_from(">ii", frame, 4)
+            if opcode in (OpCode.PING, OpCode.SYNC):
+                assert proofs.ordered < trio.current_time()
+                seen.append(OpCode(opcode).name.lower())
+                await theirs.send_all(encode_reply(xid, 7, 0, body))
+    assert (seen, proofs.ordered) == (asked.split(), pytest.approx(proofs.timeout / 2))
+
+
+async def test_a_holder_leaves_a_server_that_answers_no_ping_for_a_sixth_of_the_timeout(attached):
+    connection, _theirs = attached
+    connection.session.holds.add(Rest("sync"))
+    await connection.run()
+    assert trio.current_time() == pytest.approx(connection.session.timeout / 3)
 
 
 @pytest.mark.parametrize(("size", "least", "most"), [(1, 5, 6), (500_000, 20, 21)])

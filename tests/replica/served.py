@@ -166,6 +166,7 @@ class Served:
             lease=ReplicaLease(1000),
             barriers=ReadBarriers(1),
             disk_reserve=DiskReserve(),
+            allows_proofs=lambda _now_ms: True,
             clock=lambda: self.clock(),
             warn=self.warnings.append,
             audit=self.audited.append if self.is_audited else None,

@@ -101,3 +101,11 @@ def test_writes_are_quick_unless_the_leader_is_busy_or_its_queue_holds_a_second_
         said.append(pace.are_writes_quick(now_ms))
     assert set(said[: CALM_MS // 100 - 1]) == {False}
     assert set(said[CALM_MS // 100 :]) == {is_quick}
+
+
+def test_commits_from_a_time_without_a_lease_allow_no_proof_until_they_are_applied():
+    follower = Follower()
+    assert follower.lags_by(300).allows_proofs(applied=200, now_ms=20_200)
+    assert not follower.lags_by(300, has_lease=False).allows_proofs(applied=203, now_ms=20_300)
+    lag = follower.lags_by(300)
+    assert [lag.allows_proofs(applied, 20_400) for applied in (203, 204)] == [False, True]

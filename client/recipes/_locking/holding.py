@@ -57,7 +57,7 @@ class Acquirer:
     queues: Queues
     nursery: trio.Nursery
     prove: Prove
-    """Which replies count as proofs: "ping" accepts those to pings too, "sync" does not."""
+    """Which replies count as proofs: see `client._runtime.proofs`."""
 
     async def acquire(self, deadlines: Deadlines) -> Place:
         """Wait until a place can be held. Raise WaitOver at the timeout, or WouldBlock for a try.

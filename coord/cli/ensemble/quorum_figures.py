@@ -16,13 +16,13 @@ from coord.quorums.planning import Analysis, Assumptions, Outlook
 from coord.quorums.text import Counting
 
 SETS_SHOWN = 4
-_LOCKS_NOTE = 'held locks close the fast path, unless they use prove="ping"'
+_SYNC_NOTE = "each sync closes the fast path for a while"
 _NOTES = (
     "min/year: minutes without service if replicas fail independently; lost sites are not counted",
     "may fail: how many replicas, whichever they are, may be down while commits / elections still"
     " work",
     "F: the size of a fast quorum, which commits without the leader (all voters: All Aboard)",
-    _LOCKS_NOTE,
+    _SYNC_NOTE,
 )
 _MODEL_NOTES = (
     "x: times are multiples of a reply's mean delay; for ms, give your delays with --delays FILE",
@@ -189,7 +189,7 @@ def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
         if does_pay and isinstance(system, Counting) and fast is None:
             sizes = f"L={system.election} R={system.replication} F={analysis.fast}"
             yield f'to commit without the leader, run: coord quorum set "simple {sizes}"'
-    yield _LOCKS_NOTE
+    yield _SYNC_NOTE
     if fast is not None and _needs_every_voter(system.members, fast):
         yield (
             "a voter that dies while writes collide may stop all writes until it is back: a larger "

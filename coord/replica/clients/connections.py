@@ -136,6 +136,8 @@ class Connection(Outbox):
         """The parked requests; they count in `queue_bytes`."""
         self._reserved_barriers: dict[bytes, int] = {}
         """Maps the frame of each parked sync to the token of the read barrier reserved for it."""
+        self._restoring = 0
+        """How many long setWatches are under way. They deliver the events that were missed."""
         self.paused = False
         """Whether the driver must not read from the socket."""
         self.long_bytes = 0
@@ -403,14 +405,26 @@ class Connection(Outbox):
             self.unpark()
         self.parking = False
 
-    def answer_ping(self, xid: int, zxid: int) -> None:
+    def note_restoring(self, count: int) -> None:
+        """Add 1 when a setWatches begins its slices, and -1 when they end."""
+        self._restoring += count
+
+    def holds_back_events(self) -> bool:
+        """Whether the reply to a ping could overtake an event."""
+        self.catch_up()
+        return self.held_bytes > 0 or self._restoring > 0 or self._has_parked_watches()
+
+    def _has_parked_watches(self) -> bool:
+        return any(read_i32_be(frame, 4) in _SET_WATCHES for frame in self.parked)
+
+    def answer_ping(self, xid: int, zxid: int, body: bytes = b"") -> None:
         """Answer a ping. It tells no newer zxid while it overtakes a parked setWatches.
 
         The client would resume from that zxid after another reconnect, and miss earlier events.
         """
-        if self.parked and any(read_i32_be(frame, 4) in _SET_WATCHES for frame in self.parked):
+        if self.parked and self._has_parked_watches():
             zxid = min(zxid, self.resumed_zxid)
-        super().answer_ping(xid, zxid)
+        super().answer_ping(xid, zxid, body)
 
     def hold(self, reply: SlicedReply) -> None:
         """Hold later output behind a long reply that is being built, and park new requests."""
@@ -496,6 +510,8 @@ class SessionActivity:
         self.attached: set[int] = set()
         self.ended: set[int] = set()
         """The sessions heard, attached and ended since the tracker last emptied these sets."""
+        self.unlocked_ms: dict[int, int] = {}
+        """By session, wherever it is connected: when another last deleted an ephemeral of it."""
 
     def attach(self, session_id: int, attachment: int) -> None:
         """Note a session's new attachment, and cut its older connection."""

@@ -190,14 +190,14 @@ class Outbox:
         self.outbox_bytes += len(data)
         self.wake()
 
-    def answer_ping(self, xid: int, zxid: int) -> None:
+    def answer_ping(self, xid: int, zxid: int, body: bytes = b"") -> None:
         """Answer a ping ahead of the unfinished long replies.
 
         Events may wait behind those replies. The ping's reply then bears zxid 0: with the present
         zxid, the client would believe that it had seen the events.
         """
         self.catch_up()
-        self.write_first(encode_reply(xid, 0 if self.held else zxid, 0))
+        self.write_first(encode_reply(xid, 0 if self.held else zxid, 0, body))
 
     def notify(self, event: WatchEvent) -> None:
         """Write an event if the client may read the znode; once, even if several watches match."""

@@ -66,6 +66,11 @@ class Replies(Audience):
                 self._watches.remove(watcher, group.path, WatcherType.ANY)
                 watcher.write(frame)
 
+    def deleted_by_other(self, owner: int) -> None:
+        """Let no ping prove the owner's holds for a while (rule 5 of `coord.wire.pings`)."""
+        if self._clients.machine.session(owner) is not None:
+            self._activity.unlocked_ms[owner] = self._clients.now_ms
+
     def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
         """Log that a path is over its quota, or that a write was refused for it."""
         shown = path.decode(errors="replace")
@@ -83,6 +88,7 @@ class Replies(Audience):
     def ended(self, session_id: int) -> None:
         """Cut the connection of a session that has expired, or was closed elsewhere."""
         self._activity.ended.add(session_id)
+        self._activity.unlocked_ms.pop(session_id, None)
         connection = self._activity.connections.pop(session_id, None)
         if connection is not None and not connection.ending:
             connection.abort()

@@ -73,6 +73,7 @@ from coord.wire.errors import (
 )
 from coord.wire.frames import FrameError, encode_reply
 from coord.wire.opcodes import OpCode
+from coord.wire.pings import NO_PROOF, PROOF, QUESTION
 from coord.wire.records import ConnectRequest, Id
 from coord.wire.requests import SaslReply
 
@@ -130,6 +131,7 @@ class Clients:
         lease: ReplicaLease,
         barriers: ReadBarriers,
         disk_reserve: DiskReserve,
+        allows_proofs: Callable[[int], bool],
         clock: Callable[[], int],
         warn: Callable[[str], None],
         audit: Audit | None = None,
@@ -142,6 +144,7 @@ class Clients:
         self.lease = lease
         self.barriers = barriers
         self.disk_reserve = disk_reserve
+        self._allows_proofs = allows_proofs
         self._clock = clock
         self._audit = audit
         self._access_log = access_log
@@ -168,8 +171,9 @@ class Clients:
 
         self.now_ms = self._next_check_ms = 0
         self._asked_ms = 0
-        self._late_pings: dict[Connection, int] = {}
-        """The xids of pings that wait for a lease. One reply serves all pings of a connection."""
+        self._late_pings: dict[Connection, tuple[int, bool]] = {}
+        """The pings that wait for a lease: the xid, and whether it asks for a proof. One reply
+        serves all pings of a connection."""
         self._lease_ends_ms = NEVER
         """The end of the last lease whose echo arrived in time."""
         self._next_cut_ms = 0
@@ -292,7 +296,7 @@ class Clients:
         ):
             return
         if opcode == PING:
-            self._ping(connection, xid)
+            self._ping(connection, xid, asks=frame.endswith(QUESTION))
             return
         self._asked_ms = self.now_ms
         if opcode in (AUTH, SASL):
@@ -318,11 +322,20 @@ class Clients:
         if opcode == SYNC and not connection.is_read_only:
             connection.note_reserved_barrier(frame, self.barriers.reserve())
 
-    def _ping(self, connection: Connection, xid: int) -> None:
-        if self.lease.holds(self._clock()):
-            connection.answer_ping(xid, self.machine.zxid)
+    def _ping(self, connection: Connection, xid: int, *, asks: bool) -> None:
+        now_ms = self._clock()
+        if self.lease.holds(now_ms):
+            body = self._proof_for(connection, now_ms) if asks else b""
+            connection.answer_ping(xid, self.machine.zxid, body)
         else:
-            self._late_pings[connection] = xid
+            self._late_pings[connection] = xid, asks
+
+    def _proof_for(self, connection: Connection, now_ms: int) -> bytes:
+        """Answer a ping's question, by the rules of `coord.wire.pings`."""
+        unlocked_ms = self.activity.unlocked_ms.get(connection.session_id, NEVER)
+        if now_ms - unlocked_ms < connection.timeout_ms or connection.holds_back_events():
+            return NO_PROOF
+        return PROOF if self._allows_proofs(now_ms) and not connection.is_local else NO_PROOF
 
     def _read(self, connection: Connection, xid: int, opcode: int, frame: bytes, zxid: int) -> None:
         """Answer a read from the present state, whose zxid is `zxid`."""
@@ -349,7 +362,7 @@ class Clients:
             if self.sample is not None:
                 body = self.sample.measured(connection, opcode, frame, body)
             if opcode in SET_WATCHES:
-                body = _closing_if_refused(connection, body)
+                body = _restoring_watches(connection, body)
             self.back_pressure.answer_in_slices(connection, frame, reply_of(body, xid, zxid))
             return
         connection.write(encode_reply(xid, zxid, 0, body), 1)
@@ -673,8 +686,8 @@ class Clients:
     def _answer_late_pings(self) -> None:
         late_pings = self._late_pings
         self._late_pings = {}
-        for connection, xid in late_pings.items():
-            self._ping(connection, xid)
+        for connection, (xid, asks) in late_pings.items():
+            self._ping(connection, xid, asks=asks)
 
     def _close_overdue(self, now_ms: int) -> None:
         if now_ms < self._next_check_ms:
@@ -719,12 +732,15 @@ def _is_unknown(opcode: int, error: int) -> bool:
     return error == UNIMPLEMENTED and opcode not in WRITES and opcode not in ANSWERS
 
 
-def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
+def _restoring_watches(connection: Connection, slices: Slices) -> Slices:
+    connection.note_restoring(1)
     try:
         return (yield from slices)
     except ZooKeeperError as error:
         _close_without_watches(connection, error)
         raise
+    finally:
+        connection.note_restoring(-1)
 
 
 def _close_without_watches(connection: Connection, error: ZooKeeperError) -> None:

@@ -115,3 +115,38 @@ async def test_a_holders_writes_never_shorten_the_bound(autojump_clock, timeout,
                 await trio.sleep(timeout / 100)
                 left.append(held.seconds_left())
     assert min(left) >= (SURVIVED - 0.001) * timeout
+
+
+def hold_writes_back(servers, replica):
+    """Let the writes of a replica's clients wait for a minute."""
+    process = servers._world.running[replica]
+    process.replica.links.paused_until_ms = process.now_ms() + 60_000
+
+
+@timeouts
+async def test_a_holder_whose_own_write_waits_keeps_its_lock_until_an_unlock(
+    autojump_clock, timeout
+):
+    """A free lock's holder watches only the parent, and its next read waits behind its write."""
+    async with testing.ensemble() as servers:
+        leader = await servers.elected()
+        follower = leader % 3 + 1
+        async with (
+            servers.connect(follower, session_timeout=timeout) as zk,
+            servers.connect(leader) as operator,
+            trio.open_nursery() as nursery,
+        ):
+
+            async def unlock():
+                await trio.sleep(timeout)
+                assert not held.lost
+                for name in await operator.get_children("/x"):
+                    await operator.delete(f"/x/{name}")
+                await trio.sleep(0.61 * timeout)
+                assert held.lost
+
+            with pytest.raises(LockLost):
+                async with zk.lock("/x") as held:
+                    hold_writes_back(servers, follower)
+                    nursery.start_soon(unlock)
+                    await zk.put("/waits", b"")

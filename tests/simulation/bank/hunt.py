@@ -158,6 +158,8 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     liveness.near_replicas_that_refuse_win_each_race: _has(Fault.SITES_CUT),
     liveness.a_replica_without_a_leader_keeps_its_clients: _has(Fault.SITES_CUT),
     liveness.a_replica_that_is_far_behind_keeps_its_clients: _has(Fault.NARROW_LINE),
+    liveness.no_ping_is_a_proof: _has(Fault.STALLED_DISKS),
+    liveness.the_loop_waits_for_the_disk: _has(Fault.STALLED_DISKS),
     liveness.a_drain_shuts_holders_out_first: _has(Fault.ONE_SERVER),
     liveness.each_new_link_repeats_the_unechoed_sessions: _has(Fault.LONG_PACKETS),
     liveness.a_lost_quorum_restarts_all_timeouts: _has(Fault.FOLLOWER_STALLS),
@@ -203,9 +205,7 @@ def _plan_of(seed: int, bug: Bug) -> Plan:
     if draw := (requests.PLANS | sessions.PLANS).get(bug):
         return draw(seed)
     plan = _focused_plan(seed, bug)
-    return attrs.evolve(
-        plan, flushes_inline=False, memtable_bytes_max=0, checkpoints_in_slices=False
-    )
+    return attrs.evolve(plan, memtable_bytes_max=0, checkpoints_in_slices=False)
 
 
 def _focused_plan(seed: int, bug: Bug) -> Plan:

@@ -9,6 +9,7 @@ from coord.replica import lag
 from coord.replica.clients.leaderless import Leaderless
 from coord.replica.peers import links
 from coord.replica.session_reports import SessionTracker
+from tests.simulation.host import Host
 
 
 def heartbeats_wait_behind_a_large_entry(patch: pytest.MonkeyPatch) -> None:
@@ -54,3 +55,17 @@ def a_lost_quorum_restarts_all_timeouts(patch: pytest.MonkeyPatch) -> None:
         kept(tracker, *arguments)
 
     patch.setattr(SessionTracker, "led_by", led_by)
+
+
+def no_ping_is_a_proof(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(lag.Lag, "allows_proofs", lambda _lag, _applied, _now_ms: False)
+
+
+def the_loop_waits_for_the_disk(patch: pytest.MonkeyPatch) -> None:
+    kept = Host.commit_later
+
+    def commit_later(host: Host, *arguments) -> None:
+        host.pause(host.disk_us())
+        kept(host, *arguments)
+
+    patch.setattr(Host, "commit_later", commit_later)

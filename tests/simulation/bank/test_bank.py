@@ -68,6 +68,8 @@ FIRST_SEED = {
     shards.a_lost_shard_is_not_taken_again: 9,
     liveness.near_replicas_that_refuse_win_each_race: 29,
     liveness.a_replica_that_is_far_behind_keeps_its_clients: 48,
+    liveness.no_ping_is_a_proof: 53,
+    liveness.the_loop_waits_for_the_disk: 50,
     liveness.a_drain_shuts_holders_out_first: 46,
     liveness.each_new_link_repeats_the_unechoed_sessions: 72,
     liveness.a_lost_quorum_restarts_all_timeouts: 73,

@@ -10,7 +10,10 @@ A voter that passes a trial (`trickle`) takes over at once. For one that `leader
    site also waits while a large entry is on its way: the successor would have to send it again.
 3. The leader asks the successor first, and goes on writing. The successor pings the voters, and
    confirms once those that have answered are enough for a safe election.
-4. The leader then checks everything again, and resigns as it does for `coord leader move`.
+4. The leader then makes a write that changes nothing, and waits until the successor and enough
+   other voters have stored it. An idle disk can stall unnoticed, and an election among stalled
+   disks would end every lease.
+5. The leader then checks everything again, and resigns as it does for `coord leader move`.
 """
 
 from collections.abc import Callable, Mapping
@@ -84,7 +87,9 @@ class LeaderPlacement:
         self._better_ms: dict[int, int] = {}
         """For each voter, how long it has continuously been a better leader than this replica."""
         self._asked: tuple[int, int] | None = None
-        """On the leader: the receiver and the send time of the unanswered TakeOverRequest."""
+        """On the leader: the receiver and the send time of the pending TakeOverRequest."""
+        self._probe_index = 0
+        """Once that is confirmed: the entry that shows which disks work (rule 4); else 0."""
         self._request: TakeOverRequest | None = None
         """On the successor: the leader's request, until enough voters have answered a ping."""
         self._reached: set[int] = set()
@@ -144,6 +149,8 @@ class LeaderPlacement:
     def tick_as_leader(self, now_ms: int) -> None:
         """Look for a successor."""
         self._trickle.tick(now_ms)
+        if self._asked is not None and self._probe_index:
+            self._hand_over_if_stored(*self._asked, now_ms)
         if now_ms >= self._due_ms:
             self._evaluate(now_ms)
 
@@ -190,6 +197,7 @@ class LeaderPlacement:
             self._probe_quietly(best.id, now_ms)
             return
         self._asked = best.id, now_ms
+        self._probe_index = 0
         request = TakeOverRequest(now_ms, tuple(sorted(self._present())))
         self._links.send(best.id, encode(request))
 
@@ -333,6 +341,20 @@ class LeaderPlacement:
     def _confirmed(self, peer: int, reply: TakeOverReply) -> None:
         now_ms = self._replica.now_ms
         if self._asked != (peer, reply.sent_ms) or now_ms - reply.sent_ms > self._patience_ms:
+            return
+        self._asked = peer, now_ms
+        self._probe_index = self._node.last_index + 1
+        self._replica.probe_disks()
+
+    def _hand_over_if_stored(self, peer: int, confirmed_ms: int, now_ms: int) -> None:
+        """Apply rules 4 and 5."""
+        node = self._node
+        stored = {each.peer: max(each.stored, each.voted) for each in node.peers if each.counts}
+        stored[self._own_id] = node.durable_index
+        working = {voter for voter, index in stored.items() if index >= self._probe_index}
+        if now_ms - confirmed_ms > self._patience_ms or peer not in working:
+            return
+        if not can_risk_election(node.membership.system, working):
             return
         self._asked = None
         successor = next((each for each in self._successors({}) if each.id == peer), None)

@@ -20,6 +20,7 @@ idle link can carry, so another voter must try it.
    would wait behind them. A follower begins its own trial after one election timeout, because
    holders are about to lose their locks. Only voters without a lease confirm that padding. A
    follower that passes stands for election, as if the leader had asked it to.
+7. A voter whose disk stalls takes no part in a trial, because the election would need that disk.
 """
 
 from collections.abc import Callable
@@ -65,8 +66,15 @@ class PlacedReplica(Protocol):
         """Whether the leader has recently renewed the replica's lease."""
 
     @property
+    def is_disk_stalled(self) -> bool:
+        """Whether the log has waited for the disk for an election timeout, without progress."""
+
+    @property
     def is_fit_to_lead(self) -> bool:
         """Whether the replica could serve as leader at once."""
+
+    def probe_disks(self) -> None:
+        """Make a write that changes nothing."""
 
 
 class _Measurement:
@@ -285,7 +293,7 @@ class Trial:
 
     def _requested(self, peer: int, request: TrialRequest) -> None:
         node = self._node
-        if peer != node.leader or not node.may_stand:
+        if peer != node.leader or not node.may_stand or self._replica.is_disk_stalled:
             return
         self.end()
         self._request = request
@@ -299,6 +307,8 @@ class Trial:
                 self._links.send(link.peer, frame)
 
     def _padding_arrived(self, peer: int, padding: Padding) -> None:
+        if self._replica.is_disk_stalled:
+            return  # rule 7
         if padding.sent_ms >= 0 or not self._replica.serves:
             self._links.send(peer, encode(PaddingReply(padding.sent_ms)))
 

@@ -1,0 +1,85 @@
+"""While the disks of a quorum stall, nobody begins an election, so every lease lasts."""
+
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from coord.replica.messages import Padding, TrialRequest
+from coord.status.admin_pages import page
+from coord.status.status import ServerFacts, Status
+from tests.replica.ensemble import ServedEnsemble
+from tests.replica.peers.placement.sites import Sites
+
+
+@contextmanager
+def stalled(ensemble, numbers):
+    with ExitStack() as stack:
+        for number in numbers:
+            stack.enter_context(ensemble.stuck_disk(number))
+        yield
+
+
+def all_serve_for(ensemble, ms):
+    leader = ensemble.node(ensemble.leader)
+    replicas = [ensemble[number].replica for number in ensemble.living]
+    return not ensemble.run(ms, lambda: leader.is_resigning or not all(r.serves for r in replicas))
+
+
+@pytest.mark.rule("L8")
+def test_a_leader_whose_disk_hangs_stays_if_the_other_disks_stall_just_after_it():
+    ensemble = ServedEnsemble.led(3)
+    with ensemble.stuck_disk(ensemble.leader):
+        ensemble.commit()
+        ensemble.run(100)
+        with stalled(ensemble, ensemble.followers):
+            assert ensemble.propose(ensemble.leader, ensemble.plan.limits.uncommitted)
+            assert all_serve_for(ensemble, 5000)
+
+
+@pytest.mark.parametrize("disks", [(1,), (2, 3), (1, 2), (1, 2, 3)], ids=str)
+def test_an_idle_leader_returns_to_the_preferred_site_only_when_the_disks_work(disks):
+    ensemble = Sites(preferred="A")
+    assert ensemble.stays(14)
+    with stalled(ensemble, disks):
+        assert all_serve_for(ensemble, 12_000)
+    ensemble.await_site("A")
+
+
+@pytest.mark.rule("W7")
+def test_a_leader_that_closes_a_window_stays_while_all_disks_stall():
+    ensemble = ServedEnsemble.led(5, "simple L=3 R=3 F=4")
+    client = ensemble.client(ensemble.followers[0])
+    ensemble.until(lambda: ensemble.node(ensemble.leader).window > 0)
+    with stalled(ensemble, ensemble.replicas):
+        xid = client.sync()
+        assert all_serve_for(ensemble, 2500)
+        assert client.xids() == []
+    assert all_serve_for(ensemble, 1000)
+    assert client.xids() == [xid]
+
+
+@pytest.mark.parametrize(
+    ("message", "answer"),
+    [(TrialRequest(1, 1000, 1000), "Padding"), (Padding(1, b""), "PaddingReply")],
+    ids=["successor", "voter"],
+)
+def test_a_voter_takes_no_part_in_a_trial_of_links_while_its_disk_stalls(message, answer):
+    ensemble = ServedEnsemble.led(3)
+    voter = ensemble.followers[0]
+
+    def takes_part():
+        ensemble.run(1500)
+        ensemble[ensemble.leader].replica._tell(voter, message)
+        ensemble.run(500)
+        return ensemble.network.sent[answer] > 0
+
+    with ensemble.stuck_disk(voter):
+        ensemble.commit()
+        assert not takes_part()
+    assert takes_part()
+
+
+@pytest.mark.parametrize(("disk_hangs", "ready"), [(False, 200), (True, 503)])
+def test_a_replica_whose_disk_hangs_is_healthy_but_not_ready(disk_hangs, ready):
+    status = Status(ServedEnsemble.led(3)[1].replica, ServerFacts(disk_hangs=disk_hangs))
+    assert [page(path, status).status for path in ("/health", "/ready")] == [200, ready]
