@@ -208,7 +208,7 @@ class Pending:
     def _error_of(self, reply: Reply, own: Callable[[str], str]) -> Exception:
         error = refusal(reply.error, self.request, own)
         if reply.error == QuotaExceeded.code and reply.zxid == DISK_FULL_ZXID:
-            error.add_note(
+            error.reason = (
                 "a server's disk is nearly full, so writes that add data are refused: run `coord"
                 " status` to see which server needs space"
             )

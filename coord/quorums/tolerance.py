@@ -40,10 +40,12 @@ def shortage(
     voteless: AbstractSet[int] = frozenset(),
     *,
     has_leader: bool,
+    has_room: bool = True,
 ) -> str:
     """Say which quorum is missing, what that stops, and what to do; "" if none is missing.
 
     `up` excludes the voteless replicas. A leader that can commit readmits those by itself.
+    `has_room` is False while full disks refuse writes.
     """
     elects, replicates = system.is_election_quorum(up), system.is_replication_quorum(up)
     if elects and replicates:
@@ -57,8 +59,12 @@ def shortage(
         stops = "writes stop"
     else:
         which = "election quorum"
-        then = "go on, but the leader could not be replaced" if has_leader else "stop"
-        stops = f"writes {then}"
+        working = "writes" if has_room else "deletes"
+        stops = (
+            f"{working} go on, but the leader could not be replaced"
+            if has_leader
+            else "writes stop"
+        )
     why = f"there is no {which}{HALF_WAY if isinstance(system, Joint) else ''}"
     return f"{stops}: {help_} ({why})"
 

@@ -1,14 +1,15 @@
-"""Refuses writes that need room when a disk is nearly full ("short"), before they are proposed.
+"""Refuses writes that need room when disks are nearly full ("short"), before they are proposed.
 
-A disk that fills during a commit stops its replica, so a reserve is kept free. Below the reserve,
+A disk that fills during a commit stops its replica, so a reserve is kept free. To keep it,
 create, setData, setACL and a multi with one of them are answered with QuotaExceeded. Reads,
 deletes, sessions, the removal of containers and TTL nodes, and changes of the configuration go on.
 A super user may also set a quota, to stop the team that fills the disk.
 
 Rules:
 
-1. Each replica checks its own disk and refuses only its own clients. One full disk does not stop an
-   ensemble that has a replication quorum with room.
+1. A short replica accepts writes of up to 1 MiB while it has a lease, and its leader says that a
+   replication quorum has room. Refusing them would fail its clients and save little, because all
+   other writes land on its disk too. That disk may fill up, which the ensemble survives.
 2. If the live replicas with room are no replication quorum, the leader tells all replicas to
    refuse. Every write also lands on the short disks; if those filled up, not even a delete could be
    committed.
@@ -17,12 +18,14 @@ Rules:
    into the gaps.
 4. The memtable, the tree's changes in memory, counts as used space: the next checkpoint writes it
    to the disk in any case.
-5. If the log has its own volume, each volume has a reserve, and one short volume is enough to
-   refuse writes.
+5. If the log has its own volume, each volume has a reserve, and one short volume makes the
+   replica short.
 6. Writes that were accepted before the shortage still reach the disk. So a replica accepts writes
    only for the *room* above the reserve: its own, and that of a replication quorum, which the
    leader announces. Every member accepts writes at the same time, so each gets an equal share. A
    write waits while the pending writes take the share, and a long one that exceeds it is refused.
+7. The leader's word is up to two heartbeats old, and disks often fill together. So a short replica
+   also refuses once the announced room is used up, or if every replication quorum includes it.
 """
 
 from collections import deque
@@ -45,6 +48,8 @@ COPIES: Final = 3
 UNKNOWN: Final = 1 << 60
 """Means "unlimited free space": the disk was not measured, or its replica is too old to report
 it."""
+NO_ROOM: Final = 1
+"""The least room that is reported, because 0 in a message means unknown."""
 COUNTED_BYTES: Final = 32 << 10
 """A log entry above this size is subtracted from the free space as soon as it is applied. Smaller
 entries are left to the next measurement of the disk."""
@@ -125,6 +130,16 @@ class Volume:
         """The free bytes at the last measurement; -1 before the first."""
         return -1 if self.space is None else self.space.free_bytes
 
+    def fits_file(self, size: int, *, reserves: int) -> bool:
+        """Whether another file of this size leaves so many times the reserve free.
+
+        Free pages in the tree's file do not count, because no other file can use them.
+        """
+        space = self.space
+        if space is None:
+            return True
+        return space.free_bytes - space.unflushed_bytes - size >= reserves * space.reserve_bytes
+
     def sentence(self) -> str:
         """Return a log line that says whether the volume is short."""
         space = self.space
@@ -141,11 +156,13 @@ class Volume:
             return f"{self.disk} has room again: {free}"
         reserve = space.reserve_bytes
         room = space.free_bytes + space.reusable_bytes
-        kept = f"the last {reserve // MIB} MiB are reserved for deletes"
+        kept = f"its reserve is {reserve // MIB} MiB"
         if room - space.unflushed_bytes >= reserve + reserve // 4:
             kept = f"{reserve // 2 // MIB} MiB must be free on the volume itself"
-        kept += ", and other writes of clients are refused. Free disk space"
-        return f"{self.disk} is nearly full: {free}; {kept}"
+        return (
+            f"{self.disk} is nearly full: {free}; {kept}. Writes go on only while a replication"
+            " quorum has room, and this replica exits if they fill its disk. Free disk space"
+        )
 
 
 @frozen
@@ -173,6 +190,8 @@ class DiskReserve:
         self.members = 1
         """The number of replicas. Each may accept writes for an equal share of the free space."""
         self._quorum_room_bytes = UNKNOWN
+        self._allowance_bytes = 0
+        """The room of other replicas that this one may rely on while it is short (rule 1)."""
         self._counted: deque[tuple[int, int]] = deque(maxlen=COUNTED_MAX)
         """The log index and size of the latest entries above COUNTED_BYTES. They are subtracted
         from free space that was measured before them."""
@@ -192,19 +211,26 @@ class DiskReserve:
         volume.room_bytes = space.spare_bytes // copies
         if volume.is_short != was_short:
             self._changes.append(RoomChange(volume.disk, volume.is_short, volume.sentence()))
-        self.is_refused = self.is_short or self.is_ensemble_short
+        self._decide()
+
+    def _decide(self) -> None:
+        has_allowance = self._allowance_bytes > NO_ROOM
+        self.is_refused = self.is_ensemble_short or (self.is_short and not has_allowance)
 
     def applied(self, index: int, size: int) -> None:
-        """Subtract a large applied entry from the free space, ahead of the next measurement."""
-        self._counted.append((index, size))
-        self.data.room_bytes -= size
-        self.log.room_bytes -= size
-        self._quorum_room_bytes -= size
+        """Subtract an applied entry from the allowance, and a large one from the free space too."""
+        self._allowance_bytes -= size
+        self._decide()
+        if size > COUNTED_BYTES:
+            self._counted.append((index, size))
+            self.data.room_bytes -= size
+            self.log.room_bytes -= size
+            self._quorum_room_bytes -= size
 
     @property
     def room_bytes(self) -> int:
-        """How many more bytes of writes this replica can store. At least 1, as 0 means unknown."""
-        return max(1, min(self.data.room_bytes, self.log.room_bytes))
+        """How many more bytes of writes this replica can store."""
+        return max(NO_ROOM, min(self.data.room_bytes, self.log.room_bytes))
 
     def left_of(self, room_bytes: int, index: int) -> int:
         """Return the free space that a replica reported at `index`, minus later large entries."""
@@ -213,7 +239,7 @@ class DiskReserve:
             if later <= index:
                 break
             room_bytes -= size
-        return max(1, room_bytes)
+        return max(NO_ROOM, room_bytes)
 
     @property
     def _share_bytes(self) -> int:
@@ -231,20 +257,32 @@ class DiskReserve:
         return pending_bytes > min(self._share_bytes - size, 3 * limit)
 
     def is_too_long(self, size: int, pending_bytes: int) -> bool:
-        """Whether a write exceeds this replica's share of the free disk space.
+        """Whether a write exceeds this replica's share of the room. A short disk has none.
 
         Writes of up to 1 MiB are exempt, because the reserve covers them.
         """
-        return size > MIB and pending_bytes + size > self._share_bytes
+        return size > MIB and (self.is_short or pending_bytes + size > self._share_bytes)
 
-    def told(self, *, is_ensemble_short: bool, room_bytes: int = 0) -> None:
+    def told(
+        self, *, is_ensemble_short: bool, room_bytes: int = 0, is_leader_new: bool = False
+    ) -> None:
         """Record the leader's announcement of the free disk space of a replication quorum."""
         self._quorum_room_bytes = room_bytes or UNKNOWN
         if is_ensemble_short != self.is_ensemble_short:
             sentence = SHORT_ENSEMBLE if is_ensemble_short else ROOMY_ENSEMBLE
             self._changes.append(RoomChange(ENSEMBLE, is_ensemble_short, sentence))
         self.is_ensemble_short = is_ensemble_short
-        self.is_refused = self.is_short or is_ensemble_short
+        # A new leader announces too little room until all voters have reported to it.
+        earlier_bytes = self._allowance_bytes if is_leader_new else 0
+        self._allowance_bytes = (
+            0 if is_ensemble_short else max(earlier_bytes, self._quorum_room_bytes)
+        )
+        self._decide()
+
+    def end_allowance(self) -> None:
+        """Stop relying on the room of other replicas, until the leader's next announcement."""
+        self._allowance_bytes = 0
+        self._decide()
 
     @property
     def is_short(self) -> bool:

@@ -37,7 +37,7 @@ from coord.replica.clients.leases import NEVER, ReadBarriers, ReplicaLease
 from coord.replica.clients.origin import Origin
 from coord.replica.clients.replies import Replies
 from coord.replica.clients.requests import Clients
-from coord.replica.disk_reserve import COUNTED_BYTES, DiskReserve
+from coord.replica.disk_reserve import DiskReserve
 from coord.replica.driver_interface import Driver, RecoveredState, ReplicaSettings
 from coord.replica.idle import Idleness
 from coord.replica.lag import BUSY_MS, CURRENT_MS, Lag, WritePace
@@ -566,8 +566,7 @@ class Replica:
         self.applied = position_after(entry)
         self.writes.peer_latency.committed(entry.index, self.now_ms, len(entry.payload))
         self._note_applied(entry.index, len(entry.payload), machine.data_bytes)
-        if len(entry.payload) > COUNTED_BYTES:
-            self.disk_reserve.applied(entry.index, len(entry.payload))
+        self.disk_reserve.applied(entry.index, len(entry.payload))
         self.measurements.applied(machine)
         self.sessions.applied(entry.index, machine, self.now_ms)
         if entry.kind == _CONFIGURATION:

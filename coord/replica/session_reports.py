@@ -163,6 +163,8 @@ class SessionTracker:
         leads = leadership is not None and self._node.established
         has_lease = self._lease.holds(now_ms)
         self._disk_reserve.members = 1 + len(self._node.membership.others)
+        if not has_lease:
+            self._disk_reserve.end_allowance()
         if self._reaper.is_due(now_ms, has_lease=has_lease):
             wall_ms = self.leaders_time_ms(now_ms)
             self._reaper.tick(machine, wall_ms, now_ms, leads=leads)
@@ -211,7 +213,7 @@ class SessionTracker:
         self._lease.echo(echo.sent_ms)
         # The leader of an older release sends no time.
         self._leader_ahead_ms = (echo.time_ms or self._wall_ms()) - now_ms
-        self._disk_reserve.told(is_ensemble_short=echo.is_short, room_bytes=echo.room_bytes)
+        self._note_room(echo, now_ms)
         listed = self._unechoed.items()
         self._unechoed = {each: first_ms for each, first_ms in listed if first_ms > echo.sent_ms}
         if echo.differs_at:
@@ -220,6 +222,18 @@ class SessionTracker:
                 f" {echo.differs_at}, so its znodes are discarded (check its memory and disk; if"
                 " they are sound, report a bug in coord)"
             )
+
+    def _note_room(self, echo: Echo, now_ms: int) -> None:
+        """Pass on what the leader says of the disks (rules 1 and 7 of `disk_reserve`)."""
+        self._disk_reserve.told(
+            is_ensemble_short=echo.is_short,
+            room_bytes=echo.room_bytes,
+            is_leader_new=now_ms - self._led_since_ms < self._lease.duration_ms,
+        )
+        membership = self._node.membership
+        is_dispensable = checks.has_room(membership, set(membership.other_voters))
+        if not (is_dispensable and self._lease.holds(now_ms)):
+            self._disk_reserve.end_allowance()
 
     def has_lease(self, now_ms: int) -> bool:
         """Whether the lease is valid and from the present leader, whose time came with it."""

@@ -20,7 +20,7 @@ NOT_SERVING: Final = 1
 """A replica does not answer, is behind, or has no leader that a quorum confirms. Or the replicas
 belong to different ensembles."""
 DISK_FULL: Final = 3
-"""A replica refuses writes that need disk space."""
+"""A replica's disk is nearly full, or it refuses writes that need disk space."""
 VOTER_LOST: Final = 4
 """A voter does not count: it is down or cut off, or its disk hangs or is lost. Or a replica has
 lost files of its data folder, and could not restart. Or a replica has a stale tree, or has met
@@ -167,7 +167,7 @@ def _exit_status(rows: Sequence[Report], *, is_degraded: bool) -> int:
     told = _answers(rows)
     if len(told) < len(rows) or not all(row.serves for row in told) or behind(rows):
         return NOT_SERVING
-    if any(row.refuses_writes for row in told):
+    if any(row.refuses_writes or row.is_disk_short for row in told):
         return DISK_FULL
     is_damaged = any(row.has_lost_files or row.is_stale for row in told)
     return VOTER_LOST if is_degraded or is_damaged else WELL
@@ -196,15 +196,7 @@ def _disk_troubles(told: Sequence[Report]) -> Iterator[str]:
             f"the disk hangs at {named(hanging)}: no write is stored there. Repair or replace the"
             " disk"
         )
-    if refusing := _ids(row for row in told if row.refuses_writes):
-        cure = "delete znodes, or free space on the volume"
-        # Deletes do not shorten the log.
-        if logs := _ids(row for row in told if row.is_log_disk_short):
-            cure = f"free space on the log's own volume at {named(logs)}"
-        yield (
-            f"the disk is nearly full, so writes that need space are refused by {named(refusing)}:"
-            f" {cure}"
-        )
+    yield from _full_disks(told)
     if bare := _ids(row for row in told if row.has_lost_files):
         yield f"files of the data folder are gone at {named(bare)}: {BACKUP_FIRST}"
     if stale := _ids(row for row in told if row.is_stale):
@@ -212,6 +204,19 @@ def _disk_troubles(told: Sequence[Report]) -> Iterator[str]:
             f"the tree is stale at {named(stale)}: reads there may give old values. See"
             ' "A stale tree" in docs/operating/failures.md'
         )
+
+
+def _full_disks(told: Sequence[Report]) -> Iterator[str]:
+    short = _ids(row for row in told if row.is_disk_short)
+    what = f"the disk is nearly full at {named(short)}" if short else "the disk is nearly full"
+    cure = "delete znodes, or free space on the volume"
+    # Deletes do not shorten the log.
+    if logs := _ids(row for row in told if row.is_log_disk_short):
+        cure = f"free space on the log's own volume at {named(logs)}"
+    if refusing := _ids(row for row in told if row.refuses_writes):
+        yield f"{what}, so writes that need space are refused by {named(refusing)}: {cure}"
+    elif short:
+        yield f"{what}, and a replica exits if its disk fills up: {cure}"
 
 
 def remarks(row: Report, rows: Sequence[Report]) -> Iterator[str]:
@@ -413,7 +418,8 @@ def _abilities(
     told = _answers(rows)
     is_served = any(row.serves for row in told)
     is_led = any(row.has_leader for row in told)
-    missing = shortage(system, up, voteless, has_leader=is_led)
+    has_room = not any(row.refuses_writes for row in told if row.serves)
+    missing = shortage(system, up, voteless, has_leader=is_led, has_room=has_room)
     absent = set(system.members).difference(
         up, voteless, _ids(row for row in told if row.disk_hangs)
     )
@@ -423,7 +429,7 @@ def _abilities(
     pairs = unlinked(rows)
     voters = LiveVoters(system, dependable(system, frozenset(up), rows), pairs)
     treeless = "" if is_led else _without_trees(told, set(system.members))
-    findings = [treeless or missing or _outlook(voters, is_served=is_served, is_led=is_led)]
+    findings = [treeless or missing or _outlook(voters, told, is_served=is_served, is_led=is_led)]
     if pairs:
         findings.append(f"no link between {named_pairs(pairs)}. {NO_LINK}")
     if stopped and is_served and not missing:
@@ -504,12 +510,18 @@ def _leaderless(told: Sequence[Report], explained: set[int]) -> Iterator[str]:
         yield f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}"
 
 
-def _outlook(voters: LiveVoters, *, is_served: bool, is_led: bool) -> str:
+def _outlook(voters: LiveVoters, told: Sequence[Report], *, is_served: bool, is_led: bool) -> str:
     """Say whether writes work, given that enough voters run."""
     if is_led and not is_served:
         return AWAITS_QUORUM
     if not is_served:
         can_elect = possible_leaders(voters.system, voters.up, voters.unlinked)
         return ELECTING if can_elect else NO_POSSIBLE_LEADER
-    borne = tolerance(voters)
-    return f"writes and reads work: {borne if borne.led else 'the next failure may stop them'}"
+    if any(row.refuses_writes for row in told if row.serves):
+        accepting = _ids(row for row in told if row.serves and not row.refuses_writes)
+        others = f"are accepted only by {named(accepting)}" if accepting else "are refused"
+        return f"reads and deletes work, but other writes {others}"
+    # Writes are refused once every replication quorum needs a nearly full disk.
+    with_room = voters.up.difference(row.replica for row in told if row.is_disk_short)
+    borne = tolerance(LiveVoters(voters.system, with_room, voters.unlinked))
+    return f"writes and reads work: {borne if borne.led > 0 else 'the next failure may stop them'}"

@@ -98,6 +98,7 @@ class Report:
     lossy: Pairs | None = _key("coord_lossy", _pairs, None)
 
     disk_hangs: bool = _flag("coord_disk_hangs")
+    is_disk_short: bool = _flag("coord_disk_short")
     is_log_disk_short: bool = _flag("coord_log_disk_short")
     has_lost_files: bool = _flag("coord_files_gone")
     is_stale: bool = _flag("coord_tree_stale")

@@ -61,9 +61,9 @@ groups:
         annotations:
           summary: "the tree of {{ $labels.instance }} is stale, so it may serve old values: do what `coord status` says"
       - alert: CoordDiskFull
-        expr: coord_writes_refused == 1
+        expr: coord_writes_refused == 1 or coord_disk_short == 1
         annotations:
-          summary: "{{ $labels.instance }} refuses writes that take room: `coord status` says where to make room, and how"
+          summary: "{{ $labels.instance }} has a nearly full disk, or refuses writes for lack of room: `coord status` says where to make room, and how"
       - alert: CoordDiskFilling
         expr: coord_disk_free_bytes and coord_disk_filling == 1
         for: 10m

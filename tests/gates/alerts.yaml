@@ -104,6 +104,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="CoordLogDiskFilling"}', value: 2}
           - {labels: '{alertname="CoordDiskFilling"}', value: 1}
+  - name: a nearly full disk raises one alert, whether or not its replica refuses writes
+    interval: 1m
+    input_series:
+      - {series: 'coord_disk_short{job="coord", instance="1"}', values: 1x2}
+      - {series: 'coord_disk_short{job="coord", instance="2"}', values: 1x2}
+      - {series: 'coord_disk_short{job="coord", instance="3"}', values: 0x2}
+      - {series: 'coord_disk_short{job="coord", instance="4"}', values: 0x2}
+      - {series: 'coord_writes_refused{job="coord", instance="1"}', values: 0x2}
+      - {series: 'coord_writes_refused{job="coord", instance="2"}', values: 1x2}
+      - {series: 'coord_writes_refused{job="coord", instance="3"}', values: 1x2}
+      - {series: 'coord_writes_refused{job="coord", instance="4"}', values: 0x2}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="CoordDiskFull"}', value: 3}]
   - name: who follows ends after 20 minutes; before, a clock was a day ahead
     interval: 1m
     input_series:

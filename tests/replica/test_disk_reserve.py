@@ -7,7 +7,7 @@ import pytest
 
 from coord.replica.clients.memory_budget import BACKLOG_BYTES
 from coord.replica.disk_reserve import COPIES, MIB, RESERVE_BYTES, DiskReserve, Space
-from coord.replica.messages import Report, decode, encode
+from coord.replica.messages import Echo, Report, decode, encode
 from coord.state.permissions import SUPER
 from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
@@ -68,7 +68,7 @@ def test_the_reserve_of_a_small_volume_is_an_eighth_of_it_and_it_fills_below_two
 def test_the_warning_explains_why_free_pages_in_the_file_are_not_enough():
     room = DiskReserve()
     for reusable, why in (
-        (0, "the last 512 MiB are reserved for deletes"),
+        (0, "its reserve is 512 MiB"),
         (5, "256 MiB must be free on"),
     ):
         room.measured(space(0.4, reusable))
@@ -293,14 +293,106 @@ def outcome(ensemble: ServedEnsemble, number: int) -> int:
     return error
 
 
-def test_a_full_replica_refuses_writes_and_all_do_if_no_replication_quorum_has_room(ensemble):
+def test_all_replicas_refuse_writes_only_while_no_replication_quorum_has_room(ensemble):
     for number in (2, 3):
         ensemble[number].clients.disk_reserve.measured(space(0.1))
     ensemble.run(500)
-    assert outcome(ensemble, 1) == QUOTA_EXCEEDED
+    assert [outcome(ensemble, number) for number in (1, 2, 3)] == [QUOTA_EXCEEDED] * 3
     ensemble[2].clients.disk_reserve.measured(space(2.0))
     ensemble.run(500)
-    assert [outcome(ensemble, number) for number in (1, 2, 3)] == [0, 0, QUOTA_EXCEEDED]
+    assert [outcome(ensemble, number) for number in (1, 2, 3)] == [0, 0, 0]
+
+
+@pytest.mark.parametrize("role", ["leader", "follower", "observer"])
+def test_one_short_replica_serves_its_writers_without_a_break(role):
+    ensemble = ServedEnsemble.led(3, observers=1)
+    short = {"leader": ensemble.leader, "follower": min(ensemble.followers), "observer": 4}[role]
+    client = ensemble.client(short)
+    ensemble[short].clients.disk_reserve.measured(space(0.1))
+    for _ in range(10):
+        client.set("/", b"")
+        ensemble.run(200)
+    assert errors(client) == [0] * 10
+
+
+def test_a_short_replica_accepts_writes_throughout_a_hand_over(ensemble):
+    ensemble.run(1500)
+    short = ensemble.leader
+    reserve = ensemble[short].clients.disk_reserve
+    reserve.measured(space(0.1))
+    for heir in (*ensemble.followers, short):
+        ensemble.node(ensemble.leader).resign(heir)
+        for _ in range(750):
+            ensemble.run(2)
+            assert not reserve.is_refused
+        assert ensemble.leader == heir
+
+
+def test_a_short_replica_refuses_writes_while_it_has_no_lease(ensemble):
+    short = ensemble[ensemble.followers[0]]
+    reserve = short.clients.disk_reserve
+    reserve.measured(space(0.1))
+    ensemble.network.isolate({short.id})
+    ensemble.run(1500)
+    assert reserve.is_refused
+    late = Echo(short.replica.now_ms - 1400, 0, is_short=False)
+    short.replica.sessions.echoed(late, short.replica.now_ms)
+    assert reserve.is_refused
+    ensemble.network.mend()
+    ensemble.until(lambda: not reserve.is_refused)
+
+
+@pytest.mark.parametrize(("voters", "observers"), [(1, 0), (1, 2), (2, 0)])
+def test_a_short_voter_that_every_quorum_needs_refuses_at_once_and_still_deletes(voters, observers):
+    ensemble = ServedEnsemble.led(voters, observers=observers)
+    ensemble.until(lambda: ensemble[1].replica.serves)
+    client = ensemble.client(1)
+    client.create("/a")
+    ensemble.run(200)
+    ensemble[1].clients.disk_reserve.measured(space(0.1))
+    client.create("/b")
+    client.send(OpCode.DELETE, DELETE)
+    ensemble.run(200)
+    assert errors(client) == [0, QUOTA_EXCEEDED, 0]
+
+
+def test_disks_that_fill_together_refuse_writes_before_the_leader_has_heard_of_it(ensemble):
+    reserves = [ensemble[number].clients.disk_reserve for number in (1, 2, 3)]
+    for reserve in reserves:
+        reserve.measured(with_room(1))
+    ensemble.run(2000)
+    for reserve in reserves:
+        reserve.measured(with_room(-1))
+        assert not reserve.is_refused
+        for index in range(100, 164):
+            reserve.applied(index, MIB // 64)
+        assert reserve.is_refused
+
+
+def test_a_short_replica_believes_an_older_leader_that_announces_no_amount():
+    room = DiskReserve()
+    room.measured(space(0.1))
+    for is_ensemble_short in (False, True, False):
+        room.told(is_ensemble_short=is_ensemble_short, room_bytes=0)
+        assert room.is_refused == is_ensemble_short
+
+
+@limited(request_bytes_max=16 * MIB)
+def test_a_short_replica_refuses_long_writes_and_limits_the_pending_ones(served):
+    long, *others = [served.attached() for _ in range(6)]
+    reserve = served.clients.disk_reserve
+    reserve.told(is_ensemble_short=False, room_bytes=TIB)
+    reserve.measured(space(0.4, reusable=9))
+    long.set("/", bytes(MIB + 1))
+    assert errors(long) == [QUOTA_EXCEEDED]
+    reserve.measured(space(0.4, total=64 * MIB))
+    for client in others:
+        client.set("/", bytes(1_000_000))
+    assert len(served.clients.origin.pending) == 2
+    for _ in others:
+        served.commit()
+        served.clients.go_on()
+    assert errors(*others) == [0] * 5
 
 
 def test_replicas_that_are_gone_are_no_full_disks(ensemble):
@@ -342,7 +434,6 @@ def test_either_volume_or_the_leader_alone_is_enough_to_refuse():
     room = DiskReserve()
     room.log_measured(space(0.1))
     room.measured(space(9))
-    room.told(is_ensemble_short=False)
     assert (room.is_short, room.is_refused, room.is_filling) == (True, True, True)
     room.told(is_ensemble_short=True)
     room.log_measured(space(9))

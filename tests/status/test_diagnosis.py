@@ -250,3 +250,26 @@ def test_a_restore_is_advised_only_if_no_replica_can_have_a_tree(others, words):
     said = "\n".join(diagnose(reports([treeless(1), treeless(3), *others])).findings)
     assert words in said
     assert ("restore" in said) == ("restore" in words)
+
+
+FULL = {"disk_short": "1", "writes_refused": "1"}
+
+
+def test_one_nearly_full_disk_is_named_and_counts_as_a_failure():
+    found = diagnose(reports([LEADER, replica(2), replica(3, disk_short="1")]))
+    outlook, disk = found.findings
+    assert found.exit_status == DISK_FULL
+    assert outlook == "writes and reads work: the next failure may stop them"
+    assert disk.startswith("the disk is nearly full at replica 3, and a replica exits if")
+
+
+def test_refused_writes_are_not_said_to_work():
+    def outlook(*rows):
+        return diagnose(reports(rows)).findings[0]
+
+    refused = "reads and deletes work, but other writes are refused"
+    assert outlook(replica(1, "leader", **FULL), replica(2, **FULL), replica(3, **FULL)) == refused
+    assert outlook(replica(1, "standalone", "1", voters="1", **FULL)) == refused
+    assert outlook(LEADER, replica(2), older(replica(3, **FULL))).endswith("by replicas 1 and 2")
+    irreplaceable = replica(1, "leader", "1 2", quorums="simple L=3 R=2", **FULL)
+    assert outlook(irreplaceable).startswith("deletes go on, but the leader")

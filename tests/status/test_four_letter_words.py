@@ -119,7 +119,7 @@ def test_the_two_quorums_and_the_two_volumes_have_figures_of_their_own():
         "coord_log_disk_short 1",
         "coord_disk_filling 0",
         "coord_log_disk_filling 1",
-        "coord_writes_refused 1",
+        "coord_writes_refused 0",
     } <= set(metrics(Status(replica)).splitlines())
 
 

@@ -1,6 +1,7 @@
-"""Three replicas, each with a small disk: all fill up, deletes pass, and the replicas recover."""
+"""Replicas on small disks: one or all fill up, deletes pass, and the replicas recover."""
 
 import contextlib
+import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -85,12 +86,16 @@ def each_writer_is_told_of_the_disk(hosts):
             zk.create("/new")
         with pytest.raises(QuotaExceeded, match="disk is nearly full"), zk.transaction() as both:
             both.create("/new")
+        with pytest.raises(QuotaExceeded) as refused, zk.lock("/job"):
+            pass
+        assert "disk is nearly full" in str(refused.value)
     for said in (
         coord_here("shell", "--hosts", hosts, "--", "set", "/kept", "more").stderr,
         run_coord("lock", "--hosts", hosts, "/locks/a", "--", "true").stderr,
         coord_here("status", "--hosts", hosts).stdout,
     ):
         assert "disk is nearly full" in " ".join(said.split())
+        assert "writes and reads work" not in said
 
 
 def fill_up(ensemble, client, disks):
@@ -122,6 +127,20 @@ def fill_up(ensemble, client, disks):
     assert all(process.running for process in ensemble.processes.values())
     # And again if there was room for a moment, after a flush; but not for each look at the disk.
     assert set(lines(ensemble, "nearly full")) <= {1, 2, 3, 4}
+
+
+def test_the_clients_of_one_nearly_full_replica_still_get_locks(tmp_path):
+    with (
+        small_disk(tmp_path / "3", DISK_MIB) as disk,
+        CoordEnsemble(tmp_path) as ensemble,
+        blocking.connect(ensemble.hosts_of([3])) as zk,
+    ):
+        (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - 12 * 2**20))
+        wait_for(lambda: ensemble.metrics(3)["zk_coord_disk_short"] == "1", "the disk is short")
+        wait_for(lambda: refusals(ensemble) == {"0"}, "all take writes")
+        with zk.lock("/job"):
+            status = coord_here("status", "--hosts", ensemble.hosts)
+        assert "the disk is nearly full at replica 3" in " ".join(status.stdout.split())
 
 
 class LongWrites(CoordEnsemble):

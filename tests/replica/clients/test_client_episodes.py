@@ -52,6 +52,7 @@ class Stage(Served):
         self.resident.create("/small")
         self.commit()
         self.clients.disk_reserve.measured(ROOMY)
+        self.clients.disk_reserve.told(is_ensemble_short=False)
         self.calm()
 
     def leave(self, *clients: ServedClient) -> None:
