@@ -72,6 +72,11 @@ class UnwrittenChanges:
         self._tree = tree
         self._after = tree.zxid
 
+    @property
+    def size(self) -> int:
+        """The bytes of the buffered changes."""
+        return self._bytes
+
     def take(self) -> list[tuple[ChangeBatch, ChangeBatch]]:
         """Drain the buffer as pairs of (lasting, fleeting) batches.
 

@@ -7,22 +7,24 @@ Rules
    evicts changes of persistent znodes and applies `forget` requests. No query runs meanwhile.
    To keep queries quick, it also runs after a start and then regularly, and merges small batches.
 3. An error in the history never stops the replica. Recording pauses, and queries report why.
-4. A subprocess answers each query into a temporary file, which the client fetches in chunks. An
-   abandoned query is dropped.
+4. A subprocess answers each query, and the client fetches the answer in pieces. An abandoned query
+   is dropped.
+5. The replica's loop never touches the history's files, and shares no lock with a thread. If the
+   disk hangs, one thread waits for the recording, and one for each of at most QUERIES_MAX queries.
+   `UnwrittenChanges` bounds the backlog.
+6. Recording pauses unless the whole backlog fits on the volume and leaves twice its reserve free.
 """
 
-import io
 import json
 import os
 import sys
-import tempfile
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import lru_cache, partial
 from itertools import chain
 from pathlib import Path
 from subprocess import PIPE, CalledProcessError
-from typing import IO, Any, Final
+from typing import Any, Final
 
 import attrs
 import trio
@@ -30,6 +32,7 @@ import trio
 from coord import jute
 from coord.consensus.configuration import Configuration
 from coord.driver.disk.checkpointer import Checkpointer
+from coord.driver.disk.history_answers import PIECE_BYTES, HistoryAnswer
 from coord.frozen import define
 from coord.history.segments import (
     FLEETING,
@@ -60,7 +63,6 @@ MERGE_EVERY: Final = 10_000
 """Compaction runs after this many batches: every 40 minutes under steady writes."""
 MERGE_BYTES_MIN: Final = 512 << 10
 """A smaller history is read quickly, however small its batches are."""
-PIECE_BYTES: Final = 256 << 10
 LOOKUPS_AT_ONCE: Final = 200
 QUERIES_MAX: Final = 8
 JOBS_MAX: Final = 2
@@ -189,8 +191,8 @@ class HistoryKeeper:
             self._wake = trio.Event()
             index = self._checkpointer.applied_index
             marks = self.new_marks()
-            if self.replica.disk_reserve.is_filling:
-                self._pause("the disk is nearly full; free some space")
+            if not self._has_room_for(unwritten.size):
+                self._pause("the disk is nearly full; free some space on its volume")
                 await self._write([], lasting, fleeting)
             elif is_full():
                 await self._write([], lasting, fleeting)
@@ -214,11 +216,17 @@ class HistoryKeeper:
                 nursery.start_soon(self._compact, sealed, marks)
             await self._wake.wait()
 
+    def _has_room_for(self, size: int) -> bool:
+        """Whether `size` bytes may be written, after the changes that await a retry (rule 6)."""
+        size += sum(len(each.changes) for each in chain(*self._taken))
+        return self.replica.disk_reserve.data.fits_file(size, reserves=2)
+
     def _needs_compaction(self, lasting: ShareWriter, fleeting: ShareWriter) -> bool:
         bounds = self._bounds
         if lasting.size > min(bounds.lasting, bounds.lasting_with_older - self._older_bytes):
             return True
-        return self._unmerged >= MERGE_EVERY and lasting.size + fleeting.size > MERGE_BYTES_MIN
+        is_due = self._unmerged >= MERGE_EVERY and lasting.size + fleeting.size > MERGE_BYTES_MIN
+        return is_due and self._has_room_for(bounds.segment)  # merging copies a segment
 
     async def _write(
         self,
@@ -238,6 +246,7 @@ class HistoryKeeper:
             if is_stale:
                 lasting.measure()
                 fleeting.measure()
+                self._older_bytes = size_of(older_files_in(self.folder))
             # These changes may have been in memory while a `forget` was applied to the files, so
             # erase their values too.
             for each in chain(*taken):
@@ -267,7 +276,6 @@ class HistoryKeeper:
         finally:
             self._is_compacting = False
         self._forgotten_zxid = marks[-1].zxid if marks else self._forgotten_zxid
-        self._older_bytes = size_of(older_files_in(self.folder))
         self._is_stale = True
         self._wake.set()
 
@@ -290,7 +298,9 @@ class _Query:
     asked: tuple[HistoryRequest, tuple[Id, ...]]
     """The request for the first piece, and the caller's identities."""
     scope: trio.CancelScope
-    answer: IO[bytes] | None = None
+    answer: HistoryAnswer | None = None
+    has_begun: bool = False
+    """Whether the client has received a piece."""
 
 
 class HistoryQueries:
@@ -316,14 +326,17 @@ class HistoryQueries:
                 query = self._queries[caller.session_id] = _Query(asked, scope)
                 self._nursery.start_soon(self._serve, caller.session_id, query)
             return None
+        if query.scope.cancel_called and not request.offset:
+            return None  # the session's previous query is still closing its file
         if query.asked != asked:
             raise BadArguments
         query.scope.deadline = trio.current_time() + IDLE_S
         if query.answer is None:
             return None
-        query.answer.seek(min(request.offset, query.answer.seek(0, os.SEEK_END)))
-        piece = query.answer.read(PIECE_BYTES)
-        if not piece:
+        piece = query.answer.piece(request.offset)
+        if piece:
+            query.has_begun = True
+        elif piece is not None:
             query.scope.cancel()
         return piece
 
@@ -333,22 +346,25 @@ class HistoryQueries:
                 job = self._job(query)
                 job["lack"] = why_behind = await self._keeper.wait_until_written()
                 try:
-                    with tempfile.TemporaryFile(dir=self._keeper.folder) as file:
-                        await self._run_job(job, file)
-                        query.answer = file
-                        await trio.sleep_forever()
+                    async with self._new_answer(query) as answer:
+                        await self._run_job(job, answer)
+                        await answer.serve()
                 except (OSError, CalledProcessError) as error:
-                    failure = {
-                        "error": why_behind
-                        or (
-                            f"the replica cannot read its history: {error}. Try again; if it fails"
-                            " again, check the replica's disk and log"
-                        )
-                    }
-                    query.answer = io.BytesIO(json.dumps(failure).encode())
-                    await trio.sleep_forever()
+                    if query.has_begun:
+                        return  # the client's next request fails, so it uses no partial answer
+                    failure = why_behind or (
+                        f"the replica cannot read its history: {error}. Try again; if it fails"
+                        " again, check the replica's disk and log"
+                    )
+                    async with self._new_answer(query) as answer:
+                        await answer.append(json.dumps({"error": failure}).encode())
+                        await answer.serve()
         finally:
             del self._queries[session_id]
+
+    def _new_answer(self, query: _Query) -> HistoryAnswer:
+        query.answer = HistoryAnswer(self._keeper.folder, self._keeper.replica.disk_reserve.data)
+        return query.answer
 
     def _job(self, query: _Query) -> dict[str, Any]:
         request, identities = query.asked
@@ -361,7 +377,7 @@ class HistoryQueries:
             "record": (machine.store.get(request.path.encode()) or b"").hex(),
         }
 
-    async def _run_job(self, job: dict[str, Any], file: IO[bytes]) -> None:
+    async def _run_job(self, job: dict[str, Any], answer: HistoryAnswer) -> None:
         environment = _environment(self._keeper.folder)
         async with self._keeper.jobs:
             job["marks"] = _texts(self._keeper.new_marks())
@@ -370,7 +386,7 @@ class HistoryQueries:
             )
             assert process.stdio is not None
             try:
-                await self._converse(process.stdio, job, file)
+                await self._converse(process.stdio, job, answer)
                 await process.wait()
             except trio.BrokenResourceError:
                 pass  # the subprocess has died; its exit status is checked below
@@ -382,7 +398,9 @@ class HistoryQueries:
         if process.returncode:
             raise CalledProcessError(process.returncode, "coord.history.queries")
 
-    async def _converse(self, job: trio.abc.Stream, asked: dict[str, Any], file: IO[bytes]) -> None:
+    async def _converse(
+        self, job: trio.abc.Stream, asked: dict[str, Any], answer: HistoryAnswer
+    ) -> None:
         await job.send_all(json.dumps(asked).encode() + b"\n")
         piece = bytearray(await job.receive_some())
         if piece.startswith(b"["):
@@ -391,11 +409,9 @@ class HistoryQueries:
             paths = json.loads(piece) if piece.endswith(b"\n") else []
             await job.send_all(json.dumps(await self._live_acls(paths)).encode() + b"\n")
             piece.clear()
-        await trio.to_thread.run_sync(file.write, piece)
+        await answer.append(piece)
         while more := await job.receive_some(PIECE_BYTES):
-            await trio.to_thread.run_sync(file.write, more)
-        # Flush now, so that a full disk fails this query instead of raising later in `piece`.
-        await trio.to_thread.run_sync(file.flush)
+            await answer.append(more)
 
     async def _live_acls(self, paths: list[str]) -> tuple[list[str], list[tuple[int, int, int]]]:
         """Look up the current ACLs of the paths, for the query subprocess.

@@ -1,26 +1,30 @@
-"""Recording and querying a replica's history when the disk is full or fails."""
+"""Recording and querying a replica's history when the disk is full, fails or hangs."""
 
+import io
 import json
 import os
 import sys
-from contextlib import asynccontextmanager
-from functools import partial
+import threading
+from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
 
+import attrs
 import pytest
 import trio
 
-from coord.driver.disk import own_history
+from coord.driver.disk import history_answers, own_history
 from coord.driver.disk.own_history import HistoryKeeper, HistoryQueries
 from coord.history.queries import request_for
 from coord.history.segments import LASTING, Removed, batches_in, segments_in, size_of
 from coord.host import unix
-from coord.replica.disk_reserve import DiskReserve
+from coord.replica.disk_reserve import MIB, DiskReserve, Space
+from coord.state import unwritten_changes
 from coord.state.permissions import SUPER
 from coord.wire.numbers import OpCode
 from coord.wire.requests import ForgetRequest
 from tests.driver.disk.checkpoints import apply, held
 from tests.history.own_folders import ANY_TIME, own
+from tests.replica.disk_space import ROOMY
 
 __all__ = ["held", "own"]
 
@@ -52,12 +56,20 @@ async def until(keeper, condition):
             await trio.sleep(own_history.POLL_S)
 
 
-async def answer_of(keeper, nursery, path):
+async def answer_of(queries, path):
     request = request_for(path, ANY_TIME, ANY_TIME, is_recursive=False)
     caller = SimpleNamespace(session_id=1, identities=(SUPER,))
-    piece = partial(HistoryQueries(keeper, nursery).piece, caller, request)
-    await until(keeper, piece)
-    return json.loads(piece())
+    answer = b""
+    with trio.fail_after(50):
+        while (piece := queries.piece(caller, attrs.evolve(request, offset=len(answer)))) != b"":
+            answer += piece or b""
+            await trio.sleep(own_history.POLL_S)
+    return json.loads(answer)
+
+
+def with_free(free_bytes):
+    """A volume with a reserve of 32 MiB, and many free pages in the tree's file."""
+    return Space(256 * MIB, free_bytes, 150 * MIB, 0)
 
 
 def forget(own, held, path):
@@ -67,12 +79,89 @@ def forget(own, held, path):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it needs /dev/full")
 async def test_a_full_disk_fails_the_history_query_without_crashing_the_replica(
-    keeper, monkeypatch
+    keeper, own, held, monkeypatch
 ):
     monkeypatch.setattr("tempfile.TemporaryFile", lambda **_: open("/dev/full", "r+b"))  # noqa: SIM115
+    monkeypatch.setattr(history_answers, "BUFFER_BYTES", 1000)
+    own.shell.run(f"create /a {'x' * 1000}")
+    apply(held, 1)
     async with running(keeper) as nursery:
-        keeper.folder.mkdir(exist_ok=True)
-        assert "No space left" in (await answer_of(keeper, nursery, "/"))["error"]
+        assert "No space left" in (await answer_of(HistoryQueries(keeper, nursery), "/a"))["error"]
+
+
+@contextmanager
+def file_calls():
+    """Collect the calls with which this thread touches files."""
+    calls = []
+    functions = (os.open, os.stat, os.scandir, os.listdir, os.mkdir, os.unlink)
+
+    def note(_frame, event, function):
+        if event != "c_call":
+            return
+        owner = getattr(function, "__self__", None)
+        if function in functions or isinstance(owner, io.BufferedRandom | io.BufferedWriter):
+            calls.append(function.__name__)
+
+    sys.setprofile(note)
+    try:
+        yield calls
+    finally:
+        sys.setprofile(None)
+
+
+async def test_the_loop_touches_no_file_to_record_compact_or_answer(keeper, own, held, monkeypatch):
+    monkeypatch.setattr(history_answers, "BUFFER_BYTES", 1000)
+    own.shell.run(f"create /a {'x' * 3000}; create /db secret")
+    forget(own, held, "/db")
+    with file_calls() as calls:
+        async with running(keeper) as nursery:
+            queries = HistoryQueries(keeper, nursery)
+            answers = [await answer_of(queries, path) for path in ("/a", "/db")]
+    assert calls == []
+    assert [len(str(each)) > 3000 for each in answers] == [True, False]
+    assert not own.holds(b"secret")
+
+
+async def test_a_write_that_hangs_leaves_a_bounded_backlog_and_recording_resumes(
+    keeper, own, held, monkeypatch
+):
+    frozen, thawed = threading.Event(), threading.Event()
+
+    def hang(_descriptor):
+        frozen.set()
+        thawed.wait(50)
+
+    monkeypatch.setattr("coord.history.segments.flush_data", hang)
+    monkeypatch.setattr(unwritten_changes, "BYTES_MAX", 10_000)
+    own.shell.run("create /a")
+    async with running(keeper):
+        await until(keeper, frozen.is_set)
+        for _ in range(100):
+            own.shell.run(f"set /a {'x' * 1000}")
+            apply(held, 1)
+            keeper.wake_if_behind()
+            await trio.lowlevel.checkpoint()
+        backlog_bytes = own.unwritten.size
+        thawed.set()
+        assert 20_000 < backlog_bytes < 23_000
+        assert not await keeper.wait_until_written()
+        own.shell.run("set /a afterwards")
+        apply(held, 1)
+        assert not await keeper.wait_until_written()
+        assert own.holds(b"afterwards")
+
+
+@pytest.mark.parametrize("free_bytes", [36 * MIB, 64 * MIB + 50_000])
+async def test_the_backlog_waits_until_it_fits_on_the_volume_itself(keeper, own, held, free_bytes):
+    keeper.replica.disk_reserve.measured(with_free(free_bytes))
+    own.shell.run(f"create /backlog {'x' * 100_000}")
+    apply(held, 1)
+    async with running(keeper):
+        assert "nearly full" in await keeper.wait_until_written()
+        assert not own.holds(b"/backlog")
+        keeper.replica.disk_reserve.measured(with_free(65 * MIB))
+        await until(keeper, lambda: held.history_index == held.applied_index)
+        assert own.holds(b"/backlog")
 
 
 async def test_an_unexpected_error_pauses_history_recording_and_unblocks_checkpoints(keeper, held):
@@ -90,12 +179,12 @@ async def test_a_nearly_full_disk_defers_recording_but_still_erases_forgotten_va
         own.shell.run("create /db written")
         apply(held, 1)
         assert not await keeper.wait_until_written()
-        keeper.replica.disk_reserve.data.is_filling = True
+        keeper.replica.disk_reserve.measured(with_free(MIB))
         own.shell.run("set /db waiting; set /db harmless; create /other later")
         forget(own, held, "/db")
         await until(keeper, lambda: not keeper.new_marks())
         assert [own.holds(each) for each in (b"written", b"later")] == [False, False]
-        keeper.replica.disk_reserve.data.is_filling = False
+        keeper.replica.disk_reserve.measured(ROOMY)
         await until(keeper, lambda: held.history_index == held.applied_index)
         assert [own.holds(each) for each in (b"waiting", b"later")] == [False, True]
 
