@@ -40,7 +40,7 @@ from coord.wire.errors import (
 )
 from coord.wire.frames import FrameError
 from coord.wire.numbers import OpCode
-from coord.wire.pings import PROOF
+from coord.wire.pings import NO_PROOF, PROOF
 from coord.wire.records import ConnectRequest, ConnectResponse
 from coord.wire.requests import (
     AuthRequest,
@@ -258,11 +258,13 @@ class SessionConnection(Pipeline):
 
         The client pings after a third of the timeout without proof, and drops the connection after
         another third. That leaves a third to find another server. While a lock with prove="sync" is
-        held, both times are halved, and a sync follows each ping whose reply is no proof for that
+        held, both times are halved, and the client also syncs unless its pings are proofs for that
         lock. The client asks even while other requests are in flight, because their replies may be
         no proof.
         """
         assert self.session is not None
+        if self._needs_syncs() and self.lost is None:
+            self.try_pings()
         while True:
             timeout = self.session.timeout
             almost = timeout / 100
@@ -285,7 +287,8 @@ class SessionConnection(Pipeline):
     def _keep_proving(self, session: Session, almost: float) -> None:
         """Ask for a holder's next proof if it is due; raise if the last request is overdue."""
         pace = session.timeout / 6
-        if (asked := self._asked) is not None and not asked.is_settled:
+        asked = self._asked
+        if asked is not None and not asked.is_settled and session.proofs.ordered < self._asked_at:
             is_recent = self._clock() - self._asked_at < pace - almost
             if not is_recent and not self._is_behind_replies(asked, pace):
                 raise ConnectionBroken(
@@ -294,12 +297,20 @@ class SessionConnection(Pipeline):
                 )
         elif self._clock() - session.proofs.ordered >= pace - almost:
             self._asked_at = self._clock()
-            if self._pings_may_prove:
-                # A replica that has waited for its lease answers several pings only once.
-                self._asked = self._pings[-1] if self._pings else self.post_ping()
-                self._asked.then = self._sync_unless_proved
-            else:
-                self._post_sync()
+            self._ask_for_proof()
+
+    def _ask_for_proof(self) -> None:
+        """Ping, sync, or both. A sync that waits for the disks would hold up all later reads."""
+        if self._ping_answer == b"":
+            self._post_sync()
+            return
+        # A replica that has waited for its lease answers several pings only once.
+        ping = self._pings[-1] if self._pings else self.post_ping()
+        if self._ping_answer == NO_PROOF:  # it will probably say so again: save a round trip
+            self._post_sync()
+        else:
+            self._asked = ping
+            ping.then = self._sync_unless_proved
 
     def _sync_unless_proved(self, reply: Reply) -> None:
         if reply.body != PROOF:

@@ -294,8 +294,9 @@ class Pipeline:
         """The zxid of the last reply, not counting pings, which may overtake other replies."""
         self._pending: deque[Pending] = deque()
         self._pings: deque[Pending] = deque()
-        self._pings_may_prove = True
-        """False once the server has ignored a ping's question: see `coord.wire.pings`."""
+        self._ping_answer: bytes | None = None
+        """The server's last answer to a ping's question (`coord.wire.pings`); b"" if it ignores
+        the question."""
         self._auths: deque[Pending] = deque()
         self._outbox: list[bytes] = []
         self._outbox_bytes = 0
@@ -397,8 +398,13 @@ class Pipeline:
 
     def post_ping(self) -> Pending:
         """Send a ping, which asks whether its reply is as good a proof as that of a sync."""
-        question = QUESTION if self._pings_may_prove else b""
+        question = b"" if self._ping_answer == b"" else QUESTION
         return self._post_aside(self._pings, Xid.PING, Pending(OpCode.PING, question))
+
+    def try_pings(self) -> None:
+        """Find out whether this server's pings are proofs, before a holder's first proof is due."""
+        if self._ping_answer is None and not self._pings:
+            self.post_ping()
 
     def post_auth(self, scheme: Any, credential: Any) -> Pending:
         """Send a credential. The encoder judges the user's arguments: mypyc would be stricter."""
@@ -411,7 +417,10 @@ class Pipeline:
         pending.sent_at = self._clock()
         pending.zxid = self.zxid
         queue.append(pending)
-        self._send(frame)
+        if xid == Xid.PING:  # beside busy tasks, the writer task would make a proof late
+            frame = self._write_now(frame)
+        if frame:
+            self._send(frame)
         return pending
 
     def _write_now(self, frame: bytes) -> bytes:
@@ -555,7 +564,7 @@ class Pipeline:
             if reply.error in DECIDED:
                 proofs.add(pending.sent_at, ordered=True)
         elif not reply.error:
-            self._pings_may_prove = bool(reply.body)
+            self._ping_answer = reply.body
             proofs.add(pending.sent_at, ordered=reply.body == PROOF)
 
     def _refuse_all(self, reply: Reply) -> NoReturn:

@@ -47,6 +47,7 @@ class Introduction:
             connection.post(
                 Pending(OpCode.GET_DATA, ASK_ABILITIES, partial(self._on_abilities, session))
             )
+            connection.try_pings()
 
     def _on_abilities(self, session: Session, abilities: Reply) -> None:
         connection = self._loop.live  # the one that has answered, unless the client is closing

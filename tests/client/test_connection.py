@@ -18,7 +18,7 @@ from coord.client.session import Session
 from coord.client.znodes import read_stat, read_znode
 from coord.wire.connection import Reply, ServerConnection
 from coord.wire.digest_md5 import REALM
-from coord.wire.frames import encode_frame, encode_notification, encode_reply
+from coord.wire.frames import FrameBuffer, encode_frame, encode_notification, encode_reply
 from coord.wire.numbers import OpCode
 from coord.wire.pings import NO_PROOF, PROOF
 from coord.wire.records import ConnectResponse
@@ -195,7 +195,7 @@ async def test_replies_ahead_of_a_proof_extend_the_wait_while_they_keep_arriving
 ):
     """Nothing that proves the session can be answered before its end; after it, it must be."""
     connection, theirs = attached
-    connection._pings_may_prove = False  # as at ZooKeeper
+    connection._ping_answer = b""  # as at ZooKeeper
     rest = Rest(prove)
     connection.session.holds.add(rest)
     reads = [Pending(OpCode.GET_DATA, GetDataRequest("/a", watch=False)) for _ in range(replies)]
@@ -215,11 +215,47 @@ async def test_replies_ahead_of_a_proof_extend_the_wait_while_they_keep_arriving
     assert rest.lost_at is None
 
 
+async def requests_on(stream):
+    """Yield the xid and op code of each ping and sync."""
+    frames = FrameBuffer()
+    async for data in stream:
+        for frame in frames.feed(bytes(data)):
+            xid, opcode = struct.unpack_from(">ii", frame)
+            if opcode in (OpCode.PING, OpCode.SYNC):
+                yield xid, OpCode(opcode)
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "syncs", "stays"),
+    [
+        (PROOF, PROOF, 0, True),
+        (NO_PROOF, PROOF, 1, True),
+        (PROOF, NO_PROOF, 1, False),
+        (b"", b"", 1, False),
+    ],
+)
+async def test_a_holder_whose_syncs_hang_stays_only_while_its_pings_are_proofs(
+    attached, first, later, syncs, stays
+):
+    connection, theirs = attached
+    connection.session.holds.add(Rest("sync"))
+    seen = []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(connection.run)
+        nursery.cancel_scope.deadline = 20
+        async for xid, opcode in requests_on(theirs):
+            if opcode == OpCode.PING:
+                await theirs.send_all(encode_reply(xid, 7, 0, later if seen else first))
+            seen.append(opcode)
+    assert seen.count(OpCode.SYNC) == syncs
+    assert trio.current_time() == pytest.approx(20 if stays else connection.session.timeout / 3)
+
+
 @pytest.mark.parametrize(
     ("body", "asked"),
     [
-        (PROOF, "ping ping ping"),
-        (NO_PROOF, "ping sync ping sync ping sync"),
+        (PROOF, "ping ping ping ping"),
+        (NO_PROOF, "ping ping sync ping sync ping sync"),
         (b"", "ping sync sync sync"),
     ],
     ids=["a proof", "no proof", "ZooKeeper"],
@@ -232,12 +268,9 @@ async def test_a_holder_syncs_unless_its_ping_is_called_a_proof(attached, body, 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(connection.run)
         nursery.cancel_scope.deadline = proofs.timeout / 2 + 0.1
-        async for frame in theirs:
-            xid, opcode = struct.unpack_from(">ii", frame, 4)
-            if opcode in (OpCode.PING, OpCode.SYNC):
-                assert proofs.ordered < trio.current_time()
-                seen.append(OpCode(opcode).name.lower())
-                await theirs.send_all(encode_reply(xid, 7, 0, body))
+        async for xid, opcode in requests_on(theirs):
+            seen.append(opcode.name.lower())
+            await theirs.send_all(encode_reply(xid, 7, 0, body))
     assert (seen, proofs.ordered) == (asked.split(), pytest.approx(proofs.timeout / 2))
 
 

@@ -212,11 +212,18 @@ async def test_a_request_that_cannot_be_encoded_does_not_disturb_those_in_flight
 async def test_a_request_bypasses_the_writer_only_if_no_bytes_are_before_it(ends, obstacle):
     connection, _theirs = ends
     if obstacle == "outbox":
-        connection.post_ping()
+        connection.post_auth("digest", b"ann:secret")
     if obstacle == "closed":
         connection.stream.socket.close()
     connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
     assert connection._unsent == (obstacle is not None)
+
+
+async def test_a_ping_does_not_wait_for_the_writer_task(ends):
+    """Beside a task that keeps the loop busy, that wait would cost a holder its lock."""
+    connection, theirs = ends
+    connection.post_ping()
+    assert theirs.is_readable()
 
 
 async def test_a_request_does_not_cut_into_a_frame_that_is_half_written(ends, nursery):
