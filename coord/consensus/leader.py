@@ -22,7 +22,9 @@ L7. Only an established leader proposes a configuration, and only when the previ
     When that is committed, the leader appends a final entry that repeats it. The removed members
     get that entry too. A removed leader hands over once the entry is committed.
 L8. A leader also hands over when its disk hangs and the unstored entries have filled its memory,
-    which stops all writes. It does so only if the voters with working disks can elect a leader.
+    which stops all writes. It does so only if the voters with working disks can elect a leader. An
+    idle disk can stall unnoticed, so the leader takes one more entry, the *probe*. Those voters
+    must store it promptly.
 L9. For L4, a late answer counts too if data on the member's link explain the delay: the next leader
     would have to send the same data. Reads and leases get no such excuse: they go by the time at
     which the answered heartbeat was sent.
@@ -117,6 +119,8 @@ class LeaderRole(Role):
         self._grace_ms = self._resign_ms = self._catch_up_ms = node.now_ms
         # When the leader's disk last finished a write, or held all committed entries (L8).
         self._disk_ms = node.now_ms
+        self._probe_index = self._probe_ms = self._probes = 0
+        """The probe's entry, when it was proposed, and how many this hang has had (L8)."""
 
         # Handle the promises that won the election, and send the first heartbeat.
         for peer, promise in lead.promises.items():
@@ -194,7 +198,9 @@ class LeaderRole(Role):
     def has_room(self) -> bool:
         """Whether memory allows more proposals. Entries stay there until committed and stored."""
         limit = self._uncommitted_bytes_max
-        return self._uncommitted_bytes < limit and self._log.unstored_bytes < limit
+        if self._log.unstored_bytes >= limit and self._log.last.index >= self._probe_index:
+            return False
+        return self._uncommitted_bytes < limit
 
     def propose(self, payload: bytes) -> int:
         """Append a batch of operations and return its index."""
@@ -258,6 +264,8 @@ class LeaderRole(Role):
         size = len(entry.payload) + ENTRY_OVERHEAD
         self._uncommitted.append((entry.index, size))
         self._uncommitted_bytes += size
+        if entry.index == self._probe_index:
+            self._probe_ms = self._node.now_ms
         return entry.index
 
     def barrier(self, token: int, asker: Disk | None) -> None:
@@ -393,6 +401,7 @@ class LeaderRole(Role):
     def stored(self) -> Change | None:
         """Count the leader's own disk once it holds the epoch (L3)."""
         self._disk_ms = self._node.now_ms
+        self._probe_index = self._probes = 0
         if self._journal.durable.current_epoch == self.epoch:
             self._stored[self._node.disk] = self._log.durable_index
             self._advance()
@@ -435,7 +444,7 @@ class LeaderRole(Role):
         if node.journal.configurations.may_change and not node.membership.is_voter:
             self.resign()  # a finished change has removed this replica (L7)
         if not self.is_resigning and self._disk_hangs():
-            self.resign()  # L8
+            self._probe_or_resign()  # L8
         if not self.is_resigning and any(p.is_fenced for p in self.progress.values()):
             for progress in self.progress.values():
                 progress.is_fenced = False
@@ -533,6 +542,19 @@ class LeaderRole(Role):
         is_full = self._log.unstored_bytes >= node.settings.limits.uncommitted
         able = {disk for disk in self._in_contact() if self._stored.get(disk, -1) >= last}
         return is_late and is_full and checks.promise_suffices(node.membership, able)
+
+    def _probe_or_resign(self) -> None:
+        """Resign if the stored entry is a recent probe. Else make room for a probe (L8).
+
+        Each probe gets twice the time of the last, or slow disks would fill the memory with them.
+        """
+        last = self._log.last.index
+        patience_ms = (self._node.settings.election_ms // 2) << self._probes
+        if last == self._probe_index and self._node.now_ms - self._probe_ms <= patience_ms:
+            self.resign()
+        elif last >= self._probe_index:
+            self._probe_index = last + 1
+            self._probes += 1
 
     def _beat(self) -> None:
         """Send the periodic heartbeat. Heartbeats that confirm reads do not postpone it."""

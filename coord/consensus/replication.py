@@ -44,6 +44,9 @@ class Progress:
         self.answered_beat = 0
         self.told_commit = 0
         self.told_stored = 0
+        self.is_disk_late = False
+        """Whether the member has yet to store what it had at its last answer but one."""
+        self._gathered = -1
         self.needs_first_send = False
         self.is_fenced = False
         self.in_flight_bytes = 0
@@ -132,6 +135,8 @@ class Progress:
     def answer(self, message: HeartbeatReply) -> None:
         """Note the answer to a heartbeat, and resend the entries that were lost before it."""
         self.report(message.stored, message.gathered)
+        self.is_disk_late = self.stored < self._gathered
+        self._gathered = message.gathered
         self.answered_beat = max(self.answered_beat, message.beat)
         self.contact_ms = max(self.contact_ms, message.sent_ms)
         if not self._noted_beat or message.beat < self._noted_beat:
@@ -223,8 +228,8 @@ class Replication:
         for progress in self.progress.values():
             if progress.flow is Flow.ENTRIES and progress.told_commit < index:
                 # A follower that was told of the leader's flush commits by itself (F7 in
-                # `follower`).
-                if progress.told_stored < index:
+                # `follower`), but only after its own flush.
+                if progress.told_stored < index or progress.is_disk_late:
                     message = message or Commit(self._epoch, index)
                     self._node.send(progress.peer, message)
                 progress.told_commit = index

@@ -4,6 +4,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from coord.consensus.settings import Limits
 from coord.replica.messages import Padding, TrialRequest
 from coord.status.admin_pages import page
 from coord.status.status import ServerFacts, Status
@@ -26,14 +27,32 @@ def all_serve_for(ensemble, ms):
 
 
 @pytest.mark.rule("L8")
-def test_a_leader_whose_disk_hangs_stays_if_the_other_disks_stall_just_after_it():
+def test_a_leader_whose_disk_hangs_hands_over_only_once_the_other_disks_work_together():
     ensemble = ServedEnsemble.led(3)
-    with ensemble.stuck_disk(ensemble.leader):
+    leader, (one, other) = ensemble.leader, ensemble.followers
+    with ensemble.stuck_disk(leader):
+        ensemble.commit(ensemble.plan.limits.uncommitted)
+        with ensemble.stuck_disk(one):
+            assert all_serve_for(ensemble, 2000)
+            assert ensemble.propose(leader)
+            assert all_serve_for(ensemble, 2000)
+        with ensemble.stuck_disk(other):
+            assert all_serve_for(ensemble, 500)
+            assert ensemble.propose(leader)
+            assert all_serve_for(ensemble, 1000)
+        ensemble.await_leader(other_than=leader)
+
+
+@pytest.mark.rule("F7")
+def test_writes_at_a_follower_whose_disk_stalls_wait_for_no_heartbeat():
+    ensemble = ServedEnsemble.led(3, limits=Limits())
+    client = ensemble.client(ensemble.followers[0])
+    with ensemble.stuck_disk(ensemble.followers[0]):
         ensemble.commit()
-        ensemble.run(100)
-        with stalled(ensemble, ensemble.followers):
-            assert ensemble.propose(ensemble.leader, ensemble.plan.limits.uncommitted)
-            assert all_serve_for(ensemble, 5000)
+        ensemble.run(1000)
+        for number in range(20):
+            client.create(f"/{number}")
+            ensemble.until(client.xids, 40)
 
 
 @pytest.mark.parametrize("disks", [(1,), (2, 3), (1, 2), (1, 2, 3)], ids=str)
