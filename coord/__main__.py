@@ -4,6 +4,7 @@ import os
 import sys
 
 from coord.host import unix
+from coord.host.installer import install_command
 
 SERVER_EXTRA = frozenset(
     {"click", "h11", "httptools", "lmdb", "prompt_toolkit", "rich", "starlette", "uvicorn"}
@@ -46,7 +47,7 @@ def main() -> None:
             raise
         sys.exit(
             f"coord: this command needs the extra `server`, whose package {missing} is not"
-            f" installed. Run: {sys.executable} -m pip install 'coord[server]'"
+            f" installed. Run: {install_command('coord[server]')}"
         )
 
 

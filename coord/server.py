@@ -45,6 +45,7 @@ from coord.driver.replica_loop import ReplicaLoop, clock_ms, wall_clock_ms
 from coord.driver.reporting import Reporter
 from coord.driver.service_manager import ServiceManager
 from coord.host.descriptors import take_descriptors
+from coord.host.installer import install_command
 from coord.replica.audit import Entry
 from coord.replica.clients.origin import OvertakenError
 from coord.replica.driver_interface import ClientLimits, RecoveredState, ReplicaSettings
@@ -248,7 +249,8 @@ class Server:
         except ImportError as error:
             key = "admin_address" if config.admin_address else "metrics_address"
             raise StartError(
-                f"{key} needs a package that is not installed ({error}): install coord[server]"
+                f"{key} needs a package that is not installed ({error}):"
+                f" run {install_command('coord[server]')}"
             ) from None
         return chores
 

@@ -7,6 +7,7 @@ import tomllib
 import pytest
 
 from coord.__main__ import SERVER_EXTRA
+from coord.host.installer import install_command
 from tests.support.commands import ROOT, run
 
 pytestmark = pytest.mark.short
@@ -26,7 +27,7 @@ def test_a_missing_package_of_the_extra_is_named_in_one_line(module, line):
     (said,) = done.stderr.splitlines()
     assert done.returncode == 1
     assert f"package {module} is not installed" in said
-    assert said.endswith(f"{sys.executable} -m pip install 'coord[server]'")
+    assert said.endswith(install_command("coord[server]"))
 
 
 def test_another_missing_module_keeps_its_traceback():

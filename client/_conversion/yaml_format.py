@@ -8,6 +8,7 @@ from typing import Any
 
 from coord.client._conversion.formats import to_json
 from coord.client._conversion.yaml_typing import PREFIX, Convert, Misread, retagged
+from coord.host.installer import install_command
 from coord.lazy import json, yaml
 from coord.text.textfile import decoded
 
@@ -29,7 +30,7 @@ def _require_pyyaml() -> None:
         yaml.SafeLoader  # noqa: B018  (imports it)
     except ImportError:
         raise NoYaml(
-            "YAML needs the package PyYAML, which this program lacks: pip install PyYAML"
+            f"YAML needs the package PyYAML, which this program lacks: {install_command('PyYAML')}"
         ) from None
 
 

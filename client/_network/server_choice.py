@@ -11,7 +11,6 @@ import os
 import random
 import socket
 import ssl
-import sys
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
@@ -23,6 +22,7 @@ from coord.client._network.distances import Route
 from coord.client._runtime.spawning import spawn
 from coord.client.config import ClientConfigError, OpenStream, is_service
 from coord.host import dns
+from coord.host.installer import install_command
 from coord.host.pem import reason_of
 from coord.wire.address import Address
 
@@ -68,7 +68,7 @@ def service_of(host: str) -> "SrvRecords | None":
     try:
         from coord.client._network.srv_records import SrvRecords
     except ImportError as error:
-        install = f"{sys.executable} -m pip install 'coord[srv]'"
+        install = install_command("coord[srv]")
         fault = (
             f"hosts: looking up the SRV records of {host} needs the package dnspython: run"
             f" {install}"

@@ -15,11 +15,11 @@ weak, so without TLS an eavesdropper can guess passwords against it. With a tick
 
 import hmac
 import secrets
-import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from coord.host.installer import install_command
 from coord.operations.context import Login
 from coord.wire.digest_md5 import (
     BY_CLIENT,
@@ -153,7 +153,7 @@ def _accepting(keytab: Path) -> "Callable[[], gssapi.SecurityContext]":
         import gssapi
     except ImportError:
         raise KeytabError(
-            f"Kerberos needs the package gssapi: run {sys.executable} -m pip install gssapi"
+            f"Kerberos needs the package gssapi: run {install_command('gssapi')}"
         ) from None
     # No replay cache is needed: an eavesdropper has the ticket, but no key to wrap its reply.
     store = {"keytab": str(keytab), "rcache": "none:"}

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+from coord.host.installer import install_command
 from coord.lazy import yaml
 from coord.text.difference import first_few
 from coord.text.textfile import decoded
@@ -35,8 +36,8 @@ def syntax_warnings(files: Mapping[Path, bytes]) -> list[str]:
             )
     if unchecked:
         warnings.append(
-            f"the syntax of {first_few(unchecked)} was not checked, because PyYAML is missing: pip"
-            " install PyYAML, or add --no-check to end this warning"
+            f"the syntax of {first_few(unchecked)} was not checked, because PyYAML is missing: run"
+            f" {install_command('PyYAML')}, or add --no-check to end this warning"
         )
     return warnings
 

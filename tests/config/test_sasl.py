@@ -107,7 +107,7 @@ def test_a_ticket_needs_to_be_valid_and_to_ask_for_no_security_layer(monkeypatch
 
 def test_a_keytab_without_the_library_says_what_to_install(monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, "gssapi", None)
-    with pytest.raises(KeytabError, match="pip install gssapi"):
+    with pytest.raises(KeytabError, match=r"pip install .*gssapi"):
         logins({}, tmp_path / "keytab")
 
 

@@ -19,6 +19,7 @@ from coord.cli.serve.ensemble_files import (
     places_in,
     tls_lines,
 )
+from coord.host.installer import install_command
 from coord.wire.address import Address
 
 if TYPE_CHECKING:
@@ -31,7 +32,8 @@ def authority_class() -> "type[Authority]":
         from coord.certificates.authority import Authority
     except ImportError as error:
         give_up(
-            f"certificates need a package that is not installed ({error}): install coord[server]",
+            f"certificates need a package that is not installed ({error}):"
+            f" run {install_command('coord[server]')}",
             WRONG,
         )
     return Authority

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.config import load
+from coord.host.installer import install_command
 from coord.state.passwords import digest_id
 from tests.support.commands import coord_after, coord_here, run
 from tests.support.pages import DEPLOYMENT
@@ -190,7 +191,8 @@ def test_init_fails_instead_of_overwriting_an_existing_ca_key():
 def test_init_needs_the_cryptography_package_only_with_secure(tmp_path):
     without = coord_after("import sys; sys.modules['cryptography'] = None")
     done = run(*without, "init", "--secure", "a", folder=tmp_path)
-    assert (done.returncode, "install coord[server]" in done.stderr, written()) == (2, True, {})
+    advice = install_command("coord[server]")
+    assert (done.returncode, advice in done.stderr, written()) == (2, True, {})
     assert run(*without, "init", "a", folder=tmp_path).returncode == 0
 
 

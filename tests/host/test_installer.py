@@ -1,0 +1,32 @@
+"""The advice on a missing package names an installer that the environment has."""
+
+import sys
+
+import pytest
+
+from coord.host.installer import install_command
+
+PIP = f"{sys.executable} -m pip install"
+UV = f"uv pip install --python {sys.executable}"
+
+
+@pytest.mark.parametrize(
+    ("settings", "has_pip", "installer"),
+    [
+        pytest.param(None, True, PIP, id="no venv"),
+        pytest.param("home = /opt/uv/bin\n", False, PIP, id="venv without uv"),
+        pytest.param("home = /usr/bin\nuv = 0.9.0\n", False, UV, id="uv venv"),
+        pytest.param("home = /usr/bin\nuv = 0.9.0\n", True, PIP, id="uv venv with pip"),
+    ],
+)
+def test_uv_is_advised_in_its_environments_without_pip(tmp_path, settings, has_pip, installer):
+    if settings:
+        (tmp_path / "pyvenv.cfg").write_text(settings)
+    if has_pip:
+        (tmp_path / "pip.py").touch()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sys, "prefix", str(tmp_path))
+        patch.setattr(sys, "path", [str(tmp_path)])
+        patch.delitem(sys.modules, "pip", raising=False)
+        commands = install_command("coord[server]"), install_command("PyYAML")
+    assert commands == (f"{installer} 'coord[server]'", f"{installer} PyYAML")
