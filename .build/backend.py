@@ -125,6 +125,8 @@ def built(paths: list[Path]) -> list[Path]:
 def pack(out: str, settings: Settings) -> str:
     """Make a wheel of the current folder; return its name."""
     modules = sorted((path.stem for path in Path().glob("_coord_*.py")), reverse=True)  # alias last
+    # Python 3.15 deprecates import lines silently, and 3.18 will need a coord.start (PEP 829).
+    # That file would make every program of the environment load pkgutil and re at its start.
     Path("coord.pth").write_text("".join(f"import {name}\n" for name in modules))
     return build_meta.build_wheel(out, settings)
 

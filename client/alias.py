@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from importlib import import_module
 from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
-from importlib.util import find_spec, spec_from_loader
+from importlib.util import find_spec
 from types import ModuleType
 
 FORMER = "client"
@@ -51,7 +51,7 @@ class Alias(MetaPathFinder, Loader):
     ) -> ModuleSpec | None:
         """Return a spec for `client.X` if the library has that module; else None."""
         is_ours = name.startswith(f"{FORMER}.") and find_spec(_home(name)) is not None
-        return spec_from_loader(name, self) if is_ours else None
+        return ModuleSpec(name, self) if is_ours else None
 
     def exec_module(self, module: ModuleType) -> None:
         """Replace the new, empty module with the real one."""

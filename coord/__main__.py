@@ -14,6 +14,13 @@ _COERCED = ("C.UTF-8", "C.utf8", "UTF-8")
 """Python sets LC_CTYPE to one of these if it starts in the locale C (PEP 538)."""
 
 
+def _utf8_mode_shows_locale_c() -> bool:
+    """The locale C turns on UTF-8 mode. From Python 3.15 on, that mode is on in every locale."""
+    if sys.version_info >= (3, 15) or os.environ.get("PYTHONUTF8") or os.environ.get("LC_ALL"):
+        return False
+    return bool(sys.flags.utf8_mode)
+
+
 def _restore_locale() -> None:
     """Undo Python's change of LC_CTYPE, so that child commands get the caller's environment."""
     if not unix.IS_HERE or os.environ.get("LC_CTYPE") not in _COERCED:
@@ -21,8 +28,8 @@ def _restore_locale() -> None:
     try:
         with open("/proc/self/environ", "rb") as file:
             given = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
-    except OSError:  # No /proc: infer the C locale from the UTF-8 mode that it turns on.
-        if os.environ.get("PYTHONUTF8") or os.environ.get("LC_ALL") or not sys.flags.utf8_mode:
+    except OSError:  # there is no /proc
+        if not _utf8_mode_shows_locale_c():
             return
         given = []
     if given:
