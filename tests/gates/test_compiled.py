@@ -8,7 +8,7 @@ from importlib.machinery import EXTENSION_SUFFIXES
 
 import pytest
 
-from coord.cli.version import outdated
+from coord.cli.version import NOT_COMPILED, outdated
 from tests.support.commands import ROOT, run_python
 
 OF_SOME = {
@@ -49,14 +49,18 @@ def extension_of(source):
     return next((path for path in paths if path.exists()), None)
 
 
-@pytest.fixture(scope="module", autouse=True)
-def installed():
+@pytest.fixture
+def compiled():
+    """Skip the test where the installation did not try to compile. Fail it where that failed."""
+    record = ROOT / "coord" / NOT_COMPILED
+    if record.exists() and shutil.which("cc"):
+        reason = record.read_text(encoding="utf-8")
+        pytest.fail(f"compiling has failed: {reason}. For details: pip install -v -e '.[dev]'")
     if not any(extension_of(source) for source in compiled_sources()):
-        if shutil.which("cc") and not os.environ.get("COORD_PURE"):
-            pytest.fail("not compiled, though there is a C compiler: pip install -e '.[dev]'")
-        pytest.skip("no C compiler here: nothing was compiled, the sources run")
+        pytest.skip("coord was installed with COORD_PURE=1, or without a C compiler")
 
 
+@pytest.mark.usefixtures("compiled")
 def test_every_module_is_compiled_from_its_present_source():
     """Else replicas would run what stands in no file."""
     names = [str(source.relative_to(ROOT)) for source in compiled_sources()]
@@ -103,6 +107,7 @@ def test_mypy_takes_no_line_of_the_compiled_client_for_unreachable():
     run_python("-m", "mypy", *options, *ours)
 
 
+@pytest.mark.usefixtures("compiled")
 def test_the_compiled_modules_pass_the_tests_of_their_sources():
     chosen = (*TESTS_OF_COMPILED, *(f"--deselect={each}" for each in SOURCES_ONLY))
     run_python("-m", "pytest", "-n0", "--assert=plain", *chosen, COORD_TEST_COMPILED="1")
