@@ -60,6 +60,8 @@ from coord.client.testing.chance import decided_by
 from coord.driver import lifecycle
 from tests.support.plugins.stalls import SystemClock
 
+pytestmark = [pytest.mark.short, pytest.mark.sampled]
+
 
 def clock_under_a_lock(clock):
     async def main():

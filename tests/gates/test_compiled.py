@@ -107,9 +107,14 @@ def test_mypy_takes_no_line_of_the_compiled_client_for_unreachable():
     run_python("-m", "mypy", *options, *ours)
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("compiled")
 def test_the_compiled_modules_pass_the_tests_of_their_sources():
     chosen = (*TESTS_OF_COMPILED, *(f"--deselect={each}" for each in SOURCES_ONLY))
     run_python("-m", "pytest", "-n0", "--assert=plain", *chosen, COORD_TEST_COMPILED="1")
+
+
+@pytest.mark.usefixtures("compiled")
+def test_a_process_that_a_test_starts_runs_the_compiled_modules():
     where = run_python("-c", "import coord.state.tree as tree; print(tree.__file__)")
     assert where.strip().endswith(tuple(EXTENSION_SUFFIXES))

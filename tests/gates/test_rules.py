@@ -85,6 +85,7 @@ def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
 
 @pytest.mark.parametrize("platform", ["darwin", "win32"])
 @pytest.mark.lint
+@pytest.mark.release
 def test_mypy_finds_nothing_for_other_systems(platform):
     cache = ROOT / ".mypy_cache"  # one for each, or they would replace each other's
     options = ["--cache-dir", str(cache / platform if cache.exists() else "/dev/null")]

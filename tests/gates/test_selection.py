@@ -19,7 +19,9 @@ COPIED = (
 )
 CONFTEST = """
 pytest_plugins = ["tests.support.plugins.selection"]
-def pytest_addoption(parser): parser.addoption("--servers")
+def pytest_addoption(parser):
+    parser.addoption("--servers")
+    parser.addoption("--seed", default=0)
 """
 LOCKS = """
 import pytest
@@ -56,6 +58,14 @@ FILES = {
 }
 SHORT = {"catcher", "cited", "case[2]", "model", "marked"}
 ALL = SHORT | {"first", "costly", "case[1]", "other", "long"}
+
+MANY_TESTS = """
+import pytest
+pytestmark = pytest.mark.parametrize("number", range(100))
+def test_any(number): pass
+@pytest.mark.sampled
+def test_version(number): pass
+"""
 
 LIBRARY = """
 import warnings
@@ -111,6 +121,13 @@ def test_a_deprecation_in_another_package_is_no_error(tmp_path, arguments, expec
     files = FILES | {"library.py": LIBRARY, "tests/test_model.py": WARNING_TESTS}
     passed, output = passing(tmp_path, files, *arguments.split())
     assert passed - SHORT == expected, output
+
+
+def test_a_sample_has_a_tenth_of_the_tests_and_all_with_the_mark_sampled(tmp_path):
+    files = FILES | {"tests/test_model.py": MANY_TESTS}
+    passed, output = passing(tmp_path, files, "-m", "short", "--sample")
+    assert 5 <= sum(name.startswith("any[") for name in passed) <= 20, output
+    assert sum(name.startswith("version[") for name in passed) == 100
 
 
 def test_the_short_selection_has_tests_of_every_package_and_of_nine_in_ten_faults():

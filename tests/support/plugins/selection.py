@@ -94,10 +94,10 @@ def is_named(item: pytest.Item) -> bool:
 def is_sampled(item: pytest.Item) -> bool:
     """Choose by a hash of the test's id, so that adding a test does not change the other choices.
 
-    The checks of other packages' private names always run: a new version breaks those first.
+    A test that depends on the version of Python or of a package has the mark `sampled`.
     """
     digest = zlib.crc32(f"{item.config.option.seed} {item.nodeid}".encode())
-    return digest % 10 == 0 or item.path.name == "test_private_names.py"
+    return digest % 10 == 0 or item.get_closest_marker("sampled") is not None
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
