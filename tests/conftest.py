@@ -47,6 +47,7 @@ pytest_plugins = [
     "tests.support.plugins.leaks",
     "tests.support.plugins.hangs",
     "tests.support.plugins.skips",
+    "tests.support.plugins.releases",
     "tests.support.plugins.old_click",
 ]
 

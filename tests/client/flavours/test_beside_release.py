@@ -2,14 +2,13 @@
 
 import sys
 import time
-from functools import cache
 
 import pytest
 import trio
 
 from coord.client import Unimplemented
 from tests.client.flavours.obedient import obedient
-from tests.ensemble.upgrade import RELEASES, has, unpack
+from tests.ensemble.upgrade import RELEASES
 from tests.support.servers import CoordEnsemble
 
 pytestmark = pytest.mark.costly
@@ -35,16 +34,8 @@ trio.run(main)
 """Holds what it reads until it reads on; ends with an empty line."""
 
 
-@pytest.fixture(scope="session")
-def unpacked(tmp_path_factory):
-    """Unpacks each release once, because compiling its bytecode takes longer than a test."""
-    return cache(lambda revision: unpack(revision, tmp_path_factory.mktemp(revision)))
-
-
 @pytest.mark.parametrize("revision", RELEASES)
 def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, unpacked, revision):
-    if not has(revision):
-        pytest.skip(f"this clone has no history: {revision} is not in it")
     program = [sys.executable, "-c", PROGRAM]
     with obedient(program, unpacked(revision)) as release:
         release(hosts)
@@ -83,8 +74,6 @@ def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
         with pytest.raises(Unimplemented, match="keep no reservations"):
             zk.reserve("/x", 1)
         return
-    if not has(revision):
-        pytest.skip(f"this clone has no history: {revision} is not in it")
     with obedient([sys.executable, "-c", PROGRAM], unpacked(revision)) as release:
         release(hosts)
         for theirs in ("lock", "read_lock", "lead"):

@@ -114,11 +114,9 @@ def test_three_equally_stale_trees_survive_their_upgrade_and_fill_a_new_disk(tmp
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_tree_that_an_earlier_release_has_written_raises_no_alarm(tmp_path, release):
-    if not has(release):
-        pytest.skip(f"this clone has no history: {release} is not in it")
+def test_a_tree_that_an_earlier_release_has_written_raises_no_alarm(tmp_path, unpacked, release):
     ensemble = CoordEnsemble(tmp_path, 1, tick_ms=PATIENT_MS)
-    ensemble.processes[1].environment = {"PYTHONPATH": str(unpack(release, tmp_path / "release"))}
+    ensemble.processes[1].environment = {"PYTHONPATH": str(unpacked(release))}
     with ensemble, kazoo(ensemble.hosts) as client:
         client.create("/a/b/c/" + "n" * 600, makepath=True, ephemeral=True)
         client.delete(client.create("/a/job-", sequence=True))

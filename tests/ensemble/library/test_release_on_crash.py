@@ -134,10 +134,10 @@ def test_the_lock_of_a_killed_holder_stays_while_its_fork_lives(servers, zk):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_during_an_upgrade_a_new_replica_releases_and_an_old_one_falls_back(release, tmp_path):
-    if not has(release):
-        pytest.skip(f"this clone has no history: {release} is not in it")
-    with OldEnsemble(tmp_path, unpack(release, tmp_path / "release")) as ensemble:
+def test_during_an_upgrade_a_new_replica_releases_and_an_old_one_falls_back(
+    release, tmp_path, unpacked
+):
+    with OldEnsemble(tmp_path, unpacked(release)) as ensemble:
         new, old = ensemble.followers()
         ensemble.upgrade(new)
         with blocking.connect(ensemble.hosts_of([old])) as zk:

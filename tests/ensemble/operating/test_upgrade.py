@@ -14,17 +14,13 @@ from tests.support.servers import CoordEnsemble
 
 
 @pytest.mark.parametrize("release", RELEASES[:-1])
-def test_an_ensemble_of_an_earlier_release_is_upgraded_under_load(tmp_path, release):
-    if not has(release):
-        pytest.skip(f"this clone has no history: {release} is not in it")
-    assert upgraded(unpack(release, tmp_path / "release"), tmp_path) > 0
+def test_an_ensemble_of_an_earlier_release_is_upgraded_under_load(tmp_path, unpacked, release):
+    assert upgraded(unpacked(release), tmp_path) > 0
 
 
 @pytest.mark.parametrize("release", RELEASES[-1:])
 @pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
-def test_the_last_release_is_upgraded_under_load_with_its_console_open(tmp_path, release):
-    if not has(release):
-        pytest.skip(f"this clone has no history: {release} is not in it")
+def test_the_last_release_is_upgraded_under_load_with_its_console_open(tmp_path, unpacked, release):
     made = []
 
     def use_console(ensemble: OldEnsemble) -> None:
@@ -38,7 +34,7 @@ def test_the_last_release_is_upgraded_under_load_with_its_console_open(tmp_path,
             assert "undefined" not in tab.shows(f".view.{view}", text)
 
     with chromium(tmp_path / "profile") as tab:
-        assert upgraded(unpack(release, tmp_path / "release"), tmp_path, use_console) > 0
+        assert upgraded(unpacked(release), tmp_path, use_console) > 0
         assert [each for each in tab.errors if "net::ERR_" not in str(each)] == []
 
 

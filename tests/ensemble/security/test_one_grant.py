@@ -13,7 +13,7 @@ from kazoo.exceptions import NoAuthError
 from coord.client import NoAuth, blocking
 from coord.client import asyncio as aio
 from tests.ensemble.security.teams import closed_ensemble, coord_as, operate
-from tests.ensemble.upgrade import RELEASES, has, unpack
+from tests.ensemble.upgrade import RELEASES
 from tests.ensemble.zkcli import SHELL, needs_zkcli
 from tests.support.commands import ROOT, run
 from tests.support.servers import kazoo
@@ -86,13 +86,11 @@ def team(closed, request):
 
 
 @pytest.fixture(scope="module", params=[*RELEASES, TODAY])
-def release(request, tmp_path_factory):
+def release(request, unpacked):
     """Return the folder with the source of one coord version, current or released."""
     if request.param == TODAY:
         return ROOT
-    if not has(request.param):
-        pytest.skip(f"this clone has no history: {request.param} is not in it")
-    return unpack(request.param, tmp_path_factory.mktemp("release"))
+    return unpacked(request.param)
 
 
 def python_of(release, *arguments, **more):
