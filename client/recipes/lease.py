@@ -40,15 +40,14 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.steps import Run, Steps
+from coord.client._requests.steps import Run
 from coord.client._requests.waiting import Deadlines, WaitOver
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
-from coord.client.recipes._locking.acquiring import in_line
+from coord.client.recipes._locking.acquiring import in_line, in_one_step
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import Place
-from coord.client.recipes._locking.local_waiters import Position
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.renewing import RenewedHold
 from coord.client.recipes._writes import multi
@@ -168,12 +167,7 @@ class LeaseContender(Acquirer):
 
     async def acquire(self, deadlines: Deadlines) -> LeaseTerm:
         """Begin a term once no other term is running."""
-
-        def beginning(position: Position) -> Steps[Place]:
-            position.enter()  # this line admits one task at a time
-            term: Place = yield partial(self._acquire, deadlines)
-            return term
-
+        beginning = partial(in_one_step, partial(self._acquire, deadlines))
         until = deadlines.waiting
         steps = in_line(self.lines, f"{self.parent} (lease)", beginning, alone=True, until=until)
         return cast(LeaseTerm, await Run(steps).finish())

@@ -35,7 +35,7 @@ import trio
 
 from coord import jute
 from coord.client._network.pipeline import Pending
-from coord.client._requests.steps import Flag, Steps
+from coord.client._requests.steps import Flag, Steps, TaskStep
 from coord.client._requests.waiting import Deadlines
 from coord.client._session.sender import AnySender
 from coord.client._session.watch_registry import WatchRegistry
@@ -89,6 +89,17 @@ def in_line(
         position.give_up()
         raise
     place.position = position
+    return place
+
+
+def in_one_step(acquire: TaskStep, position: Position) -> Steps[Place]:
+    """Acquire with an async function, in a line that admits one task at a time.
+
+    This must be compiled with `in_line`: from Python 3.12 on, mypyc's `yield from` causes a
+    DeprecationWarning when it passes an error to an uncompiled generator.
+    """
+    position.enter()
+    place: Place = yield acquire
     return place
 
 
