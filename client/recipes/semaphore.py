@@ -112,6 +112,10 @@ class Semaphore(Acquirer):
             entry.remove_by = deadlines.cleanup
             try:
                 return await self._enter(entry, deadlines)
+            except trio.Cancelled:
+                if entry.turn is not None:
+                    entry.turn.end_turn(is_cancelled=True)
+                raise
             except (SessionExpired, Displaced):
                 continue
             except QuotaExceeded:
@@ -135,11 +139,14 @@ class Semaphore(Acquirer):
                 elif not deadlines.waits:
                     raise self._would_block()
                 elif is_watched:
+                    turn, entry.turn = entry.turn, None  # no permit is free, so none is wasted
                     await deadlines.wait(watched.wait)
+                    entry.turn = turn
                 is_watched = limit is not None and not is_watched  # news are mostly a free permit
                 count = await self._count(session, watched if is_watched else None)
         place = Place(session, self.permits, self.door.layout.marker())
         place.remove_by = deadlines.cleanup
+        place.turn = entry.turn
         if self.layout.twin is not None:
             name = self.layout.name(place.marker, session.id)
             place.twins = (f"{self.root}/{self.layout.twin.format(name=name)}",)

@@ -23,6 +23,9 @@ round trip, because the listing travels behind the create. These rules keep the 
    *witness*, still exists. A waiter therefore never leaves while it is first, and an overloaded
    lock stays in use. If the witness is gone, the waiter enters or withdraws with another witness.
 9. A waiter joins and enters only when its client's line allows it: see `local_waiters`.
+10. A writer behind two of its own client joins without a listing, and *rests*: it watches those two
+    until one leaves, or for half of its timeout. Only a listing lets it enter. The two must have
+    its layout, so that they leave if a contender of Curator's misreads them all (see `layouts`).
 """
 
 import math
@@ -52,7 +55,9 @@ from coord.client.recipes._locking.joining import (
 )
 from coord.client.recipes._locking.layouts import Layout, leaves_nothing
 from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.line_bound import LISTING_BYTES_MAX
 from coord.client.recipes._locking.local_waiters import Line, Lines, Position
+from coord.client.recipes._locking.observed import live_connection
 from coord.client.recipes._locking.order import Listing, nearest_groups
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._locking.queue_view import FEW, QueuePlace, Queues, persistent_among
@@ -66,6 +71,9 @@ from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Re
 
 _LAST: Final = 1 << 62
 """The number of a contender that has not joined yet: above every real one."""
+
+_RESTS_BEHIND: Final = 2
+"""When one of two writers ahead leaves, there is time to list while the other holds (rule 10)."""
 
 
 def in_line(
@@ -89,6 +97,8 @@ def in_line(
         position.give_up()
         raise
     place.position = position
+    if alone and position.has_followed:
+        place.turn = position
     return place
 
 
@@ -184,11 +194,11 @@ class Acquisition:
         if isinstance(failure, Misread):
             self._layout = self._layout.exact()
         if position is not None:
-            if isinstance(failure, Misread) and position.is_alone:
+            if isinstance(failure, Misread) and position.is_writer:
                 position.line.recall(keep=position.line.writers.index(position))
             elif isinstance(failure, QuotaExceeded):
                 may_rejoin = position.make_room()
-            elif isinstance(failure, SessionExpired) and position.is_alone:
+            elif isinstance(failure, SessionExpired) and position.is_writer:
                 position.line.recall()
             elif isinstance(failure, trio.Cancelled):
                 self._check_for_waste(place, position.line)
@@ -200,7 +210,7 @@ class Acquisition:
     def _check_for_waste(self, place: QueuePlace, line: Line) -> None:
         """List the queue ahead of a cancelled waiter's delete (rule 4 of `line_bound`)."""
         is_checking = line.waste_check is not None and not line.waste_check.is_settled
-        connection = self._sender.ready_for(1, place.session)
+        connection = live_connection(self._queues.calls, place.session)
         if is_checking or connection is None or not place.path or len(line.writers) < 2:
             return
         name = place.name
@@ -243,16 +253,35 @@ class Acquisition:
             " pass a longer timeout"
         )
 
-    def _join(self, place: QueuePlace) -> Steps[Listing]:
-        """Create the znodes of a place; return a listing with all contenders ahead of them."""
-        queues = self._queues
+    def _join(self, place: QueuePlace) -> Steps[Listing | None]:
+        """Create the znodes of a place; return a listing with all ahead of it, or None to rest."""
         view = place.view
+        is_one_of_many = self._joins_without_listing(place)
+        answer = yield from self._creating(place, is_one_of_many=is_one_of_many)
+        is_listed = answer is not None
+        if answer is not None and is_one_of_many:
+            stat = read_stat(answer.body)
+            if self._kind == "write" and self._may_rest(place, stat.num_children):
+                return None
+            is_listed = self._kind == "read" and view.follows_on(place, stat.czxid)
+        listing: Listing
+        if is_listed and (clean := view.clean_listing()) is not None:
+            listing = clean
+        else:
+            listing = yield partial(view.listing, again=not is_listed)
+        is_older = is_one_of_many and is_listed and listing.zxid < place.token
+        if not (is_older or place.is_in(listing)):
+            raise Displaced
+        return listing
+
+    def _creating(self, place: QueuePlace, *, is_one_of_many: bool) -> Steps[Reply | None]:
+        """Create the znodes of a place; return the reply to the read behind, unless that failed."""
+        queues = self._queues
         parent = self._parent
         layout = self._layout
         calls = queues.calls
         paths = layout.paths(parent, self._kind, place.marker, place.session.id)
-        is_one_of_many = self._kind == "read" and len(view.places) > FEW
-        is_listed = False
+        answer: Reply | None = None
         while not place.path:
             behind = self._read_behind_create(place, is_one_of_many=is_one_of_many)
             write = queues.creates.of(paths, self._data)
@@ -270,40 +299,65 @@ class Acquisition:
             if setback is not None:
                 yield partial(recover, calls, place, setback, container=layout.container)
             elif behind.error == 0:
-                is_listed = not is_one_of_many or view.follows_on(
-                    place, read_stat(behind.reply.body).czxid
-                )
+                answer = behind.reply
         if 1 + len(place.twins) < len(paths):
             raise Displaced  # the reply was lost, and somebody has deleted a part since
-        listing = view.clean_listing() if is_listed else None
-        if listing is None:
-            listing = yield from view.listed(again=not is_listed)
-        is_older = is_one_of_many and is_listed and listing.zxid < place.token
-        if not (is_older or place.is_in(listing)):
-            raise Displaced
-        return listing
+        place.layout = layout
+        return answer
+
+    def _joins_without_listing(self, place: QueuePlace) -> bool:
+        if self._kind == "read":
+            return len(place.view.places) > FEW
+        return self._position is not None and len(self._position.line.writers) > _RESTS_BEHIND
+
+    def _may_rest(self, place: QueuePlace, children: int) -> bool:
+        """Whether a writer can put off its listing. The line's bound and Curator may need one."""
+        view = place.view
+        view.note_children(children, place)
+        listing = view.clean_listing()
+        if listing is None or view.expected_bytes > LISTING_BYTES_MAX:
+            return False
+        return not (listing.foreign and self._layout.misleads(self._kind, listing.foreign))
 
     def _sending_create(self, place: QueuePlace, requests: list[Pending]) -> Steps[None]:
-        if self._position is not None and self._sender.ready_for(len(requests), place.session):
+        session = place.session
+        live = self._sender.connection_of(session) or live_connection(self._queues.calls, session)
+        if self._position is not None and live is not None and live.room >= len(requests):
             self._position.note_sent()  # the next task runs only after these requests have left
         return place.view.exchanging(requests)
 
     def _read_behind_create(self, place: QueuePlace, *, is_one_of_many: bool) -> Pending:
         """Build the read that is pipelined after our create: a listing of the lock's queue.
 
-        If the client has many readers at this lock, read only the parent's Stat, which is cheaper.
+        If the client has many contenders here, read only the parent's Stat, which is cheaper.
         """
         if is_one_of_many:
             return Pending(OpCode.EXISTS, ExistsRequest(self._parent, watch=False))
         return place.view.question(is_busy=self._queues.busy == self._parent)
 
-    def _wait_for_blockers(self, place: QueuePlace, listing: Listing) -> Steps[None]:
+    def _resting(self, place: QueuePlace, wait: "_Wait") -> Steps[Listing]:
+        """Wait behind the client's own writers (rule 10); return a listing that shows the place."""
+        view = place.view
+        view.stay_unlisted(place)
+        ahead = place.own_writers_ahead(_RESTS_BEHIND)
+        if len(ahead) == _RESTS_BEHIND:
+            halfway = (self._sender.now() + self._until) / 2
+            yield from wait.for_all(ahead, halfway, are_all=False)
+        listing = view.clean_listing()
+        if listing is None or place.presence.is_blind or not place.is_in(listing):
+            return (yield from self._listed_again(place, wait, [], is_busy=True))
+        return listing
+
+    def _wait_for_blockers(self, place: QueuePlace, listing: Listing | None) -> Steps[None]:
         """Return when the place holds the lock, and its session has a recent proof."""
         view = place.view
         queues = self._queues
         prove = self._source.prove
         wait: _Wait | None = None
         try:
+            if listing is None:
+                wait = _Wait(self._sender.watches, place, self._position, prove)
+                listing = yield from self._resting(place, wait)
             while True:
                 view.stay(place)
                 if listing.others or not listing.has_order:
@@ -341,7 +395,7 @@ class Acquisition:
         if self._waits and self._sender.now() >= self._until:
             listing = yield partial(self._withdraw, place, wait, blockers)
         else:
-            listing = yield from place.view.listed(again=True, is_busy=is_busy)
+            listing = yield from place.view.listed(is_busy=is_busy)
         if not place.is_in(listing):
             # Also if only a twin is gone: the znode by which kazoo or Curator sees us.
             raise Displaced
@@ -351,7 +405,7 @@ class Acquisition:
         self, place: QueuePlace, wait: "_Wait", blockers: list[Contender]
     ) -> Listing:
         if witness := wait.witness_among(blockers):
-            return await place.withdraw(self._queues.calls, witness)
+            return await place.withdraw(self._queues, witness)
         return await place.view.listing(again=True, is_busy=True)
 
     def _proving(self, session: Session) -> Steps[None]:
@@ -405,15 +459,20 @@ class _Wait:
         self._syncing = int(prove == "sync")
         place.session.syncing += self._syncing
 
-    def for_all(self, blockers: Sequence[Contender], until: float) -> Steps[bool]:
-        """Wait for a change; return whether all blockers are gone, or False to list again."""
+    def for_all(
+        self, blockers: Sequence[Contender], until: float, *, are_all: bool = True
+    ) -> Steps[bool]:
+        """Wait for a change; return whether all blockers are gone, or False to list again.
+
+        are_all: whether the place has no blockers but these.
+        """
         place = self._place
         own = self._place.presence
         ahead = self._ahead
         groups = nearest_groups(blockers)
         paths = [[f"{place.parent}/{each.name}" for each in group] for group in groups]
         self._groups = [set(group) - ahead.gone for group in paths]
-        self._sees_all = sum(map(len, groups)) == len(blockers)
+        self._sees_all = are_all and sum(map(len, groups)) == len(blockers)
         self._news = Flag()
         if self._sees_all:
             place.view.come_to_front()

@@ -46,6 +46,9 @@ from coord.client.session import Prove, Session
 from coord.client.transactions import Guard
 from coord.frozen import define, record
 
+_TIMEOUTS = (TimeoutError, trio.TooSlowError)
+"""How a deadline ends a body that it does not cancel from outside, such as a thread's."""
+
 
 @record
 class Acquirer:
@@ -229,6 +232,8 @@ class BaseHold(Curated):
         if is_orderly and self._seconds_proved() <= 0:
             self._lose(self._overdue())
         self._place.is_unwanted = True  # rule 3
+        if (turn := self._place.turn) is not None:
+            turn.end_turn(is_cancelled=not is_orderly or isinstance(error, _TIMEOUTS))
         if (stopping := self._stop_watching()) is not None:
             yield stopping
         is_gone = yield from self._source.releasing(self._place)

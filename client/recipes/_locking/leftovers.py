@@ -26,6 +26,7 @@ from coord.client._session.sender import AnySender
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking.contender_requests import is_applied
 from coord.client.recipes._locking.local_waiters import Position
+from coord.client.recipes._locking.observed import exchange_at_once, live_connection
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
@@ -74,6 +75,8 @@ class Place:
         """Whether a create went unanswered, so that the znode may exist under an unknown name."""
         self.position: Position | None = None
         """Keeps this client's other tasks from the same lock until the release."""
+        self.turn: Position | None = None
+        """The position that learns how the body has ended. A permit has that of its door."""
         self.presence = Presence()
         """Knows whether somebody else has deleted it, once it is watched."""
         self.is_unwanted = False
@@ -195,7 +198,7 @@ class Janitor:
         """Have a znode deleted; return whether it is gone already. Cannot be cancelled."""
         return await Run(self.removing(place)).finish()
 
-    def removing(self, place: Place) -> Steps[bool]:
+    def removing(self, place: Place) -> Steps[bool]:  # noqa: PLR0915 - every release passes here
         """Send the delete and wait briefly for its reply. A background task does any retries."""
         place.is_unwanted = True
         place.presence.then = None
@@ -211,14 +214,18 @@ class Janitor:
                 return False
             # Other clients wait for this delete, so it does not queue for room.
             connection = sender.connection_of(place.session)
-            if connection is not None and (delete := place.usual_delete()) is not None:
+            can_send = connection or live_connection(self._calls, place.session)
+            if can_send and (delete := place.usual_delete()) is not None:
                 is_first = False
-                ended = Flag(is_shielded=True)
-                connection.post(delete)
-                delete.when_settled(wake := ended.set)
-                self.timers.add(until, wake)
-                yield ended
-                self.timers.discard(wake)
+                if connection is None:
+                    yield partial(exchange_at_once, self._calls, delete, place.session, until)
+                else:
+                    ended = Flag(is_shielded=True)
+                    connection.post(delete)
+                    delete.when_settled(wake := ended.set)
+                    self.timers.add(until, wake)
+                    yield ended
+                    self.timers.discard(wake)
                 place.was_missing = delete.error == NoNode.code
                 if place.was_missing or (delete.error == 0 and is_applied(delete)):
                     self._forget(place)

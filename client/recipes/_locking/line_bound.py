@@ -7,6 +7,12 @@
    is first while the delete is under way. Under overload all waiters of a long queue do, and nobody
    enters. After WASTED_MAX such turns in a row, the client has one writer for JAM_SECONDS.
 5. At a quota the client gives up half of its writers, so that other clients and writes find room.
+6. If a deadline surrounds both the wait and the body, overload lets each writer enter just before
+   its deadline. That is a jam too: cancelled bodies outnumber finished ones by CANCELLED_MIN.
+   A false alarm would starve a busy client, so two things weigh against it:
+   * More writers need more evidence. The lead must reach half of their number, and a finished body
+     for each of them counts in advance.
+   * A deadline hits the longest calls. A cancelled call that was clearly shorter does not count.
 """
 
 from typing import Final
@@ -20,10 +26,21 @@ each client's first writer, and for creates that are under way."""
 
 JOINING_MAX: Final = 16
 """The most writers whose creates are unanswered. Clients that join in the same moment do not see
-each other's znodes, and each reply carries a listing that delays the session's proofs."""
+each other's znodes."""
 
 WASTED_MAX: Final = 2
 """One wasted turn can be chance."""
+
+CANCELLED_MIN: Final = 3
+
+WEIGHED_MAX: Final = 16
+"""More writers than these need no more evidence (rule 6)."""
+
+SHORTER: Final = 0.9
+"""A call is clearly shorter than another below this ratio."""
+
+FADING: Final = 0.97
+"""Each turn shortens the longest remembered call by this factor."""
 
 JAM_SECONDS: Final = 5.0
 """A busy client with one writer hardly ever enters, so it cannot see the end of a jam."""
@@ -40,8 +57,12 @@ class LineBound:
         """Whether the latest listing has a contender of another client."""
         self._by_listing = 1
         self._wasted = 0
+        self._cancelled = 0
+        """The cancelled bodies minus the finished ones, within the limits of rule 6."""
+        self._longest_call = 0.0
+        """The seconds of the longest recent call that has had a turn."""
         self._lowered = WRITERS_MAX
-        """The bound by rules 4 and 5."""
+        """The bound by rules 4 to 6."""
         self._lowered_until = 0.0
 
     @property
@@ -72,8 +93,25 @@ class LineBound:
         return self._wasted >= WASTED_MAX
 
     def note_entry(self) -> None:
-        """Record that a writer has used its turn."""
+        """Record that a writer has entered."""
         self._wasted = 0
+
+    def note_body(self, asked_at: float, now: float, writers: int, *, is_cancelled: bool) -> bool:
+        """Return whether the end of a body shows that the lock is jammed (rule 6)."""
+        seconds = now - asked_at
+        self._longest_call = max(seconds, FADING * self._longest_call)
+        weight = min(writers, WEIGHED_MAX)
+        if not is_cancelled:
+            if self._cancelled > -weight:
+                self._cancelled -= 1
+            return False
+        if writers < 2 or seconds < SHORTER * self._longest_call:
+            return False
+        enough = max(CANCELLED_MIN, weight // 2)
+        self._cancelled = min(self._cancelled + 1, enough)
+        if self._cancelled == enough:
+            self._lower(1, now + JAM_SECONDS)
+        return self._cancelled == enough
 
     def note_quota(self, writers: int, now: float) -> int:
         """Return how many of the client's writers may stay after a refusal (rule 5)."""

@@ -1,14 +1,28 @@
 """Orders the tasks of one client that want the same lock.
 
-The tasks stand in a *line* inside the process; a `Position` is one task's position in it. A task
-first waits locally. Once the line has *admitted* it, it joins the lock's queue at the servers. At
-the front of that queue it *enters* its block. A *writer* wants the lock exclusively.
+The tasks stand in a *line* inside the process; a `Position` is one task's position in it. A
+*writer* wants the lock exclusively. A position has one of these states:
+
+| state    | the task                                | next                                       |
+| -------- | --------------------------------------- | ------------------------------------------ |
+| outside  | is new, is about to return, or has left | admitted if rule 2 allows it, else waiting |
+| waiting  | waits locally                           | admitted, by `Line.move_up`                |
+| admitted | may send its create                     | joining, by `note_sent`; a reader: queued  |
+| joining  | is a writer whose create is unanswered  | queued, by `note_joined`                   |
+| queued   | waits in the queue at the servers       | entered, by `enter`                        |
+| entered  | runs its block: it has its *turn*       | outside, by `leave`                        |
+| recalled | is a writer that must delete its znodes | outside, by `returning`                    |
+
+`leave` ends any state. From admitted, joining and queued, `Line.recall` leads to recalled, and
+`returning` to outside. A create that had to wait for the connection skips joining. A task without a
+queue at the servers enters as soon as it is admitted, and an upgrade enters from outside.
 
 1. No task enters while an exclusive block of its line is open. The servers' queue does not ensure
    that, because a thread that has lost its lock runs on. `Position.enter` decides this.
    A reader's upgrade bypasses the line, so it gets an error instead. Its block is exclusive.
 2. The line admits tasks in the order in which they asked, and writers only up to a bound: see
-   `line_bound`. A task is admitted once those that it must not pass have sent their creates.
+   `line_bound` and `writer_budget`. A task is admitted once those that it must not pass have sent
+   their creates.
 3. The line can *recall* writers: they delete their znodes, and wait locally again in their order.
    It recalls all when the session has expired or the lock is jammed, and some at a quota. If a
    writer must rejoin for Curator's sake, it recalls those behind that one.
@@ -25,6 +39,7 @@ the holder's child task asks for the same lock, the task waits and a warning nam
 import math
 from collections import OrderedDict
 from collections.abc import Iterator
+from typing import Final, Literal, get_args
 
 import trio
 
@@ -36,6 +51,11 @@ from coord.client._requests.steps import Flag, Run, Steps, Timers
 from coord.client._requests.waiting import WaitOver
 from coord.client.errors import WouldBlock, WouldDeadlock
 from coord.client.recipes._locking.line_bound import LineBound
+from coord.client.recipes._locking.writer_budget import WriterBudget
+
+State = Literal["outside", "waiting", "admitted", "joining", "queued", "entered", "recalled"]
+
+_NOBODY: Final[dict[State, int]] = dict.fromkeys(get_args(State), 0)
 
 _log = LibraryLog("recipes.lines")
 
@@ -63,19 +83,19 @@ def _warn_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
 class Line:
     """The tasks of one client that hold one lock or wait for it."""
 
-    def __init__(self) -> None:
+    def __init__(self, path: str, budget: WriterBudget) -> None:
+        self.path = path
+        self._budget = budget
         self.positions: dict[Position, None] = {}
         """All positions, in order of arrival."""
         self.waiting: OrderedDict[Position, None] = OrderedDict()
-        """The positions that are not admitted, in the order in which they will be."""
+        """The positions that wait locally, in the order in which they will be admitted."""
         self.writers: list[Position] = []
-        """The admitted writers, in order of admission."""
-        self.unsent: set[Position] = set()
-        """The admitted positions that have not sent their creates."""
-        self.joining: set[Position] = set()
-        """The admitted writers that have no reply to their creates."""
-        self.recalled: set[Position] = set()
-        """The recalled writers that are not back yet."""
+        """The writers from their admission on, in that order."""
+        self.count = _NOBODY.copy()
+        """How many positions are in each state. The count of "outside" means nothing."""
+        self.is_moving = False
+        """Whether one of its writers has ended a turn."""
         self.exclusive_blocks = 0
         """How many exclusive blocks are open."""
         self.has_lost_holder = False
@@ -94,37 +114,55 @@ class Line:
 
     def can_admit(self, position: "Position") -> bool:
         """Whether a position may join the servers' queue, if no other is waiting ahead of it."""
-        if self.has_lost_holder or self.recalled or len(self.joining) >= self.bound.joining:
+        if self._is_closed or self.count["joining"] >= self.bound.joining:
             return False
-        if not position.is_alone:
-            return not (self.writers and self.writers[-1] in self.unsent)
+        if not position.is_writer:
+            return not (self.writers and self.writers[-1].state == "admitted")
         if position.is_single_try:
             return not self.writers
-        return not self.unsent and len(self.writers) < self.bound.writers
+        return not self.count["admitted"] and not self.is_full
+
+    @property
+    def _is_closed(self) -> bool:
+        return self.has_lost_holder or self.count["recalled"] > 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the line's bound or the client's budget allows no further writer."""
+        if not self.writers:
+            return False
+        if len(self.writers) >= self.bound.writers:
+            return True
+        return not self._budget.has_room(self.path, is_moving=self.is_moving)
 
     def admit(self, position: "Position") -> None:
         """Let a position join the servers' queue."""
-        self.unsent.add(position)
-        if position.is_alone:
-            if self.writers:
-                self._may_fill_quota = True
+        position.become("admitted")
+        if position.is_writer:
             self.writers.append(position)
-            self.joining.add(position)
+            if len(self.writers) > 1:
+                self._may_fill_quota = True
+                self._tell_budget()
 
     def dismiss(self, position: "Position") -> None:
-        """Undo `admit`."""
-        self.unsent.discard(position)
-        self.joining.discard(position)
-        self.recalled.discard(position)
-        if position in self.writers:
+        """Put a position outside, from any state."""
+        if position.state == "waiting":
+            del self.waiting[position]
+        elif position in self.writers:
             self.writers.remove(position)
+            if self.writers:
+                self._tell_budget()
+        position.become("outside")
+
+    def _tell_budget(self) -> None:
+        self._budget.note_writers(self.path, len(self.writers) - 1, is_moving=self.is_moving)
 
     def move_up(self) -> None:
         """Admit waiting positions in order, up to the first that must wait."""
-        if self.is_unsorted and not (self.has_lost_holder or self.recalled):
+        if self.is_unsorted and not self._is_closed:
             self.is_unsorted = False
             for each in self.positions:
-                if each in self.waiting:
+                if each.state == "waiting":
                     self.waiting.move_to_end(each)
         while self.waiting and self.can_admit(next(iter(self.waiting))):
             position = self.waiting.popitem(last=False)[0]
@@ -140,8 +178,8 @@ class Line:
     def recall(self, *, keep: int = 0) -> None:
         """Have the writers behind the first `keep` leave the servers' queue (rule 3)."""
         for each in self.writers[keep:]:
-            if not each.has_entered:
-                self.recalled.add(each)
+            if each.state != "entered":
+                each.become("recalled")
                 each.wake()
 
     def note_wasted_turn(self) -> None:
@@ -151,7 +189,7 @@ class Line:
 
     def make_room(self) -> bool:
         """Recall writers after a refusal by a quota; return False if they are not its cause."""
-        if self.recalled:
+        if self.count["recalled"]:
             return True  # their deletes are under way
         if not self._may_fill_quota:
             return False
@@ -160,7 +198,7 @@ class Line:
         self.recall(keep=keep)
         return True
 
-    async def watch(self, path: str, scope: trio.CancelScope) -> None:
+    async def watch(self, scope: trio.CancelScope) -> None:
         """Warn, once per holder, if a holder seems to wait for a task behind it."""
         with scope:
             while True:
@@ -168,7 +206,7 @@ class Line:
                 await trio.sleep(standstill.PATIENCE_SECONDS)
                 for holder, waiter in self._suspects(before):
                     holder.is_named = True
-                    _warn_of_wait(path, holder.asker, waiter.asker)
+                    _warn_of_wait(self.path, holder.asker, waiter.asker)
 
     def _suspects(self, waiters: "set[Position]") -> "Iterator[tuple[Position, Position]]":
         """Yield the pairs of a holder and a waiter that may be deadlocked with each other.
@@ -179,9 +217,9 @@ class Line:
         behind: dict[bool, dict[int | None, Position]] = {False: {}, True: {}}
         for position in reversed(self.positions):
             if (
-                position.has_entered
+                position.state == "entered"
                 and not position.is_named
-                and (later := behind[position.is_alone])
+                and (later := behind[position.is_writer])
             ):
                 if child := later.get(id(position.asker.who)):
                     yield position, child
@@ -190,24 +228,26 @@ class Line:
             if position in waiters:
                 keys = dict.fromkeys((None, *position.parents), position)
                 behind[True].update(keys)
-                behind[False].update(keys if position.is_alone else ())
+                behind[False].update(keys if position.is_writer else ())
 
 
 class Position:
     """One task's position in a line, until `leave` or the end of a `with` block."""
 
     def __init__(
-        self, lines: dict[str, Line], path: str, asker: Asker, until: float, *, is_alone: bool
+        self, lines: dict[str, Line], path: str, asker: Asker, until: float, *, is_writer: bool
     ) -> None:
         self._lines = lines
-        self._path = path
         self.line = lines[path]
         self.asker = asker
         self.until = until
         """When its wait ends; minus infinity for a single try."""
-        self._asked_at = trio.current_time() if -math.inf < until < math.inf else 0.0
-        self.is_alone = is_alone
-        self.has_entered = False
+        self.has_followed = bool(self.line.positions)
+        """Whether it has asked behind another task. Only then does its turn say much of a jam."""
+        is_timed = self.has_followed or -math.inf < until < math.inf
+        self._asked_at = trio.current_time() if is_timed else 0.0  # a free lock needs no clock
+        self.is_writer = is_writer
+        self.state: State = "outside"
         self.news: Flag | None = None
         """The flag that the task waits for. An admission and a recall set it."""
         self.is_named = False
@@ -229,7 +269,14 @@ class Position:
     @property
     def is_recalled(self) -> bool:
         """Whether the task must leave the servers' queue, and go through `returning`."""
-        return self in self.line.recalled
+        return self.state == "recalled"
+
+    def become(self, state: State) -> None:
+        """Change the state, and the line's counts with it."""
+        count = self.line.count
+        count[self.state] -= 1
+        count[state] += 1
+        self.state = state
 
     def wake(self) -> None:
         """End the task's current wait."""
@@ -239,6 +286,7 @@ class Position:
     def waiting(self, timers: Timers) -> Steps[None]:
         """Wait locally for the admission. Raise WaitOver, or WouldBlock for a single try."""
         line = self.line
+        self.become("waiting")
         line.waiting[self] = None
         line.bound.note_time(trio.current_time())
         line.move_up()
@@ -246,7 +294,7 @@ class Position:
             return
         if self.is_single_try:
             raise WouldBlock(
-                f"another thread or task of this client holds or waits for {self._path}: try"
+                f"another thread or task of this client holds or waits for {self.line.path}: try"
                 " later, or pass a longer timeout"
             )
         self.news = Flag()
@@ -268,13 +316,15 @@ class Position:
 
     def note_sent(self) -> None:
         """Admit the next task, whose create will follow this task's."""
-        self.line.unsent.discard(self)
+        if self.state == "admitted":
+            self.become("joining" if self.is_writer else "queued")
         self.line.move_up()
 
     def note_joined(self) -> None:
         """Record that the task's znode is in the servers' queue."""
-        self.line.joining.discard(self)
-        self.note_sent()
+        if not self.is_recalled:
+            self.become("queued")
+        self.line.move_up()
 
     def enter(self) -> bool:
         """Open the task's block; return False if it must go through `returning` (rules 1 and 4)."""
@@ -285,11 +335,18 @@ class Position:
             return False
         if self.is_recalled:
             return False
-        self.has_entered = True
-        if self.is_alone:
+        self.become("entered")
+        if self.is_writer:
             line.exclusive_blocks += 1
             line.bound.note_entry()
         return True
+
+    def end_turn(self, *, is_cancelled: bool) -> None:
+        """Record how a writer's body has ended. In a jam, recall all (rule 6 of `line_bound`)."""
+        line = self.line
+        now = trio.current_time()
+        if line.bound.note_body(self._asked_at, now, len(line.writers), is_cancelled=is_cancelled):
+            line.recall()
 
     def upgraded(self) -> "Position":
         """Return a second position for a reader's exclusive block, which has bypassed the line."""
@@ -298,8 +355,8 @@ class Position:
                 "upgrade() cannot begin, because an exclusive block of this client has lost the"
                 " lock and still runs: leave the read lock, then take zk.write_lock()"
             )
-        inner = Position(self._lines, self._path, self.asker, math.inf, is_alone=True)
-        inner.has_entered = True
+        inner = Position(self._lines, self.line.path, self.asker, math.inf, is_writer=True)
+        inner.become("entered")
         inner.is_named = True  # the warnings name the reader
         self.line.exclusive_blocks += 1
         return inner
@@ -307,7 +364,7 @@ class Position:
     def give_up(self) -> None:
         """Leave the line after an error has ended the wait in the servers' queue."""
         line = self.line
-        is_at_bound = line.bound.is_shared and len(line.writers) >= line.bound.writers
+        is_at_bound = line.bound.is_shared and line.is_full
         if is_at_bound and line.waiting and self in line.writers and not self.is_single_try:
             now = trio.current_time()
             if now >= self.until:
@@ -324,17 +381,17 @@ class Position:
         """Leave the line, and admit the next task."""
         line = self.line
         del line.positions[self]
-        line.waiting.pop(self, None)
-        line.dismiss(self)
-        if self.is_alone and self.has_entered:
+        if self.is_writer and self.state == "entered":
             line.exclusive_blocks -= 1
             line.has_lost_holder = False
+            line.is_moving = True
+        line.dismiss(self)
         line.move_up()
         line.by_asker[self.asker.key].remove(self)
         if not line.by_asker[self.asker.key]:
             del line.by_asker[self.asker.key]
         if not line.positions:
-            del self._lines[self._path]
+            del self._lines[self.line.path]
             if line.watching is not None:
                 line.watching.cancel()
 
@@ -345,6 +402,7 @@ class Lines:
     def __init__(self, timers: Timers) -> None:
         self._timers = timers
         self._lines: dict[str, Line] = {}
+        self._budget = WriterBudget()
 
     async def take(
         self, path: str, *, alone: bool, wait: bool, until: float = math.inf
@@ -367,7 +425,7 @@ class Lines:
         """Join the line for `path`, and wait for the admission. The errors are those of `take`."""
         wait = until > -math.inf
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
-        line = self._lines[path] = self._lines.get(path) or Line()
+        line = self._lines[path] = self._lines.get(path) or Line(path, self._budget)
         own = line.by_asker.get(asker.key)
         if wait and own and any(asker.stops(each.asker) for each in own):
             raise RuntimeError(
@@ -376,8 +434,8 @@ class Lines:
             )
         if wait and line.positions and line.watching is None:
             line.watching = trio.CancelScope()
-            trio.lowlevel.spawn_system_task(line.watch, path, line.watching)
-        position = Position(self._lines, path, asker, until, is_alone=alone)
+            trio.lowlevel.spawn_system_task(line.watch, line.watching)
+        position = Position(self._lines, path, asker, until, is_writer=alone)
         if not line.waiting and line.can_admit(position):
             line.admit(position)
         else:

@@ -54,7 +54,7 @@ class QueueKnowledge:
         self.line: Line | None = None
         self.places: dict[Place, None] = {}
         self.staying: dict[Place, None] = {}
-        """The places that a listing has shown, and whose release has not begun."""
+        """The places that have joined, and whose release has not begun."""
         self.withdrawing: set[Place] = set()
         """Those of `staying` whose withdrawal is under way. They will probably be gone."""
         self._covered: set[Place] = set()
@@ -71,6 +71,8 @@ class QueueKnowledge:
         self._reply: Reply | None = None
         """The latest listing, until somebody needs it decoded."""
         self._listed_bytes = 0
+        self.expected_bytes = 0
+        """The probable size of the next listing."""
         self._listed_places: list[Place] = []
         """The places when the latest listing arrived. Some may leave before it is decoded."""
         self._latest = _NO_LISTING
@@ -93,6 +95,15 @@ class QueueKnowledge:
         """
         self._decoded()
         return czxid == self._czxid and number_of(place.path) == self._next_number
+
+    def note_children(self, count: int, place: Place) -> None:
+        """Estimate a listing of `count` names. New names count as the longest of this place."""
+        name_bytes = 4 + max(map(len, place.paths)) - len(self.parent)
+        self.expected_bytes = self._listed_bytes + (count - len(self._decoded().names)) * name_bytes
+
+    def stay_unlisted(self, place: Place) -> None:
+        """Record our contender as queued behind unknown ones. No reader follows on it (rule 3)."""
+        self.staying[place] = None
 
     def stay(self, place: Place) -> None:
         """Record our contender as queued, once all contenders ahead of it are known."""
@@ -183,7 +194,7 @@ class QueueKnowledge:
                 self._watches.arms(self.parent, WatcherType.CHILDREN)
             self._answers += 1
             self._reply = reply
-            self._listed_bytes = len(reply.body)
+            self._listed_bytes = self.expected_bytes = len(reply.body)
             self._listed_places = list(self.places)
             self._is_excused = False
             was_current = self._is_current  # by an earlier watch, which still stands

@@ -15,7 +15,7 @@ import trio
 
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import ANSWERS, Calls
-from coord.client._requests.steps import Steps
+from coord.client._requests.steps import Flag, Steps
 from coord.client._requests.waiting import WaitOver, note_wait
 from coord.client._requests.watch_set import WatchSet
 from coord.client._runtime.spawning import spawn
@@ -24,6 +24,7 @@ from coord.client._session.sender import AnySender
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied
+from coord.client.recipes._locking.layouts import Layout
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_knowledge import QueueKnowledge
@@ -51,9 +52,9 @@ PATROLLED_PER_SECOND: Final = 100
 FEW: Final = 8
 """With more contenders than this a listing is long: a client avoids asking for one each time."""
 
-WITHDRAWALS_LISTED: Final = 32
-"""So many withdrawals at a time take a listing along. More would take quadratic time, and share one
-afterwards. They stay longer, which under overload wins them turns from other clients."""
+WITHDRAWAL_BYTES_MAX: Final = 256 * 1024
+"""A client's withdrawals take listings along until so many bytes are under way, over all its paths.
+More would delay its proofs. Further withdrawals share a listing afterwards, and so stay longer."""
 
 KNOWN_SECONDS: Final = 1.0
 """For this long after a join, the client assumes that the servers have not reaped the parent."""
@@ -67,6 +68,8 @@ class QueuePlace(Place):
     _has_tried = False
     """Whether `usual_delete` has begun the release."""
     _has_asked_sweeper = False
+    layout: Layout | None = None
+    """How its znodes are named, once they exist."""
 
     def __init__(self, view: "QueueView", marker: str, kind: Kind) -> None:
         Place.__init__(self, view.session, view.parent, marker)
@@ -89,6 +92,21 @@ class QueuePlace(Place):
     def is_in(self, listing: Listing) -> bool:
         """Whether a listing has its znode and all its twins."""
         return listing.has_all(self.parent, self.path, self.twins)
+
+    def own_writers_ahead(self, count: int) -> list[Contender]:
+        """Return the client's `count` latest writers ahead that have the same layout, or fewer."""
+        found: list[Contender] = []
+        for each in reversed(self.view.places):
+            # Only the token tells the order: a create that was lost is repeated behind later ones.
+            is_ahead = each.token < self.token and not each.is_unwanted
+            if is_ahead and isinstance(each, QueuePlace) and self._is_like(each):
+                found.append(each.contender)
+                if len(found) == count:
+                    break
+        return found
+
+    def _is_like(self, other: "QueuePlace") -> bool:
+        return other.kind == self.kind and other.layout == self.layout
 
     def usual_delete(self) -> Pending | None:
         """Return one request that releases the lock; None if the release needs more than that."""
@@ -124,16 +142,25 @@ class QueuePlace(Place):
                 return
         await Place.take_away(self, calls)
 
-    async def withdraw(self, calls: Calls, witness: str) -> Listing:
+    async def withdraw(self, queues: "Queues", witness: str) -> Listing:
         """Leave the queue and raise WaitOver; but if `witness` is gone, stay and return a listing.
 
         The caller must give the place to the janitor afterwards, which deletes whatever is left.
         """
+        size = self.view.expected_bytes
+        if queues.withdrawal_bytes + size > WITHDRAWAL_BYTES_MAX:
+            return await self._withdraw(queues.calls, witness, may_list=False)
+        queues.withdrawal_bytes += size
+        try:
+            return await self._withdraw(queues.calls, witness, may_list=True)
+        finally:
+            queues.withdrawal_bytes -= size
+
+    async def _withdraw(self, calls: Calls, witness: str, *, may_list: bool) -> Listing:
         view = self.view
         view.withdrawing.add(self)
         must_sweep = view.must_sweep_despite(witness)
-        must_list = must_sweep or len(view.withdrawing) <= WITHDRAWALS_LISTED
-        behind = [view.question(is_busy=True)] if must_list else []
+        behind = [view.question(is_busy=True)] if must_sweep or may_list else []
         with suppress(ReplyLost):
             if must_sweep:
                 has_left = await self._swap(calls, [], behind, multi.check(witness))
@@ -236,6 +263,8 @@ class QueueView(QueueKnowledge):
     _is_resting = False
     """Whether a timer will start the patrol."""
     _lock: trio.Lock | None = None
+    _sharers: list[Flag] | None = None
+    """The contenders that wait for the request of `_asking`; None while there is none."""
 
     def __init__(self, queues: "Queues", session: Session, parent: str, *, sweeps: bool) -> None:
         QueueKnowledge.__init__(self, queues.sender.watches, session, parent, sweeps=sweeps)
@@ -279,15 +308,32 @@ class QueueView(QueueKnowledge):
         if not all(each.error in ANSWERS for each in reads):
             yield partial(self._calls.read_again, reads, self.session)
 
-    def listed(self, *, again: bool, is_busy: bool = False) -> Steps[Listing]:
-        """Return the queue's latest listing without stray Go znodes: `listing` as a generator."""
-        if again and len(self.places) == 1:  # no other contender could share the reply
-            yield from self.reading([self.question(is_busy=is_busy)])
-            again = False
-        if not again and (clean := self.clean_listing()) is not None:
-            return clean
-        listing: Listing = yield partial(self.listing, again=again, is_busy=is_busy)
+    def listed(self, *, is_busy: bool = False) -> Steps[Listing]:
+        """Return a new listing, as `listing` does, but usually without a task."""
+        is_task_listing = self._lock is not None and self._lock.locked()
+        if not is_task_listing:
+            answers = self._answers
+            while self._answers == answers:
+                yield from self._asking(is_busy=is_busy)
+            if (clean := self.clean_listing()) is not None:
+                return clean
+        listing: Listing = yield partial(self.listing, again=is_task_listing, is_busy=is_busy)
         return listing
+
+    def _asking(self, *, is_busy: bool) -> Steps[None]:
+        """Fetch a listing, or wait until the contender that does so has succeeded or given up."""
+        if self._sharers is not None:
+            self._sharers.append(ended := Flag())
+            yield ended
+            return
+        sharers: list[Flag] = []
+        self._sharers = sharers
+        try:
+            yield from self.reading([self.question(is_busy=is_busy)])
+        finally:
+            self._sharers = None
+            for each in sharers:
+                each.set()
 
     async def listing(self, *, again: bool, is_busy: bool = False) -> Listing:
         """Return the latest listing, without strays. again: it must arrive after this call."""
@@ -398,6 +444,8 @@ class Queues:
         self._tidied_at = -math.inf
         self.busy: str | None = None
         """The queue in which this client's latest join has found a long wait."""
+        self.withdrawal_bytes = 0
+        """The expected size of the listings that travel behind withdrawals now."""
         self.mismatched_limits: set[tuple[str, int | None, int]] = set()
         """The semaphores whose `limit` argument differed from the stored limit, as (path, argument,
         stored limit). The client warns of each only once."""

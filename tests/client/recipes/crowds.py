@@ -23,11 +23,16 @@ def _only_reads(frames: bytes) -> bool:
 
 
 class DelayedLink(trio.abc.Stream):
-    """A connection whose requests arrive after a delay, in order. Replies arrive at once."""
+    """A connection whose requests arrive after a delay, in order. Replies need only bandwidth."""
 
     def __init__(self, fake: Fake, stream: trio.abc.Stream, seconds: float) -> None:
         self.read_seconds = seconds
         """The delay of requests that a replica answers by itself."""
+        self.bytes_a_second = inf
+        """The bandwidth towards the client."""
+        self.received = 0
+        """The bytes that have reached the client."""
+        self._free_at = -inf
         self._stream = stream
         self._seconds = seconds
         self._stall = (inf, 0.0)
@@ -52,7 +57,12 @@ class DelayedLink(trio.abc.Stream):
         self._sent.send_nowait((trio.current_time() + delay, bytes(data)))
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        return await self._stream.receive_some(max_bytes)
+        if self._free_at > trio.current_time():
+            await trio.sleep_until(self._free_at)
+        data = await self._stream.receive_some(max_bytes)
+        self._free_at = trio.current_time() + len(data) / self.bytes_a_second
+        self.received += len(data)
+        return data
 
     async def wait_send_all_might_not_block(self) -> None:
         await trio.lowlevel.checkpoint()
@@ -63,7 +73,7 @@ class DelayedLink(trio.abc.Stream):
 
 @asynccontextmanager
 async def distant_clients(
-    fake: Fake, number: int, trip: float, links: list[DelayedLink] | None = None
+    fake: Fake, number: int, trip: float, links: list[DelayedLink] | None = None, **options
 ) -> AsyncIterator[list[client.Client]]:
     """Yield clients whose round trips take `trip` seconds. Add their connections to `links`."""
 
@@ -74,7 +84,8 @@ async def distant_clients(
         return link
 
     async with AsyncExitStack() as stack:
-        blocks = (fake.connect(open_stream=dial, session_timeout=40) for _ in range(number))
+        options = {"session_timeout": 40, **options}
+        blocks = (fake.connect(open_stream=dial, **options) for _ in range(number))
         yield [await stack.enter_async_context(each) for each in blocks]
 
 

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 import attrs
 import pytest
 
+from coord import client
 from tests.client.recipes.holds import CONTENDING
 from tests.client.recipes.turns import Demand, Processes, fairness_of
 
@@ -16,8 +17,12 @@ CANCELLED_WEB = attrs.evolve(WEB, timeout=None, cancelled=1, patience=3)
 FAR = 0.04
 
 
-def lock(zk, timeout):
-    return zk.lock("/x", timeout=timeout)
+def lock(zk, path, timeout):
+    return zk.lock(path, timeout=timeout)
+
+
+def semaphore(zk, path, timeout):
+    return zk.semaphore(path, 1, timeout=timeout)
 
 
 def beside_workers(web, first_hold=4):
@@ -68,7 +73,7 @@ async def test_a_busy_process_gets_its_turns_at_the_other_recipes(fake, recipe):
 
     take = CONTENDING.get(recipe, reserved)
     demand = Demand([WEB, WORKERS], 1, 5)
-    found = await fairness_of(fake, lambda zk, timeout: take(zk, timeout=timeout), demand)
+    found = await fairness_of(fake, lambda zk, _path, timeout: take(zk, timeout=timeout), demand)
     assert found.worst_share >= 0.75
 
 
@@ -93,5 +98,36 @@ async def test_callers_that_are_cancelled_from_outside_do_not_jam_an_overloaded_
 @pytest.mark.parametrize("patience", [0.05, 0.5])
 async def test_some_cancelled_callers_cost_the_others_no_turns(fake, patience):
     web = attrs.evolve(WEB, cancelled=0.3, patience=patience)
+    found = await fairness_of(fake, lock, beside_workers(web, first_hold=0))
+    assert found.worst_share >= 0.9
+
+
+async def test_cancelled_callers_do_not_jam_a_lock_whose_clients_have_instruments(fake):
+    demand = flood(65, 15, 4, 3, cancelled=1, patience=1)
+    observed = attrs.evolve(demand, options={"instruments": [client.Instrument()]})
+    found = await fairness_of(fake, lock, observed)
+    assert found.goodput >= 0.5
+
+
+@pytest.mark.parametrize("timeout", [None, 3], ids=["patient", "timing out together"])
+async def test_a_batch_on_many_locks_and_a_slow_line_advances_and_costs_no_hold(fake, timeout):
+    batch = Processes(4, hold=1, timeout=timeout, loops=120, paths=6)
+    demand = Demand([batch], 0, 6, write=0.02, bytes_a_second=500e3, options={"session_timeout": 4})
+    found = await fairness_of(fake, lock, demand)
+    assert found.lost_holds == 0
+    assert found.goodput >= (0.65 if timeout else 0.9)
+    assert found.bytes_per_hold <= (300e3 if timeout else 80e3)
+
+
+@pytest.mark.parametrize("block", [lock, semaphore])
+async def test_most_work_finishes_under_overload_with_a_deadline_around_wait_and_body(fake, block):
+    web = Processes(4, hold=0.1, rate=5, deadline=2)
+    found = await fairness_of(fake, block, Demand([web], 6, 12))
+    assert found.finished >= 0.65
+
+
+@pytest.mark.parametrize("rate", [10, 40])
+async def test_a_third_of_the_bodies_may_be_cancelled_without_a_loss_of_turns(fake, rate):
+    web = attrs.evolve(WEB, rate=rate, aborted=1 / 3)
     found = await fairness_of(fake, lock, beside_workers(web, first_hold=0))
     assert found.worst_share >= 0.9

@@ -4,8 +4,10 @@ The ideal lock serves in the order of asking. Joining it takes one write, and so
 """
 
 import random
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import asynccontextmanager, suppress
+from itertools import cycle
 from math import inf
 from statistics import fmean
 
@@ -14,7 +16,7 @@ import trio
 
 from coord import client
 from tests.client.fake import Fake
-from tests.client.recipes.crowds import distant_clients
+from tests.client.recipes.crowds import DelayedLink, distant_clients
 
 READ_SECONDS = 0.001
 JUDGED_MIN = 8
@@ -35,6 +37,12 @@ class Processes:
     cancelled: float = 0
     """The share of calls that are cancelled from outside after `patience`."""
     patience: float = inf
+    deadline: float = inf
+    """Cancels each call from outside, during its wait or its body."""
+    aborted: float = 0
+    """The share of bodies that are cancelled at once, however long they have waited."""
+    paths: int = 1
+    """The locks over which the calls and the loops are spread."""
 
 
 @attrs.frozen
@@ -47,6 +55,14 @@ class Demand:
     write: float = 0.002
     first_hold: float = 0
     """A slow first holder leaves a backlog of callers with little time left."""
+    bytes_a_second: float = inf
+    """The bandwidth towards each process."""
+    options: dict[str, object] = attrs.Factory(dict)
+    """Of each client."""
+
+
+def _path(number: int) -> str:
+    return f"/x{number or ''}"
 
 
 @attrs.define
@@ -55,55 +71,77 @@ class Service:
 
     demand: Demand
     block: Callable
-    """Returns the block for a client and a timeout."""
+    """Returns the block for a client, a path and a timeout."""
     waits: dict[Processes, list[float]] = attrs.Factory(dict)
     """How long each counted call has waited before it entered."""
+    finished_seconds: float = 0
+    """The time that the counted bodies have taken which ran to their ends, with their releases."""
+    lost_holds: int = 0
     _holds: int = 0
-    _is_held: bool = False
+    _held: set[str] = attrs.Factory(set)
 
     @property
     def busy_seconds(self) -> float:
         return sum(len(got) * (kind.hold + self.demand.write) for kind, got in self.waits.items())
 
-    async def run(self, clients: Sequence[object], seed: float, count_requests: Callable) -> int:
-        """Serve the demand; return the number of requests in the counted seconds."""
+    async def run(self, clients: Sequence[object], seed: float, traffic: Callable) -> Counter:
+        """Serve the demand; return by how much `traffic()` has grown in the counted seconds."""
         kinds = [kind for kind in self.demand.kinds for _ in range(kind.count)]
         self.waits = {kind: [] for kind in kinds}
         async with trio.open_nursery() as calls:
             for number, (kind, zk) in enumerate(zip(kinds, clients, strict=True)):
                 calls.start_soon(self._ask, kind, zk, random.Random(f"{seed} {number}"), calls)
-                for _ in range(kind.loops):
-                    calls.start_soon(self._keep_calling, kind, zk)
+                for loop in range(kind.loops):
+                    calls.start_soon(self._keep_calling, kind, zk, _path(loop % kind.paths))
             await trio.sleep(self.demand.settling)
             self.waits = {kind: [] for kind in kinds}
-            before = count_requests()
+            self.finished_seconds = 0
+            before = traffic()
             await trio.sleep(self.demand.counted)
             calls.cancel_scope.cancel()
-            return count_requests() - before
+            return traffic() - before
+
+    async def lead(self, zk, path: str, task_status) -> None:
+        """Keep a hold that has nothing to do with the demand."""
+        try:
+            async with zk.lead(path):
+                task_status.started()
+                await trio.sleep_forever()
+        except client.LockLost:
+            self.lost_holds += 1
 
     async def _ask(self, kind: Processes, zk, chance: random.Random, calls: trio.Nursery) -> None:
-        while kind.rate:
+        for path in cycle(map(_path, range(kind.paths))) if kind.rate else ():
             await trio.sleep(chance.expovariate(kind.rate))
-            patience = kind.patience if chance.random() < kind.cancelled else inf
-            calls.start_soon(self._call, kind, zk, patience)
+            fate = chance.random()
+            patience = kind.patience if fate < kind.cancelled else inf
+            calls.start_soon(self._call, kind, zk, path, patience, 1 - fate < kind.aborted)
 
-    async def _keep_calling(self, kind: Processes, zk) -> None:
+    async def _keep_calling(self, kind: Processes, zk, path: str) -> None:
         while True:
-            await self._call(kind, zk, inf)
+            await self._call(kind, zk, path, inf, is_aborted=False)
 
-    async def _call(self, kind: Processes, zk, patience: float) -> None:
+    async def _call(self, kind: Processes, zk, path: str, patience: float, is_aborted) -> None:
         asked = trio.current_time()
-        with suppress(client.TimedOut, trio.TooSlowError), trio.move_on_after(patience) as outside:
-            async with self.block(zk, kind.timeout):
-                outside.deadline = inf
-                assert not self._is_held, "two holders"
-                self.waits[kind].append(trio.current_time() - asked)
-                self._holds += 1
-                self._is_held = True
-                try:
-                    await trio.sleep(kind.hold + self.demand.first_hold * (self._holds == 1))
-                finally:
-                    self._is_held = False
+        outside = trio.move_on_at(asked + min(patience, kind.deadline))
+        try:
+            with suppress(client.TimedOut, trio.TooSlowError), outside:
+                async with self.block(zk, path, kind.timeout):
+                    outside.deadline = asked if is_aborted else asked + kind.deadline
+                    self.waits[kind].append(trio.current_time() - asked)
+                    await self._work(kind, path)
+        except client.LockLost:
+            self.lost_holds += 1
+
+    async def _work(self, kind: Processes, path: str) -> None:
+        assert path not in self._held, "two holders"
+        self._holds += 1
+        self._held.add(path)
+        try:
+            await trio.sleep(kind.hold + self.demand.first_hold * (self._holds == 1))
+            self.finished_seconds += kind.hold + self.demand.write
+        finally:
+            self._held.remove(path)
 
 
 @attrs.frozen
@@ -116,35 +154,63 @@ class Fairness:
     worst_wait: float
     """The mean wait, likewise."""
     requests_per_hold: float
+    bytes_per_hold: float
+    """Those that the clients have received."""
+    finished: float
+    """The share of the locks' time that went to bodies which ran to their ends."""
+    lost_holds: int
+    """With a limited bandwidth, each process also has a leadership to lose."""
 
 
 async def fairness_of(fake: Fake, block: Callable, demand: Demand) -> Fairness:
     """Compare a recipe with the ideal lock. The tests' seed decides the arrivals."""
-    lock = trio.StrictFIFOLock()
+    locks = defaultdict(trio.StrictFIFOLock)
+    links: list[DelayedLink] = []
 
     @asynccontextmanager
-    async def ideal_block(_zk, timeout):
+    async def ideal_block(_zk, path, timeout):
         with trio.fail_after(timeout or inf):
             await trio.sleep(demand.write)
-            await lock.acquire()
-        yield
-        await trio.sleep(demand.write)
-        lock.release()
+            await locks[path].acquire()
+        try:
+            yield
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.sleep(demand.write)
+            locks[path].release()
+
+    def traffic() -> Counter:
+        return Counter(requests=fake.requests.total(), bytes=sum(it.received for it in links))
 
     seed = random.random()
     count = sum(kind.count for kind in demand.kinds)
     ideal = Service(demand, ideal_block)
-    await ideal.run([None] * count, seed, fake.requests.total)
+    await ideal.run([None] * count, seed, traffic)
     real = Service(demand, block)
-    links = []
-    async with distant_clients(fake, count, demand.write, links) as clients:
+    async with (
+        distant_clients(fake, count, demand.write, links, **demand.options) as clients,
+        trio.open_nursery() as leaders,
+    ):
         for link in links:
             link.read_seconds = READ_SECONDS
-        requests = await real.run(clients, seed, fake.requests.total)
+            link.bytes_a_second = demand.bytes_a_second
+        for number, zk in enumerate(clients if demand.bytes_a_second < inf else ()):
+            await leaders.start(real.lead, zk, f"/leaders/{number}")
+        used = await real.run(clients, seed, traffic)
+        leaders.cancel_scope.cancel()
+    return _compared(real, ideal, used)
+
+
+def _compared(real: Service, ideal: Service, traffic: Counter) -> Fairness:
     judged = [(real.waits[it], due) for it, due in ideal.waits.items() if len(due) >= JUDGED_MIN]
+    holds = max(1, sum(map(len, real.waits.values())))
+    paths = max(kind.paths for kind in real.demand.kinds)
     return Fairness(
         real.busy_seconds / ideal.busy_seconds,
         min(len(got) / len(due) for got, due in judged),
         max(fmean(got or [inf]) / fmean(due) for got, due in judged),
-        requests / max(1, sum(map(len, real.waits.values()))),
+        traffic["requests"] / holds,
+        traffic["bytes"] / holds,
+        real.finished_seconds / (paths * real.demand.counted),
+        real.lost_holds,
     )

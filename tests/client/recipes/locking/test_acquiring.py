@@ -15,6 +15,7 @@ from coord.wire.numbers import OpCode
 from tests.client.fake import FakeConnection
 from tests.client.pairs import OURS
 from tests.client.recipes.attempts import KAZOOS
+from tests.client.recipes.room import Room
 from tests.client.waiting import contenders, is_taken, is_waited_for, until_quiet
 
 STRANGER = 77
@@ -305,3 +306,57 @@ async def test_a_waiter_that_loses_a_znode_joins_again_before_it_enters(
     after = fake.tree.names("/x")
     assert (came, len(after)) == (["waiter"], len(before))
     assert not {*before} & {*after}
+
+
+@pytest.mark.parametrize("layout", ["coord", "kazoo", "curator"])
+async def test_writers_behind_two_of_their_client_join_without_a_listing(fake, zk, other, layout):
+    room = Room()
+    async with trio.open_nursery() as nursery, other.lock("/x", layout="kazoo"):
+        names = await room.line_up(nursery, [zk.lock("/x", layout=layout) for _ in range(30)])
+        assert len(contenders(fake, "/x")) == 1 + 30
+        assert fake.requests[OpCode.GET_CHILDREN2] < 15  # with those of the patrol
+    assert room.came == names
+
+
+async def test_a_resting_writer_waits_for_the_contenders_that_it_has_not_seen(zk, other):
+    room = Room()
+    async with trio.open_nursery() as nursery, other.lock("/x", layout="kazoo"):
+        holds = [each.lock("/x", layout="kazoo") for each in (zk, zk, other, zk, other, zk)]
+        names = await room.line_up(nursery, holds)
+    assert room.came == names
+
+
+@pytest.mark.parametrize("mishap", ["drop_request", "defer_request", "drop_reply"])
+async def test_resting_writers_all_enter_after_a_lost_create(fake, zk, other, mishap):
+    room = Room()
+    with trio.fail_after(30):
+        async with trio.open_nursery() as nursery, other.lock("/x"):
+            await room.line_up(nursery, [zk.lock("/x") for _ in range(3)])
+            getattr(fake, mishap)(OpCode.MULTI)
+            for number in range(8):
+                nursery.start_soon(room.stay, f"w{number}", zk.lock("/x"), 0.01)
+            await trio.sleep(2)
+    assert len(room.came) == 3 + 8
+
+
+async def test_a_resting_writer_rejoins_when_its_znode_is_deleted(fake, zk, other):
+    async with trio.open_nursery() as nursery, other.lock("/x"):
+        await Room().line_up(nursery, [zk.lock("/x") for _ in range(5)])
+        await other.delete(f"/x/{contenders(fake, '/x')[-1]}")
+        await until_quiet()
+        assert len(contenders(fake, "/x")) == 1 + 5
+
+
+async def test_no_writer_rests_for_ever_while_curator_takes_it_for_the_first(fake, zk, other):
+    """Curator's read/write lock misreads the twin of `lock`, but not that of `write_lock`."""
+    name = "_c_12345678-1234-4234-8234-123456789012-__WRIT__"
+    room = Room()
+    async with trio.open_nursery() as nursery:
+        async with other.lock("/x"):
+            await room.line_up(nursery, [other.write_lock("/x") for _ in range(2)])
+            await room.line_up(nursery, [zk.write_lock("/x") for _ in range(2)])
+            curators = await other.create(f"/x/{name}", ephemeral=True, sequence=True)
+            await room.line_up(nursery, [zk.write_lock("/x"), zk.write_lock("/x"), zk.lock("/x")])
+        await trio.sleep(1)
+        assert [each for each in fake.tree.names("/x") if "__WRIT__-" in each] == []
+        await other.delete(curators)

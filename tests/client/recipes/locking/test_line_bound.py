@@ -1,5 +1,7 @@
 """How many writers of one client join a lock's queue, and who is next at the bound."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 
@@ -57,6 +59,48 @@ def test_a_jam_takes_two_wasted_turns_in_a_row_and_lowers_the_bound_for_a_while(
     assert bound.writers == 1
     bound.note_time(JAM_SECONDS)
     assert bound.writers == WRITERS_MAX
+
+
+@pytest.mark.parametrize(
+    ("writers", "bodies", "is_jam"),
+    [
+        (4, "cc", False),
+        (4, "ccc", True),
+        (4, "ccfcc", True),
+        (4, "cf" * 20, False),
+        (4, "f" * 20 + "c" * 6, False),
+        (4, "f" * 20 + "c" * 7, True),
+        (4, "cssssss", False),
+        (4, "c" + "s" * 25, True),
+        (1, "c" * 20, False),
+        (100, "c" * 7, False),
+        (100, "c" * 8, True),
+    ],
+)
+def test_a_jam_takes_long_calls_whose_bodies_are_mostly_cancelled(writers, bodies, is_jam):
+    """A body is (f)inished, (c)ancelled, or cancelled after a (s)horter call."""
+    bound = LineBound()
+    bound.note_listing(1000, is_shared=True)
+    for body in bodies:
+        bound.note_body(0, 1 if body == "s" else 2, writers, is_cancelled=body != "f")
+    assert bound.writers == (1 if is_jam else WRITERS_MAX)
+
+
+@pytest.mark.parametrize(("error", "joined"), [(TimeoutError, 1), (KeyError, 3)])
+async def test_a_body_that_times_out_counts_as_cancelled(fake, zk, other, error, joined):
+    async def fail():
+        with suppress(error):
+            async with zk.lock("/x"):
+                raise error
+
+    async with trio.open_nursery() as nursery:
+        async with other.lock("/x"):
+            for _ in range(4):
+                nursery.start_soon(fail)
+            await until_quiet()
+            await Room().line_up(nursery, [each.lock("/x") for each in (other, zk, zk, zk)], 2)
+        await trio.sleep(1)
+        assert len(contenders(fake, "/x")) == 1 + joined
 
 
 @pytest.mark.parametrize("recipe", ["lock", "semaphore"])
@@ -130,6 +174,14 @@ async def test_a_long_listing_stops_all_but_the_first_waiter(fake, other, spare,
         await Room().line_up(nursery, [far.lock("/x") for _ in range(50)])
         await trio.sleep(2)
         assert joined <= len((await other.describe_lock("/x")).waiting) < 2 * joined
+        nursery.cancel_scope.cancel()
+
+
+async def test_writers_that_join_without_a_listing_notice_that_it_has_grown_long(fake, zk, other):
+    await fill_listing(other, LISTING_BYTES_MAX - 1000)
+    async with other.lock("/x", layout="kazoo"), trio.open_nursery() as nursery:
+        await Room().line_up(nursery, [zk.lock("/x", layout="kazoo") for _ in range(40)])
+        assert 10 < sum("__lock__" in each for each in fake.tree.names("/x")) < 25
         nursery.cancel_scope.cancel()
 
 

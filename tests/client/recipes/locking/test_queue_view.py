@@ -7,11 +7,13 @@ import trio
 
 from coord import client
 from coord.client import LockLost
+from coord.client._requests.steps import Run
 from coord.client.recipes._locking import queue_view
 from coord.wire.locks.names import SWEEPS
 from coord.wire.numbers import OpCode
 from tests.client.fake import FakeConnection
 from tests.client.recipes.attempts import KAZOOS
+from tests.client.recipes.crowds import distant_clients
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
 
 
@@ -116,3 +118,36 @@ async def test_a_read_lock_is_released_even_if_the_next_waiter_left_and_listing_
         fake.refuse_next(OpCode.GET_CHILDREN2, client.NoAuth.code)
     await until_quiet()
     assert fake.tree.names("/x") == []
+
+
+async def test_timeouts_at_many_paths_take_few_listings_along(fake, other):
+    paths = [f"/{number}" for number in range(4)]
+    for path in paths:
+        await other.put(f"{path}/{'x' * 60_000}", b"")
+    links = []
+    async with distant_clients(fake, 1, 0.01, links) as [far], other.lock_all(paths):
+        async with trio.open_nursery() as nursery:
+            for path in paths * 25:
+                nursery.start_soon(is_taken, far.lock(path, timeout=1))
+            await trio.sleep(0.999)
+            links[0].received = 0
+        assert links[0].received < 40 * 60_000
+
+
+async def test_waiters_that_share_a_listing_ask_again_if_its_asker_is_cancelled(fake):
+    async def ask_until(deadline):
+        with trio.move_on_at(deadline):
+            await Run(view.listed()).finish()
+            answered.append(deadline)
+
+    answered = []
+    async with distant_clients(fake, 1, 0.1) as [far], far.lock("/x") as held:
+        view = held._place.view
+        now = trio.current_time()
+        fake.requests.clear()
+        async with trio.open_nursery() as nursery:
+            for seconds in (0.05, 5, 5, 5):
+                nursery.start_soon(ask_until, now + seconds)
+                await trio.sleep(0.001)
+        assert len(answered) == 3
+        assert fake.requests[OpCode.GET_CHILDREN2] == 2

@@ -1,0 +1,61 @@
+"""Bounds a client's *further writers*, those behind the first of each line, over all its paths.
+
+ZooKeeper logs the end of a session as one record with the paths of all its znodes. It cannot read
+a record of over 1 or 2 MiB, so the ensemble stops (ZOOKEEPER-4306). The budget therefore counts the
+bytes of paths. It also keeps the listings of a batch short.
+
+1. A line's first writer needs no budget.
+2. Any line may add a writer while the client uses less than SHARED_BYTES.
+3. Beyond that, a line may grow to an equal share of SHARED_BYTES. Stuck lines give nothing back,
+   and to recall their writers would cost those their places.
+4. A line is *moving* once it has ended a turn. It then shares only with other moving lines, so
+   hundreds of stuck locks leave it as much as one does.
+5. The shares of early lines were larger, so the sum can exceed SHARED_BYTES, but never BYTES_MAX.
+"""
+
+from typing import Final
+
+SHARED_BYTES: Final = 64 * 1024
+"""About 220 writers at paths of 20 characters."""
+
+BYTES_MAX: Final = 384 * 1024
+"""This leaves room for writers with more znodes: four in an election, and five behind Curator."""
+
+_ZNODES: Final = 3
+_NAME_BYTES: Final = 80
+
+
+def _writer_bytes(path: str) -> int:
+    return _ZNODES * (len(path.encode(errors="replace")) + _NAME_BYTES)
+
+
+class WriterBudget:
+    """The bytes that the further writers of one client use."""
+
+    def __init__(self) -> None:
+        self._total = 0
+        self._used: dict[str, int] = {}
+        """By the path of each line that has further writers."""
+        self._moving: set[str] = set()
+        """The paths of the moving lines among those."""
+
+    def has_room(self, path: str, *, is_moving: bool) -> bool:
+        """Whether a line may add a further writer."""
+        size = _writer_bytes(path)
+        if self._total + size <= SHARED_BYTES:
+            return True
+        if self._total + size > BYTES_MAX:
+            return False
+        sharers = self._moving if is_moving else self._used
+        share = SHARED_BYTES // (len(sharers) + int(path not in sharers))
+        return self._used.get(path, 0) + size <= share
+
+    def note_writers(self, path: str, further: int, *, is_moving: bool) -> None:
+        """Record how many further writers a line has now."""
+        self._total -= self._used.pop(path, 0)
+        self._moving.discard(path)
+        if further:
+            self._used[path] = further * _writer_bytes(path)
+            self._total += self._used[path]
+            if is_moving:
+                self._moving.add(path)
