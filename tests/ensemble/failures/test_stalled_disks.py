@@ -1,0 +1,266 @@
+"""Three replicas with history, each on a real file system whose quick disk stalls without warning.
+
+A stall must outlast a session and the 10 s until it is reported, so each test checks many things.
+"""
+
+import re
+import socket
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, contextmanager, suppress
+
+import pytest
+
+from coord.driver.disk.checkpointer import CHECKPOINT_BYTES
+from coord.status.admin_pages import COMMANDS
+from coord.status.diagnosis import VOTER_LOST
+from tests.ensemble.operating.admin_ports import AdminEnsemble
+from tests.ensemble.upgrade import has, unpack
+from tests.ensemble.witnesses import Witnesses, longest_pause_s
+from tests.support import frames
+from tests.support.commands import Background, coord_here
+from tests.support.probe import Probe
+from tests.support.processes import stretched, wait_for, wait_until_passes
+from tests.support.servers import WORDS
+from tests.support.stalling_disks import DEVICE, FSFREEZE, disk_at, disks_missing, stalled
+
+REPORTED_AFTER_S = 10
+VIEWS = ("ensemble", "znode?path=/", "search?path=/&text=a", "locks", "sessions", "timeline", "top")
+PAGES = (
+    *("/health", "/metrics", "/console"),
+    *(f"/console/{view}" for view in VIEWS),
+    *(f"/commands/{name}" for name in COMMANDS),
+)
+LAST_RELEASE_WITHOUT_PROVING_PINGS = "1d699245"
+HOLDER = """
+import sys
+from coord.client import blocking
+
+hosts, session_s = sys.argv[1], float(sys.argv[2])
+with blocking.connect(hosts, session_timeout=session_s) as zk, zk.lock("/old") as held:
+    for _question in sys.stdin:
+        print(held.seconds_left(), flush=True)
+    held.client.set("/old", b"written by the holder")
+"""
+
+
+class EnsembleOnDisks(AdminEnsemble):
+    """Its timers are as patient as its sessions allow, and still shorter than each stall."""
+
+    def __init__(self, folder, stack):
+        self.session_s = min(round(stretched(10)), 16)
+        """The client's default, unless the machine is busy."""
+        half_ms = 500 * self.session_s
+        super().__init__(folder, tick_ms=half_ms, election_ms=half_ms, history=True)
+        self.disks = {i: stack.enter_context(disk_at(self.data(i))) for i in self.ids}
+        self._watchdogs = {}
+        for i, process in self.processes.items():
+            watchdog = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+            watchdog.bind(str(folder / f"notify-{i}"))
+            watchdog.setblocking(False)
+            self._watchdogs[i] = watchdog
+            process.environment["NOTIFY_SOCKET"] = watchdog.getsockname()
+            process.environment["WATCHDOG_USEC"] = "1000000"
+
+    def data(self, replica):
+        return self.folder / str(replica) / "data"
+
+    def has_fed_watchdog(self, replica):
+        """Whether a keep-alive for systemd has come since the last call."""
+        told = b""
+        with suppress(BlockingIOError):
+            while True:
+                told += self._watchdogs[replica].recv(4096)
+        return b"WATCHDOG=1" in told
+
+    def connections(self):
+        """Return the client's port and the session of each connection."""
+        listed = "".join(self.ask(i, "cons") for i in self.ids)
+        return set(re.findall(r":(\d+)\[.*sid=(\w+)", listed))
+
+    def epochs(self):
+        return [self.metrics(i)["zk_coord_epoch"] for i in self.ids]
+
+    def that_logged(self, text):
+        return {i for i in self.ids if text in self.processes[i].output}
+
+
+@pytest.fixture
+def stack():
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def servers(tmp_path, stack):
+    """Not started yet."""
+    if reason := disks_missing():
+        pytest.skip(reason)
+    return EnsembleOnDisks(tmp_path, stack)
+
+
+@contextmanager
+def unharmed_clients(servers, *, writes_go_on):
+    """Run clients of each kind at each replica, and check that the block has cost them nothing."""
+    with Witnesses(servers.session_s) as clients:
+        for hosts in servers.hosts.split(","):
+            clients.add_holder(hosts)
+            clients.add_holder(hosts, writes=True)
+            clients.add_idle_kazoo(hosts)
+            clients.add_reader(hosts)
+            clients.add_writer(hosts)
+        connections, epochs, began = servers.connections(), servers.epochs(), time.monotonic()
+        assert len(connections) == 15
+        yield clients
+        clients.wait_for_progress()
+        assert (clients.losses, clients.disconnections) == ([], [])
+        assert connections <= servers.connections()
+        assert servers.epochs() == epochs
+        unhindered = clients.reads + clients.writes if writes_go_on else clients.reads
+        assert longest_pause_s(unhindered, began) < servers.session_s / 2
+    servers.agree()
+
+
+def assert_operators_get_answers(servers, replicas):
+    for replica in replicas:
+        servers.has_fed_watchdog(replica)
+    for replica in replicas:
+        assert servers.ask(replica, "ruok", servers.session_s) == "imok"
+        for word in WORDS.split(","):
+            servers.send_word(replica, word, servers.session_s)  # or TimeoutError
+        assert [page for page in PAGES if servers.get(replica, page)[0] != 200] == []
+        wait_for(lambda replica=replica: servers.has_fed_watchdog(replica), "a keep-alive")
+
+
+def assert_reported_as_hanging(servers, replicas):
+    """Check that these replicas report a hung disk, and no others."""
+    for replica in servers.ids:
+        hangs = replica in replicas
+        assert servers.get(replica, "/ready")[0] == (503 if hangs else 200)
+        assert f"\ncoord_disk_hangs {hangs:d}" in servers.get(replica, "/metrics")[1]
+    status = coord_here("status", "--strict", "--hosts", servers.hosts)
+    assert status.returncode == (VOTER_LOST if replicas else 0), status.stdout
+    assert ("the disk hangs at replica" in status.stdout) == bool(replicas)
+
+
+@contextmanager
+def reported_stall(servers, layers):
+    """Stall a layer of some replicas' disks, until that is reported and a session has passed."""
+    began, replicas = time.monotonic(), set(layers)
+    with ExitStack() as stalls:
+        for replica, layer in layers.items():
+            stalls.enter_context(servers.disks[replica].stalled(layer))
+        ends = time.monotonic() + servers.session_s
+        yield
+        assert_operators_get_answers(servers, replicas)
+        wait_for(
+            lambda: servers.that_logged("the disk hangs") == replicas,
+            "the logs blame the stalled disks",
+            seconds=3 * REPORTED_AFTER_S,
+        )
+        assert time.monotonic() - began >= REPORTED_AFTER_S
+        assert_reported_as_hanging(servers, replicas)
+        assert_operators_get_answers(servers, replicas)
+        wait_for(lambda: time.monotonic() > ends, "the stall has outlasted a session")
+    wait_for(lambda: servers.that_logged("the disk no longer hangs") == replicas, "the all-clear")
+    wait_until_passes(lambda: assert_reported_as_hanging(servers, ()))
+
+
+def make_checkpoint_due(probe):
+    value = bytes(1_000_000)
+    for number in range(CHECKPOINT_BYTES // len(value) + 1):
+        probe.create(f"/large-{number}", value)
+
+
+@pytest.mark.parametrize(("role", "layer"), [("follower", FSFREEZE), ("leader", DEVICE)])
+def test_a_replica_with_the_only_stalled_disk_serves_writes_watches_and_expiries(
+    servers, role, layer
+):
+    with servers, unharmed_clients(servers, writes_go_on=True):
+        sick = servers.leader() if role == "leader" else servers.followers()[0]
+        address = servers.address(sick)
+        with reported_stall(servers, {sick: layer}), Probe(address) as watcher:
+            with Probe(address, timeout_ms=1000 * servers.session_s) as dying:
+                dying.create("/mortal", flags=frames.EPHEMERAL)
+                watcher.get("/mortal", watch=True)
+                dying.drop()
+            if role == "leader":  # a follower falls behind beyond `Limits.in_flight`
+                make_checkpoint_due(watcher)
+            assert watcher.events or watcher.wait_event()
+            assert watcher.try_exists("/mortal").error == frames.NO_NODE
+
+
+@pytest.mark.parametrize(("who", "layer"), [("followers", DEVICE), ("all", FSFREEZE)])
+def test_only_writes_wait_while_the_disks_of_a_quorum_stall(servers, who, layer):
+    with servers, unharmed_clients(servers, writes_go_on=False) as clients:
+        sick = servers.ids if who == "all" else servers.followers()
+        with Probe(servers.address(1)) as writer, Probe(servers.address(2)) as watcher:
+            with ExitStack() as stall:
+                # Once writes wait, the leader proposes no more. A disk that stalled after that
+                # would have no write to hang in, and nothing to report.
+                with clients.resting():
+                    stall.enter_context(reported_stall(servers, dict.fromkeys(sick, layer)))
+                write = writer.send(frames.CREATE, frames.create_body("/late", b"", 0))
+                assert_operators_get_answers(servers, [1])
+                assert watcher.try_exists("/late", watch=True).error == frames.NO_NODE
+            assert writer.reply_to(write).error == 0
+            assert watcher.wait_event().path == "/late"
+
+
+def test_a_hung_tree_volume_beside_a_healthy_log_volume_is_reported(servers, stack):
+    for replica in servers.ids:
+        stack.enter_context(disk_at(servers.data(replica) / "log"))
+    with servers, unharmed_clients(servers, writes_go_on=True):
+        layers = {servers.leader(): FSFREEZE, servers.followers()[0]: DEVICE}
+        with reported_stall(servers, layers), Probe(servers.address(1)) as writer:
+            make_checkpoint_due(writer)
+
+
+def wait_for_new_proofs(holders):
+    """Wait until each holder's deadline has moved on; a holder is its `seconds_left`."""
+    deadlines = {left: left() + time.monotonic() for left in holders}
+    wait_for(
+        lambda: all(
+            time.monotonic() + left() > old or not left() for left, old in deadlines.items()
+        ),
+        "a new proof of each hold",
+    )
+    assert all(left() for left in holders), "a lock is lost"
+
+
+@contextmanager
+def holder_of_release(release, servers):
+    """Hold a lock with the client of an unpacked release; yield its `seconds_left`."""
+
+    def seconds_left():
+        print(file=holder.stdin, flush=True)
+        return float(holder.stdout.readline())
+
+    command = [sys.executable, "-c", HOLDER, servers.hosts, str(servers.session_s)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with Background(command, cwd=release, **pipes) as holder:
+        assert seconds_left()
+        yield seconds_left
+    assert holder.returncode == 0
+
+
+def test_old_and_new_holders_outlast_a_rolling_upgrade_and_new_ones_then_a_stall(servers, tmp_path):
+    if not has(revision := LAST_RELEASE_WITHOUT_PROVING_PINGS):
+        pytest.skip(f"this clone has no history: {revision} is not in it")
+    release = unpack(revision, tmp_path / "release")
+    for process in servers.processes.values():
+        process.environment["PYTHONPATH"] = str(release)
+    with servers, Witnesses(servers.session_s) as clients:
+        for _ in range(2):  # they must not set out for their first servers just as they are closed
+            clients.add_holder(servers.hosts, prefer_near=False)
+        clients.add_writer(servers.hosts)
+        with holder_of_release(release, servers) as old_holder:
+            for replica in [*servers.followers(), servers.leader()]:
+                assert servers.processes[replica].terminate() == 0
+                servers.processes[replica].environment |= servers.environment()
+                servers.restart(replica)
+                wait_for_new_proofs([old_holder, *(held.seconds_left for held in clients.holds)])
+        with stalled(servers.disks.values(), DEVICE):
+            time.sleep(servers.session_s)
+        assert clients.losses == []
