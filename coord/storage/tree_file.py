@@ -238,8 +238,14 @@ class TreeView:
 
     def __init__(self, file: TreeFile) -> None:
         self.file = file
-        self.transaction = file.environment.read()
+        self._transaction: Transaction | None = file.environment.read()
         self._holders = 1
+
+    @property
+    def transaction(self) -> Transaction:
+        """The read transaction."""
+        assert self._transaction is not None, "a bug in coord: a dropped view must not be read"
+        return self._transaction
 
     def hold(self) -> "TreeView":
         """Add a reference."""
@@ -251,6 +257,7 @@ class TreeView:
         self._holders -= 1
         if self._holders == 0:
             self.file.unused_readers.append(self.transaction)
+            self._transaction = None  # freeing the object writes to the lock file too
 
     def listing(self, values: Generator[bytes, None, None]) -> Listing:
         """Return a listing of values that are read from this view, which it holds until closed."""

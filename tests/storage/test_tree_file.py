@@ -44,6 +44,20 @@ def test_the_views_of_past_checkpoints_pin_no_pages(tree):
     assert pages[-1] == pages[10]
 
 
+def test_the_end_of_old_views_does_not_touch_the_lock_file(tree):
+    """A finished backup keeps its view for a while, and the loop then frees it."""
+    plant(tree)
+    views = []
+    for index in range(1, 7):
+        flush_all(tree, index)
+        views.append(tree.share()[0])
+        views[-1].drop()
+    lock_file = tree.file.environment.path / "lock.mdb"
+    before = lock_file.read_bytes()
+    views.clear()
+    assert lock_file.read_bytes() == before
+
+
 def test_pages_that_deletes_have_freed_are_counted(tree):
     fill(tree, 5000, value=b"v" * 500)
     flush_all(tree, 1)
