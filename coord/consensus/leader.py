@@ -23,7 +23,7 @@ L7. Only an established leader proposes a configuration, and only when the previ
     get that entry too. A removed leader hands over once the entry is committed.
 L8. A leader also hands over when its disk hangs and the unstored entries have filled its memory,
     which stops all writes. It does so only if the voters with working disks can elect a leader. An
-    idle disk can stall unnoticed, so the leader takes one more entry, the *probe*. Those voters
+    idle disk can stall unnoticed, so the leader appends an empty entry, the *probe*. Those voters
     must store it promptly.
 L9. For L4, a late answer counts too if data on the member's link explain the delay: the next leader
     would have to send the same data. Reads and leases get no such excuse: they go by the time at
@@ -119,8 +119,9 @@ class LeaderRole(Role):
         self._grace_ms = self._resign_ms = self._catch_up_ms = node.now_ms
         # When the leader's disk last finished a write, or held all committed entries (L8).
         self._disk_ms = node.now_ms
-        self._probe_index = self._probe_ms = self._probes = 0
-        """The probe's entry, when it was proposed, and how many this hang has had (L8)."""
+        self.wants_probe = False
+        self._probe_ms = self._probes = 0
+        """When the last probe was appended, and how many this hang has had (L8)."""
 
         # Handle the promises that won the election, and send the first heartbeat.
         for peer, promise in lead.promises.items():
@@ -198,9 +199,7 @@ class LeaderRole(Role):
     def has_room(self) -> bool:
         """Whether memory allows more proposals. Entries stay there until committed and stored."""
         limit = self._uncommitted_bytes_max
-        if self._log.unstored_bytes >= limit and self._log.last.index >= self._probe_index:
-            return False
-        return self._uncommitted_bytes < limit
+        return self._uncommitted_bytes < limit and self._log.unstored_bytes < limit
 
     def propose(self, payload: bytes) -> int:
         """Append a batch of operations and return its index."""
@@ -264,8 +263,6 @@ class LeaderRole(Role):
         size = len(entry.payload) + ENTRY_OVERHEAD
         self._uncommitted.append((entry.index, size))
         self._uncommitted_bytes += size
-        if entry.index == self._probe_index:
-            self._probe_ms = self._node.now_ms
         return entry.index
 
     def barrier(self, token: int, asker: Disk | None) -> None:
@@ -401,7 +398,7 @@ class LeaderRole(Role):
     def stored(self) -> Change | None:
         """Count the leader's own disk once it holds the epoch (L3)."""
         self._disk_ms = self._node.now_ms
-        self._probe_index = self._probes = 0
+        self._probes = 0
         if self._journal.durable.current_epoch == self.epoch:
             self._stored[self._node.disk] = self._log.durable_index
             self._advance()
@@ -544,17 +541,22 @@ class LeaderRole(Role):
         return is_late and is_full and checks.promise_suffices(node.membership, able)
 
     def _probe_or_resign(self) -> None:
-        """Resign if the stored entry is a recent probe. Else make room for a probe (L8).
+        """Resign if the others have stored a recent probe. Else ask for a new probe (L8).
 
-        Each probe gets twice the time of the last, or slow disks would fill the memory with them.
+        Each probe gets twice the time of the last, so that slow disks can pass too.
         """
-        last = self._log.last.index
         patience_ms = (self._node.settings.election_ms // 2) << self._probes
-        if last == self._probe_index and self._node.now_ms - self._probe_ms <= patience_ms:
+        if self._probes and self._node.now_ms - self._probe_ms <= patience_ms:
             self.resign()
-        elif last >= self._probe_index:
-            self._probe_index = last + 1
-            self._probes += 1
+        else:
+            self.wants_probe = True
+
+    def append_probe(self) -> None:
+        """Append the probe that `wants_probe` asks for. No window may be open (W1)."""
+        self.wants_probe = False
+        self._probe_ms = self._node.now_ms
+        self._probes += 1
+        self._track(self._journal.append_new(EntryKind.EMPTY, b""))
 
     def _beat(self) -> None:
         """Send the periodic heartbeat. Heartbeats that confirm reads do not postpone it."""

@@ -37,7 +37,7 @@ class EntryKind(IntEnum):
     """What an entry carries."""
 
     EMPTY = 0
-    """Nothing: the first entry of a new leader."""
+    """Nothing: the first entry of a new leader, or a probe of the disks (L8 in `leader`)."""
     OPERATIONS = 1
     """A batch of operations, opaque here."""
     CONFIGURATION = 2

@@ -360,6 +360,9 @@ class Node:
             self._role.forgive_pause()
         self._repair.tick()
         self._change(self._role.tick())
+        role = self._role
+        if isinstance(role, LeaderRole) and role.wants_probe and role.accepts and self.want_log():
+            role.append_probe()
 
     def pace(self, interval_ms: int) -> None:
         """Send the next heartbeat this long after the last one, if this replica leads.

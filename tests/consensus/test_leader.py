@@ -330,11 +330,6 @@ def test_a_hung_disk_makes_a_leader_hand_over_only_if_the_others_can_elect(quoru
     one.disk_works = False
     propose(one, 1000)
     one.wait(1500, one.peers)
-    assert (one.node.can_propose, one.take(m.TimeoutNow)) == (hands_over, [])
-    if hands_over:
-        propose(one, 1)  # the probe
-        assert not one.node.can_propose
-    one.wait(500, one.peers)
     assert bool(one.take(m.TimeoutNow)) == hands_over
 
 
@@ -355,10 +350,8 @@ def test_a_leader_with_a_hung_disk_counts_only_on_voters_that_store_and_answer(
     for _ in range(15):
         one.beat()
         one.answer(answering, stored=index - 1)
-        if one.node.can_propose:
-            probe = propose(one, 1)
-            for peer in storing:
-                one.acknowledge(peer, probe)
+        for peer in storing:
+            one.acknowledge(peer, one.node.last_index)  # the probe
     assert bool(one.take(m.TimeoutNow)) == hands_over
 
 

@@ -33,13 +33,9 @@ def test_a_leader_whose_disk_hangs_hands_over_only_once_the_other_disks_work_tog
     with ensemble.stuck_disk(leader):
         ensemble.commit(ensemble.plan.limits.uncommitted)
         with ensemble.stuck_disk(one):
-            assert all_serve_for(ensemble, 2000)
-            assert ensemble.propose(leader)
-            assert all_serve_for(ensemble, 2000)
+            assert all_serve_for(ensemble, 4000)
         with ensemble.stuck_disk(other):
-            assert all_serve_for(ensemble, 500)
-            assert ensemble.propose(leader)
-            assert all_serve_for(ensemble, 1000)
+            assert all_serve_for(ensemble, 1500)
         ensemble.await_leader(other_than=leader)
 
 
