@@ -147,7 +147,9 @@ async def visit_by(
         is_attached = True
         yield ServerVisit(loop, connection, session.id)
     finally:
-        if is_attached:
-            with trio.move_on_after(GOODBYE_SECONDS), suppress(*VISIT_FAILURES):  # else it expires
-                await connection.ask_first(OpCode.CLOSE_SESSION, CloseSessionRequest())
-        await connection.aclose()
+        try:
+            if is_attached:  # without a goodbye, the session expires
+                with trio.move_on_after(GOODBYE_SECONDS), suppress(*VISIT_FAILURES):
+                    await connection.ask_first(OpCode.CLOSE_SESSION, CloseSessionRequest())
+        finally:
+            await connection.aclose()

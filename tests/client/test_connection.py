@@ -12,6 +12,7 @@ from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 from coord import client, jute
 from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._runtime.proofs import Proofs
+from coord.client._session.abilities import visit_by
 from coord.client.config import ClientConfig
 from coord.client.connection import SessionConnection, attach, attach_read_only, log_in
 from coord.client.session import Session
@@ -391,3 +392,17 @@ async def test_a_login_refuses_a_challenge_of_another_mechanism():
 
     with pytest.raises(client.AuthFailed, match="does not support password logins"):
         await log_in(KerberosServer(), "sasl", b"ann:secret")
+
+
+async def test_a_visit_that_is_cancelled_closes_its_connection(zk):
+    ours, theirs = memory_stream_pair()
+
+    async def connect():
+        await theirs.send_all(greeting())
+        return ours
+
+    with trio.CancelScope() as scope:
+        async with visit_by(zk._calls.loop, connect):
+            scope.cancel()
+    with pytest.raises(trio.ClosedResourceError):
+        await ours.send_all(b"late")

@@ -252,8 +252,8 @@ def test_old_and_new_holders_outlast_a_rolling_upgrade_and_new_ones_then_a_stall
     for process in servers.processes.values():
         process.environment["PYTHONPATH"] = str(release)
     with servers, Witnesses(servers.session_s) as clients:
-        for _ in range(2):  # they must not set out for their first servers just as they are closed
-            clients.add_holder(servers.hosts, prefer_near=False)
+        for _ in range(2):
+            clients.add_holder(servers.hosts)
         clients.add_writer(servers.hosts)
         with holder_of_release(release, servers) as old_holder:
             for replica in [*servers.followers(), servers.leader()]:
