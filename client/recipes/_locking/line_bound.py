@@ -10,8 +10,8 @@
 6. If a deadline surrounds both the wait and the body, overload lets each writer enter just before
    its deadline. That is a jam too: cancelled bodies outnumber finished ones by CANCELLED_MIN.
    A false alarm would starve a busy client, so two things weigh against it:
-   * More writers need more evidence. The lead must reach half of their number, and a finished body
-     for each of them counts in advance.
+   * More writers need more evidence. The lead must reach half of their number, and with several
+     writers up to WEIGHED_MAX finished bodies count in advance.
    * A deadline hits the longest calls. A cancelled call that was clearly shorter does not count.
 """
 
@@ -100,14 +100,13 @@ class LineBound:
         """Return whether the end of a body shows that the lock is jammed (rule 6)."""
         seconds = now - asked_at
         self._longest_call = max(seconds, FADING * self._longest_call)
-        weight = min(writers, WEIGHED_MAX)
         if not is_cancelled:
-            if self._cancelled > -weight:
+            if self._cancelled > (-WEIGHED_MAX if writers > 1 else -1):
                 self._cancelled -= 1
             return False
         if writers < 2 or seconds < SHORTER * self._longest_call:
             return False
-        enough = max(CANCELLED_MIN, weight // 2)
+        enough = max(CANCELLED_MIN, min(writers, WEIGHED_MAX) // 2)
         self._cancelled = min(self._cancelled + 1, enough)
         if self._cancelled == enough:
             self._lower(1, now + JAM_SECONDS)

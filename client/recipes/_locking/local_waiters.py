@@ -85,7 +85,7 @@ class Line:
 
     def __init__(self, path: str, budget: WriterBudget) -> None:
         self.path = path
-        self._budget = budget
+        self.budget = budget
         self.positions: dict[Position, None] = {}
         """All positions, in order of arrival."""
         self.waiting: OrderedDict[Position, None] = OrderedDict()
@@ -94,8 +94,8 @@ class Line:
         """The writers from their admission on, in that order."""
         self.count = _NOBODY.copy()
         """How many positions are in each state. The count of "outside" means nothing."""
-        self.is_moving = False
-        """Whether one of its writers has ended a turn."""
+        self.turn_period = -2
+        """The budget's period in which a writer has last ended a turn."""
         self.exclusive_blocks = 0
         """How many exclusive blocks are open."""
         self.has_lost_holder = False
@@ -127,13 +127,23 @@ class Line:
         return self.has_lost_holder or self.count["recalled"] > 0
 
     @property
+    def is_moving(self) -> bool:
+        """Whether one of its writers has recently ended a turn."""
+        return self.turn_period >= self.budget.period - 1
+
+    def note_time(self, now: float) -> None:
+        """Let the bound and the budget forget what is over."""
+        self.bound.note_time(now)
+        self.budget.note_time(now)
+
+    @property
     def is_full(self) -> bool:
         """Whether the line's bound or the client's budget allows no further writer."""
         if not self.writers:
             return False
         if len(self.writers) >= self.bound.writers:
             return True
-        return not self._budget.has_room(self.path, is_moving=self.is_moving)
+        return not self.budget.has_room(self.path, is_moving=self.is_moving)
 
     def admit(self, position: "Position") -> None:
         """Let a position join the servers' queue."""
@@ -155,7 +165,7 @@ class Line:
         position.become("outside")
 
     def _tell_budget(self) -> None:
-        self._budget.note_writers(self.path, len(self.writers) - 1, is_moving=self.is_moving)
+        self.budget.note_writers(self.path, len(self.writers) - 1, is_moving=self.is_moving)
 
     def move_up(self) -> None:
         """Admit waiting positions in order, up to the first that must wait."""
@@ -288,7 +298,7 @@ class Position:
         line = self.line
         self.become("waiting")
         line.waiting[self] = None
-        line.bound.note_time(trio.current_time())
+        line.note_time(trio.current_time())
         line.move_up()
         if self not in line.waiting:
             return
@@ -345,6 +355,7 @@ class Position:
         """Record how a writer's body has ended. In a jam, recall all (rule 6 of `line_bound`)."""
         line = self.line
         now = trio.current_time()
+        line.note_time(now)  # a batch has no new callers that would do it
         if line.bound.note_body(self._asked_at, now, len(line.writers), is_cancelled=is_cancelled):
             line.recall()
 
@@ -384,7 +395,7 @@ class Position:
         if self.is_writer and self.state == "entered":
             line.exclusive_blocks -= 1
             line.has_lost_holder = False
-            line.is_moving = True
+            line.turn_period = line.budget.period
         line.dismiss(self)
         line.move_up()
         line.by_asker[self.asker.key].remove(self)

@@ -8,9 +8,10 @@ bytes of paths. It also keeps the listings of a batch short.
 2. Any line may add a writer while the client uses less than SHARED_BYTES.
 3. Beyond that, a line may grow to an equal share of SHARED_BYTES. Stuck lines give nothing back,
    and to recall their writers would cost those their places.
-4. A line is *moving* once it has ended a turn. It then shares only with other moving lines, so
-   hundreds of stuck locks leave it as much as one does.
+4. A line is *moving* if it has ended a turn in this period of PERIOD_SECONDS, or in the last. It
+   then shares only with other moving lines, so hundreds of stuck locks take no more than one does.
 5. The shares of early lines were larger, so the sum can exceed SHARED_BYTES, but never BYTES_MAX.
+   Only moving lines get the second half of that.
 """
 
 from typing import Final
@@ -20,6 +21,8 @@ SHARED_BYTES: Final = 64 * 1024
 
 BYTES_MAX: Final = 384 * 1024
 """This leaves room for writers with more znodes: four in an election, and five behind Curator."""
+
+PERIOD_SECONDS: Final = 5.0
 
 _ZNODES: Final = 3
 _NAME_BYTES: Final = 80
@@ -36,15 +39,23 @@ class WriterBudget:
         self._total = 0
         self._used: dict[str, int] = {}
         """By the path of each line that has further writers."""
-        self._moving: set[str] = set()
-        """The paths of the moving lines among those."""
+        self._moving: dict[str, int] = {}
+        """The moving lines among those: the period in which each was last noted."""
+        self.period = 0
+
+    def note_time(self, now: float) -> None:
+        """Forget the lines that have stopped moving (rule 4)."""
+        period = int(now / PERIOD_SECONDS)
+        if period != self.period:
+            self.period = period
+            self._moving = {path: at for path, at in self._moving.items() if at >= period - 1}
 
     def has_room(self, path: str, *, is_moving: bool) -> bool:
         """Whether a line may add a further writer."""
         size = _writer_bytes(path)
         if self._total + size <= SHARED_BYTES:
             return True
-        if self._total + size > BYTES_MAX:
+        if self._total + size > (BYTES_MAX if is_moving else BYTES_MAX // 2):
             return False
         sharers = self._moving if is_moving else self._used
         share = SHARED_BYTES // (len(sharers) + int(path not in sharers))
@@ -53,9 +64,9 @@ class WriterBudget:
     def note_writers(self, path: str, further: int, *, is_moving: bool) -> None:
         """Record how many further writers a line has now."""
         self._total -= self._used.pop(path, 0)
-        self._moving.discard(path)
+        self._moving.pop(path, 0)
         if further:
             self._used[path] = further * _writer_bytes(path)
             self._total += self._used[path]
             if is_moving:
-                self._moving.add(path)
+                self._moving[path] = self.period

@@ -1,6 +1,7 @@
 """How many writers of one client join a lock's queue, and who is next at the bound."""
 
 from contextlib import suppress
+from itertools import count
 
 import pytest
 import trio
@@ -68,8 +69,8 @@ def test_a_jam_takes_two_wasted_turns_in_a_row_and_lowers_the_bound_for_a_while(
         (4, "ccc", True),
         (4, "ccfcc", True),
         (4, "cf" * 20, False),
-        (4, "f" * 20 + "c" * 6, False),
-        (4, "f" * 20 + "c" * 7, True),
+        (4, "f" * 20 + "c" * 18, False),
+        (4, "f" * 20 + "c" * 19, True),
         (4, "cssssss", False),
         (4, "c" + "s" * 25, True),
         (1, "c" * 20, False),
@@ -212,3 +213,29 @@ async def test_waiters_beyond_the_bound_stay_local_and_all_time_out_in_time(fake
             assert len(contenders(fake, "/x")) == 1 + WRITERS_MAX
         assert crowd.most_late < 0.5
         assert len(contenders(fake, "/x")) == 1
+
+
+async def test_a_jam_ends_for_a_batch_that_gets_no_new_callers(fake, zk, other):
+    entries = count(1)
+
+    async def keep_locking():
+        while True:
+            async with other.lock("/x"):
+                await trio.sleep(0.2)
+
+    async def job():
+        with suppress(TimeoutError):
+            async with zk.lock("/x"):
+                await trio.sleep(0.2)
+                if next(entries) <= 10:
+                    raise TimeoutError
+
+    async with trio.open_nursery() as rivals:
+        for _ in range(8):
+            rivals.start_soon(keep_locking)
+        await trio.sleep(1)
+        with trio.fail_after(25):  # with one writer, each job takes 1.8 s
+            async with trio.open_nursery() as batch:
+                for _ in range(40):
+                    batch.start_soon(job)
+        rivals.cancel_scope.cancel()

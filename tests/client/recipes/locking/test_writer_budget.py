@@ -2,7 +2,12 @@
 
 import trio
 
-from coord.client.recipes._locking.writer_budget import BYTES_MAX, SHARED_BYTES, WriterBudget
+from coord.client.recipes._locking.writer_budget import (
+    BYTES_MAX,
+    PERIOD_SECONDS,
+    SHARED_BYTES,
+    WriterBudget,
+)
 from tests.client.waiting import contenders, enter, until_quiet
 
 LONG = "/" + "x" * 2000
@@ -75,3 +80,20 @@ async def test_a_lock_has_further_writers_beside_stuck_ones_after_its_first_turn
         await trio.sleep(0.55)
         assert len(contenders(fake, LONG)) == 1 + 5
         nursery.cancel_scope.cancel()
+
+
+def test_lines_that_have_stopped_moving_no_longer_count_as_sharers():
+    budget = WriterBudget()
+    for number in range(300):
+        budget.note_writers(f"/{number}", 1, is_moving=True)
+    budget.note_time(PERIOD_SECONDS)
+    assert not budget.has_room("/x", is_moving=True)
+    budget.note_time(2 * PERIOD_SECONDS)
+    assert fill(budget, "/x", is_moving=True) == fill(WriterBudget(), "/x")
+
+
+def test_stuck_lines_that_fill_one_by_one_leave_room_for_several_that_move():
+    budget = WriterBudget()
+    for number in range(300):
+        fill(budget, f"/{number}")
+    assert min(fill(budget, path, is_moving=True) for path in ("/a", "/b", "/c")) > 80
