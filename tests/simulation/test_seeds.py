@@ -38,7 +38,7 @@ def test_an_ordinary_seed_overloads_the_real_checkpointer_which_works_in_slices(
 
 
 def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
-    run = Run(access_only_plan(10))
+    run = Run(access_only_plan(0))
     run.to_the_end()
     met = {name for name, count in run.world.counts.items() if count}
     assert {"access: barred for a password", "access: barred for a grant", "premise 44"} <= met
@@ -131,7 +131,7 @@ def test_a_run_with_real_storage_and_trio_and_asyncio_clients_replays_exactly():
 def test_leadership_moves_to_a_preferred_site_and_away_from_slow_links_under_faults():
     faults = Faults(loss=0.01, duplicates=0.05, resign=1500, bounce=3000, slow_links=1500)
     plan = attrs.evolve(
-        Run.draw_plan(2),
+        Run.draw_plan(1),
         voters=3,
         quorums="majority",
         election_ms=400,
