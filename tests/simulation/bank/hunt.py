@@ -10,8 +10,10 @@ import attrs
 import pytest
 
 from coord.consensus.invariants import BrokenInvariant
+from coord.consensus.replication import Progress
 from coord.operations.slices import BUDGET
 from coord.quorums import parse
+from coord.replica import rounds
 from coord.replica.clients.origin import OvertakenError
 from tests.simulation import crashing, programs
 from tests.simulation.bank import (
@@ -235,11 +237,20 @@ def _focused_plan(seed: int, bug: Bug) -> Plan:
     return attrs.evolve(plan, budget=budget, busy_ms=10, sleeps=False, has_feeds=False)
 
 
+def _ignore_disk_speed(patch: pytest.MonkeyPatch) -> None:
+    """Turn off two tunings that no bug needs. Each change to them would move the rare seeds."""
+    patch.setattr(rounds, "QUICK_MS", -1)
+    never = property(lambda _progress: False, lambda _progress, _is_late: None)
+    patch.setattr(Progress, "is_disk_late", never, raising=False)
+
+
 def hunt(bug: Bug, seeds: range, seconds_max: float) -> Catch | None:
     """Run seeds with a bug until something is broken; None when nothing is, or time is up."""
     begun = time.process_time()
     with pytest.MonkeyPatch.context() as patch:
         bug(patch)
+        if _run_of(bug) is Run:
+            _ignore_disk_speed(patch)
         for seed in seeds:
             plan = _plan_of(seed, bug)
             if bug in NEEDS and not NEEDS[bug](plan):
