@@ -20,7 +20,7 @@ MAY_GROW = dict.fromkeys(
 )
 MAY_DIFFER = dict.fromkeys(
     ["Queues.<dict>", "Queues.<number>", "busy"], "the parents of the latest second's joins"
-)
+) | {"WriterBudget.period": "a clock"}
 
 HOLDS = {
     "lock": lambda zk, **wait: zk.lock("/x", **wait),

@@ -71,7 +71,7 @@ FIRST_SEED = {
     liveness.no_ping_is_a_proof: 53,
     liveness.the_loop_waits_for_the_disk: 50,
     liveness.a_drain_shuts_holders_out_first: 66,
-    liveness.each_new_link_repeats_the_unechoed_sessions: 72,
+    liveness.each_new_link_repeats_the_unechoed_sessions: 815,
     liveness.a_lost_quorum_restarts_all_timeouts: 73,
     client.an_export_leaves_the_lifeline_armed: 148,
     client.a_lease_counts_from_the_reply: 21,
