@@ -154,6 +154,7 @@ async def test_a_client_is_as_new_after(fake, episode):
     counting = client.CountingInstrument()
     async with fake.connect(read_only=True, in_flight=10, instruments=[counting]) as zk:
         await zk.sync()
+        zk._calls.loop.live.try_pings()  # each connection learns that once
         await trio.sleep(2)  # a shorter connection would count as a failure
         tasks = task_names(zk._nursery)
         counters = {"instruments": "counters"}

@@ -10,9 +10,9 @@ A voter that passes a trial (`trickle`) takes over at once. For one that `leader
    site also waits while a large entry is on its way: the successor would have to send it again.
 3. The leader asks the successor first, and goes on writing. The successor pings the voters, and
    confirms once those that have answered are enough for a safe election.
-4. The leader then makes a write that changes nothing, and waits until the successor and enough
-   other voters have stored it. An idle disk can stall unnoticed, and an election among stalled
-   disks would end every lease.
+4. Meanwhile the successor and enough other voters must store something, because an election among
+   stalled disks would end every lease. In case they are idle, the leader makes a write that changes
+   nothing.
 5. The leader then checks everything again, and resigns as it does for `coord leader move`.
 """
 
@@ -88,8 +88,8 @@ class LeaderPlacement:
         """For each voter, how long it has continuously been a better leader than this replica."""
         self._asked: tuple[int, int] | None = None
         """On the leader: the receiver and the send time of the pending TakeOverRequest."""
-        self._probe_index = 0
-        """Once that is confirmed: the entry that shows which disks work (rule 4); else 0."""
+        self._is_confirmed = False
+        self._stored_when_asked: dict[int, int] = {}
         self._request: TakeOverRequest | None = None
         """On the successor: the leader's request, until enough voters have answered a ping."""
         self._reached: set[int] = set()
@@ -149,7 +149,7 @@ class LeaderPlacement:
     def tick_as_leader(self, now_ms: int) -> None:
         """Look for a successor."""
         self._trickle.tick(now_ms)
-        if self._asked is not None and self._probe_index:
+        if self._asked is not None and self._is_confirmed:
             self._hand_over_if_stored(*self._asked, now_ms)
         if now_ms >= self._due_ms:
             self._evaluate(now_ms)
@@ -197,7 +197,9 @@ class LeaderPlacement:
             self._probe_quietly(best.id, now_ms)
             return
         self._asked = best.id, now_ms
-        self._probe_index = 0
+        self._is_confirmed = False
+        self._stored_when_asked = self._stored()
+        self._replica.probe_disks()
         request = TakeOverRequest(now_ms, tuple(sorted(self._present())))
         self._links.send(best.id, encode(request))
 
@@ -342,19 +344,23 @@ class LeaderPlacement:
         now_ms = self._replica.now_ms
         if self._asked != (peer, reply.sent_ms) or now_ms - reply.sent_ms > self._patience_ms:
             return
-        self._asked = peer, now_ms
-        self._probe_index = self._node.last_index + 1
-        self._replica.probe_disks()
+        self._is_confirmed = True
+        self._hand_over_if_stored(peer, reply.sent_ms, now_ms)
 
-    def _hand_over_if_stored(self, peer: int, confirmed_ms: int, now_ms: int) -> None:
-        """Apply rules 4 and 5."""
+    def _stored(self) -> dict[int, int]:
+        """Return the last index that each voter is known to have stored."""
         node = self._node
-        stored = {each.peer: max(each.stored, each.voted) for each in node.peers if each.counts}
-        stored[self._own_id] = node.durable_index
-        working = {voter for voter, index in stored.items() if index >= self._probe_index}
-        if now_ms - confirmed_ms > self._patience_ms or peer not in working:
+        others = {each.peer: max(each.stored, each.voted) for each in node.peers if each.counts}
+        return {**others, self._own_id: node.durable_index}
+
+    def _hand_over_if_stored(self, peer: int, asked_ms: int, now_ms: int) -> None:
+        """Apply rules 4 and 5."""
+        stored = self._stored()
+        before = self._stored_when_asked
+        working = {voter for voter in before if stored.get(voter, -1) > before[voter]}
+        if now_ms - asked_ms > self._patience_ms or peer not in working:
             return
-        if not can_risk_election(node.membership.system, working):
+        if not can_risk_election(self._node.membership.system, working):
             return
         self._asked = None
         successor = next((each for each in self._successors({}) if each.id == peer), None)

@@ -189,7 +189,7 @@ def test_writes_that_fill_the_leaders_links_cause_no_hand_over(monkeypatch):
         run.write(site, 10, per_second=5)  # shows the distance, so that entries overlap
         await trio.sleep(15)
         for each in "ABC":
-            run.write(each, 32 << 10, per_second=7.7, at_once=40)
+            run.write(each, 32 << 10, per_second=7.8, at_once=40)
         assert not await run.within(50, lambda: run.world.leader != leader)
         assert run.replica(leader).placement._quiet_probes.wait_s, "the links never seemed slow"
 
