@@ -277,7 +277,7 @@ def test_plan_infers_sites_from_delays_and_prints_the_example_in_the_manual(thre
     assert "coord member site REPLICA SITE" in said
     shown = example(page("operating/quorums"), "plan")
     assert " ".join(shown.split()) in said
-    assert 'unless they use prove="ping"' in said
+    assert "each sync closes the fast path" in said
 
 
 def test_plan_as_json_includes_latency_per_site_and_the_quorum_set_command(three_sites):
