@@ -1,13 +1,15 @@
 """Tries coord on real systems, before a release. Run it as root, on Debian for x86-64.
 
-guest  systemd, and power cuts on ext4     needs qemu-system-x86 mmdebstrap openssh-client
-image  docs/deployment/Containerfile       needs buildah mmdebstrap
-wine   Windows' CPython                    needs wine wine64, and micromamba
+guest    systemd, and power cuts on ext4   needs qemu-system-x86 mmdebstrap openssh-client
+image    docs/deployment/Containerfile     needs buildah mmdebstrap
+cluster  docs/operating/kubernetes.md      needs buildah mmdebstrap iptables, and micromamba
+wine     Windows' CPython                  needs wine wine64, and micromamba
 
 coord is built from this checkout; COORD_PURE=1 skips compiling.
 """
 
 import argparse
+import fcntl
 import os
 import subprocess
 import sys
@@ -16,9 +18,10 @@ import traceback
 from pathlib import Path
 
 from tests.machines import guest, image, wine
+from tests.machines.cluster import launch
 from tests.machines.steps import HERE, emptied, run
 
-SYSTEMS = {"guest": guest, "image": image, "wine": wine}
+SYSTEMS = {"guest": guest, "image": image, "cluster": launch, "wine": wine}
 
 
 def parse() -> argparse.Namespace:
@@ -32,18 +35,35 @@ def parse() -> argparse.Namespace:
         default=Path.home() / ".cache/coord-machines",
         help="keeps the base systems and the last run's files; delete it to renew them",
     )
+    parser.add_argument("--name", default="", help="keeps this run's files apart from another's")
     parser.add_argument("--wheel", type=Path, help="guest, wine: install this, and build none")
     parser.add_argument("--cuts", type=int, default=3, help="guest: how many power cuts")
     parser.add_argument("--replicas", type=int, default=3, help="guest: how many lose their power")
     parser.add_argument("--no-kvm", action="store_true", help="guest: where nested KVM hangs")
+    parser.add_argument("--scenario", default="page", help="cluster: or `self_check`")
+    parser.add_argument("--only", nargs="+", default=[], metavar="STEP", help="cluster: run these")
+    parser.add_argument("--keep", action="store_true", help="cluster: run no step, and stay up")
     options = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("run this as root: it needs chroot and namespaces")
-    if options.wheel and options.system == "image":
+    if options.wheel and options.system in ("image", "cluster"):
         parser.error("the Containerfile builds from the sources: leave out --wheel")
+    if "/" in options.name:
+        parser.error("--name becomes part of a folder's name: leave out the slash")
     if min(options.cuts, options.replicas) < 1:
         parser.error("--cuts and --replicas must be at least 1")
     return options
+
+
+def check_alone(base: Path, options: argparse.Namespace) -> str:
+    """Run the check in an emptied folder, unless another run still uses that folder."""
+    work = base / (f"run-{options.name}" if options.name else "run")
+    with open(f"{work}.lock", "w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit(f"another run uses {work}: end it, or give this one a --name")
+        return SYSTEMS[options.system].check(base, emptied(work), options)
 
 
 def main() -> int:
@@ -57,7 +77,7 @@ def main() -> int:
         if not (base / "made").exists():
             run("bash", HERE / "bases.sh", options.system, cwd=emptied(base))
             (base / "made").touch()
-        met = SYSTEMS[options.system].check(base, emptied(base / "run"), options)
+        met = check_alone(base, options)
     except Exception as error:  # noqa: BLE001
         if not isinstance(error, subprocess.SubprocessError):
             traceback.print_exc()

@@ -1,5 +1,5 @@
 # Makes, in the current folder, the part of a system that does not depend on coord.
-# usage: bash bases.sh guest|image|wine
+# usage: bash bases.sh guest|image|cluster|wine
 set -euo pipefail
 
 debian() {
@@ -27,6 +27,14 @@ guest() {
 # Debian 13 with its own Python 3.13 stands in for python:3.13-slim, so no registry is needed.
 image() {
     debian --include=python3-venv,python-is-python3,ca-certificates trixie root.tar
+}
+
+# CoreDNS has a prefix of its own, so that its libraries do not limit the other programs' versions.
+cluster() {
+    conda() { micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$PWD/$1" "${@:2}"; }
+    conda kubernetes kubernetes-server=1.34 kubernetes-client=1.34 etcd
+    conda dns coredns
+    image
 }
 
 wine() {

@@ -1,4 +1,4 @@
-"""Runs subprocesses and shell scripts for the guest, image and wine checks."""
+"""Runs subprocesses and shell scripts for the checks on real systems."""
 
 import shutil
 import subprocess
@@ -11,6 +11,8 @@ HERE = Path(__file__).parent
 STEP_S = 3600
 PIP = (sys.executable, "-m", "pip", "--quiet")
 PRELUDE = (HERE / "prelude.sh").read_text()
+ALONE = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--kill-child", "--mount-proc")
+"""Runs a command in private pid and mount namespaces, which end when the caller dies."""
 
 
 def run(*words: str | Path, **options) -> None:

@@ -1,0 +1,62 @@
+"""Builds the cluster's two images, and keeps the names under which pods find them."""
+
+import fcntl
+import json
+from pathlib import Path
+from urllib.parse import quote
+
+from tests.machines.image import BUILD, CONTAINERFILE, prepare_base
+from tests.machines.steps import ALONE, emptied, run
+from tests.support.pages import ROOT
+
+RELEASE = "1d699245"
+"""The commit of version 0.9, over which a scenario applies today's manifests."""
+NOT_INSTALLED = ("docs", "tests", "benchmarks")
+"""The build does not see these folders, so a change in them leaves its cached layers valid."""
+UNPACK = """
+container=$(buildah from --pull-never "$1")
+cp --archive "$(buildah mount "$container")" "$2/root"
+buildah inspect --type image "$1" >"$2/inspected.json"
+buildah rm --all
+"""
+
+
+def build_images(base: Path, work: Path) -> None:
+    """Put the images `checkout` and `released` into `work`, as coord:latest and coord:released."""
+    folder = emptied(work / "build")
+    released = emptied(folder / "released")
+    run("git", "archive", "--output", folder / "released.tar", RELEASE, cwd=ROOT)
+    run("tar", "--extract", "--file", folder / "released.tar", cwd=released)
+    ignored = folder / "ignored"
+    ignored.write_text("\n".join([(ROOT / ".dockerignore").read_text(), *NOT_INSTALLED]))
+    with (base / "store.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        # buildah mounts its layers below the cache. ALONE keeps those mounts from the host.
+        run(*ALONE, *prepare_base(base, emptied(folder / "base"), "overlay"))
+        for image, source in {"checkout": ROOT, "released": released}.items():
+            file = source / CONTAINERFILE.relative_to(ROOT)
+            run(*ALONE, *BUILD, "--ignorefile", ignored, "--tag", image, "--file", file, source)
+            run(*ALONE, "sh", "-ec", UNPACK, "unpack", image, emptied(work / "images" / image))
+    tag(work, "checkout", "coord:latest")
+    tag(work, "released", "coord:released")
+
+
+def tag(work: Path, image: str, name: str) -> None:
+    """Let containers that start from now on find `checkout` or `released` under this name."""
+    link = _link(work, name)
+    link.parent.mkdir(exist_ok=True)
+    link.unlink(missing_ok=True)
+    link.symlink_to((work / "images" / image).resolve(strict=True))
+
+
+def find(work: Path, name: str) -> tuple[Path, dict] | None:
+    """Return the root file system and the configuration of the image with this name."""
+    folder = _link(work, name).resolve()
+    if not folder.exists():
+        return None
+    return folder / "root", json.loads((folder / "inspected.json").read_text())["Docker"]["config"]
+
+
+def _link(work: Path, name: str) -> Path:
+    has_tag = ":" in name.rpartition("/")[2]
+    return work / "tags" / quote(name if has_tag else f"{name}:latest", safe="")

@@ -1,0 +1,1 @@
+"""Stands in for the kubelet, kube-proxy, a network plugin and a provisioner of volumes."""
