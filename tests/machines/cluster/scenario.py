@@ -19,6 +19,7 @@ Steps = dict[str, Callable[[Cluster], str | None]]
 OVERVIEW = """
 kubectl get pods,persistentvolumeclaims --all-namespaces --output wide
 kubectl events --all-namespaces --types Warning | tail --lines 20
+tail --lines 20 standin.log
 """
 
 
@@ -37,7 +38,7 @@ def play(cluster: Cluster, steps: Steps) -> None:
         try:
             shown = step(cluster)
         except Exception:
-            print(cluster.sh(OVERVIEW).output, flush=True)
+            print(cluster.sh(OVERVIEW, cwd=cluster.work).output, flush=True)
             raise
         met.append(f"{name}: {shown}" if shown else name)
         print(f"passed in {time.monotonic() - began:.0f} s: {met[-1]}", flush=True)

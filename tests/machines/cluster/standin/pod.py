@@ -161,5 +161,5 @@ class Pod:
         patch = {"metadata": {"uid": self._uid}, "status": {**status, "conditions": changed}}
         self._world.write("PATCH", f"namespaces/{self.namespace}/pods/{self.name}/status", patch)
         self._reported = status
-        state = status["containerStatuses"][0]["state"]
-        print(now(), self._folder.name, "ready" if self._main.is_ready else "not ready", state)
+        (main,) = status["containerStatuses"]
+        print(now(), self._folder.name, "ready" if main["ready"] else "not ready", main["state"])
