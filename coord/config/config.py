@@ -19,7 +19,7 @@ from coord.quorums.text import ignored_size
 from coord.replica.clients.local_sessions import MODES
 from coord.replica.clients.origin import REQUEST_BYTES_MAX
 from coord.state.genesis import ACCESS_MODES, OPEN
-from coord.state.passwords import Algorithms, algorithms_in, hash_size
+from coord.state.passwords import Algorithms, algorithms_in, digest_id, hash_size
 from coord.state.recent_changes import CHANGES_BYTES_MAX
 from coord.state.sites import Sites, preference_fault, site_name, site_names, spelling_fault
 from coord.text.duration import seconds_of
@@ -140,6 +140,8 @@ class Config:
     """The access mode. If unset (None), a new ensemble is open, and the file is not compared with
     the mode of an existing ensemble or a backup."""
     super_digest: str = ""
+    super_password_file: Path | None = attrs.field(default=None, kw_only=True)
+    """`structure` reads this file, and sets `super_digest` from it."""
     digest_algorithm: str = attrs.field(default="", kw_only=True)
     super_users: tuple[str, ...] = ()
     require_auth: tuple[str, ...] = ()
@@ -499,13 +501,35 @@ def structure(raw: dict[str, Any]) -> Config:
     if "outstanding_max" in raw:
         raw = {"write_shares": False, **raw}
     config: Config = _record(Config, raw, "", faults)
-    faults = faults or list(_contradictions(config))
+    if not faults:
+        try:
+            config = _with_super_password(config)
+        except ValueError as error:
+            faults.append(f"super_password_file = {config.super_password_file}: {error}")
+        faults += _contradictions(config)
     if faults:
         raise ConfigError(faults)
     quorums = parse(config.quorums, config.voters).text
     if ignored := ignored_size(config.quorums):
         LOG.warning("quorums = %s is read as %r: %s", excerpt(config.quorums), quorums, ignored)
     return attrs.evolve(config, quorums=quorums)
+
+
+def _with_super_password(config: Config) -> Config:
+    """Set `super_digest` from `super_password_file`, if there is one; raises ValueError."""
+    if config.super_password_file is None:
+        return config
+    if config.super_digest:
+        raise ValueError("super_digest is set too; remove one of the two keys")
+    try:
+        password = read_text(config.super_password_file).rstrip("\n")
+    except OSError as error:
+        raise ValueError(
+            f"cannot be read: {error.strerror}; check its path and permissions"
+        ) from None
+    if not password or "\n" in password:
+        raise ValueError("it must hold one line with only the super user's password")
+    return attrs.evolve(config, super_digest=digest_id(f"super:{password}".encode()))
 
 
 def _contradictions(config: Config) -> Iterator[str]:
@@ -584,7 +608,8 @@ def _user_faults(config: Config) -> Iterator[str]:
                 'super_users: a digest user must be "digest:USER:HASH", where HASH is the base64'
                 " of a hash of USER:PASSWORD"
             )
-    if config.access not in (None, OPEN) and not (config.super_schemes or config.join):
+    has_super_user = config.super_schemes or config.super_password_file
+    if config.access not in (None, OPEN) and not (has_super_user or config.join):
         yield (
             f'access = "{config.access}" needs a super user, or nobody could add users: add a'
             " super_digest, or super_users that can log in here. If the ensemble is founded"
@@ -628,7 +653,13 @@ def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> 
     tls = config.tls_client_address
     admin = config.admin_address
     metrics = config.metrics_address
-    if tls is not None and str(tls) in taken:
+    if tls is not None and tls == config.client_address:
+        yield (
+            f"tls_client_address = {tls} is also the address of another key in this file,"
+            " client_address, which has no TLS. To accept only TLS, remove client_address, and give"
+            " `client` this port. To accept clients without TLS too, give each key its own port"
+        )
+    elif tls is not None and str(tls) in taken:
         # This replica's `client` may name its TLS address, unless it also listens there in clear.
         is_told = is_member and str(tls) == str(config.own.client) != str(config.listen)
         if not is_told:

@@ -5,6 +5,7 @@ import pytest
 
 from coord.config import ConfigError, load, structure
 from coord.config.config import Address
+from coord.state.passwords import digest_id
 from tests.support.certificates import LATER, Authority
 
 GOOD = """
@@ -229,6 +230,44 @@ def test_super_users_and_sasl_users_are_loaded_and_passwords_are_not_shown(tmp_p
     config = loaded(tmp_path, f'super_users = ["sasl:bob"]\n{GOOD}\n[sasl_users]\nbob = "secret"\n')
     assert (config.super_users, config.sasl_users) == (("sasl:bob",), {"bob": "secret"})
     assert "secret" not in repr(config)
+
+
+def test_one_address_for_clients_with_and_without_tls_is_refused_with_the_way_to_only_tls(tmp_path):
+    lines = 'client_address = "[::]:2182"\ntls_client_address = "[::]:2182"\n'
+    assert "To accept only TLS, remove client_address" in faults_of(tmp_path, lines + GOOD)[0]
+
+
+PASSWORD_FILE = 'access = "closed"\nsuper_password_file = "$COORD_CONFIG_DIR/password"\n'
+
+
+@pytest.mark.parametrize("end", ["", "\n", "\r\n"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_the_super_password_comes_from_a_file_without_its_line_end(tmp_path, end, encoding):
+    (tmp_path / "password").write_bytes(f" sé:cret {end}".encode(encoding))
+    config = loaded(tmp_path, PASSWORD_FILE + GOOD)
+    assert config.super_digest == digest_id("super: sé:cret ".encode())
+    assert "cret" not in repr(config).replace(str(tmp_path), "")
+
+
+@pytest.mark.parametrize(
+    ("content", "line", "expected"),
+    [
+        (None, "", "cannot be read: No such file"),
+        (b"\n", "", "one line with only the super user's password"),
+        (b"COORD_HOSTS=a\nCOORD_AUTH=digest:super:hunter2\n", "", "one line with only"),
+        (b"hunter2\xff", "", "UTF-8"),
+        (b"hunter2", 'super_digest = "super:x"\n', "remove one of the two keys"),
+    ],
+)
+def test_an_unusable_password_file_is_one_fault_that_shows_no_password(
+    tmp_path, content, line, expected
+):
+    if content is not None:
+        (tmp_path / "password").write_bytes(content)
+    (fault,) = faults_of(tmp_path, line + PASSWORD_FILE + GOOD)
+    assert fault.startswith(f"super_password_file = {tmp_path / 'password'}: ")
+    assert expected in fault.replace(str(tmp_path), "")
+    assert "hunter2" not in fault.replace(str(tmp_path), "")
 
 
 def test_a_missing_file_and_invalid_toml_are_reported_in_one_line(tmp_path):
