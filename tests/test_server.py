@@ -1,5 +1,6 @@
 """A server in this process: how it starts, is rebuilt after a fault, and ends."""
 
+import json
 import os
 import signal
 import socket
@@ -23,6 +24,7 @@ from coord.replica.peers.divergence import StateDiffersError
 from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
 from coord.server import RELOADS_MAX, STARTS_SKIPPED, Server, StartError, StopError
 from coord.state.genesis import WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
+from coord.status import admin_pages
 from coord.status.admin_pages import AdminRequest
 from coord.status.four_letter_words import refusal
 from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFolderError, DiskFull
@@ -344,9 +346,15 @@ async def test_the_console_asks_the_others_where_sessions_are_connected(built, m
     assert b'"unlisted": [9]' in (await site._answer(AdminRequest(f"/console/{place}"))).body
 
 
-def test_the_metrics_address_has_only_metrics(built):
+def test_the_metrics_address_has_only_metrics_and_health_checks_without_warnings(built):
     ask = partial(only_metrics, built._monitoring.status)
     assert [ask(AdminRequest(path)).status for path in ("/metrics", "/commands")] == [200, 404]
+    assert ask(AdminRequest("/commands/ruok")).status == 200
+    for path in ("/health", "/ready"):
+        private = admin_pages.page(path, built._monitoring.status())
+        public = ask(AdminRequest(path))
+        assert public.status == private.status
+        assert json.loads(private.body).keys() - json.loads(public.body).keys() == {"warnings"}
 
 
 def test_each_key_of_the_file_reaches_its_setting(tmp_path):

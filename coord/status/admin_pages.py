@@ -77,7 +77,7 @@ def page(path: str, status: Status) -> Page:
     if path == "/metrics":
         return Page(200, METRICS, metrics(status).encode(errors="replace"))
     if path in ("/health", "/ready"):
-        return _health(status, asks_ready=path == "/ready")
+        return health(path, status, has_warnings=True)
     return Page(
         404,
         JSON,
@@ -85,10 +85,13 @@ def page(path: str, status: Status) -> Page:
     )
 
 
-def _health(status: Status, *, asks_ready: bool) -> Page:
-    """A replica that is behind is healthy: a restart would only discard what it has received."""
+def health(path: str, status: Status, *, has_warnings: bool) -> Page:
+    """Answer /health or /ready.
+
+    A replica that is behind is healthy: a restart would only discard what it has received.
+    """
     replica = status.replica
-    health = {
+    fields: Fields = {
         "serving": status.serving,
         "mode": status.mode,
         "missing": status.missing,
@@ -96,10 +99,12 @@ def _health(status: Status, *, asks_ready: bool) -> Page:
         "lag_ms": replica.lag.ms,
     }
     is_well = status.serving or status.is_behind
-    if asks_ready:
+    if path == "/ready":
         is_fit = status.serving and replica.lag.is_ready and not status.server.disk_hangs
-        health["ready"] = is_well = is_fit and has_its_role(replica) and not replica.is_stopping
-    return Page(200 if is_well else 503, JSON, _json({**health, "warnings": status.warnings}))
+        fields["ready"] = is_well = is_fit and has_its_role(replica) and not replica.is_stopping
+    if has_warnings:
+        fields["warnings"] = status.warnings
+    return Page(200 if is_well else 503, JSON, _json(fields))
 
 
 def _json(content: Fields) -> bytes:

@@ -56,13 +56,17 @@ async def in_turns(steps: Generator[None, None, T]) -> T:
 
 
 def only_metrics(status: Callable[[], Status], request: AdminRequest) -> Page:
-    """Answer a request to the metrics address."""
-    if request.path == "/metrics":
+    """Answer a request to the metrics address, which also serves health checks."""
+    if request.path in ("/metrics", "/commands/ruok"):
         return admin_pages.page(request.path, status())
+    if request.path in ("/health", "/ready"):
+        # Warnings name files and hosts, so /metrics only counts them.
+        return admin_pages.health(request.path, status(), has_warnings=False)
     return Page(
         404,
         "text/plain",
-        b"this address serves only /metrics; the other pages are at admin_address\n",
+        b"this address serves only /metrics, /health, /ready and /commands/ruok; the other pages"
+        b" are at admin_address\n",
     )
 
 
