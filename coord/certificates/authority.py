@@ -104,6 +104,11 @@ class Authority:
         return [str(each.value) for each in names.value]
 
 
+def without_key(pem: str) -> str:
+    """Return only the certificate from a result of `Authority.issue`."""
+    return str(x509.load_pem_x509_certificate(pem.encode()).public_bytes(_PEM), "ascii")
+
+
 def _new_key() -> ec.EllipticCurvePrivateKey:
     return ec.generate_private_key(ec.SECP256R1())
 

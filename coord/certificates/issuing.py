@@ -8,7 +8,7 @@ from tempfile import NamedTemporaryFile
 
 import attrs
 
-from coord.certificates.authority import Authority
+from coord.certificates.authority import Authority, without_key
 from coord.certificates.names import (
     AUTHORITY,
     AUTHORITY_KEY,
@@ -17,6 +17,7 @@ from coord.certificates.names import (
     HTTP_AUTHORITY_KEY,
     HTTP_CERTIFICATE,
     HTTP_SUBJECT,
+    PUBLIC_SUFFIX,
     TRUSTED,
 )
 
@@ -34,6 +35,8 @@ class IssuedCertificate:
         """Write the certificate, and beside it that of the replicas' authority."""
         _replace(self.path.with_name(TRUSTED), self.trusted_pem, 0o644)
         _replace(self.path, self.pem, 0o600)
+        if (public := self.path.with_suffix(PUBLIC_SUFFIX)).exists():
+            _replace(public, without_key(self.pem), 0o644)
 
 
 def certified_hosts(folder: Path) -> list[str]:

@@ -13,5 +13,8 @@ CERTIFICATE: Final = "coord.pem"
 TRUSTED: Final = "coord-authority.pem"
 HTTP_CERTIFICATE: Final = "coord-http.pem"
 
+PUBLIC_SUFFIX: Final = ".crt"
+"""In place of `.pem`, it names a copy of a certificate without the key, as Kubernetes needs it."""
+
 HTTP_SUBJECT: Final = "coord gateway"
 """The common name in an HTTP gateway's certificate."""

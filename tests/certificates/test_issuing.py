@@ -1,6 +1,5 @@
 """The certificates of `coord init --secure`, their renewal, and those for new members."""
 
-import contextlib
 import shutil
 import ssl
 import subprocess
@@ -12,7 +11,7 @@ import pytest
 
 from coord.certificates import authority
 from coord.config import load
-from coord.wire.address import certified_name
+from tests.certificates.handshakes import verified
 from tests.support.commands import coord_here
 from tests.support.pages import example, page
 
@@ -29,24 +28,6 @@ def _beside_a_secure_ensemble(tmp_path, monkeypatch):
 
 def written():
     return {str(each): each.read_bytes() for each in Path().rglob("*") if each.is_file()}
-
-
-def verified(folder, host, output=OUTPUT, file="coord.pem", trusted="authority.pem"):
-    """Return a host's certificate after a TLS handshake with Python 3.13's strict verification."""
-    client = ssl.create_default_context(cafile=output / trusted)
-    client.verify_flags |= ssl.VERIFY_X509_STRICT
-    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    server.load_cert_chain(output / folder / file)
-    there = ssl.MemoryBIO()
-    back = ssl.MemoryBIO()
-    ends = [
-        client.wrap_bio(back, there, server_hostname=certified_name(host)),
-        server.wrap_bio(there, back, server_side=True),
-    ]
-    for end in ends * 3:
-        with contextlib.suppress(ssl.SSLWantReadError):
-            end.do_handshake()
-    return ends[0].getpeercert()
 
 
 def days_left(certificate):

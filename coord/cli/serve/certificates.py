@@ -19,6 +19,7 @@ from coord.cli.serve.ensemble_files import (
     places_in,
     tls_lines,
 )
+from coord.cli.serve.kubernetes_files import KUSTOMIZATION, apply_command
 from coord.host.installer import install_command
 from coord.wire.address import Address
 
@@ -81,6 +82,9 @@ def certificates(hosts: list[Address], folder: Path, also: list[Address], days: 
         give_up(f"cannot use {error.filename or folder}: {error.strerror}", REFUSED)
     except ValueError as error:
         give_up(str(error), WRONG)
+    if (folder / KUSTOMIZATION).exists():
+        print(f"\nUpdate the Secrets. Running pods need no restart:\n  {apply_command(folder)}")
+        return
     has_gateways = any(each.path.name == HTTP_CERTIFICATE for each in issued)
     new = [each for each in hosts if folder_of(each) not in known]
     print("\n".join(_next_steps(new, has_gateways=has_gateways)))

@@ -35,6 +35,7 @@ from coord.cli.serve.ensemble_files import (
     planned_gateways,
     unit_path,
 )
+from coord.cli.serve.kubernetes_files import namespace_in, secret_steps, secret_texts
 from coord.config import ConfigError, structure
 from coord.quorums import parse
 from coord.quorums.site_loss import site_verdicts
@@ -63,6 +64,12 @@ HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 )
 @flag("--secure", help="Also make certificates, speak only TLS, and close access.")
 @flag("--http", help="Also give each host an HTTP gateway, at PORT + 2000.")
+@option(
+    "--kubernetes",
+    metavar="NAMESPACE",
+    callback=parsed(namespace_in),
+    help="Write only the Secrets for the secure set-up on Kubernetes. Name no HOST.",
+)
 @option("-o", "--output", type=FOLDER, default=OUTPUT, help="The folder to write to.")
 @option(
     "--data-dir",
@@ -87,6 +94,7 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
     \b
       coord init --secure 10.0.0.1 10.0.0.2 10.0.0.3
       coord init --secure --site a=10.0.0.1 --site b=10.1.0.1 --site c=10.2.0.1
+      coord init --kubernetes coord
 
     HOST is a name or an IP address that the other hosts and the clients can reach. PORT is the
     client port, 2181 by default; with a port, write IPv6 as [::1]:2181. A host that is named
@@ -100,6 +108,11 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
 
     Exit status: 0 done; 1 a file exists or cannot be written; 2 an argument cannot be used.
     """
+    if namespace := options["kubernetes"]:
+        _refuse_options_for_hosts()
+        _create([*secret_texts(namespace, authority_class(), _new_password())], output)
+        print("\n".join(secret_steps(namespace, output)))
+        return
     try:
         files = _files(hosts, options)
         texts = [*files.texts(output)]
@@ -107,6 +120,32 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
         give_up(error.faults[0], WRONG)
     except ValueError as error:
         give_up(str(error), WRONG)
+    _create(texts, output)
+    for doubt in _doubts(files):
+        warn(f"warning: the files are written, but review this before you install them: {doubt}")
+    print("\n".join(_next_steps(files, output)))
+
+
+def _refuse_options_for_hosts() -> None:
+    """Exit if an argument would have no effect beside --kubernetes."""
+    context = click.get_current_context()
+    for parameter in context.command.params:
+        source = context.get_parameter_source(parameter.name or "")
+        is_given = source is click.core.ParameterSource.COMMANDLINE
+        if is_given and parameter.name not in ("kubernetes", "output", "secure", "http"):
+            name = "HOST" if parameter.name == "hosts" else parameter.opts[-1]
+            raise click.UsageError(
+                f"--kubernetes writes only Secrets, and the manifests hold all settings: leave out"
+                f" {name}"
+            )
+
+
+def _new_password() -> str:
+    return secrets.token_hex(20)
+
+
+def _create(texts: list[tuple[str, str, int]], output: Path) -> None:
+    """Create all files, or exit with the reason."""
     try:
         _write(texts, output)
     except FileExistsError as error:
@@ -121,9 +160,6 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
             " another folder with --output",
             REFUSED,
         )
-    for doubt in _doubts(files):
-        warn(f"warning: the files are written, but review this before you install them: {doubt}")
-    print("\n".join(_next_steps(files, output)))
 
 
 def _files(hosts: tuple[str, ...], options: dict[str, Any]) -> EnsembleFiles:
@@ -138,7 +174,7 @@ def _files(hosts: tuple[str, ...], options: dict[str, Any]) -> EnsembleFiles:
     sites = Sites(site_of, options["leader_sites"])
     replicas = planned(hosts, {"peer": options["peer_port"], "admin": options["admin_port"]})
     paths = options["data_dir"], options["program"]
-    files = EnsembleFiles(replicas, options["quorums"], *paths, secrets.token_hex(20), sites=sites)
+    files = EnsembleFiles(replicas, options["quorums"], *paths, _new_password(), sites=sites)
     structure(toml_of(files.configuration(replicas[0])))
     # Add TLS only after validating: validation would open certificate files that do not exist yet.
     if options["secure"]:
