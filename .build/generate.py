@@ -2,7 +2,8 @@
 
     python3 .build/generate.py
 
-That is the client's stubs, the reference pages, and the outputs in the transcripts of consensus.
+That is the client's stubs, the reference pages, the manifest for Kubernetes, and the outputs in the
+transcripts of consensus.
 tests/gates/released.txt is left alone, because only a release adds to it.
 """
 
@@ -15,6 +16,7 @@ GENERATORS = (
     ".build/reference.py",
     ".build/command_reference.py",
     ".build/metric_reference.py",
+    ".build/manifest.py",
     "-m tests.consensus.transcript",
 )
 

@@ -1,9 +1,9 @@
 # Three replicas of coord in one namespace: kubectl apply --filename kubernetes.yaml
+# There is no TLS, and no user: anybody who reaches the replicas can read and write.
 # Clients go to coord:2181. Some, as Curator's, go on to the `client` addresses below: for those in
 # other namespaces write coord-0.coord-replicas.NAMESPACE:2181 there, and so on.
-# A pod that has lost its volume begins with an empty one: it fetches the state from the others, and
-# votes again by itself.
 # Before an update, run `coord status --strict`: an update may stop a pod while another is down.
+# docs/operating/kubernetes.md has the secure set-up. This file is generated from kubernetes/open/.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -18,20 +18,55 @@ data:
 
     [[replicas]]
     id = 1
-    peer = "coord-0.coord-replicas:2888"
+    peer = "coord-0:2888"
     client = "coord-0.coord-replicas:2181"
 
     [[replicas]]
     id = 2
-    peer = "coord-1.coord-replicas:2888"
+    peer = "coord-1:2888"
     client = "coord-1.coord-replicas:2181"
 
     [[replicas]]
     id = 3
-    peer = "coord-2.coord-replicas:2888"
+    peer = "coord-2:2888"
     client = "coord-2.coord-replicas:2181"
 ---
-# Where the replicas find each other, before they are ready, too.
+# A Service gives each pod an address that never changes. With the pods' own names, the DNS cache
+# would give two new pods each other's old address, and a third drain would then end the quorum.
+apiVersion: v1
+kind: Service
+metadata:
+  name: coord-0
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: coord-0}
+  ports:
+    - {name: peers, port: 2888}
+    - {name: clients, port: 2181}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: coord-1
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: coord-1}
+  ports:
+    - {name: peers, port: 2888}
+    - {name: clients, port: 2181}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: coord-2
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: coord-2}
+  ports:
+    - {name: peers, port: 2888}
+    - {name: clients, port: 2181}
+---
+# The pods' own addresses, for clients that need a direct connection, and for `coord status`.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,7 +90,7 @@ spec:
   ports:
     - {name: clients, port: 2181}
 ---
-# Links between replicas have no password, nor have the pages for operators.
+# Only replicas may reach the port of their links, and only monitoring the port for operators.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -131,7 +166,8 @@ spec:
             - -c
             - |
               { echo "id = $((${POD_NAME##*-} + 1))"; cat /etc/coord/coord.toml; } > /tmp/coord.toml
-              exec coord serve --log-format json /tmp/coord.toml
+              exec "$0" "$@"
+          args: [coord, serve, --log-format, json, /tmp/coord.toml] # recover.sh replaces these
           env:
             - name: POD_NAME # with hostNetwork, HOSTNAME is the node's name
               valueFrom:
@@ -140,6 +176,10 @@ spec:
             - {name: clients, containerPort: 2181}
             - {name: peers, containerPort: 2888}
             - {name: admin, containerPort: 8181}
+          # The Service `coord` must stop sending clients here before the replica sends its own away.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "2"]}
           # One that hangs for a minute is restarted; one that waits for its disk or for names is not.
           startupProbe:
             httpGet: {path: /commands/ruok, port: admin}
@@ -213,7 +253,7 @@ spec:
           image: coord:latest
           args:
             - http
-            - --hosts=coord-0.coord-replicas:2181,coord-1.coord-replicas:2181,coord-2.coord-replicas:2181
+            - --hosts=coord-0:2181,coord-1:2181,coord-2:2181
             - --listen=[::]:4181
             - --log-format=json
           ports:

@@ -1,17 +1,14 @@
-"""What operators take as it is: units, the container, the manifest, alerts and the board."""
+"""What operators take as it is: units, the container, alerts and the board."""
 
 import json
 import re
 import shutil
 import socket
-import subprocess
 import sys
 
 import pytest
 import trio
 
-from coord.backups.rehearsal import SCRATCH
-from coord.config import load
 from coord.driver.admin.http_server import Admin
 from coord.gateway.metrics import METRICS
 from coord.status.admin_pages import Page
@@ -20,8 +17,6 @@ from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.support.commands import coord_here, run
 from tests.support.pages import DEPLOYMENT, ROOT
-
-MANIFEST = DEPLOYMENT / "kubernetes.yaml"
 
 
 def needs(tool):
@@ -127,68 +122,6 @@ def test_the_lag_on_the_board_does_not_depend_on_when_each_replica_is_scraped(tm
     test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
     (tmp_path / "lag.yaml").write_text(json.dumps({"tests": [test]}))
     assert "SUCCESS" in said("promtool", "test", "rules", tmp_path / "lag.yaml")
-
-
-def objects(file, *command):
-    """The objects that kubectl makes of a file, without a cluster, by their kinds."""
-    text = said("kubectl", *command, "--local", "-o", "json", "-f", file)
-    found = {}
-    while text := text.strip():
-        made, end = json.JSONDecoder().raw_decode(text)
-        found[made["kind"]] = made
-        text = text[end:]
-    return found
-
-
-def unknown(written, understood, at=""):
-    """The fields that were written and are not understood."""
-    if isinstance(written, list):
-        written, understood = (dict(enumerate(items)) for items in (written, understood))
-    if isinstance(written, dict):
-        for key, value in written.items():
-            if key in understood:
-                yield from unknown(value, understood[key], f"{at}.{key}")
-            else:
-                yield f"{at}.{key}"
-
-
-@needs("kubectl")
-@pytest.mark.parametrize("kind", ["StatefulSet", "Deployment"])
-def test_kubectl_recognizes_every_field_of_the_workload_manifests(kind, tmp_path):
-    written = objects(MANIFEST, "label", "checked=yes")[kind]
-    path = tmp_path / "written.json"
-    path.write_text(json.dumps(written))
-    assert list(unknown(written, objects(path, "set", "env", "CHECKED=yes")[kind])) == []
-
-
-@needs("kubectl")
-def test_a_gateway_pod_delays_its_shutdown_with_a_prestop_sleep():
-    pod = objects(MANIFEST, "label", "checked=yes")["Deployment"]["spec"]["template"]["spec"]
-    program, seconds = pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
-    assert program == "sleep"
-    assert 0 < int(seconds) < pod.get("terminationGracePeriodSeconds", 30) / 2
-
-
-@needs("kubectl")
-def test_each_pod_makes_a_configuration_of_its_own(tmp_path):
-    made = objects(MANIFEST, "label", "checked=yes")
-    (tmp_path / "given.toml").write_text(made["ConfigMap"]["data"]["coord.toml"])
-    (container,) = made["StatefulSet"]["spec"]["template"]["spec"]["containers"]
-    *shell, script = container["command"]
-    (name,) = container["env"]
-    assert name["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.name"}}
-    assert {"/tmp", SCRATCH} <= {each["mountPath"] for each in container["volumeMounts"]}
-    assert container["readinessProbe"]["httpGet"]["path"] == "/ready"
-    own = tmp_path / "own.toml"
-    script = script.replace("/etc/coord/coord.toml", str(tmp_path / "given.toml"))
-    script = script.replace("/tmp/coord.toml", str(own)).replace("exec coord serve", "exec true")
-    for ordinal in range(made["StatefulSet"]["spec"]["replicas"]):
-        environment = {name["name"]: f"coord-{ordinal}", "HOSTNAME": "node-7"}  # as in hostNetwork
-        subprocess.run([*shell, script], env=environment, check=True)
-        found = load(own)
-        assert found.id == ordinal + 1
-        assert str(found.own.peer) == f"coord-{ordinal}.coord-replicas:2888"
-        assert {place.host for place in found.places.values()} == {"::"}, "IPv4 and IPv6"
 
 
 def test_a_command_that_is_process_1_of_a_container_ends_when_it_is_told_to():

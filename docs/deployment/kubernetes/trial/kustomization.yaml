@@ -1,0 +1,3 @@
+# An open ensemble for a cluster of one node, such as kind's. Load the image `coord` into that node.
+resources: [../open]
+components: [../one-node]
