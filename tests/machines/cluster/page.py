@@ -1,0 +1,253 @@
+"""Types the commands of docs/operating/kubernetes.md, and checks what the page promises.
+
+The steps build on each other. Those of the open ensemble come first, and leave a backup of it.
+"""
+
+import re
+import shutil
+from shlex import quote
+
+from tests.machines.cluster.cluster import Cluster
+from tests.machines.cluster.faults import drains, silent_nodes
+from tests.machines.cluster.holders import RESTRICTED, Access, holders_in
+from tests.machines.cluster.images import RELEASE
+from tests.support.pages import DEPLOYMENT, ROOT, example, page
+
+PAGE = page("operating/kubernetes")
+REGISTRY = "registry.example"
+SHOP = 'kubectl exec coord-0 -- env COORD_AUTH="digest:shop:$(cat shop.password)"'
+OPEN = Access(
+    "coord.old:2181", {"names": ",".join(f"coord-{n}.coord-replicas.old" for n in range(3))}
+)
+
+
+def typed(cluster: Cluster, *names: str) -> str:
+    script = "\n".join(example(PAGE, name) for name in names).replace("-n OLD", "-n old")
+    # `set -e` ignores a failure before `&&`, and a person would not.
+    checked = re.sub(r"(?m)^([^#\n]* && [^#\n]*[^&\n])$", r"\1 || exit", script)
+    return cluster.run(checked, timeout=900)
+
+
+def inline(start: str) -> str:
+    """Return the code in the page's text that begins like this."""
+    (code,) = re.findall(rf"`({re.escape(start)}[^`]*)`", PAGE)
+    return code
+
+
+def edit_kustomization(cluster: Cluster, pattern: str, text: str) -> None:
+    file = cluster.home / "kubernetes/kustomization.yaml"
+    changed, count = re.subn(pattern, text, file.read_text())
+    assert count == 1, pattern
+    file.write_text(changed)
+
+
+def name_image(cluster: Cluster, tag: str) -> None:
+    cluster.tag("checkout", f"{REGISTRY}/coord:{tag}")
+    edit_kustomization(cluster, r"newName: .*}", f"newName: {REGISTRY}/coord, newTag: {tag}}}")
+
+
+def copy_manifests(cluster: Cluster) -> None:
+    shutil.copytree(DEPLOYMENT / "kubernetes", cluster.home / "kubernetes", dirs_exist_ok=True)
+
+
+def next_token(cluster: Cluster) -> int:
+    said = cluster.run(f"{SHOP} coord lock /shop/job -- printenv COORD_LOCK_TOKEN")
+    return int(said.split()[-1])
+
+
+def secure_access(cluster: Cluster) -> Access:
+    (hosts,) = re.findall(r"COORD_HOSTS=(\S+)", example(PAGE, "connect"))
+    login = f"digest:shop:{(cluster.home / 'shop.password').read_text().strip()}"
+    names = ",".join(f"coord-{n}.coord-replicas.coord.svc" for n in range(3))
+    return Access(hosts, {"names": names}, ("coord-tls", "ca.crt"), login, "/shop/held")
+
+
+def trial(cluster: Cluster) -> None:
+    copy_manifests(cluster)
+    with cluster.one_node():
+        assert typed(cluster, "trial").endswith("locked\n")
+    cluster.run("kubectl delete -k kubernetes/trial && kubectl delete pvc --all")
+
+
+def over_a_release(cluster: Cluster) -> str:
+    """The open manifest replaces that of the last release, while clients hold locks."""
+    apply = "sed s/coord:latest/{}/ | kubectl -n old apply -f -"
+    done = "kubectl -n old rollout status statefulset/coord"
+    shell = "kubectl -n old exec coord-0 -- env COORD_HOSTS=coord coord"
+    cluster.run(f"""
+        kubectl create namespace old
+        git -C {ROOT} show {RELEASE}:docs/deployment/kubernetes.yaml |
+            {apply.format("coord:released")}
+        {done}
+        {shell} put /shop/kept yes
+    """)
+    with holders_in(cluster, "old", OPEN) as holders:
+        cluster.run(f"cat {DEPLOYMENT}/kubernetes.yaml | {apply.format('coord:latest')}; {done}")
+        counts = holders.judge()
+    assert cluster.run(f"{shell} get /shop/kept").split() == ["yes"]
+    members = cluster.run(f"{shell} get /zookeeper/config")
+    for n in range(3):
+        assert re.search(rf"=coord-{n}:2888:.*;coord-{n}\.coord-replicas:2181", members), members
+    cluster.run("kubectl -n old rollout status deployment/coord-http")
+    return counts
+
+
+def open_drains(cluster: Cluster) -> str:
+    return drains(cluster, "old", OPEN, rounds=3)
+
+
+def leave_open(cluster: Cluster) -> None:
+    typed(cluster, "leave-open")
+    cluster.run("kubectl delete namespace old")
+
+
+def install(cluster: Cluster) -> None:
+    copy_manifests(cluster)
+    name_image(cluster, "first")
+    assert typed(cluster, "install").endswith("locked\n")
+    status = typed(cluster, "await-voters")
+    assert "access: closed" in status, status
+    assert "unencrypted" not in status, status
+    cluster.run("kubectl exec coord-0 -- coord status --strict --hosts 127.0.0.1:2181")
+    cluster.run("kubectl rollout status deployment/coord-http deployment/coord-backup")
+
+
+def connect(cluster: Cluster) -> None:
+    """A program in another namespace has only what the page gives it."""
+    container = {
+        "name": "program",
+        "image": "coord:latest",
+        "command": ["sleep", "3600"],
+        "securityContext": RESTRICTED,
+        "volumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],
+    }
+    spec = {"containers": [container], "volumes": [{"name": "tmp", "emptyDir": {}}]}
+    cluster.api("POST", "namespaces/default/pods", {"metadata": {"name": "program"}, "spec": spec})
+    cluster.run("""
+        kubectl -n default wait pod/program --for condition=Ready
+        tar -c shop.password -C coord-ensemble authority.pem http-authority.pem |
+            kubectl -n default exec -i program -- tar -xC /tmp
+    """)
+
+    def program(script: str) -> str:
+        whole = f"cd /tmp\n{example(PAGE, 'connect')}{script}"
+        return cluster.sh(f"kubectl -n default exec program -- sh -c {quote(whole)}").output
+
+    assert program("coord lock /shop/job -- echo locked") == "locked\n"
+    assert "NoAuth" in program("COORD_AUTH= coord shell -- create /shop/stranger")
+    program("coord put /shop/rate 5 && coord put /shop/rate 6")
+    assert "5" in program("coord history /shop/rate")
+    url = f"{inline('https://')}/v1/data/shop/rate"
+    curl = f"curl -s -w ' %{{http_code}}' --cacert http-authority.pem {url}"
+    assert program(f'{curl} --user "shop:$(cat shop.password)"') == "6 200"
+    assert re.search(r" 40[13]$", program(curl))
+    cluster.run("kubectl -n default delete pod program --now")
+
+
+def renew(cluster: Cluster) -> None:
+    shown = (
+        "kubectl exec coord-0 -- sh -c"
+        " 'openssl s_client -connect {} </dev/null 2>/dev/null | openssl x509 -noout -serial'"
+    )
+    places = {"coord.crt": "localhost:2181", "coord-http.crt": "coord-http:4181"}
+    before = {file: cluster.run(shown.format(place)) for file, place in places.items()}
+    cluster.run(inline("coord certificates"))
+    for file, place in places.items():
+        serial = cluster.run(f"openssl x509 -noout -serial -in coord-ensemble/coord/{file}")
+        assert serial != before[file]
+        cluster.eventually(f"{shown.format(place)} | grep {serial}")
+
+
+def upgrade(cluster: Cluster) -> str:
+    name_image(cluster, "second")
+    with holders_in(cluster, "coord", secure_access(cluster)) as holders:
+        typed(cluster, "upgrade")
+        assert cluster.run("kubectl get pods -l app=coord -o yaml").count("coord:first") == 0
+        return holders.judge()
+
+
+def secure_drains(cluster: Cluster) -> str:
+    return drains(cluster, "coord", secure_access(cluster), rounds=10)
+
+
+def silences(cluster: Cluster) -> str:
+    return silent_nodes(cluster, "coord", secure_access(cluster), rounds=5)
+
+
+def grow_and_shrink(cluster: Cluster) -> None:
+    """Twice, because the second time uses the ids of removed members."""
+    rounds = (("grow", "components: [five]", 5), ("shrink", "components: []", 3))
+    for name, line, count in rounds * 2:
+        edit_kustomization(cluster, r"components: \[.*?\]", inline(line))
+        typed(cluster, name)
+        voters = "coord get /zookeeper/config | grep -c participant"
+        cluster.eventually(f"[ $(kubectl exec coord-0 -- {voters}) = {count} ]")
+        typed(cluster, "await-voters")
+
+
+def restore(cluster: Cluster) -> str:
+    cluster.run(f"{SHOP} coord put /shop/rate restored")
+    before = next_token(cluster)
+    cluster.eventually(
+        "kubectl exec deployment/coord-backup -- coord history /shop/rate --from /backups/coord"
+        " | grep restored"
+    )
+    attempt = "sh kubernetes/recover.sh restore /backups/coord"
+    said, status = cluster.sh(attempt)
+    assert (status, "is not stopped" in said) == (1, True), said
+    typed(cluster, "stop")
+    cluster.run("kubectl delete pvc data-coord-0 data-coord-1")
+    said, status = cluster.sh(attempt)
+    assert (status, "kubectl delete pvc data-coord-2" in said) == (1, True), said
+    typed(cluster, "restore", "await-voters")
+    return still_has(cluster, "/shop/rate", "restored", before)
+
+
+def still_has(cluster: Cluster, path: str, value: str, earlier_token: int) -> str:
+    assert cluster.run(f"{SHOP} coord get {path}").split() == [value]
+    token = next_token(cluster)
+    assert token > earlier_token
+    cluster.run("kubectl rollout status deployment/coord-backup")
+    return f"token {earlier_token}, then {token}"
+
+
+def lose_volumes(cluster: Cluster, *numbers: int) -> None:
+    """A claim goes only after its pod, and a pod that is recreated before that stays Pending."""
+    claims = " ".join(f"data-coord-{n}" for n in numbers)
+    pods = " ".join(f"coord-{n}" for n in numbers)
+    cluster.run(f"kubectl delete pvc {claims} --wait=false; kubectl delete pod {pods}")
+    cluster.eventually(f"kubectl wait pod {pods} --for jsonpath={{.status.phase}}=Running")
+
+
+def one_lost_volume(cluster: Cluster) -> None:
+    lose_volumes(cluster, 1)
+    typed(cluster, "await-voters")
+
+
+def two_lost_volumes(cluster: Cluster) -> str:
+    cluster.run(f"{SHOP} coord put /shop/rate rescued")
+    before = next_token(cluster)
+    lose_volumes(cluster, 0, 2)
+    cluster.eventually("(kubectl exec coord-1 -- coord status || true) | grep 'coord rescue'")
+    typed(cluster, "stop", "rescue", "await-voters")
+    return still_has(cluster, "/shop/rate", "rescued", before)
+
+
+def move_in(cluster: Cluster) -> str:
+    """The backup of the open ensemble becomes a closed one."""
+    before = next_token(cluster)
+    typed(cluster, "stop", "restore-file", "await-voters")
+    stranger = cluster.sh("kubectl exec coord-0 -- env COORD_AUTH= coord shell -- get /shop/kept")
+    assert "NoAuth" in stranger.output, stranger
+    cluster.run("kubectl exec coord-0 -- coord user add shop --write /shop > shop.password")
+    return still_has(cluster, "/shop/kept", "yes", before)
+
+
+STEPS = {
+    step.__name__.replace("_", "-"): step
+    for step in (
+        *(trial, over_a_release, open_drains, leave_open),
+        *(install, connect, renew, upgrade, secure_drains, silences, grow_and_shrink),
+        *(restore, one_lost_volume, two_lost_volumes, move_in),
+    )
+}
