@@ -13,7 +13,7 @@ import secrets
 import signal
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 from shlex import quote
@@ -52,13 +52,19 @@ from coord.replica.driver_interface import ClientLimits, RecoveredState, Replica
 from coord.replica.measurements import Measurements
 from coord.replica.messages import MemberAddresses
 from coord.replica.peers.divergence import StateDiffersError
-from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
+from coord.replica.peers.exits import (
+    ForeignEnsembleError,
+    OutdatedFolderError,
+    ReplacedEnsembleError,
+)
+from coord.replica.peers.links import RemovedError
 from coord.replica.replica import Replica
 from coord.state.genesis import FORMAT_LEVEL, OPEN, WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
 from coord.state.store import Store
 from coord.state.unwritten_changes import UnwrittenChanges
 from coord.status.event_log import Level, Line
 from coord.status.quorums import is_spare
+from coord.storage import quarantine
 from coord.storage.errors import (
     DamagedEntry,
     DamagedLog,
@@ -66,7 +72,7 @@ from coord.storage.errors import (
     DataFolderError,
     StorageError,
 )
-from coord.storage.folder import HISTORY, TO_EMPTY, give_to_owner
+from coord.storage.folder import HISTORY, TO_EMPTY, give_to_owner, lost_disks
 from coord.storage.recovery import way_out
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import UNDER_WAY_MAX
@@ -168,6 +174,7 @@ class Server:
 
     async def run(self, signals: AsyncIterator[int]) -> None:
         """Serve until a signal comes; raises StartError, StopError."""
+        stop = ""
         try:
             async with trio.open_nursery() as nursery:
                 failure = await self._run_tasks(nursery, signals)
@@ -175,10 +182,14 @@ class Server:
         except* (DamagedTree, StateDiffersError, OvertakenError) as group:
             self._prepare_rebuild(_first(group))
             raise
+        except* (OutdatedFolderError, ReplacedEnsembleError) as group:
+            stop = self._quarantine(_first(group))
         finally:
             self._stop()
             self._storage.close()
             give_to_owner(self.config.data_dir)
+        if stop:
+            raise StopError(stop)
         if failure is not None:
             raise StartError(str(failure))
 
@@ -319,6 +330,15 @@ class Server:
         elif self.config.has_other_voters:
             self._storage.distrust_tree(str(fault))
 
+    def _quarantine(self, fault: Exception) -> str:
+        """Keep later starts off this data folder; return the line for the operator."""
+        self._end_writes()
+        folder = self.config.data_dir
+        if isinstance(fault, ReplacedEnsembleError):
+            key = quarantine.new_key(fault.ensemble, os.environ)
+            return quarantine.impose(folder, quarantine.Cause.REPLACED, str(fault), key)
+        return quarantine.impose(folder, quarantine.Cause.OLDER_COPY, str(fault))
+
     def _stop(self) -> None:
         writers = (*self._log_writers, self._tree_writer, self._chore_writer)
         self._poller.close_sockets(kept=writers)
@@ -344,6 +364,8 @@ async def run(config: Config, join: Join | None = None) -> None:
     ):
         for line in config.doubts:
             warn(line)
+        if not may_rescue_itself(config):
+            _obey_quarantine(config)  # at once: the wait for addresses binds ports, and may be long
         if not await lifecycle.can_begin(config, warn, service_manager, signals):
             return
         for _ in range(RELOADS_MAX + 1):
@@ -408,7 +430,7 @@ async def _run_server(
         needs_others = isinstance(_first(group), DamagedTree | StateDiffersError)
         if needs_others and not config.has_other_voters:
             stop = _without_tree(fault, config)
-    except* (StorageError, ForeignEnsembleError, OutdatedFolderError, NewerReleaseError) as group:
+    except* (StorageError, ForeignEnsembleError, NewerReleaseError) as group:
         stop = _explained(_first(group), config.data_dir)
     finally:
         if stop and sys.exception():  # another exception is propagating, so log the reason
@@ -424,7 +446,13 @@ def _open_folder(config: Config, *, suspects: bool) -> Storage:
     try:
         if config.is_alone:
             _go_on_alone(config)
-        return Storage.open(config.data_dir, config.id, may_lack_tree=others, suspects_log=suspects)
+        storage = Storage.open(
+            config.data_dir, config.id, may_lack_tree=others, suspects_log=suspects
+        )
+        with ExitStack() as closed_on_failure:
+            closed_on_failure.callback(storage.close)
+            _end_quarantine(config)
+            closed_on_failure.pop_all()
     except DataFolderError as error:
         raise StartError(str(error)) from None
     except DamagedEntry as error:
@@ -436,6 +464,32 @@ def _open_folder(config: Config, *, suspects: bool) -> Storage:
         raise StopError(_without_tree(str(error), config)) from None
     except StorageError as error:
         raise StopError(_explained(error, config.data_dir)) from None
+    return storage
+
+
+def may_rescue_itself(config: Config) -> bool:
+    """Whether a start may rescue the data folder (`_go_on_alone`), which ends a quarantine."""
+    return config.is_alone and bool(lost_disks(config.data_dir))
+
+
+def _obey_quarantine(config: Config) -> None:
+    """Raise StopError if the data folder is quarantined, unless the operator lifts that."""
+    for found in quarantine.quarantines(config.data_dir):
+        if not found.is_lifted(os.environ):
+            raise StopError(found.explained)
+
+
+def _end_quarantine(config: Config) -> None:
+    """Remove the records that are lifted or no longer apply, now that the folder is locked."""
+    _obey_quarantine(config)
+    lifted = [*quarantine.quarantines(config.data_dir)]
+    quarantine.remove_records(config.data_dir)
+    for each in lifted:
+        _warn(
+            config.id,
+            f"{quarantine.LIFT} has lifted the quarantine of the data folder ({each.evidence})."
+            " You can remove that variable now",
+        )
 
 
 def _without_tree(fault: str, config: Config) -> str:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import socket
 import sys
@@ -16,25 +17,37 @@ import trio
 
 from coord import jute, server
 from coord.config import structure
+from coord.consensus.configuration import Configuration
 from coord.driver.admin.console_site import AdminSite
 from coord.driver.admin.http_server import only_metrics
 from coord.driver.service_manager import ServiceManager
 from coord.replica.clients.origin import OvertakenError
 from coord.replica.peers.divergence import StateDiffersError
-from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
+from coord.replica.peers.exits import (
+    ForeignEnsembleError,
+    OutdatedFolderError,
+    ReplacedEnsembleError,
+    Witness,
+)
+from coord.replica.peers.links import RemovedError
 from coord.server import RELOADS_MAX, STARTS_SKIPPED, Server, StartError, StopError
 from coord.state.genesis import WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
 from coord.status import admin_pages
 from coord.status.admin_pages import AdminRequest
 from coord.status.four_letter_words import refusal
 from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFolderError, DiskFull
+from coord.storage.folder import remember_lost_disks
+from coord.storage.quarantine import LIFT, Cause, impose, records_in
 from coord.storage.storage import Storage
 from coord.wire.address import Address
 from coord.wire.records import Id
-from tests.backups.restores import config
+from tests.backups.restores import config, survivor
 from tests.support.processes import reserve_ports
 
+__all__ = ["survivor"]
 WRONG_TREES = [DamagedTree("a page is damaged"), StateDiffersError("the digests differ")]
+OUTDATED = OutdatedFolderError(Witness(2, "10.0.0.2"), "its log ends earlier")
+REPLACED = ReplacedEnsembleError(Witness(2, "10.0.0.2"), 0xAB)
 
 
 def loopback(tmp_path, count=1, **more):
@@ -165,8 +178,7 @@ async def test_the_number_of_rebuilds_is_limited(starts, tmp_path):
     [
         (DiskFull("no room"), "^no room$"),
         (DamagedLog("a bad page"), "^a bad page. This counts as a lost disk: if other replicas"),
-        (ForeignEnsembleError("foreign"), "^foreign$"),
-        (OutdatedFolderError("outdated"), "^outdated$"),
+        (ForeignEnsembleError("founded later"), "^founded later$"),
         (NewerReleaseError("newer"), "^newer$"),
     ],
 )
@@ -177,6 +189,60 @@ async def test_an_error_that_no_rebuild_repairs_stops_the_replica(starts, tmp_pa
     assert_released(file)
     await starts.run(file)
     assert starts.lacked_tree == [False, False]
+
+
+async def last_line(starts, file, *faults):
+    with pytest.raises(StopError) as stopped:
+        await starts.run(file, *faults)
+    return str(stopped.value)
+
+
+def key_in(line):
+    return re.search(rf"{LIFT}=(\S+)", line)[1]
+
+
+@pytest.mark.parametrize("fault", [OUTDATED, REPLACED])
+async def test_a_quarantined_folder_is_refused_before_the_network_or_the_folder_is_touched(
+    starts, tmp_path, monkeypatch, fault
+):
+    file = loopback(tmp_path, 3)
+    first = await last_line(starts, file, fault)
+    assert str(fault) in first
+    assert_released(file)
+    monkeypatch.delattr(server.lifecycle, "can_begin")
+    assert await last_line(starts, file) == first
+    assert len(starts.suspects_log) == 1
+
+
+async def test_a_key_lifts_one_quarantine_for_good_and_no_later_one(
+    starts, tmp_path, monkeypatch, caplog
+):
+    file = loopback(tmp_path, 3)
+    monkeypatch.setenv(LIFT, key_in(await last_line(starts, file, REPLACED)))
+    renewed = await last_line(starts, file, REPLACED)
+    assert (len(starts.servers), caplog.text.count("has lifted the quarantine")) == (2, 1)
+    assert await last_line(starts, file) == renewed
+    monkeypatch.setenv(LIFT, key_in(renewed))
+    await starts.run(file)
+    monkeypatch.delenv(LIFT)
+    await starts.run(file)
+    assert len(starts.servers) == 4
+
+
+@pytest.mark.parametrize("cause", Cause)
+@pytest.mark.parametrize("lost", [(2,), (2, 3)])
+async def test_a_quarantined_replica_starts_alone_only_by_rescuing_itself(
+    starts, survivor, tmp_path, cause, lost
+):
+    with closing(Storage.open(survivor, 1)) as storage:
+        members = Configuration.decode(storage.configuration()).members
+    remember_lost_disks(survivor, frozenset((m.id, m.disk_id) for m in members if m.id in lost))
+    impose(survivor, cause, "a peer knew better", "key")
+    is_last = len(lost) == 2
+    with nullcontext() if is_last else pytest.raises(StopError, match="is quarantined"):
+        await starts.run(loopback(tmp_path))
+    assert (len(starts.servers), len(records_in(survivor))) == (is_last, not is_last)
+    assert_released(loopback(tmp_path))
 
 
 async def test_a_removed_replica_ends_with_a_warning_and_no_error(starts, tmp_path, caplog):

@@ -12,7 +12,7 @@ import secrets
 import shutil
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import count
 from math import inf
 from pathlib import Path
@@ -54,6 +54,7 @@ from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.flushes import flush_file
 from coord.storage.folder import IDENTITY, TO_EMPTY, Disks, lost_disks
 from coord.storage.lmdb_environment import DATA, FOLDER_MODE, LOG, sync_folder
+from coord.storage.quarantine import records_in, remove_records
 from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import record_in
@@ -237,6 +238,8 @@ class Rescue:
             for part in (kept, kept / LOG, kept / before, folder.tree_path(name)):
                 part.mkdir(FOLDER_MODE)
             _copy(folder.log_path / DATA, kept / LOG / DATA)
+            for record in records_in(folder.path):  # the old data stay quarantined
+                _copy(record, kept / LOG / record.name)
             _copy(folder.tree_path(before) / DATA, folder.tree_path(name) / DATA)
             _link(folder.tree_path(before) / DATA, kept / before / DATA)
             _copy(folder.path / IDENTITY, kept / IDENTITY)  # last: see `_place_to_keep`
@@ -320,6 +323,8 @@ def _found(
         write_checkpoint(tree, point, encoded)
     snapshot = InstalledSnapshot(point.index, point.epoch, point.chain, name, configuration)
     log.write([Persist(1, HardState(epoch, epoch, point.index, 0, point), None, (), snapshot)])
+    with suppress(StorageFailed):  # the ensemble is founded, and the log has outgrown the records
+        remove_records(storage.folder.path)
     return before
 
 

@@ -13,6 +13,11 @@ def make_epoch(number: int, replica: int) -> int:
     return number << 16 | replica << 8
 
 
+def number_of(epoch: int) -> int:
+    """Return an epoch's number, which is what the log and `coord status` show."""
+    return epoch >> 16
+
+
 def owner_of(epoch: int) -> int:
     """Return the one replica that may lead in an epoch; 0 for epoch 0."""
     return epoch >> 8 & 0xFF

@@ -63,6 +63,8 @@ class LinkRefusal:
     ground: jute.Int
     is_replaced: jute.Bool = False
     """Whether the sender's ensemble serves, and was founded after that of the refused replica."""
+    ensemble: jute.Long = 0
+    """The sender's ensemble, if the ground is FOREIGN; 0 from an older release."""
 
 
 @record

@@ -13,7 +13,7 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
-from coord.consensus.log import follows
+from coord.consensus.log import HardState, follows
 from coord.host import unix
 from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
@@ -153,6 +153,12 @@ class LogFile:
     def secret(self) -> bytes:
         """Return the random bytes that identify frames of the newest state; b"" if it has none."""
         return self._records(self.states()[1]).get(b"ahead", b"")
+
+    def disk_and_hard_state(self) -> tuple[int, HardState]:
+        """Return the disk id and the hard state of the newest state, without later frames."""
+        values = self._records(self.states()[1])
+        disk_id = records.number(values.get(b"birth", b""))
+        return disk_id, records.unpacked_hard(values.get(b"hard"))
 
     def large_records(self, state: MetaPage) -> set[tuple[bytes, int]]:
         """Return key and offset of each record on overflow pages."""

@@ -109,6 +109,7 @@ OTHERS = {
     "COORD_SCRATCH_DATA": "1",
     "COORD_HTTP": "http://127.0.0.1:4181",
     "COORD_LOG_LEVEL": "debug",  # a replica's
+    "COORD_LIFT_QUARANTINE": "b6d1c0ffee000001-1",
     "COORD_LOCK_TOKEN": "7",  # that of a command, to its child
     # What Kubernetes says of services named coord and coord-tls, and Docker of a link:
     "COORD_SERVICE_HOST": "10.0.0.7",

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
+from shlex import quote
 
 import click
 
@@ -13,8 +14,10 @@ from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
 from coord.cli.output import REFUSED, WRONG, give_up, shown_time, warn
 from coord.consensus.configuration import EnsembleMember, MemberRole, predecessor, shown_number
+from coord.consensus.epochs import number_of, owner_of
 from coord.status.report import Report
 from coord.storage.errors import DamagedLog
+from coord.storage.quarantine import quarantines
 from coord.storage.recovery import way_out
 from coord.wire.address import Address
 
@@ -53,6 +56,8 @@ def rescue(folder: Path, *, yes: bool) -> None:
         for reason in _objections(survivor, answers):
             give_up(reason, REFUSED)
         print(*_consequences(survivor), sep="\n")
+        for quarantine in quarantines(folder):
+            print(f"Warning: {quarantine.finding}. Rescue it only if no newer data are left")
         print(f"Warning: {OF_RESERVATIONS}")
         for line in _to_stop_first(answers):
             print(line, flush=True)
@@ -61,6 +66,10 @@ def rescue(folder: Path, *, yes: bool) -> None:
         kept = found.carry_out(warn)
     others = [str(m.id) for m in survivor.configuration.members if m.id != survivor.replica]
     print(f"done; the old data are kept in {kept}")
+    print(
+        "if this folder is a copy, start no replica on it: run `coord backup FILE --data"
+        f" {quote(str(folder))}`, and restore FILE. Otherwise:"
+    )
     print(f"start replica {survivor.replica} now")
     if others:
         print(f"then start the others ({', '.join(others)}), each with an empty data folder")
@@ -74,8 +83,8 @@ def _consequences(survivor: Survivor) -> Iterator[str]:
         f" {shown_time(survivor.time_ms)} (entry {last} of the log)"
     )
     yield (
-        f"epoch {survivor.epoch}, last entry {last}: of several copies, rescue the highest by"
-        " epoch, then by entry"
+        f"epoch {number_of(survivor.epoch)}, last entry {last}, leader {owner_of(survivor.epoch)}:"
+        " of several copies, rescue the highest by epoch, then by leader, then by entry"
     )
     if survivor.is_stale:
         yield f"Warning: {STALE_ACCEPTED}"

@@ -11,9 +11,11 @@ from coord.client import ClientConfig, ClientConfigError
 from coord.config import Config, ConfigError, load
 from coord.config.credentials import CredentialError, contexts
 from coord.config.security_warnings import warnings_for_file
+from coord.server import may_rescue_itself
 from coord.storage.errors import DataFolderError
 from coord.storage.file_systems import doubts
 from coord.storage.folder import check_folder
+from coord.storage.quarantine import quarantines
 
 LOG = logging.getLogger(__name__)
 
@@ -54,6 +56,13 @@ def _faults(config: Config) -> Iterator[str]:
             LOG.warning(text, config.data_dir)
         else:
             yield f"data_dir: {error}"
+    for found in quarantines(config.data_dir):
+        if found.is_lifted(os.environ):
+            LOG.warning("%s. A start with these environment variables lifts that", found.finding)
+        elif may_rescue_itself(config):
+            LOG.warning("%s. A start is refused, unless it rescues the folder", found.finding)
+        else:
+            yield f"data_dir: {found.explained}"
 
 
 def _doubts(config: Config) -> Iterator[str]:

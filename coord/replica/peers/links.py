@@ -23,6 +23,9 @@ whatever order the replicas start:
    belongs to another ensemble, which may have served since the backup.
 3. The only voter of an ensemble, if its folder is empty, looks for its peers too. If one has an
    ensemble's data, the voter founds no new ensemble, and waits for a leader.
+
+After `ReplacedEnsembleError` and `OutdatedFolderError`, the server quarantines the data folder: the
+peer that knows better may be away at the next start.
 """
 
 from collections import deque
@@ -31,6 +34,7 @@ from typing import Final, Protocol
 
 from coord.consensus.configuration import has_replaced, shown_number
 from coord.consensus.effects import Effects
+from coord.consensus.epochs import number_of, owner_of
 from coord.consensus.fast_voter import VOTES_BYTES_MAX
 from coord.consensus.membership import Disk
 from coord.consensus.messages import (
@@ -48,6 +52,12 @@ from coord.consensus.messages import (
 )
 from coord.consensus.propose_and_ack import encode_steady
 from coord.replica.messages import VERSION, Hello, LinkRefusal, RefusalGround, encode
+from coord.replica.peers.exits import (
+    ForeignEnsembleError,
+    OutdatedFolderError,
+    ReplacedEnsembleError,
+    Witness,
+)
 from coord.replica.peers.pieces import BULK, DIRECT_BYTES, Backlog, Reassembly
 from coord.state.genesis import FORMAT_LEVEL
 
@@ -169,10 +179,6 @@ class Link:
         self.is_asked = self.is_silent = False
 
 
-class ForeignEnsembleError(Exception):
-    """This data folder belongs to another ensemble than those of the other members."""
-
-
 class RemovedError(Exception):
     """This replica is no longer a member, by its own log or according to all members."""
 
@@ -181,10 +187,6 @@ class RemovedError(Exception):
             f"replica {replica} was removed from the ensemble. To add it again, give it an empty"
             " data folder and a new id"
         )
-
-
-class OutdatedFolderError(Exception):
-    """This data folder is an older copy: another member has seen it hold more."""
 
 
 class LinkedNode(Protocol):
@@ -307,7 +309,8 @@ class Links:
                 self._note_foreign(message.sender, link.heard_ms)
             if objection.ground == RefusalGround.FOREIGN:
                 is_replaced = message.serves and has_replaced(message.ensemble, self._node.ensemble)
-                self._meet_foreign(message.sender, is_replaced=is_replaced)
+                witness = Witness(message.sender, _place(link))
+                self._meet_foreign(witness, message.ensemble, is_replaced=is_replaced)
             self._refuse(link, objection)
             return False
         if not link.dialed:
@@ -346,18 +349,12 @@ class Links:
             self._refused_ms[link.peer] = link.heard_ms
         elif refusal.ground == RefusalGround.OUTDATED:
             return  # the refused Hello was stale: the peer has accepted a newer link since
+        witness = Witness(link.peer, _place(link))
         if refusal.ground == RefusalGround.OUTDATED:
-            raise OutdatedFolderError(
-                f"the data folder is an older copy of this replica's: replica {link.peer} has seen"
-                f" this replica with newer data ({reason}). The copy lacks promises that this"
-                " replica made, so it must not vote. Give this replica its newest folder. If that"
-                " is lost, give it an empty one: it fetches the state, and the leader gives its"
-                " vote back. If the replica runs on another host by now, leave this process"
-                " stopped"
-            )
+            raise OutdatedFolderError(witness, reason)
         if refusal.ground == RefusalGround.FOREIGN:
             self._note_foreign(link.peer, link.heard_ms)
-            self._meet_foreign(link.peer, is_replaced=refusal.is_replaced)
+            self._meet_foreign(witness, refusal.ensemble, is_replaced=refusal.is_replaced)
         elif refusal.ground != RefusalGround.REMOVED:
             return
         self._refused_by.add(link.peer)
@@ -390,20 +387,16 @@ class Links:
         if peer in self.foreign or len(self.foreign) < FOREIGN_MAX:
             self.foreign[peer] = now_ms
 
-    def _meet_foreign(self, peer: int, *, is_replaced: bool) -> None:
+    def _meet_foreign(self, witness: Witness, ensemble: int, *, is_replaced: bool) -> None:
         """Raise ForeignEnsembleError if this replica must yield to that ensemble (rules 1, 2)."""
         if is_replaced and not self._node.is_relied_on:
-            raise ForeignEnsembleError(
-                f"replica {peer} serves an ensemble that was founded later than that of this data"
-                " folder. To join the later ensemble, start this replica with an empty folder. To"
-                " go on with this folder's data instead, first stop all replicas of the later"
-                " ensemble"
-            )
+            raise ReplacedEnsembleError(witness, ensemble)
         if self._node.is_untried:
             raise ForeignEnsembleError(
-                f"replica {peer} still has the data folder of another ensemble, and this one,"
-                " which was restored or rescued, would serve beside it. Stop all replicas, start"
-                " the one that has the data that you want, and then the others with empty folders"
+                f"replica {witness.replica} still has the data folder of another ensemble, and this"
+                " one, which was restored or rescued, would serve beside it. Stop all replicas,"
+                " start the one that has the data that you want, and then the others with empty"
+                " folders"
             )
 
     def lost(self, link: Link) -> bool:
@@ -524,7 +517,7 @@ class Links:
                 f"{who} belongs to ensemble {numbers}: check its data_dir and the `peer` addresses"
             )
             is_replaced = node.serves and has_replaced(ours, theirs)
-            return LinkRefusal(reason, RefusalGround.FOREIGN, is_replaced)
+            return LinkRefusal(reason, RefusalGround.FOREIGN, is_replaced, ours)
         known = self.rollback_detector.known(hello.sender, hello.disk_id)
         if known.is_beyond(hello.progress):
             lack = _lack(hello.progress, known)
@@ -615,16 +608,20 @@ def _place(link: Link) -> str:
     return address if link.dialed else address.rpartition(":")[0] or address
 
 
+def _epoch(epoch: int) -> str:
+    return f"{number_of(epoch)}.{owner_of(epoch)}"
+
+
 def _lack(shown: DiskProgress, known: DiskProgress) -> str:
     if shown.promised < known.promised:
         return (
-            f"it has now promised epoch {shown.promised:x}, but earlier it had promised"
-            f" {known.promised:x}"
+            f"it has now promised epoch {_epoch(shown.promised)}, but earlier it had promised"
+            f" {_epoch(known.promised)}"
         )
     if shown.current_epoch < known.current_epoch:
         return (
-            f"it is now in epoch {shown.current_epoch:x}, but earlier it was in"
-            f" {known.current_epoch:x}"
+            f"it is now in epoch {_epoch(shown.current_epoch)}, but earlier it was in"
+            f" {_epoch(known.current_epoch)}"
         )
     return (
         f"its log ends at entry {shown.last_index}, but earlier it reached entry {known.last_index}"

@@ -9,11 +9,13 @@ import pytest
 from coord.backups.restore import Rescue
 from coord.cli.data.rescue import _ask_others, _to_stop_first, rescue
 from coord.consensus.configuration import Configuration, shown_number
+from coord.consensus.epochs import make_epoch
+from coord.storage.quarantine import Cause, impose
 from coord.storage.storage import Storage
 from tests.backups.restores import survivor
 from tests.cli.others import others_say, run
 from tests.status.rows import report
-from tests.storage.samples import spoil
+from tests.storage.samples import persist, spoil
 
 __all__ = ["survivor"]
 OTHERS = "then start the others ({}), each with an empty data folder"
@@ -59,6 +61,19 @@ def test_a_rescue_asks_with_tls_and_weighs_only_what_the_others_have_stored(surv
     for more, status in ((1, 1), (0, 0)):
         told["coord_durable_index"] = str(own.last_index + more)
         assert run(rescue, survivor, "--yes").exit_code == status
+
+
+def test_a_rescue_shows_the_epoch_as_status_does_and_warns_of_copies(survivor, monkeypatch):
+    others_say(monkeypatch, rescue, None)
+    with closing(Storage.open(survivor, 1)) as storage:
+        epoch, last = make_epoch(11, 2), storage.log.last_index
+        hard = attrs.evolve(storage.log.hard, promised=epoch, current_epoch=epoch)
+        storage.log.write([persist(hard=hard)])
+    impose(survivor, Cause.OLDER_COPY, "a peer knew better")
+    before, after = run(rescue, survivor, "--yes").output.split("done;")
+    assert f"\nepoch 11, last entry {last}, leader 2: " in before
+    assert "a peer knew better. Rescue it only if no newer data are left" in before
+    assert "if this folder is a copy, start no replica on it" in after
 
 
 def test_a_rescue_does_not_ask_a_member_without_a_client_address(survivor, monkeypatch):

@@ -5,6 +5,8 @@ import socket
 import pytest
 
 from coord.storage.folder import DataFolder
+from coord.storage.quarantine import LIFT, Cause, impose
+from coord.storage.storage import Storage
 from tests.support.commands import coord_here
 
 pytestmark = pytest.mark.short
@@ -53,6 +55,19 @@ def test_a_valid_file_is_summed_up_also_while_its_replica_runs(check, tmp_path):
 def test_faults_give_status_2_and_warnings_do_not(check, text, status, words):
     found, said = check(text)
     assert (found, [each for each in words if each not in said]) == (status, []), said
+
+
+@pytest.mark.parametrize(("cause", "with_key"), [(Cause.OLDER_COPY, 2), (Cause.REPLACED, 0)])
+def test_a_quarantine_is_a_fault_unless_a_start_would_lift_it(
+    check, tmp_path, monkeypatch, cause, with_key
+):
+    Storage.open(tmp_path / "data", 1).close()
+    line = impose(tmp_path / "data", cause, "a peer knew better", "key")
+    status, said = check(TOML)
+    assert (status, line in said) == (2, True)
+    monkeypatch.setenv(LIFT, "key")
+    status, said = check(TOML)
+    assert (status, "is quarantined" in said) == (with_key, True)
 
 
 def test_the_folder_of_another_replica_is_a_fault(check, tmp_path):

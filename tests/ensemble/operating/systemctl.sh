@@ -9,6 +9,7 @@ setting() { sed -n "s#^$1=##p" "/etc/systemd/system/$name.service"; }
 
 start() {
     command="env -i PATH=$PATH $(setting Environment) $(cat /dev/null $(setting EnvironmentFile))"
+    command+=" $(cat /etc/systemd/environment 2> /dev/null || true)"
     command+=" $(setting ExecStart | sed 's#^/opt/coord/bin/##')"
     mkdir -p "/var/lib/$(setting StateDirectory)"
     if [ "$(setting Type)" = oneshot ]; then exec $command; fi
@@ -18,7 +19,7 @@ start() {
 
 stop() {
     [ -e "$pid_file" ] || return 0
-    kill "$(< "$pid_file")"
+    kill "$(< "$pid_file")" 2> /dev/null || true # it may have exited by itself
     tail --pid "$(< "$pid_file")" --sleep-interval 0.02 --follow /dev/null
     rm "$pid_file"
 }
@@ -27,5 +28,6 @@ case $1 in
     start | enable) start ;;
     stop) stop ;;
     restart) stop; start ;;
+    set-environment) echo "$2" > /etc/systemd/environment ;;
     *) exit 2 ;;
 esac

@@ -122,6 +122,33 @@ def test_old_data_are_put_back(hosts):
     assert_a_reboot_loses_nothing(hosts, earlier)
 
 
+def refused_start(hosts, host):
+    """Start a replica that exits because of a quarantine; return the key that it names."""
+    hosts.run(host, START, "tail --pid $(< /etc/coord.pid) --sleep-interval 0.02 -f /dev/null")
+    return re.search(r"COORD_LIFT_QUARANTINE=(\S+)", hosts.run(host, "tail -n 1 coord.journal"))[1]
+
+
+def test_a_quarantine_moves_with_the_old_data_until_it_is_lifted(hosts):
+    hosts.run(1, AS_SUPER, "coord backup FILE")
+    earlier = write(hosts)
+    on(hosts, HOSTS, STOP)
+    old = {1: empty(hosts, 1)}
+    hosts.run(1, block("backups", "restore"))
+    hosts.run(1, "until curl -sf 127.0.0.1:8181/health; do sleep 0.1; done")
+    [key] = {refused_start(hosts, host) for host in others(1)}
+    old |= {host: empty(hosts, host) for host in others(1)}
+    on(hosts, others(1), START)
+    await_service(hosts)
+
+    for host in HOSTS:
+        empty(hosts, host)
+        hosts.run(host, block("failures", "put-back").replace("OLD", old[host]))
+    assert {refused_start(hosts, host) for host in others(1)} == {key}
+    on(hosts, others(1), block("failures", "lift-quarantine").replace("KEY", key))
+    hosts.run(1, START)
+    assert_a_reboot_loses_nothing(hosts, earlier)
+
+
 @in_each_layout
 def test_one_survivor_is_rescued(hosts, host):
     earlier = write(hosts, host)
@@ -145,8 +172,8 @@ def test_unequal_copies_lose_no_write_and_repeat_no_token(hosts):
     before = token()
     on(hosts, HOSTS, STOP)
     said = hosts.run(1, block("backups", "compare-copies"))
-    found = re.findall(r"(?ms)^(/\S+)$.*?^epoch (\d+), last entry (\d+)", said)
-    newest = max(found, key=lambda each: (int(each[1]), int(each[2])))[0]
+    found = re.findall(r"(?ms)^(/\S+)$.*?^epoch (\d+), last entry (\d+), leader (\d+)", said)
+    newest = max(found, key=lambda each: (int(each[1]), int(each[3]), int(each[2])))[0]
     assert (len(found), newest[-1]) == (3, "2")
     hosts.run(
         1, f"work={newest[:-2]}", block("backups", "back-up-newest").replace("NEWEST", newest)

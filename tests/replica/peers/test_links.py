@@ -27,14 +27,17 @@ from coord.replica.messages import (
     decode,
     encode,
 )
+from coord.replica.peers.exits import (
+    ForeignEnsembleError,
+    OutdatedFolderError,
+    ReplacedEnsembleError,
+)
 from coord.replica.peers.links import (
     BUSY_BYTES,
     OFFERED_BYTES_MAX,
     REFUSAL_MS,
-    ForeignEnsembleError,
     Link,
     Links,
-    OutdatedFolderError,
     RemovedError,
 )
 from coord.state.genesis import FORMAT_LEVEL
@@ -44,6 +47,7 @@ FURTHER = attrs.evolve(HERE, last_index=41)
 OLDEST = 77
 OLDER = ensemble_number(1000, 9, 77)
 LATER = ensemble_number(7, 3, OLDER)  # by a clock that is wrong
+FOUNDED_LATER = "replica 1 at 10.0.0.9(:1)? served an ensemble that was founded later"
 
 
 class Meeting:
@@ -135,7 +139,7 @@ def test_a_replica_of_an_older_version_is_told_so():
     assert met.accept(decode(encode(hello(2, 1, version=3))[: -len(jute.encode(HERE))])) is None
     assert "speaks version 3 of the peer protocol" in met.lines[0]
     refusal = LinkRefusal("speaks version 4", RefusalGround.OTHER)
-    assert met.dial(2, decode(encode(refusal)[:-3])) is None
+    assert met.dial(2, decode(encode(refusal)[:-11])) is None
     assert met.lines[1:] == ["refused by replica 2: speaks version 4"]
 
 
@@ -173,8 +177,8 @@ def test_a_replica_stops_once_all_others_refuse_it_as_foreign(ground, error, wor
 @pytest.mark.parametrize(
     ("older", "later", "trait", "said"),
     [
-        (OLDEST, OLDER, "serves", "replica 1 serves an ensemble that was founded later"),
-        (OLDER, LATER, "serves", "replica 1 serves an ensemble that was founded later"),
+        (OLDEST, OLDER, "serves", FOUNDED_LATER),
+        (OLDER, LATER, "serves", FOUNDED_LATER),
         (OLDER, LATER, "is_untried", "replica 2 still has the data folder of another ensemble"),
         (OLDER, LATER, "has_joined", ""),  # it may have no quorum ever again
         (OLDEST, 78, "serves", ""),  # of older releases, nobody can tell
@@ -189,9 +193,13 @@ def test_a_later_ensemble_survives_meeting_an_older_one_unless_it_has_not_begun(
     there = FakeTransport()
     back = FakeTransport()
     link = met[dials].links.dialed(there, 3 - dials)
-    with pytest.raises(ForeignEnsembleError, match=said) if said else nullcontext():
+    with pytest.raises(ForeignEnsembleError, match=said) if said else nullcontext() as raised:
         met[3 - dials].accept(there.sent[0], back)
         met[dials].links.greeted(link, back.sent[0])
+    if said == FOUNDED_LATER:
+        assert (raised.type, raised.value.ensemble) == (ReplacedEnsembleError, later)
+    elif said:
+        assert raised.type is ForeignEnsembleError
 
 
 def test_an_ensemble_that_has_long_served_does_not_end_for_one_that_is_tried_beside_it():
@@ -238,21 +246,21 @@ def heartbeat(epoch, stored):
         (ack(0x701, 41), HERE, "its log ends at entry 40, but earlier it reached entry 41"),
         (alive(0x701, 41), HERE, "its log ends at entry 40, but earlier it reached entry 41"),
         (heartbeat(0x701, 41), HERE, "its log ends at entry 40, but earlier it reached entry 41"),
-        (ack(0x803, 3), HERE, "it has now promised epoch 701, but earlier it had promised 803"),
+        (ack(0xB0200, 3), HERE, "it has now promised epoch 0.7, but earlier it had promised 11.2"),
         (
             Prepare(77, 0x802, 1002),
             HERE,
-            "it has now promised epoch 701, but earlier it had promised 802",
+            "it has now promised epoch 0.7, but earlier it had promised 0.8",
         ),
         (
             promise(0x803, 0x602),
             HERE,
-            "it has now promised epoch 701, but earlier it had promised 803",
+            "it has now promised epoch 0.7, but earlier it had promised 0.8",
         ),
         (
             promise(0x803, 0x701),
             DiskProgress(0x803, 0x602, 90),
-            "in epoch 602, but earlier it was in 701",
+            "in epoch 0.6, but earlier it was in 0.7",
         ),
         (ack(0x701, 40), HERE, None),
         (alive(0x803, -1), HERE, None),  # an answer rests on no promise that is durable
@@ -312,12 +320,12 @@ def test_of_two_replicas_with_one_id_the_voting_disk_wins_and_else_the_first():
 def test_a_replica_stops_when_it_learns_that_its_disk_is_an_older_copy():
     """Whether the other one has dialled, or says so behind the Hello that it was greeted with."""
     refusal = LinkRefusal("replica 3 comes with an older copy", RefusalGround.OUTDATED)
-    with pytest.raises(OutdatedFolderError, match="Give this replica its newest folder"):
+    with pytest.raises(OutdatedFolderError, match=r"replica 1 at 10.0.0.9:1 had seen this"):
         Meeting(3).dial(1, refusal)
     met = Meeting()
     met.accept(refusal)  # of a stranger, it means nothing
     link = met.accept(hello(2, 1))
-    with pytest.raises(OutdatedFolderError, match="must not vote"):
+    with pytest.raises(OutdatedFolderError, match=r"replica 2 at 10.0.0.9 had seen this"):
         met.links.refused(link, refusal)
 
 
