@@ -3,9 +3,13 @@
 A far server needs several long round trips for TCP and TLS, while a near one without a leader
 accepts and refuses a client within milliseconds. So a *dial* goes on when another one wins, and its
 connection is there for the next attempt.
+
+A client's only address may be a balancer, which leads each TCP connection to another server. There
+one dial consists of several TCP connects: see `connect_repeatedly`.
 """
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 import trio
 
@@ -16,6 +20,16 @@ from coord.frozen import define
 DIAL_SECONDS = 2.0
 """The least time for TCP's and TLS's handshakes: enough for another continent and a lost packet.
 An open connection waits as long to be taken."""
+
+STAGGER_SECONDS = 0.25
+"""How long one server has before the next one is tried as well, as RFC 8305 has it."""
+
+REPEATS_MAX = 7
+"""If one of three servers behind a balancer is silent, one dial in 6,561 reaches no other."""
+
+REPEAT_SECONDS = 0.7
+"""The time limit of a repeated connect. It keeps a dial to four sockets at a time, because a
+process may have thousands of clients."""
 
 Connect = Callable[[HostPort], Awaitable[trio.abc.Stream | None]]
 """Opens a connection to a server; returns None if that fails."""
@@ -94,3 +108,48 @@ class Dials:
         """End all dials."""
         for dial in self._dials:
             self._end(dial)
+
+
+async def connect_repeatedly(connect: Callable[[], Awaitable[trio.abc.Stream]]) -> trio.abc.Stream:
+    """Open a TCP connection. While `connect` gets no answer, call it again in parallel.
+
+    Only the first call's failure counts, and is raised at once. So a client that is refused backs
+    off, and a repeat that fails, as for want of a file descriptor, does not end a slow first call.
+    """
+    stream: trio.abc.Stream | None = None
+    failure = OSError()
+
+    async def compete() -> None:
+        nonlocal stream
+        opened = await connect()
+        nursery.cancel_scope.cancel()
+        if stream is None:
+            stream = opened
+        else:
+            await trio.aclose_forcefully(opened)
+
+    async def repeat() -> None:
+        with trio.move_on_after(REPEAT_SECONDS), suppress(OSError):
+            await compete()
+
+    async def start_repeats() -> None:
+        for _ in range(REPEATS_MAX):
+            await trio.sleep(STAGGER_SECONDS)
+            spawn(nursery, repeat)
+
+    try:
+        async with trio.open_nursery() as nursery:
+            spawn(nursery, start_repeats)
+            try:
+                # In this task, so that a busy process sees the answer before it begins a repeat.
+                await compete()
+            except OSError as error:
+                failure = error  # the nursery would wrap it in a group
+                nursery.cancel_scope.cancel()
+    except BaseException:
+        if stream is not None:
+            await trio.aclose_forcefully(stream)
+        raise
+    if stream is None:
+        raise failure
+    return stream

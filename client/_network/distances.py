@@ -103,6 +103,10 @@ class Distances:
         self._samples = {each: self._samples[each] for each in ranked if each in self._samples}
         return [each for each in ranked if each.address == address]
 
+    def places_of(self, address: HostPort) -> list[HostPort]:
+        """Return a server's IP addresses, as of the last lookup."""
+        return [each.place for each in self._routes.get(address, ()) if each.place]
+
     async def connect(self, route: Route) -> trio.abc.Stream:
         """Open a TCP connection, and note its round trip."""
         stream, seconds = await self._connect(*(route.place or route.address))

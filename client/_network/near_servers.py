@@ -8,30 +8,28 @@ from functools import partial
 
 import trio
 
-from coord.client._network.dials import Dials
+from coord.client._network.dials import STAGGER_SECONDS, Dials, connect_repeatedly
 from coord.client._network.distances import Distances, HostPort, Route
 from coord.client._network.server_choice import (
-    STAGGER_SECONDS,
+    OpenWith,
     ServerList,
     open_any,
     places_of,
     takes_writes,
+    unencrypted,
 )
-from coord.client.config import ClientConfig, OpenStream, Tls, encrypted, encryption
+from coord.client.config import ClientConfig, OpenStream, Tls, encryption
 
 
 def servers_for(config: ClientConfig, open_stream: OpenStream) -> ServerList:
     """Return the kind of server list that a client's settings ask for."""
-    uses_dns = open_stream is open_any
-    if uses_dns and config.prefer_near:
+    if open_stream is open_any and config.prefer_near:
         return NearServers(config.hosts.addresses, open_stream, Distances(places_of), config.tls)
-    if config.tls is not None:
-        open_stream = encrypted(open_stream, config.tls)
-    return ServerList(config.hosts.addresses, open_stream, uses_dns=uses_dns)
+    return ServerList(config.hosts.addresses, open_stream, open_with=_opening_with(config.tls))
 
 
-async def _unencrypted(open_stream: OpenStream, host: str, port: int) -> trio.abc.Stream:
-    return await open_stream(host, port)
+def _opening_with(tls: Tls | None) -> OpenWith:
+    return unencrypted if tls is None else encryption(tls)
 
 
 class NearServers(ServerList):
@@ -44,9 +42,7 @@ class NearServers(ServerList):
         distances: Distances,
         tls: Tls | None = None,
     ) -> None:
-        self._open_with = _unencrypted if tls is None else encryption(tls)
-        uses_dns = open_stream is open_any
-        super().__init__(addresses, partial(self._open_with, open_stream), uses_dns=uses_dns)
+        super().__init__(addresses, open_stream, open_with=_opening_with(tls))
         self._distances = distances
         self._from_race: dict[Route, trio.abc.Stream] = {}
         self._used: dict[HostPort, Route] = {}
@@ -127,12 +123,12 @@ class NearServers(ServerList):
         ranked = sorted(await self._distances.resolve(address), key=self._is_avoided)
         if len(ranked) == 1:
             self._used[address] = ranked[0]
-            return await self._distances.connect(ranked[0])
+            return await self._connect(ranked[0])
         routes = [each for each in ranked if each not in self._failed_routes]
         routes += [each for each in self._failed_routes if each in ranked]
         places = ServerList(
             tuple(each.place for each in routes if each.place),
-            lambda ip, port: self._distances.connect(Route(address, (ip, port))),
+            lambda ip, port: self._connect(Route(address, (ip, port))),
             shuffles=False,
             # Once near addresses have refused the client, a far one needs a longer head start.
             stagger=STAGGER_SECONDS * (2 if len(self._failed_routes) > 1 else 1),
@@ -140,6 +136,11 @@ class NearServers(ServerList):
         stream = await places.reach()
         self._used[address] = Route(address, places.reached)
         return stream
+
+    async def _connect(self, route: Route) -> trio.abc.Stream:
+        if self._may_be_balancer(route.address, self._distances.places_of(route.address)):
+            return await connect_repeatedly(partial(self._distances.connect, route))
+        return await self._distances.connect(route)
 
     def failed(self, why: str, *, all_failed: bool = False) -> bool:
         """Count a failure, and try the other IP addresses of that name first from now on."""
@@ -178,7 +179,7 @@ class NearServers(ServerList):
 
     async def open_at(self, route: Route) -> trio.abc.Stream:
         """Connect by this route and no other; raises as `open_stream` does."""
-        return await self._open_with(lambda *_: self._distances.connect(route), *route.address)
+        return await self._open_with(lambda *_: self._connect(route), *route.address)
 
     def try_first(self, route: Route) -> None:
         """Make a server the first that `reach` dials, also ahead of its name's other addresses."""

@@ -11,14 +11,15 @@ import os
 import random
 import socket
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._network.dials import Dials
-from coord.client._network.distances import Route
+from coord.client._network.dials import STAGGER_SECONDS, Dials, connect_repeatedly
+from coord.client._network.distances import Route, timed_connect
 from coord.client._runtime.spawning import spawn
 from coord.client.config import ClientConfigError, OpenStream, is_service
 from coord.host import dns
@@ -28,9 +29,6 @@ from coord.wire.address import Address
 
 if TYPE_CHECKING:
     from coord.client._network.srv_records import SrvRecords
-
-STAGGER_SECONDS = 0.25
-"""How long one server has before the next one is tried as well, as RFC 8305 has it."""
 
 TOLD_SECONDS = 5.0
 """After so long without any server, the log says why."""
@@ -53,6 +51,9 @@ _DIAL_FAILURES = (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedRe
 WINSOCK = 10_000
 """Error numbers from this one on are Winsock's, which `os.strerror` does not know."""
 NO_NAME = "no answer yet; the DNS may not have resolved the name"
+
+OpenWith = Callable[[OpenStream, str, int], Awaitable[trio.abc.Stream]]
+"""Calls an `open_stream`, and adds TLS if the client uses it."""
 
 _log = LibraryLog("servers")
 
@@ -83,10 +84,27 @@ async def open_any(host: str, port: int) -> trio.abc.Stream:
     `trio.open_tcp_stream` always begins with the first address. All clients would gather on that
     server, and keep trying it when it turns them away.
     """
-    places = await places_of(host, port)
+    return await _open_one_of(await places_of(host, port), trio.open_tcp_stream)
+
+
+async def _open_one_of(places: tuple[tuple[str, int], ...], open_ip: OpenStream) -> trio.abc.Stream:
     if len(places) == 1:
-        return await trio.open_tcp_stream(*places[0])
-    return await ServerList(places, trio.open_tcp_stream).reach()
+        return await open_ip(*places[0])
+    return await ServerList(places, open_ip).reach()
+
+
+async def _open_balancer(ip: str, port: int) -> trio.abc.Stream:
+    async def connect() -> trio.abc.Stream:
+        # `trio.open_tcp_stream` takes so many turns that a busy process would repeat it in vain.
+        stream, _round_trip = await timed_connect(ip, port)
+        return stream
+
+    return await connect_repeatedly(connect)
+
+
+async def unencrypted(open_stream: OpenStream, host: str, port: int) -> trio.abc.Stream:
+    """Call `open_stream`, and add nothing."""
+    return await open_stream(host, port)
 
 
 async def await_names(addresses: Sequence[tuple[str, int]]) -> None:
@@ -147,14 +165,15 @@ class ServerList:
         addresses: tuple[tuple[str, int], ...],
         open_stream: OpenStream,
         *,
-        uses_dns: bool = False,
+        open_with: OpenWith = unencrypted,
         shuffles: bool = True,
         stagger: float = STAGGER_SECONDS,
     ) -> None:
-        self.uses_dns = uses_dns
+        self.uses_dns = open_stream is open_any
         """Whether `open_stream` is the library's own, which looks hosts up."""
-        self._caches_names = uses_dns and not _has_own_resolver()
-        self.open_stream = open_stream
+        self._caches_names = self.uses_dns and not _has_own_resolver()
+        self._open_with = open_with
+        self.open_stream = partial(open_with, self._open_any if self.uses_dns else open_stream)
         self._stagger = stagger
         self._service = service_of(addresses[0][0])
         self._given = list(addresses) if self._service is None else []
@@ -285,6 +304,19 @@ class ServerList:
 
     async def _open(self, address: tuple[str, int]) -> trio.abc.Stream:
         return await self.open_stream(*address)
+
+    async def _open_any(self, host: str, port: int) -> trio.abc.Stream:
+        places = await places_of(host, port)
+        is_repeated = self._may_be_balancer((host, port), places)
+        return await _open_one_of(places, _open_balancer if is_repeated else trio.open_tcp_stream)
+
+    def _may_be_balancer(self, address: tuple[str, int], places: Sequence[tuple[str, int]]) -> bool:
+        """Whether the user has given only this server, and it has one address of each IP version.
+
+        Members that the client follows do not count: it may be unable to reach them directly.
+        """
+        versions = {":" in ip for ip, _port in places}
+        return set(self._given) == {address} and len(versions) == len(places)
 
     @property
     def why(self) -> str:

@@ -209,6 +209,19 @@ async def test_a_single_address_may_be_a_proxy_and_gets_no_more_time(world):
     assert proxy.handshakes == 2
 
 
+@pytest.mark.parametrize("world", ["near servers"], indirect=True)
+async def test_a_holder_keeps_its_lock_while_its_balancer_leads_to_a_silent_server(world, nursery):
+    async def lead_elsewhere():
+        await trio.sleep(0.6)
+        world.place(working)
+
+    working = Server(world.production)
+    async with connected_to_first(world, 1) as zk, zk.lock("/lock") as held:
+        nursery.start_soon(lead_elsewhere)
+        assert await seconds_to_reconnect(world, zk, cut_off()) < 0.8
+        assert (held.lost, working.handshakes) == (None, 1)
+
+
 # Expiry.
 
 
