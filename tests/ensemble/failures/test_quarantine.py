@@ -28,6 +28,10 @@ def test_an_older_copy_does_not_outvote_an_acknowledged_write(tmp_path):
     with CoordEnsemble(tmp_path) as ensemble:
         leader, (copied, behind) = ensemble.leader(), ensemble.followers()
         data = tmp_path / str(copied) / "data"
+        for replica in (copied, behind):  # their disks must show that the ensemble is founded
+            with Probe(ensemble.address(replica)) as probe:
+                probe.create(f"/through-{replica}", b"")
+        ensemble.agree()
         ensemble.kill(copied)
         shutil.copytree(data, tmp_path / "older")
         ensemble.restart(copied)
