@@ -28,8 +28,13 @@ REPEATS_MAX = 7
 """If one of three servers behind a balancer is silent, one dial in 6,561 reaches no other."""
 
 REPEAT_SECONDS = 0.7
-"""The time limit of a repeated connect. It keeps a dial to four sockets at a time, because a
-process may have thousands of clients."""
+"""The time limit of a repeated connect. It keeps a dial to four sockets at a time."""
+
+REPEATING_MAX = 64
+"""The most repeated connects at a time in one Trio loop. Thousands of clients at a full accept
+queue would otherwise use up the process's time and file descriptors."""
+
+_repeat_slots: trio.lowlevel.RunVar[trio.Semaphore] = trio.lowlevel.RunVar("repeat_slots")
 
 Connect = Callable[[HostPort], Awaitable[trio.abc.Stream | None]]
 """Opens a connection to a server; returns None if that fails."""
@@ -110,6 +115,29 @@ class Dials:
             self._end(dial)
 
 
+def _slots_of_this_loop() -> trio.Semaphore:
+    try:
+        return _repeat_slots.get()
+    except LookupError:
+        _repeat_slots.set(slots := trio.Semaphore(REPEATING_MAX))
+        return slots
+
+
+async def _start_repeats(nursery: trio.Nursery, compete: Callable[[], Awaitable[None]]) -> None:
+    async def repeat() -> None:
+        try:
+            with trio.move_on_after(REPEAT_SECONDS), suppress(OSError):
+                await compete()
+        finally:
+            slots.release()
+
+    slots = _slots_of_this_loop()
+    for _ in range(REPEATS_MAX):
+        await trio.sleep(STAGGER_SECONDS)
+        await slots.acquire()
+        spawn(nursery, repeat)
+
+
 async def connect_repeatedly(connect: Callable[[], Awaitable[trio.abc.Stream]]) -> trio.abc.Stream:
     """Open a TCP connection. While `connect` gets no answer, call it again in parallel.
 
@@ -128,18 +156,9 @@ async def connect_repeatedly(connect: Callable[[], Awaitable[trio.abc.Stream]]) 
         else:
             await trio.aclose_forcefully(opened)
 
-    async def repeat() -> None:
-        with trio.move_on_after(REPEAT_SECONDS), suppress(OSError):
-            await compete()
-
-    async def start_repeats() -> None:
-        for _ in range(REPEATS_MAX):
-            await trio.sleep(STAGGER_SECONDS)
-            spawn(nursery, repeat)
-
     try:
         async with trio.open_nursery() as nursery:
-            spawn(nursery, start_repeats)
+            spawn(nursery, _start_repeats, nursery, compete)
             try:
                 # In this task, so that a busy process sees the answer before it begins a repeat.
                 await compete()

@@ -160,6 +160,17 @@ async def test_a_dial_is_bounded_to_eight_connects_and_four_sockets(balancer, se
     assert servers.why == "service:2181: no answer yet"
 
 
+async def test_the_clients_of_a_process_share_64_repeats_at_a_time(balancer, servers_at):
+    with trio.move_on_after(1.5):
+        async with trio.open_nursery() as nursery:
+            for _ in range(100):
+                nursery.start_soon(servers_at("service").reach)
+    assert (balancer.open_max, balancer.open) == (100 + 64, [])
+    balancer.dialed.clear()
+    balancer.answers = [SILENT, QUICK]
+    assert await seconds_to_reach(servers_at("service")) == 0.25, "cancelled repeats make room"
+
+
 @pytest.mark.parametrize(("seconds", "connects"), [(0.001, 1), (0.3, 2)])
 async def test_a_refusal_ends_the_dial_at_once(balancer, servers_at, seconds, connects):
     balancer.answers = [(seconds, errno.ECONNREFUSED)]
