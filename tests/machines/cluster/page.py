@@ -233,6 +233,27 @@ def two_lost_volumes(cluster: Cluster) -> str:
     return still_has(cluster, "/shop/rate", "rescued", before)
 
 
+def false_alarm(cluster: Cluster) -> None:
+    """Old pods meet a later ensemble. They stay stopped without it, until a person decides."""
+    careless = "sed '/^    require_no_claim_but/d' kubernetes/recover.sh >careless.sh"
+    typed(cluster, "stop")
+    cluster.run(f"""
+        {careless}; sh careless.sh rescue coord-0
+        kubectl scale statefulset/coord --replicas 1; kubectl rollout status statefulset/coord
+        kubectl scale statefulset/coord --replicas 3
+    """)
+    find_key = "kubectl logs coord-{} | grep -o 'COORD_LIFT_QUARANTINE=[0-9a-f-]*'"
+    (key,) = {cluster.eventually(find_key.format(n)).strip() for n in (1, 2)}
+    lose_volumes(cluster, 0)
+    cluster.run("kubectl delete pod coord-1 coord-2")
+    assert {cluster.eventually(find_key.format(n)).strip() for n in (1, 2)} == {key}
+    (lift,) = re.findall(r"`(kubectl set env [^`]*)`", page("operating/failures"))
+    cluster.run(lift.replace("COORD_LIFT_QUARANTINE=KEY", key))
+    cluster.run("kubectl delete pod coord-1 coord-2; kubectl apply -k kubernetes")
+    typed(cluster, "await-voters")
+    assert cluster.run(f"{SHOP} coord get /shop/rate").split() == ["rescued"]
+
+
 def move_in(cluster: Cluster) -> str:
     """The backup of the open ensemble becomes a closed one."""
     before = next_token(cluster)
@@ -248,6 +269,6 @@ STEPS = {
     for step in (
         *(trial, over_a_release, open_drains, leave_open),
         *(install, connect, renew, upgrade, secure_drains, silences, grow_and_shrink),
-        *(restore, one_lost_volume, two_lost_volumes, move_in),
+        *(restore, one_lost_volume, two_lost_volumes, false_alarm, move_in),
     )
 }
