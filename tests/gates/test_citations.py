@@ -6,7 +6,8 @@ from tests.support.pages import DEPLOYMENT, PAGES, ROOT
 
 PAGE = r"docs/[\w/-]+\.md"
 LINE_BREAK = re.compile(r"""["']\n\s*f?["']|(?P<in_prose>\n[\s#]*)""")
-SOURCES = (*ROOT.glob("coord/**/*.py"), *ROOT.glob("client/**/*.py"), *DEPLOYMENT.iterdir())
+DEPLOYED = [path for path in DEPLOYMENT.rglob("*") if path.is_file()]
+SOURCES = (*ROOT.glob("coord/**/*.py"), *ROOT.glob("client/**/*.py"), *DEPLOYED)
 
 
 def unwrapped(source):

@@ -69,7 +69,10 @@ configMapGenerator:
 secretGenerator:
   - name: coord-super
     files: [password={PASSWORD}]
-  # Remove these two if cert-manager makes them.
+  # To let cert-manager make these two, remove them here. Give it two CA issuers: one with
+  # {AUTHORITY} and its key for coord-tls, and one with {HTTP_AUTHORITY} for coord-http-tls.
+  # Each Certificate needs the usages `server auth` and `client auth`, and these dnsNames:
+  #   "*.{namespace}.svc", "*.coord-replicas.{namespace}.svc"
   - name: coord-tls
     type: kubernetes.io/tls
     files:

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Recovers the ensemble in the namespace of kubectl's context, while its replicas are stopped.
 #
-#   sh recover.sh check BACKUP                 rehearses a restore, and changes no replica's volume
+#   sh recover.sh check BACKUP [--at TIME]     restores into a scratch folder, to try it
 #   sh recover.sh restore BACKUP [--at TIME]   restores into a new volume for coord-0
 #   sh recover.sh rescue POD                   founds a new ensemble from that pod's volume
 #
@@ -26,7 +26,7 @@ require_stopped() {
 # Usage: require_no_claim_but [CLAIM]
 require_no_claim_but() {
     claims=$(kubectl get pvc --output name)
-    old=$(echo "$claims" | sed -n 's#.*/\(data-coord-[0-9][0-9]*\)$#\1#p' | grep -vx "${1-}" | xargs)
+    old=$(echo "$claims" | sed -n 's#.*/\(data-coord-[0-9][0-9]*\)$#\1#p' | grep -vx "${1:-none}" | xargs)
     [ -z "$old" ] ||
         stop "these claims still hold an old ensemble, so nothing was changed: $old. Their pods" \
             "could start first, and grant locks again. To give up their data: kubectl delete pvc $old"
@@ -64,7 +64,10 @@ start_pod() {
 
 check() {
     start_pod 0 'emptyDir: {}' "$1"
-    kubectl exec --stdin "$pod" -- coord backup check --rehearse "$1"
+    # This lists the times that can be restored. A restore may get by without a damaged file.
+    [ "$1" = - ] || kubectl exec "$pod" -- coord backup check "$1" || true
+    said=$(kubectl exec --stdin "$pod" -- coord restore "$@" /tmp/coord.toml)
+    echo "$said" | sed -n 's/^restored into [^:]*:/A restore would give:/p'
 }
 
 # The claim is new, so that its volume is made in the zone of the backups' volume.
@@ -87,7 +90,7 @@ rescue() {
 }
 
 case "$#:${1-}" in
-2:check | 2:rescue | [2-9]:restore) ;;
+[2-9]:check | [2-9]:restore | 2:rescue) ;;
 *)
     sed -n '2,/^set /s/^# \{0,1\}//p' "$0" >&2
     exit 2
@@ -95,4 +98,4 @@ case "$#:${1-}" in
 esac
 require_stopped
 "$@"
-echo "Done. Start the pods by applying your manifests again, unless you have more to do."
+[ "$1" = check ] || echo "Done. Start the pods by applying your manifests again."

@@ -21,8 +21,10 @@ OPEN = Access(
 )
 
 
-def typed(cluster: Cluster, *names: str) -> str:
-    script = "\n".join(example(PAGE, name) for name in names).replace("-n OLD", "-n old")
+def typed(cluster: Cluster, *names: str, **placeholders: str) -> str:
+    script = "\n".join(example(PAGE, name) for name in names)
+    for placeholder, value in placeholders.items():
+        script = re.sub(rf"\b{placeholder}\b", value, script)
     # `set -e` ignores a failure before `&&`, and a person would not.
     checked = re.sub(r"(?m)^([^#\n]* && [^#\n]*[^&\n])$", r"\1 || exit", script)
     return cluster.run(checked, timeout=900)
@@ -66,7 +68,7 @@ def trial(cluster: Cluster) -> None:
     copy_manifests(cluster)
     with cluster.one_node():
         assert typed(cluster, "trial").endswith("locked\n")
-    cluster.run("kubectl delete -k kubernetes/trial && kubectl delete pvc --all")
+    cluster.run("kubectl delete namespace coord-trial")
 
 
 def over_a_release(cluster: Cluster) -> str:
@@ -97,7 +99,7 @@ def open_drains(cluster: Cluster) -> str:
 
 
 def leave_open(cluster: Cluster) -> None:
-    typed(cluster, "leave-open")
+    typed(cluster, "leave-open", OLD="old")
     cluster.run("kubectl delete namespace old")
 
 
@@ -158,9 +160,31 @@ def renew(cluster: Cluster) -> None:
         cluster.eventually(f"{shown.format(place)} | grep {serial}")
 
 
+def foreign_issuer(cluster: Cluster) -> None:
+    """Secrets as cert-manager makes them: a key alone in its file, and only the advised names.
+
+    All later steps run with these.
+    """
+    advice = (cluster.home / "coord-ensemble/kustomization.yaml").read_text()
+    names = ",".join(f"DNS:{name}" for name in re.findall(r'"(\*[^"]*)"', advice))
+    for secret, authority in (("coord-tls", "authority"), ("coord-http-tls", "http-authority")):
+        cluster.run(f"""
+            cp coord-ensemble/{authority}.pem ca.crt
+            openssl req -x509 -newkey rsa:2048 -nodes -subj / -keyout tls.key -out tls.crt \\
+                -days 90 -CA ca.crt -CAkey coord-ensemble/{authority}.key \\
+                -addext basicConstraints=critical,CA:FALSE \\
+                -addext subjectAltName=critical,{names} \\
+                -addext extendedKeyUsage=serverAuth,clientAuth
+            kubectl create secret generic {secret} --type kubernetes.io/tls \\
+                --dry-run=client -o yaml \\
+                --from-file tls.crt --from-file tls.key --from-file ca.crt | kubectl apply -f -
+        """)
+
+
 def upgrade(cluster: Cluster) -> str:
     name_image(cluster, "second")
     with holders_in(cluster, "coord", secure_access(cluster)) as holders:
+        assert "no link" not in cluster.run(inline("kubectl exec coord-0 -- coord status"))
         typed(cluster, "upgrade")
         assert cluster.run("kubectl get pods -l app=coord -o yaml").count("coord:first") == 0
         return holders.judge()
@@ -196,6 +220,9 @@ def restore(cluster: Cluster) -> str:
     said, status = cluster.sh(attempt)
     assert (status, "is not stopped" in said) == (1, True), said
     typed(cluster, "stop")
+    too_early = cluster.sh("sh kubernetes/recover.sh check /backups/coord --at 2001-01-01T00:00")
+    assert too_early.status != 0, too_early
+    assert "A restore would give: zxid" in typed(cluster, "rehearse")
     cluster.run("kubectl delete pvc data-coord-0 data-coord-1")
     said, status = cluster.sh(attempt)
     assert (status, "kubectl delete pvc data-coord-2" in said) == (1, True), said
@@ -212,15 +239,18 @@ def still_has(cluster: Cluster, path: str, value: str, earlier_token: int) -> st
 
 
 def lose_volumes(cluster: Cluster, *numbers: int) -> None:
-    """A claim goes only after its pod, and a pod that is recreated before that stays Pending."""
-    claims = " ".join(f"data-coord-{n}" for n in numbers)
+    """All pods go at once. Otherwise the first would vote again before the next is lost."""
+    each = [example(PAGE, "empty-volume").replace("POD", f"coord-{n}").strip() for n in numbers]
+    cluster.run("".join(f"({command}) &\n" for command in each) + "wait")
     pods = " ".join(f"coord-{n}" for n in numbers)
-    cluster.run(f"kubectl delete pvc {claims} --wait=false; kubectl delete pod {pods}")
     cluster.eventually(f"kubectl wait pod {pods} --for jsonpath={{.status.phase}}=Running")
 
 
 def one_lost_volume(cluster: Cluster) -> None:
+    volume = "kubectl get pvc data-coord-1 -o jsonpath={.spec.volumeName}"
+    before = cluster.run(volume)
     lose_volumes(cluster, 1)
+    assert cluster.run(volume) != before
     typed(cluster, "await-voters")
 
 
@@ -229,7 +259,11 @@ def two_lost_volumes(cluster: Cluster) -> str:
     before = next_token(cluster)
     lose_volumes(cluster, 0, 2)
     cluster.eventually("(kubectl exec coord-1 -- coord status || true) | grep 'coord rescue'")
-    typed(cluster, "stop", "rescue", "await-voters")
+    typed(cluster, "stop")
+    said = cluster.sh(example(PAGE, "rescue").replace("POD", "coord-1")).output
+    assert said.endswith(advice := "kubectl delete pvc data-coord-0 data-coord-2\n"), said
+    cluster.run(advice)
+    typed(cluster, "rescue", "await-voters", POD="coord-1")
     return still_has(cluster, "/shop/rate", "rescued", before)
 
 
@@ -247,10 +281,8 @@ def false_alarm(cluster: Cluster) -> None:
     lose_volumes(cluster, 0)
     cluster.run("kubectl delete pod coord-1 coord-2")
     assert {cluster.eventually(find_key.format(n)).strip() for n in (1, 2)} == {key}
-    (lift,) = re.findall(r"`(kubectl set env [^`]*)`", page("operating/failures"))
-    cluster.run(lift.replace("COORD_LIFT_QUARANTINE=KEY", key))
-    cluster.run("kubectl delete pod coord-1 coord-2; kubectl apply -k kubernetes")
-    typed(cluster, "await-voters")
+    typed(cluster, "lift-quarantine", "await-voters", KEY=key.partition("=")[2])
+    cluster.run("kubectl apply -k kubernetes")
     assert cluster.run(f"{SHOP} coord get /shop/rate").split() == ["rescued"]
 
 
@@ -268,7 +300,8 @@ STEPS = {
     step.__name__.replace("_", "-"): step
     for step in (
         *(trial, over_a_release, open_drains, leave_open),
-        *(install, connect, renew, upgrade, secure_drains, silences, grow_and_shrink),
+        *(install, connect, renew, foreign_issuer, upgrade),
+        *(secure_drains, silences, grow_and_shrink),
         *(restore, one_lost_volume, two_lost_volumes, false_alarm, move_in),
     )
 }

@@ -8,3 +8,4 @@ patches:
   - target: {kind: StatefulSet|Deployment}
     patch: |
       - {op: add, path: /spec/template/spec/containers/0/imagePullPolicy, value: IfNotPresent}
+      - {op: remove, path: /spec/template/spec/containers/0/resources/requests/cpu}

@@ -166,6 +166,10 @@ spec:
             - name: POD_NAME # with hostNetwork, HOSTNAME is the node's name
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            # From a ConfigMap, because a change of this template would restart the healthy pods too.
+            - name: COORD_LIFT_QUARANTINE
+              valueFrom:
+                configMapKeyRef: {name: coord-lift-quarantine, key: key, optional: true}
           ports:
             - {name: clients, containerPort: 2181}
             - {name: peers, containerPort: 2888}
