@@ -61,7 +61,7 @@ class Holders:
             for kind, states in self._last.items()
         )
         reasons = [loss for state in self._last[ADVISED] for loss in state["losses"]]
-        assert not reasons, "\n".join([counts, *reasons])
+        assert not reasons, "\n".join([counts, *sorted(reasons)[:5]])
         assert self._last[ADVISED] == self._first[ADVISED], "a token has changed without a loss"
         return counts
 
