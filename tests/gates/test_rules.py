@@ -22,7 +22,8 @@ TESTS = sorted((ROOT / "tests").rglob("*.py"))
 SLEEPLESS = [
     path
     for path in TESTS
-    if path.parent.name not in ("gates", "support") and ROOT / "tests/ensemble" not in path.parents
+    if path.parent.name not in ("gates", "support")
+    and {ROOT / "tests/ensemble", ROOT / "tests/machines"}.isdisjoint(path.parents)
 ]
 NAMES_REFUSED = {"util", "utils", "helpers", "helper", "common", "misc", "base", "manager", "core"}
 TOP_LEVEL_FILES = {"pyproject.toml", "README.md", "LICENSE"}
