@@ -9,6 +9,12 @@ from tests.machines.cluster.cluster import NODES, Cluster
 from tests.machines.cluster.holders import RESTRICTED
 
 SERVER = "echo $HOSTNAME >/tmp/name; exec python -u -m http.server --directory /tmp 8000"
+TLS_SERVER = """
+cd /tmp
+openssl req -x509 -newkey ed25519 -nodes -subj /CN=web -keyout server.pem -out server.pem
+openssl s_server -www -accept 8443 & echo $! >pid
+wait
+"""
 FETCH = "kubectl exec {} -- curl --silent --fail --max-time 2 {}/name"
 REFUSED, TIMED_OUT = 7, 28
 """curl's exit statuses."""
@@ -108,6 +114,16 @@ def restarts(cluster: Cluster) -> None:
         cluster.eventually("kubectl logs hung | xargs | grep '^hook term'")
 
 
+def probes(cluster: Cluster) -> None:
+    with namespace(cluster, "probes"):
+        probe = {"httpGet": {"port": "web", "scheme": "HTTPS"}, "periodSeconds": 1}
+        ports = [{"name": "web", "containerPort": 8443}]
+        start(cluster, "web", container(TLS_SERVER, ports=ports, readinessProbe=probe))
+        await_ready(cluster, "web")
+        cluster.run("kubectl exec web -- sh -c 'kill -STOP $(cat /tmp/pid)'")
+        cluster.run("kubectl wait pod/web --for=condition=Ready=false --timeout=1m")
+
+
 def secrets(cluster: Cluster) -> None:
     with namespace(cluster, "secrets"):
         source = {"secretName": "late", "defaultMode": 0o400, "items": [{"key": "a", "path": "b"}]}
@@ -194,5 +210,5 @@ def silence(cluster: Cluster) -> None:
 
 STEPS = {
     step.__name__: step
-    for step in (isolation, streams, restarts, secrets, disks, services, silence)
+    for step in (isolation, streams, restarts, probes, secrets, disks, services, silence)
 }
