@@ -80,7 +80,7 @@ PLAIN_TYPES |= {"ThreadScope": "AbstractContextManager[Any]", "_Event": "trio.Ev
 
 EXAMPLES = """connect ClientConfig.from_url Held.guard Term.resign_to Backoff Release Typed.update
     strict_converter Batch Tree Instance Claim.finish StoredFence.admit Instrument StartTooOld
-    TimedOut testing.ensemble Ensemble.partition Ensemble.drop_next_reply"""
+    Taken TimedOut testing.ensemble Ensemble.partition Ensemble.drop_next_reply"""
 """The pages show the examples of these names, and those of `Client`'s members."""
 
 NO_EXAMPLES = """exists get_children get_all_children_number get_ephemerals sync ensure_path delete

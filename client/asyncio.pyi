@@ -117,6 +117,7 @@ from coord.client import StoredFence as StoredFence
 from coord.client import StrategyName as StrategyName
 from coord.client import SystemFault as SystemFault
 from coord.client import TOML as TOML
+from coord.client import Taken as Taken
 from coord.client import Term as Term
 from coord.client import ThrottledOp as ThrottledOp
 from coord.client import Ticket as Ticket

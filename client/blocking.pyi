@@ -104,6 +104,7 @@ from coord.client import State as State
 from coord.client import StrategyName as StrategyName
 from coord.client import SystemFault as SystemFault
 from coord.client import TOML as TOML
+from coord.client import Taken as Taken
 from coord.client import ThrottledOp as ThrottledOp
 from coord.client import Ticket as Ticket
 from coord.client import TimedOut as TimedOut

@@ -289,8 +289,29 @@ class TimedOut(TimeoutError, WouldBlock):
             else:
                 ...  # the job, whose own timeouts are not caught
 
-    The text says what the recipe waited for, and whether the servers answered.
+    The text says what the recipe waited for, and whether the servers answered. An outage raises it
+    too: to skip a job that another client runs, catch `Taken`.
     """
+
+
+class Taken(WouldBlock):
+    """The servers have shown that another holder or waiter is ahead. The caller holds nothing.
+
+        async with AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(zk.lock("/locks/nightly", timeout=0))
+            except Taken:
+                print("skipped")
+            else:
+                ...  # the job
+
+    With `timeout` the error is also a TimedOut; with `wait` it is not. In an outage or any other
+    doubt, the error is no Taken. For a semaphore it means that no permit was free.
+    """
+
+
+class TakenAtTimeout(TimedOut, Taken):
+    """`Taken` for a call with `timeout`. Programs catch one of its base classes."""
 
 
 class WouldDeadlock(Exception):

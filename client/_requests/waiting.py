@@ -25,7 +25,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import Scope, scope
 from coord.client._inputs.arguments import refuse_odd_flags
 from coord.client._session.session_loop import SessionLoop
-from coord.client.errors import TimedOut, WouldBlock
+from coord.client.errors import Taken, TakenAtTimeout, TimedOut, WouldBlock
 from coord.client.instruments import State
 from coord.lazy import numbers
 from coord.text.duration import seconds_of
@@ -51,7 +51,11 @@ _log = LibraryLog("waiting")
 
 
 class WaitOver(WouldBlock):
-    """Others still blocked the caller at its timeout. `time_limit` raises the user's error."""
+    """The caller still waited at its timeout. `time_limit` raises the user's error."""
+
+
+class StillTaken(WaitOver, Taken):
+    """A reply after the timeout has shown that another holder or waiter is ahead."""
 
 
 class Deadlines(NamedTuple):
@@ -139,7 +143,7 @@ def seconds_to_wait(timeout: object) -> float:
 def time_limit(
     seconds: float, late: type[WouldBlock] = TimedOut, deadline: float | None = None
 ) -> Iterator[trio.CancelScope]:
-    """Raise `late` if the block takes too long or raises WouldBlock.
+    """Raise `late` if the block takes too long or raises WouldBlock. A Taken stays one.
 
     With `seconds` of 0 or less the block must try only once. It lifts the limit by setting the
     scope's deadline to infinity.
@@ -155,12 +159,13 @@ def time_limit(
         except INTERRUPTIONS as interruption:
             told = "; ".join(getattr(interruption, "__notes__", ()))
             is_over = isinstance(interruption, WaitOver)
+            late = _class_for(interruption, late)
             if not is_over:
                 raise
         except trio.WouldBlock as refusal:
             if limit.deadline == math.inf:
                 raise
-            raise late(*refusal.args) from None
+            raise _class_for(refusal, late)(*refusal.args) from None
     if is_over or limit.cancelled_caught:
         raise late(f"timed out after {seconds:g} s: {told}".removesuffix(": "))
 
@@ -229,6 +234,12 @@ def with_wait_limit(
     """Return the block of `make(wait=…)`, whose entry a user's `timeout` or `wait` cancels."""
     waits, limit = wait_and_limit(wait, timeout)
     return make(wait=waits) if limit is None else _entered_within(limit, partial(make, wait=waits))
+
+
+def _class_for(cause: BaseException, late: type[WouldBlock]) -> type[WouldBlock]:
+    if not isinstance(cause, Taken):
+        return late
+    return TakenAtTimeout if late is TimedOut else Taken
 
 
 def _allowed(seconds: float) -> float:

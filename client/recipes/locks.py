@@ -23,10 +23,11 @@ from coord.client._requests.waiting import (
     wait_and_limit,
 )
 from coord.client._runtime.spawning import spawn
-from coord.client.errors import DELETED, ClientClosed
+from coord.client.errors import DELETED, ClientClosed, Taken, WouldBlock
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
 from coord.client.recipes._locking.holding import Acquirer, BaseHold, HoldBlock
+from coord.client.recipes._locking.inquiries import as_taken
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.pinned_client import PinnedCalls
@@ -235,10 +236,15 @@ def _entering(
 ) -> Steps[AnyHeld]:
     loop = source.calls.loop
     try:
-        if loop.instruments:
-            place = yield from _acquiring_observed(path, source, deadlines)
-        else:
-            place = yield from source.acquiring(deadlines)
+        try:
+            if loop.instruments:
+                place = yield from _acquiring_observed(path, source, deadlines)
+            else:
+                place = yield from source.acquiring(deadlines)
+        except WouldBlock as refusal:
+            if not isinstance(refusal, Taken) and (yield source.is_taken):
+                raise as_taken(refusal) from None
+            raise
     except INTERRUPTIONS as interruption:
         note_wait(interruption, f"its turn to acquire {path}", loop)
         raise

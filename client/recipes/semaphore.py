@@ -26,7 +26,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.pipeline import Pending
 from coord.client._requests.waiting import Deadlines, WaitOver
 from coord.client._requests.watch_set import WatchSet
-from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
+from coord.client.errors import MultiFailed, ReplyLost, Taken, WouldBlock
 from coord.client.recipes._locking import rivals
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.joining import Displaced, create, join, parent_create
@@ -103,7 +103,7 @@ class Semaphore(Acquirer):
                 entry = await self.door.acquire(at_door)
             except WaitOver:
                 if deadlines.waits:
-                    raise
+                    raise WaitOver from None  # no Taken: a permit may be free behind a slow door
                 raise WouldBlock(
                     f"could not check the semaphore {self.calls.user_path(self.root)} for a free"
                     f" permit within {DOOR_SECONDS:g} s, because other clients were ahead: try"
@@ -123,6 +123,12 @@ class Semaphore(Acquirer):
                     raise
             finally:
                 await self.door.release(entry)
+
+    async def is_taken(self) -> bool:
+        """Whether a new count shows no free permit."""
+        with suppress(ValueError):  # it has no limit
+            return await self.queues.inquiries.confirm((self.permits, self.limit), self._is_full)
+        return False
 
     async def _enter(self, entry: Place, deadlines: Deadlines) -> Place:
         session = entry.session
@@ -155,16 +161,18 @@ class Semaphore(Acquirer):
         return place
 
     async def _refuse_if_full(self) -> None:
-        """Raise WouldBlock when no permit is free, without a write."""
-        session = await self.calls.loop.attached()
+        """Raise Taken when no permit is free, without a write."""
         with suppress(SessionExpired):  # the door meets the same error, and starts over
-            count = await self._count(session, is_synced=True)
-            limit = self._limit(count)
-            if limit is not None and count.taken >= limit:
+            if await self._is_full():
                 raise self._would_block()
 
-    def _would_block(self) -> WouldBlock:
-        return WouldBlock(
+    async def _is_full(self) -> bool:
+        count = await self._count(await self.calls.loop.attached(), is_synced=True)
+        limit = self._limit(count)
+        return limit is not None and count.taken >= limit
+
+    def _would_block(self) -> Taken:
+        return Taken(
             f"the semaphore {self.calls.user_path(self.root)} has no permit left: try later, or"
             " pass a longer timeout"
         )

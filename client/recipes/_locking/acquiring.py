@@ -18,7 +18,7 @@ round trip, because the listing travels behind the create. These rules keep the 
    can leave a reader with the same number, and kazoo's lock a lease.
 6. A waiter watches only the two nearest groups ahead, so a release wakes few clients. A group is
    one writer or a run of readers. When one group ends, the waiter lists while the other holds.
-7. WouldBlock needs a listing that was sent behind a sync or our create, because a replica may lag.
+7. A refusal needs a listing that was sent behind a sync or our create, because a replica may lag.
 8. At its timeout a waiter *withdraws*: one multi deletes its znodes and checks that a blocker, the
    *witness*, still exists. A waiter therefore never leaves while it is first, and an overloaded
    lock stays in use. If the witness is gone, the waiter enters or withdraws with another witness.
@@ -42,7 +42,7 @@ from coord.client._requests.steps import Flag, Steps, TaskStep
 from coord.client._requests.waiting import Deadlines
 from coord.client._session.sender import AnySender
 from coord.client._session.watch_registry import WatchRegistry
-from coord.client.errors import WouldBlock
+from coord.client.errors import Taken
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.contender_requests import created, read_children
 from coord.client.recipes._locking.holding import Acquirer
@@ -93,7 +93,9 @@ def in_line(
     position = yield from lines.taking(path, alone=alone, until=until)
     try:
         place = yield from acquiring(position)
-    except BaseException:
+    except BaseException as error:
+        if isinstance(error, Taken):
+            position.line.proofs += 1
         position.give_up()
         raise
     place.position = position
@@ -247,8 +249,8 @@ class Acquisition:
     def _blockers(self, listing: Listing, own: Contender) -> list[Contender]:
         return listing.blockers(own, None if self._base is None else self._base.name)
 
-    def _would_block(self) -> WouldBlock:
-        return WouldBlock(
+    def _would_block(self) -> Taken:
+        return Taken(
             f"{self._queues.calls.user_path(self._parent)} is held by another client: try later, or"
             " pass a longer timeout"
         )

@@ -74,6 +74,10 @@ class Acquirer:
         place: Place = yield partial(self.acquire, deadlines)
         return place
 
+    async def is_taken(self) -> bool:
+        """Whether a refusal of `acquire` that is no Taken deserves to be one: see `inquiries`."""
+        return False
+
     async def release(self, place: Place) -> bool:
         """Give a place up; return whether its znode is known to be gone. Cannot be cancelled."""
         return await Run(self.releasing(place)).finish()
@@ -219,6 +223,8 @@ class BaseHold(Curated):
             yield from self._leaving(error, has_begun=False)
             raise
         self._place.remove_by = math.inf
+        if (position := self._place.position) is not None:
+            position.note_hold(self.seconds_left)
         return self
 
     def _begin_in_task(self) -> None:

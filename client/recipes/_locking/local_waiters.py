@@ -38,7 +38,7 @@ the holder's child task asks for the same lock, the task waits and a warning nam
 
 import math
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, Literal, get_args
 
 import trio
@@ -98,6 +98,8 @@ class Line:
         """The budget's period in which a writer has last ended a turn."""
         self.exclusive_blocks = 0
         """How many exclusive blocks are open."""
+        self.proofs = 0
+        """How often the servers have granted one of its tasks the hold, or shown it to be taken."""
         self.has_lost_holder = False
         """Whether an exclusive block is known to run on without the lock (rule 4)."""
         self.is_unsorted = False
@@ -125,6 +127,13 @@ class Line:
     @property
     def _is_closed(self) -> bool:
         return self.has_lost_holder or self.count["recalled"] > 0
+
+    @property
+    def has_certain_holder(self) -> bool:
+        """Whether one of its tasks is in its block, with a hold that is certain to be valid."""
+        if not self.count["entered"]:
+            return False
+        return any(each.seconds_left and each.seconds_left() > 0 for each in self.positions)
 
     @property
     def is_moving(self) -> bool:
@@ -260,6 +269,8 @@ class Position:
         self.state: State = "outside"
         self.news: Flag | None = None
         """The flag that the task waits for. An admission and a recall set it."""
+        self.seconds_left: Callable[[], float] | None = None
+        """How long the task's hold is certain; None before its block."""
         self.is_named = False
         """Whether the log has said that another task waits for it."""
         self.parents = PARENTS.get()
@@ -351,6 +362,11 @@ class Position:
             line.bound.note_entry()
         return True
 
+    def note_hold(self, seconds_left: Callable[[], float]) -> None:
+        """Record that the servers have granted the task its hold."""
+        self.seconds_left = seconds_left
+        self.line.proofs += 1
+
     def end_turn(self, *, is_cancelled: bool) -> None:
         """Record how a writer's body has ended. In a jam, recall all (rule 6 of `line_bound`)."""
         line = self.line
@@ -427,6 +443,10 @@ class Lines:
         position = await Run(steps).finish()
         position.enter()  # without a queue at the servers, the bound stays at one
         return position
+
+    def find(self, path: str) -> Line | None:
+        """Return the line for `path`, if a task stands in it."""
+        return self._lines.get(path)
 
     def make_room(self, path: str) -> bool:
         """Call `Line.make_room`, if there is a line for `path`."""

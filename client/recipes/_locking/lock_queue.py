@@ -42,6 +42,18 @@ class LockQueue(Acquirer):
             self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose, deadlines
         ).steps()
 
+    async def is_taken(self) -> bool:
+        """Whether the tasks of this client that were ahead hold the lock, or are in its queue."""
+        line = self.lines.find(self.parent)
+        if line is None or self.base is not None:  # an upgrade has not waited in the line
+            return False
+
+        async def look() -> bool:
+            await self.calls.sync()  # a task whose znode has gone hears of that before the reply
+            return line.count["queued"] > 0
+
+        return await self.queues.inquiries.confirm(line, look, line)
+
     def releasing(self, place: Place) -> Steps[bool]:
         """Give a place up. The create of this client's next task travels behind the delete."""
         place.leave_line()

@@ -16,7 +16,7 @@ import trio
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import ANSWERS, Calls
 from coord.client._requests.steps import Flag, Steps
-from coord.client._requests.waiting import WaitOver, note_wait
+from coord.client._requests.waiting import StillTaken, WaitOver, note_wait
 from coord.client._requests.watch_set import WatchSet
 from coord.client._runtime.spawning import spawn
 from coord.client._session.introduction import Introduction
@@ -24,6 +24,7 @@ from coord.client._session.sender import AnySender
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied
+from coord.client.recipes._locking.inquiries import Inquiries
 from coord.client.recipes._locking.layouts import Layout
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
@@ -145,7 +146,8 @@ class QueuePlace(Place):
     async def withdraw(self, queues: "Queues", witness: str) -> Listing:
         """Leave the queue and raise WaitOver; but if `witness` is gone, stay and return a listing.
 
-        The caller must give the place to the janitor afterwards, which deletes whatever is left.
+        The error is a Taken unless the reply was lost. The caller must give the place to the
+        janitor afterwards, which deletes whatever is left.
         """
         size = self.view.expected_bytes
         if queues.withdrawal_bytes + size > WITHDRAWAL_BYTES_MAX:
@@ -179,6 +181,7 @@ class QueuePlace(Place):
                 # If the witness is still there, the servers have refused for another reason.
                 if witness.rpartition("/")[2] not in listing.names:
                     return listing
+            raise StillTaken
         raise WaitOver
 
     async def _marked(self, calls: Calls) -> list[str]:  # noqa: ARG002
@@ -437,6 +440,7 @@ class Queues:
         self.janitor = janitor
         self.sender: AnySender = calls.loop
         self.creates = Creates(calls)
+        self.inquiries = Inquiries(calls)
         self._introduction = Introduction(calls.loop)
         self._views: dict[tuple[Session, str, bool], QueueView] = {}
         self._joined: dict[str, float] = {}
