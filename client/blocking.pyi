@@ -673,7 +673,7 @@ class Client(Operations):
         Raises TimedOut after the timeout, LockLost when the hold is lost, RuntimeError for a task
         that would wait for its own hold, and ValueError while a semaphore or a lease is held at
         this path. A try is refused only if somebody held the lock or stood ahead at some moment of
-        the call."""
+        the call. If the servers have shown that, the error is also a Taken; in an outage it is not."""
 
     def write_lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
         """Hold the read/write lock at `path` alone: no other writer is inside, and no reader.
@@ -682,7 +682,7 @@ class Client(Operations):
                 held.client.set("/table", b"...")
 
         In the layout "coord" this is `lock`. See there for `data`, `layout`, `timeout`, `wait` and
-        `prove`, and for the errors TimedOut, LockLost and RuntimeError."""
+        `prove`, and for the errors TimedOut, Taken, LockLost and RuntimeError."""
 
     def read_lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[ReadHeld]:
         """Hold the read/write lock at `path` together with other readers.
@@ -695,7 +695,7 @@ class Client(Operations):
         A reader that arrives after a waiting writer waits for that writer. Readers that hold
         together have different tokens, in the order of their arrival, so a fence refuses the
         earlier ones. See `lock` for `data`, `layout`, `timeout`, `wait` and `prove`, and for the
-        errors TimedOut, LockLost and RuntimeError."""
+        errors TimedOut, Taken, LockLost and RuntimeError."""
 
     def lock_all(self, paths: Sequence[str], data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[tuple[Held, ...]]:
         """Hold several locks, all or none; the holds come in the order of the sorted paths.
@@ -705,7 +705,7 @@ class Client(Operations):
 
         All clients acquire in that order, so they cannot deadlock. Raises ValueError if a path is
         named twice. See `lock` for `data`, `layout`, `wait` and `prove`, and for the errors
-        TimedOut, LockLost and RuntimeError. `timeout` limits the wait for all locks together."""
+        TimedOut, Taken, LockLost and RuntimeError. `timeout` limits the wait for all the locks."""
 
     def semaphore(self, path: str, limit: int | None=None, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
         """Hold one of the permits of the semaphore at `path`.
@@ -723,7 +723,7 @@ class Client(Operations):
 
         Raises ValueError while a lock or a lease is held at this path. While kazoo or Curator has a
         semaphore there, `layout` must name that library. See `lock` for `data`, `timeout`, `wait`
-        and `prove`, and for the errors TimedOut and LockLost."""
+        and `prove`, and for the errors TimedOut and LockLost. Taken means that no permit was free."""
 
     def set_limit(self, path: str, limit: int) -> None:
         """Change the limit of the semaphore at `path`. It applies at once to all contenders.
@@ -741,7 +741,7 @@ class Client(Operations):
 
         Observers see `data` until `term.update(data)` changes it. `term.resign()` ends the term
         from inside the block; `term.resign_to(data)` also names the successor. See `lock` for
-        `layout`, `timeout`, `wait` and `prove`, and for the errors TimedOut, LockLost and
+        `layout`, `timeout`, `wait` and `prove`, and for the errors TimedOut, Taken, LockLost and
         RuntimeError."""
 
     def observe(self, path: str, *, layout: LayoutName='coord') -> Iteration[Leader | None]:
@@ -866,7 +866,8 @@ class Client(Operations):
             at once. It fails if it returns False, raises, or takes longer than `check_seconds`. A
             plain function runs in a thread; if it returns an awaitable, that is awaited.
         check_seconds: the interval of the checks.
-        timeout: limits the wait for the znode, as for `lock`; raises TimedOut.
+        timeout: limits the wait for the znode, as for `lock`; raises TimedOut. That is also a Taken
+            if another session has the name.
 
         Raises RuntimeError if this client is that member already. If the servers refuse the znode,
         at the start or later, the block ends with their error."""
@@ -911,11 +912,11 @@ class Client(Operations):
 
         The client renews the lease three times in each period, which the servers' clock measures.
         If a renewal comes too late, the body is cancelled and LockLost is raised. The call waits
-        until the lease is free: see `lock` for `timeout`, `wait` and TimedOut. A holder that dies
-        keeps the lease for up to `seconds` and 1 s more; one that dies just as it takes the lease,
-        until its session expires. The call also waits for a lock at this path. Raises ValueError
-        unless `seconds` is above 0 or while a semaphore is held at this path, and RuntimeError for
-        a task that would wait for its own lease.
+        until the lease is free: see `lock` for `timeout`, `wait`, TimedOut and Taken. A holder that
+        dies keeps the lease for up to `seconds` and 1 s more; one that dies just as it takes the
+        lease, until its session expires. The call also waits for a lock at this path. Raises
+        ValueError unless `seconds` is above 0 or while a semaphore is held at this path, and
+        RuntimeError for a task that would wait for its own lease.
 
         A lease can get a second holder if the servers' time of day jumps ahead. `reserve` does not
         depend on the time of day.
@@ -929,7 +930,8 @@ class Client(Operations):
             ticket = zk.reserve("/exports/7", 600, timeout=0)
 
         Pass `ticket.id` to `reservation`, or let the time run out. See `lock` for `data` (at most
-        16 KiB), `timeout` and TimedOut. Raises Unimplemented with ZooKeeper or an older coord."""
+        16 KiB), `timeout`, TimedOut and Taken. Raises Unimplemented with ZooKeeper or an older
+        coord."""
 
     def reservation(self, path: str, ticket: str, *, timeout: float | None=0, takeover: float=...) -> AbstractContextManager[Reservation]:
         """Renew the reservation at `path` while a block runs, and release it at the end.
@@ -939,7 +941,8 @@ class Client(Operations):
                 work(held.token)
 
         ticket: the `id` of a `Ticket`.
-        timeout: how long to wait while another block uses the same ticket, before TimedOut.
+        timeout: how long to wait while another block uses the same ticket. See `lock` for TimedOut
+            and Taken.
         takeover: after this many seconds without a renewal, this block gives up and another may
             enter. The new block has the same token, but this block's guarded writes fail.
 
@@ -1411,7 +1414,7 @@ class Member:
     def registered(self, *, timeout: float | None=None) -> None:
         """Wait until the znode exists with the latest data. Raises LockLost after the block.
 
-        See `Client.lock` for `timeout` and TimedOut."""
+        See `Client.lock` for `timeout` and TimedOut. Taken means that another session has the name."""
 
 class Operations:
     """The operations on znodes: of a client, or tied to a held lock as `Held.client`."""

@@ -20,6 +20,7 @@ from coord.client._inputs.arguments import (
     refuse_odd_data,
     refuse_odd_flags,
     refuse_odd_session,
+    seconds_in,
 )
 from coord.client._network.dev_addresses import GuessedHosts, config_of, demand_dev
 from coord.client._network.near_servers import NearServers, servers_for
@@ -383,7 +384,7 @@ class Client(Operations):
         Raises TimedOut after the timeout, LockLost when the hold is lost, RuntimeError for a task
         that would wait for its own hold, and ValueError while a semaphore or a lease is held at
         this path. A try is refused only if somebody held the lock or stood ahead at some moment of
-        the call.
+        the call. If the servers have shown that, the error is also a Taken; in an outage it is not.
         """
         queue = self._queue(path, layout_of(LOCKS, layout, "lock"), data, prove)
         return hold(Held, path, queue, wait=wait, timeout=timeout)
@@ -404,7 +405,7 @@ class Client(Operations):
                 await held.client.set("/table", b"...")
 
         In the layout "coord" this is `lock`. See there for `data`, `layout`, `timeout`, `wait` and
-        `prove`, and for the errors TimedOut, LockLost and RuntimeError.
+        `prove`, and for the errors TimedOut, Taken, LockLost and RuntimeError.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
         return hold(Held, path, queue, wait=wait, timeout=timeout)
@@ -429,7 +430,7 @@ class Client(Operations):
         A reader that arrives after a waiting writer waits for that writer. Readers that hold
         together have different tokens, in the order of their arrival, so a fence refuses the
         earlier ones. See `lock` for `data`, `layout`, `timeout`, `wait` and `prove`, and for the
-        errors TimedOut, LockLost and RuntimeError.
+        errors TimedOut, Taken, LockLost and RuntimeError.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
         readers = attrs.evolve(queue, kind="read")
@@ -452,7 +453,7 @@ class Client(Operations):
 
         All clients acquire in that order, so they cannot deadlock. Raises ValueError if a path is
         named twice. See `lock` for `data`, `layout`, `wait` and `prove`, and for the errors
-        TimedOut, LockLost and RuntimeError. `timeout` limits the wait for all locks together.
+        TimedOut, Taken, LockLost and RuntimeError. `timeout` limits the wait for all the locks.
         """
         if isinstance(paths, str):
             raise ValueError(f"paths must be a list of paths, not one string: write [{paths!r}]")  # noqa: TRY004
@@ -488,7 +489,7 @@ class Client(Operations):
 
         Raises ValueError while a lock or a lease is held at this path. While kazoo or Curator has a
         semaphore there, `layout` must name that library. See `lock` for `data`, `timeout`, `wait`
-        and `prove`, and for the errors TimedOut and LockLost.
+        and `prove`, and for the errors TimedOut and LockLost. Taken means that no permit was free.
         """
         chosen = layout_of(SEMAPHORES, layout, "semaphore")
         if limit is not None:
@@ -542,7 +543,7 @@ class Client(Operations):
 
         Observers see `data` until `term.update(data)` changes it. `term.resign()` ends the term
         from inside the block; `term.resign_to(data)` also names the successor. See `lock` for
-        `layout`, `timeout`, `wait` and `prove`, and for the errors TimedOut, LockLost and
+        `layout`, `timeout`, `wait` and `prove`, and for the errors TimedOut, Taken, LockLost and
         RuntimeError.
         """
         queue = self._queue(path, layout_of(ELECTIONS, layout, "election"), data, prove)
@@ -644,9 +645,9 @@ class Client(Operations):
             return hold(Shard, own, self._queue(own, LOCKS["coord"], data, prove), wait=True)
 
         block = self._membership(f"{parent}/members", data, name, check, check_seconds)
-        join = partial(block, wait=True)
+        join = partial(block, math.inf)
         group = Group(self._calls, path, full, definition_of(shards, full, self._full), join, lock)
-        await run_shards(group, Duty(work, grace, restart, stop))
+        await run_shards(group, Duty(work, seconds_in("grace", grace), restart, stop))
 
     def fence(self, path: str) -> StoredFence:
         """Keep the highest fencing token seen in the znode at `path`, which is created if missing.
@@ -742,13 +743,14 @@ class Client(Operations):
             at once. It fails if it returns False, raises, or takes longer than `check_seconds`. A
             plain function runs in a thread; if it returns an awaitable, that is awaited.
         check_seconds: the interval of the checks.
-        timeout: limits the wait for the znode, as for `lock`; raises TimedOut.
+        timeout: limits the wait for the znode, as for `lock`; raises TimedOut. That is also a Taken
+            if another session has the name.
 
         Raises RuntimeError if this client is that member already. If the servers refuse the znode,
         at the start or later, the block ends with their error.
         """
         block = self._membership(path, data, name, check, check_seconds)
-        return with_wait_limit(True, block, timeout)  # noqa: FBT003
+        return block(seconds_to_wait(timeout))
 
     def _membership(
         self,
@@ -758,7 +760,7 @@ class Client(Operations):
         check: Callable[[], object] | None,
         check_seconds: float,
     ) -> Callable[..., AbstractAsyncContextManager[Member]]:
-        """Check the arguments of a member. Return a function of `wait` that makes its block."""
+        """Check a member's arguments. Return a function of a timeout that makes its block."""
         unique = name or f"{new_marker()}__party__"  # kazoo's Party looks for this ending
         if not isinstance(unique, str) or "/" in unique:
             raise ValueError(f"name must be a string without slashes, not {name!r}")
@@ -767,7 +769,7 @@ class Client(Operations):
         make = partial(Member, self._calls, own, self._full(own), data, self._members)
         if check is not None:
             refuse_no_function("check", check)
-            refuse_no_number("check_seconds", check_seconds)
+            check_seconds = seconds_in("check_seconds", check_seconds)
         health = None if check is None else HealthCheck(check, check_seconds)
         return partial(membership, make, self._nursery, self._janitor, health)
 
@@ -799,7 +801,7 @@ class Client(Operations):
         eject_seconds: how long the first ejection lasts; each further one lasts twice as long.
         """
         make = partial(Discovery, path=path, strategy=strategy, eject_after=eject_after,
-                       eject_seconds=eject_seconds)  # fmt: skip
+                       eject_seconds=seconds_in("eject_seconds", eject_seconds))  # fmt: skip
         return discovery(self._calls, self._full(path), self._nursery, make)
 
     def queue(
@@ -847,11 +849,11 @@ class Client(Operations):
 
         The client renews the lease three times in each period, which the servers' clock measures.
         If a renewal comes too late, the body is cancelled and LockLost is raised. The call waits
-        until the lease is free: see `lock` for `timeout`, `wait` and TimedOut. A holder that dies
-        keeps the lease for up to `seconds` and 1 s more; one that dies just as it takes the lease,
-        until its session expires. The call also waits for a lock at this path. Raises ValueError
-        unless `seconds` is above 0 or while a semaphore is held at this path, and RuntimeError for
-        a task that would wait for its own lease.
+        until the lease is free: see `lock` for `timeout`, `wait`, TimedOut and Taken. A holder that
+        dies keeps the lease for up to `seconds` and 1 s more; one that dies just as it takes the
+        lease, until its session expires. The call also waits for a lock at this path. Raises
+        ValueError unless `seconds` is above 0 or while a semaphore is held at this path, and
+        RuntimeError for a task that would wait for its own lease.
 
         A lease can get a second holder if the servers' time of day jumps ahead. `reserve` does not
         depend on the time of day.
@@ -860,7 +862,7 @@ class Client(Operations):
         data: what others see of the holder.
         """
         refuse_odd_data(data)
-        refuse_no_number("seconds", seconds)
+        seconds = seconds_in("seconds", seconds)
         door = attrs.evolve(self._queue(path, LEASE_DOOR, data, None), purpose="a lease")
         leasing = LeaseContender(*self._shared(None), door, seconds)
         return with_deadlines(wait, partial(leased, leasing, path), timeout)
@@ -873,10 +875,11 @@ class Client(Operations):
             ticket = await zk.reserve("/exports/7", 600, timeout=0)
 
         Pass `ticket.id` to `reservation`, or let the time run out. See `lock` for `data` (at most
-        16 KiB), `timeout` and TimedOut. Raises Unimplemented with ZooKeeper or an older coord.
+        16 KiB), `timeout`, TimedOut and Taken. Raises Unimplemented with ZooKeeper or an older
+        coord.
         """
         refuse_odd_data(data)
-        refuse_no_number("seconds", seconds)
+        seconds = seconds_in("seconds", seconds)
         reserver = self._reserver(path)
         waits, limit = wait_and_limit(wait=True, timeout=timeout)
         deadlines = deadlines_of(limit, waits=waits)
@@ -898,7 +901,8 @@ class Client(Operations):
                 await work(held.token)
 
         ticket: the `id` of a `Ticket`.
-        timeout: how long to wait while another block uses the same ticket, before TimedOut.
+        timeout: how long to wait while another block uses the same ticket. See `lock` for TimedOut
+            and Taken.
         takeover: after this many seconds without a renewal, this block gives up and another may
             enter. The new block has the same token, but this block's guarded writes fail.
 
@@ -913,9 +917,9 @@ class Client(Operations):
             raise ValueError(  # noqa: TRY004
                 f"ticket must be the text zk.reserve(…).id, not of the type {type(ticket).__name__}"
             )
-        refuse_no_number("takeover", takeover)
+        takeover = seconds_in("takeover", takeover)
         enter = partial(self._reserver(path).entered, ticket, ms_of(takeover, "takeover"))
-        return with_wait_limit(wait=True, make=enter, timeout=timeout)
+        return with_deadlines(wait=True, make=enter, timeout=timeout)
 
     def keep(
         self, path: str, data: bytes = b"", seconds: float = KEPT_SECONDS
@@ -933,7 +937,7 @@ class Client(Operations):
         is above 0. If the servers refuse the znode, at the start or later, the block ends with
         their error.
         """
-        refuse_no_number("seconds", seconds)
+        seconds = seconds_in("seconds", seconds)
         if not 0 < seconds < math.inf:
             raise ValueError(f"seconds must be finite and above 0, not {seconds}")
         full = self._below_root(path)

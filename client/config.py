@@ -14,6 +14,7 @@ import os
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
 from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Final, Literal, TypedDict, TypeVar, get_args
@@ -485,8 +486,10 @@ def _hosts(value: str | Hosts) -> Hosts:
     return Hosts.parse(text)
 
 
-def _seconds(value: float | str) -> float:
+def _seconds(value: float | str | timedelta) -> float:
     seconds = seconds_of(value) if isinstance(value, str) else value
+    if isinstance(seconds, timedelta):
+        seconds = seconds.total_seconds()
     if not isinstance(seconds, int | float) or isinstance(seconds, bool):
         raise ValueError(  # noqa: TRY004
             'this setting must be a number of seconds or a duration such as "10s" or "500ms", not'

@@ -271,8 +271,10 @@ class WouldBlock(trio.WouldBlock):
     async with AsyncExitStack() as stack:
         try:
             await stack.enter_async_context(zk.lock("/locks/nightly", wait=False))
+        except Taken:
+            print("skipped")
         except WouldBlock as error:
-            print(error)
+            print("in doubt:", error)
         else:
             ...  # the job, whose own errors are not caught
     """

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Any
 
 from coord.client.errors import fault_of_path
@@ -25,6 +26,14 @@ def refuse_no_number(name: str, number: object) -> None:
     """Raise ValueError unless `number` is a real number."""
     if not isinstance(number, numbers.Real):
         raise ValueError(f"{name} must be a number, not {number!r:.40}")  # noqa: TRY004
+
+
+def seconds_in(name: str, duration: float | timedelta) -> float:
+    """Return a number of seconds or a timedelta as seconds; raise ValueError for anything else."""
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    refuse_no_number(name, duration)
+    return duration
 
 
 def refuse_odd_flags(**flags: object) -> None:

@@ -16,7 +16,7 @@ import trio
 
 from coord.client._diagnosis.error_context import ErrorContext
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
-from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
+from coord.client._inputs.arguments import refuse_odd_flags, seconds_in
 from coord.client._network.pipeline import Decode, Pending
 from coord.client._requests.waiting import note_request, note_wait, waiting_for
 from coord.client._session.expected_errors import Trying
@@ -334,9 +334,8 @@ async def until_answered(write: Callable[[], Awaitable[Result]]) -> Result:
 
 
 def ms_of_ttl(ttl: float) -> int:
-    """Return a time to live in milliseconds; raise ValueError unless it is a number."""
-    refuse_no_number("ttl", ttl)
-    return round(ttl * 1000)
+    """Return a time to live in milliseconds; raise ValueError unless it is a duration."""
+    return round(seconds_in("ttl", ttl) * 1000)
 
 
 def create_flag(*, ephemeral: bool, sequence: bool, container: bool, ttl: bool) -> CreateFlag:

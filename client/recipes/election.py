@@ -19,6 +19,7 @@ import trio
 from attrs.validators import ge, gt
 
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._inputs.arguments import seconds_in
 from coord.client._requests.calls import until_answered
 from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
 from coord.client.recipes._locking.layouts import ELECTIONS, leaves_nothing
@@ -34,6 +35,10 @@ from coord.wire.locks.names import Contender
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import OpCode, WatcherType
 from coord.wire.requests import SetDataRequest
+
+
+def _pause(duration: float) -> float:
+    return seconds_in("a pause", duration)
 
 
 @frozen
@@ -54,8 +59,8 @@ class Backoff:
     Raises ValueError for a pause that is not above 0, or a factor below 1.
     """
 
-    first: float = attrs.field(default=0.1, validator=gt(0))
-    longest: float = attrs.field(default=30.0, validator=gt(0))
+    first: float = attrs.field(default=0.1, converter=_pause, validator=gt(0))
+    longest: float = attrs.field(default=30.0, converter=_pause, validator=gt(0))
     factor: float = attrs.field(default=2.0, validator=ge(1))
     times: int | None = attrs.field(default=None, validator=attrs.validators.optional(ge(0)))
 

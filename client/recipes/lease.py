@@ -43,10 +43,11 @@ from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.steps import Run
 from coord.client._requests.waiting import Deadlines, WaitOver
 from coord.client._requests.watch_set import WatchSet
-from coord.client.errors import LockLost, MultiFailed, ReplyLost, WouldBlock
+from coord.client.errors import LockLost, MultiFailed, ReplyLost, Taken, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.acquiring import in_line, in_one_step
 from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.inquiries import as_taken
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.renewing import RenewedHold
@@ -169,8 +170,26 @@ class LeaseContender(Acquirer):
         """Begin a term once no other term is running."""
         beginning = partial(in_one_step, partial(self._acquire, deadlines))
         until = deadlines.waiting
-        steps = in_line(self.lines, f"{self.parent} (lease)", beginning, alone=True, until=until)
+        steps = in_line(self.lines, self._line_name, beginning, alone=True, until=until)
         return cast(LeaseTerm, await Run(steps).finish())
+
+    async def is_taken(self) -> bool:
+        """Whether a term is running, or a contender is in the lock at this path (rule 5)."""
+        name = self._line_name
+        return await self.queues.inquiries.confirm(name, self._look, self.lines.find(name))
+
+    @property
+    def _line_name(self) -> str:
+        return f"{self.parent} (lease)"
+
+    async def _look(self) -> bool:
+        root = await self.calls.synced(sync=True).find(self.parent)
+        if root is None:
+            return False
+        left, _ = await self._term_before(root, None)
+        if left > 0 or await self._kazoo_seconds_left() > 0:
+            return True
+        return bool(await self.door.contenders())
 
     async def _acquire(self, deadlines: Deadlines) -> LeaseTerm:
         self._ends.clear()  # a decorated function reuses this object for each call
@@ -204,13 +223,12 @@ class LeaseContender(Acquirer):
             return root.stat.mzxid  # it has begun, but the reply was lost
         left, ends = await self._term_before(root, watched)
         if left <= 0:
-            if theirs := await self.calls.find(kazoo_lease.path_below(self.parent)):
-                left = kazoo_lease.seconds_left(theirs, await self._now_ms() / 1000)
-            if left <= 0:
-                return await self._replace_in_door(term, root, ends, deadlines)
+            left = await self._kazoo_seconds_left()
+        if left <= 0:
+            return await self._replace_in_door(term, root, ends, deadlines)
         if not deadlines.waits:
             path = self.calls.user_path(self.parent)
-            raise WouldBlock(
+            raise Taken(
                 f"another client holds the lease {path} for {left:.1f} s more: try later, or pass"
                 " a longer timeout"
             )
@@ -219,16 +237,21 @@ class LeaseContender(Acquirer):
         return None
 
     async def _term_before(
-        self, root: Znode, watched: WatchSet
+        self, root: Znode, watched: WatchSet | None
     ) -> tuple[float, list[MultiOperation]]:
         """Return the seconds that the current term has left, and the delete that ends it then."""
         if root.data.startswith(b"term-"):  # any other data are overwritten
             path = f"{self.parent}/{root.data.decode()}"
-            watched.expect(path, WatcherType.DATA)
-            if standing := await self.calls.find(path, watch=True):
+            if watched is not None:
+                watched.expect(path, WatcherType.DATA)
+            if standing := await self.calls.find(path, watch=watched is not None):
                 end = multi.delete(path, standing.stat.version)
                 return await self._seconds_left(standing), [end]
         return 0.0, []
+
+    async def _kazoo_seconds_left(self) -> float:
+        theirs = await self.calls.find(kazoo_lease.path_below(self.parent))
+        return kazoo_lease.seconds_left(theirs, await self._now_ms() / 1000) if theirs else 0.0
 
     async def _replace_in_door(
         self, term: LeaseTerm, root: Znode, ends: list[MultiOperation], deadlines: Deadlines
@@ -288,11 +311,14 @@ class LeaseContender(Acquirer):
 async def leased(source: LeaseContender, path: str, deadlines: Deadlines) -> AsyncIterator[Lease]:
     """Take a lease, and hold it while the body runs."""
     loop = source.calls.loop
-    with (
-        source.calls.waiting_for("the lease", source.parent),
-        loop.instruments.waiting(path, "lease", loop.clock),
-    ):
-        place = await source.acquire(deadlines)
+    with source.calls.waiting_for("the lease", source.parent):
+        try:
+            with loop.instruments.waiting(path, "lease", loop.clock):
+                place = await source.acquire(deadlines)
+        except WouldBlock as refusal:
+            if not isinstance(refusal, Taken) and await source.is_taken():
+                raise as_taken(refusal) from None
+            raise
     lease = Lease(
         path,
         place.token,

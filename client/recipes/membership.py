@@ -19,6 +19,7 @@ Limits: a member is absent between the end of one session and the next. Two proc
 member name take turns, each for as long as it lives. Every watcher keeps the whole group in memory.
 """
 
+import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from inspect import isawaitable
@@ -31,15 +32,18 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._inputs.callbacks import is_async
 from coord.client._requests.calls import Calls
-from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
+from coord.client._requests.waiting import LATE_SECONDS, seconds_to_wait, time_limit, waiting_for
 from coord.client._runtime.spawning import spawn, spawn_unprotected
 from coord.client.errors import (
     BLOCK_ENDED,
     LockLost,
     NothingToGuard,
     ReplyLost,
+    TakenAtTimeout,
+    TimedOut,
     WouldBlock,
 )
+from coord.client.recipes._locking.inquiries import Inquiries
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.transactions import Guard
 from coord.client.watches import Iteration, TreeWatch
@@ -201,10 +205,19 @@ class Member:
     async def registered(self, *, timeout: float | None = None) -> None:
         """Wait until the znode exists with the latest data. Raises LockLost after the block.
 
-        See `Client.lock` for `timeout` and TimedOut.
+        See `Client.lock` for `timeout` and TimedOut. Taken means that another session has the name.
         """
-        with time_limit(seconds := seconds_to_wait(timeout)):
-            await self._until_written(self._wanted, wait=seconds > 0)
+        try:
+            with time_limit(seconds := seconds_to_wait(timeout)):
+                await self._until_written(self._wanted, wait=seconds > 0)
+        except TimedOut as late:
+            if not self._is_out and await Inquiries(self._calls).confirm(self, self._has_rival):
+                raise TakenAtTimeout(*late.args) from None
+            raise
+
+    async def _has_rival(self) -> bool:
+        stat = await self._calls.synced(sync=True).exists(self._full)
+        return stat is not None and stat.ephemeral_owner not in (0, *self._sessions)
 
     async def _until_written(self, wanted: int, *, or_out: bool = False, wait: bool = True) -> None:
         await trio.lowlevel.checkpoint_if_cancelled()
@@ -334,14 +347,16 @@ async def membership(
     nursery: trio.Nursery,
     janitor: Janitor,
     health: HealthCheck | None,
-    *,
-    wait: bool,
+    seconds: float,
 ) -> AsyncIterator[Member]:
     """Be a member while the body runs.
 
     With a health check the body begins at once, because the check may depend on the body's work.
+
+    seconds: the timeout of the wait for the znode.
     """
     member = make()
+    remove_by = trio.current_time() + seconds + LATE_SECONDS if seconds > 0 else math.inf
     checking = trio.CancelScope()
     if health is not None:
         member._is_out = True  # noqa: SLF001
@@ -350,12 +365,14 @@ async def membership(
     try:
         with resting_on(lambda: member.failure), member._left_by:
             if health is None:
-                await member.registered(timeout=None if wait else 0)
+                await member.registered(timeout=seconds)
+            remove_by = math.inf
             yield member
     finally:
         checking.cancel()
         await member._withdraw()
         if member._registration is not None:
+            member._registration.remove_by = remove_by
             await janitor.remove(member._registration)
 
 

@@ -8,6 +8,7 @@ import math
 import os
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import attrs
@@ -15,9 +16,9 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
-from coord.client._requests.waiting import Deadlines
+from coord.client._requests.waiting import Deadlines, StillTaken, WaitOver
 from coord.client._session.watch_registry import Waiter
-from coord.client.errors import LockLost, WouldBlock
+from coord.client.errors import LockLost, Taken, WouldBlock
 from coord.client.operations import Operations
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import Place
@@ -134,15 +135,23 @@ class Reserver(Acquirer):
                         got = await reservations.take_in_turn(key, seconds, data, deadlines.waiting)
                     else:
                         got = await reservations.take(self.parent, secret, seconds, data, wait=0)
-                except BaseException:
-                    await self.janitor.remove(place)
+                except BaseException as error:
+                    is_gone = await self.janitor.remove(place)
+                    # A look would take our own znode for another contender.
+                    if is_gone and type(error) is WaitOver and await self.is_taken():
+                        raise StillTaken from None
                     raise
             if got is not None:
                 return Ticket(path, secret, got.token, got.znode)
             if not deadlines.waits:
-                raise WouldBlock(
+                raise Taken(
                     f"{path} is held by another client: try later, or pass a longer timeout"
                 )
+
+    async def is_taken(self) -> bool:
+        """Whether the lock has a holder or a waiter."""
+        look = partial(self.reservations.has_contenders, self.parent)
+        return await self.queues.inquiries.confirm(f"{self.parent} (reservation)", look)
 
     def cancel(self, ticket: Ticket) -> None:
         """Release a ticket in the background."""
@@ -152,7 +161,7 @@ class Reserver(Acquirer):
 
     @scope
     async def entered(
-        self, secret: str, takeover_ms: int, *, wait: bool
+        self, secret: str, takeover_ms: int, deadlines: Deadlines
     ) -> AsyncIterator["Reservation"]:
         """Renew a reservation while the body runs. If the body never starts, do not release it."""
         block = 1 + int.from_bytes(os.urandom(7))
@@ -161,13 +170,14 @@ class Reserver(Acquirer):
             self.calls.waiting_for("the reservation of", self.parent),
             loop.instruments.waiting(self.calls.user_path(self.parent), "ticket", loop.clock),
         ):
-            key = await self.reservations.key(self.parent, secret)
-            place = ReservedPlace(await self.calls.loop.attached(), key, block)
+            session = await self.attached(deadlines)
+            place = ReservedPlace(session, await self.reservations.key(self.parent, secret), block)
+            place.remove_by = deadlines.cleanup
             try:
-                held = await self._enter(place, takeover_ms, wait=wait)
+                held = await self._enter(place, takeover_ms, deadlines)
                 # The renewal had run out by the time its reply arrived.
                 while held.seconds_left() <= 0:
-                    held = await self._enter(place, takeover_ms, wait=wait)
+                    held = await self._enter(place, takeover_ms, deadlines)
             except (WouldBlock, LockLost):
                 raise
             except BaseException:
@@ -177,13 +187,17 @@ class Reserver(Acquirer):
         async with held._block():
             yield held
 
-    async def _enter(self, place: ReservedPlace, takeover_ms: int, *, wait: bool) -> "Reservation":
+    async def _enter(
+        self, place: ReservedPlace, takeover_ms: int, deadlines: Deadlines
+    ) -> "Reservation":
         key = place.key
         path = self.calls.user_path(self.parent)
         while await key.change(Act.RENEW, 0, place.block, takeover_ms) == Stage.REFUSED:
-            if not wait:
+            if not deadlines.waits:
                 raise occupied(key)
-            await trio.sleep(RETRY_SECONDS)
+            if (now := trio.current_time()) >= deadlines.waiting:
+                raise StillTaken
+            await trio.sleep_until(min(now + RETRY_SECONDS, deadlines.waiting))
         if (got := key.granted) is None:
             raise LockLost(
                 path,

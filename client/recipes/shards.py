@@ -28,7 +28,7 @@ import attrs
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._inputs.arguments import refuse_fraction, refuse_no_function, refuse_no_number
+from coord.client._inputs.arguments import refuse_fraction, refuse_no_function
 from coord.client._process.worker_threads import run_blocking
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait
@@ -163,7 +163,6 @@ class Duty:
 
     def __attrs_post_init__(self) -> None:
         refuse_no_function("work", self.work)
-        refuse_no_number("grace", self.grace)
         if not self.grace >= 0:
             raise ValueError(f"grace must be at least 0 seconds, not {self.grace}")
         if not isinstance(self.restart, Backoff | None):

@@ -5,7 +5,7 @@ leader, has arrived after the wait, and shows another holder or waiter ahead. A 
 withdrawal get such a reply anyway. Other callers give up without one: they have waited for a watch,
 or behind a task of their own client. Those make an *inquiry*:
 
-1. It begins when the caller has left every queue, so it delays no other contender.
+1. It begins when the caller has left the queue, so it delays no other contender there.
 2. Without a connection it ends at once, in doubt.
 3. A task of this client whose hold is certain is proof enough, and so is the proof that a task of
    the same line gets meanwhile.

@@ -408,6 +408,7 @@ class Position:
         """Leave the line, and admit the next task."""
         line = self.line
         del line.positions[self]
+        self.seconds_left = None  # or only the garbage collector would free the hold
         if self.is_writer and self.state == "entered":
             line.exclusive_blocks -= 1
             line.has_lost_holder = False

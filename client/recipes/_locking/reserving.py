@@ -21,11 +21,11 @@ from typing import Final
 import trio
 
 from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.waiting import WaitOver
+from coord.client._requests.waiting import StillTaken, WaitOver
 from coord.client._runtime.proofs import DRIFT, MARGIN
 from coord.client._runtime.spawning import spawn
 from coord.client._session.watch_registry import Waiter
-from coord.client.errors import ClientClosed, WouldBlock
+from coord.client.errors import ClientClosed, Taken
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.contender_requests import deletes, is_applied
 from coord.client.recipes._locking.departures import Departed, Departures, OpenTake, Refused
@@ -246,11 +246,18 @@ class Reservations:
         tried = ""
         while key.reply.stage == Stage.WAITING and (witness := await self._blocker(key)):
             if witness == tried:  # it is still there, so the servers refused for another reason
-                raise WaitOver
+                raise StillTaken
             tried = witness
             await self._calls.exchange_all([delete := deletes(key.paths, witness)])
-            if delete.is_lost or is_applied(delete):
+            if delete.is_lost:
                 raise WaitOver
+            if is_applied(delete):
+                raise StillTaken
+
+    async def has_contenders(self, path: str) -> bool:
+        """Whether somebody holds the lock or waits for it, by a listing behind a sync."""
+        await self._calls.sync()
+        return _has_contenders(await self._listing(path))
 
     async def take_for_caller(
         self, path: str, secret: str, seconds: float, data: bytes, *, wait: float
@@ -345,8 +352,7 @@ class Reservations:
         wait_ms = self._wait_ms()
         is_new = await key.reserve(data, time_ms, 0) == Stage.REFUSED
         if is_new:
-            listing = await self._listing(key.path)
-            if len(listing.queue) > len(go_strays.suspects(listing)):
+            if _has_contenders(await self._listing(key.path)):
                 return None
             await key.reserve(data, time_ms, wait_ms)
         if key.reply.stage == Stage.WAITING:
@@ -477,9 +483,13 @@ class Reservations:
         return listing
 
 
-def occupied(key: ReservationKey) -> WouldBlock:
+def _has_contenders(listing: Listing) -> bool:
+    return len(listing.queue) > len(go_strays.suspects(listing))
+
+
+def occupied(key: ReservationKey) -> Taken:
     """Return the error for a ticket that another `with zk.reservation` block is using."""
-    return WouldBlock(
+    return Taken(
         f"another block is inside this reservation of {key.calls.user_path(key.path)}, as when a"
         " task is delivered twice: leave the work to that one, or try again later"
     )

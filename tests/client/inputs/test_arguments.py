@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from coord import client
+from coord.client import testing
 from tests.client.conftest import at_real_servers
 from tests.client.waiting import enter, told
 
@@ -192,7 +193,6 @@ async def in_batch(zk):
         (lambda zk: zk.create("/a", acl="all"), "acl must be a list of client.Acl"),
         (lambda zk: zk.create("/a", acl=client.OPEN_ACL[0]), "acl must be a list of client.Acl"),
         (lambda zk: zk.create("/a", ttl="60"), "ttl must be a number"),
-        (lambda zk: zk.create("/a", ttl=datetime.timedelta(1)), "ttl must be a number"),
         (lambda zk: zk.create("/a", ephemeral=True, ttl=1.0), "ephemeral"),
         (lambda zk: zk.create("/a", container=True, sequence=True), "cannot be combined"),
         (lambda zk: zk.put_many(["/a"]), "znodes must map paths to data"),
@@ -234,3 +234,25 @@ async def test_an_invalid_argument_is_named_with_what_is_allowed(zk, call, right
     with pytest.raises(ValueError, match=right):
         await call(zk)
     assert await zk.exists("/a") is None
+
+
+async def test_a_duration_may_be_a_timedelta(autojump_clock):
+    minute = datetime.timedelta(minutes=1)
+    async with testing.ensemble(1) as servers, servers.connect(session_timeout=minute / 4) as zk:
+        assert zk.session.timeout == 15
+        ticket = await zk.reserve("/reserved", 2 * minute)
+        async with zk.reservation("/reserved", ticket.id, takeover=minute) as held:
+            assert held.seconds == 120
+            assert 50 < held.seconds_left() < 60
+        async with zk.lease("/leased", minute) as lease, zk.keep("/kept", b"", minute) as kept:
+            assert (lease.seconds, kept.seconds) == (60, 60)
+        async with zk.member("/group", check=lambda: None, check_seconds=minute):
+            pass
+        async with zk.discover("/group", eject_seconds=minute):
+            pass
+        await zk.create("/timed", ttl=minute)
+        await trio.sleep(50)
+        assert await zk.exists("/timed")
+        await trio.sleep(80)
+        assert not await zk.exists("/timed")
+    assert client.Backoff(minute, 2 * minute) == client.Backoff(60, 120)

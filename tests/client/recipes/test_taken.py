@@ -1,0 +1,338 @@
+"""`Taken` says that the servers have shown another holder or waiter ahead. Doubt is no `Taken`."""
+
+import copy
+import pickle
+import re
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+import trio
+
+from coord import client
+from coord.client import testing
+from coord.client._requests.waiting import TRY_SECONDS
+from coord.client.recipes._locking.inquiries import LOOKS_MAX
+from coord.wire.numbers import OpCode
+from tests.client.flavours.clients import in_asyncio
+from tests.client.waiting import enter, leave, until_quiet
+
+
+@pytest.fixture
+async def servers(autojump_clock):
+    async with testing.ensemble(latency=0.002) as made:
+        yield made
+
+
+@pytest.fixture
+async def pair(servers):
+    async with servers.connect(session_timeout=30) as one, servers.connect() as two:
+        yield one, two
+
+
+@asynccontextmanager
+async def reserved(zk, **limit):
+    ticket = await zk.reserve("/a", 600, **limit)
+    async with zk.reservation("/a", ticket.id):
+        yield
+
+
+@asynccontextmanager
+async def upgraded(zk, **limit):
+    async with zk.read_lock("/a", **limit) as reading, reading.upgrade(**limit):
+        yield
+
+
+def block(name, /, *arguments, **options):
+    return lambda zk, **limit: getattr(zk, name)(*arguments, **options, **limit)
+
+
+EXCLUSIVE = {
+    "lock": block("lock", "/a"),
+    "write_lock": block("write_lock", "/a"),
+    "lock_all": block("lock_all", ["/0", "/a"]),
+    "lead": block("lead", "/a"),
+    "semaphore": block("semaphore", "/a", 1),
+    "lease": block("lease", "/a", 60),
+    "reserve": reserved,
+}
+CONFLICTS = {
+    **{name: (each, each) for name, each in EXCLUSIVE.items()},
+    "last of lock_all": (EXCLUSIVE["lock"], EXCLUSIVE["lock_all"]),
+    "read_lock": (EXCLUSIVE["write_lock"], block("read_lock", "/a")),
+    "upgrade": (block("read_lock", "/a"), upgraded),
+    "lease behind a lock": (EXCLUSIVE["lock"], EXCLUSIVE["lease"]),
+    "member": (block("member", "/a", name="one"),) * 2,
+}
+"""The block of a holder, and the block that it keeps out."""
+
+exclusive = pytest.mark.parametrize("take", EXCLUSIVE.values(), ids=EXCLUSIVE)
+conflicts = pytest.mark.parametrize(("hold", "take"), CONFLICTS.values(), ids=CONFLICTS)
+timeouts = pytest.mark.parametrize("timeout", [0, 2])
+
+
+async def refusal_of(entry):
+    with pytest.raises(client.WouldBlock) as caught:
+        await enter(entry)
+    return caught.value
+
+
+async def refusals_of(count, take, zk, timeout):
+    """Let tasks of one client ask at once. One that gets in stays beyond the others' timeout."""
+    errors = []
+
+    async def ask():
+        try:
+            async with take(zk, timeout=timeout):
+                await trio.sleep(timeout + 2)
+        except client.TimedOut as error:
+            errors.append(error)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(count):
+            nursery.start_soon(ask)
+    return errors
+
+
+def taken(errors):
+    return [isinstance(each, client.Taken) for each in errors]
+
+
+def stop_all(servers):
+    for replica in servers.replicas:
+        servers.stop(replica)
+
+
+def pause_all(servers):
+    for replica in servers.replicas:
+        servers.pause(replica)
+
+
+outages = pytest.mark.parametrize("outage", [stop_all, pause_all])
+
+
+@asynccontextmanager
+async def in_background(entry):
+    """Let a task enter a block or wait for it, whatever becomes of it."""
+
+    async def stay():
+        with suppress(client.LockLost):
+            async with entry:
+                await trio.sleep_forever()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stay)
+        await trio.sleep(0.5)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+@conflicts
+async def test_a_caller_behind_another_client_gets_taken(pair, hold, take):
+    zk, other = pair
+    async with hold(other):
+        for timeout in (0, 0.001, 2):
+            error = await refusal_of(take(zk, timeout=timeout))
+            assert isinstance(error, client.Taken)
+            assert isinstance(error, client.TimedOut)
+            assert re.search("/[0a]", str(error))
+
+
+@pytest.mark.parametrize("recipe", sorted(EXCLUSIVE.keys() - {"reserve"}))
+@pytest.mark.parametrize("wait", [False, 2.0])
+async def test_with_wait_taken_is_no_timeout_error(pair, recipe, wait):
+    zk, other = pair
+    async with in_background(EXCLUSIVE[recipe](other)):
+        for caller in (zk, other):
+            assert type(await refusal_of(EXCLUSIVE[recipe](caller, wait=wait))) is client.Taken
+
+
+@exclusive
+@timeouts
+async def test_all_tasks_of_a_client_get_taken_behind_another_client(pair, take, timeout):
+    zk, other = pair
+    async with take(other):
+        assert taken(await refusals_of(20, take, zk, timeout)) == [True] * 20
+
+
+@exclusive
+@timeouts
+async def test_tasks_that_race_for_a_free_hold_get_taken_but_for_one(pair, take, timeout):
+    assert taken(await refusals_of(5, take, pair[0], timeout)) == [True] * 4
+
+
+@exclusive
+@timeouts
+async def test_a_caller_behind_a_waiter_of_its_own_client_gets_taken(pair, take, timeout):
+    zk, other = pair
+    async with take(other), in_background(take(zk)):
+        assert isinstance(await refusal_of(take(zk, timeout=timeout)), client.Taken)
+
+
+@pytest.mark.parametrize("recipe", ["lock", "semaphore", "lease", "reserve"])
+async def test_each_caller_that_gives_up_at_a_busy_hold_gets_taken(pair, recipe):
+    errors = []
+
+    async def ask_often(zk):
+        for _ in range(5):
+            try:
+                async with EXCLUSIVE[recipe](zk, timeout=0.3):
+                    await trio.sleep(0.1)
+            except client.TimedOut as error:
+                errors.append(error)
+
+    async with trio.open_nursery() as nursery:
+        for zk in pair * 5:
+            nursery.start_soon(ask_often, zk)
+    assert len(errors) > 10
+    assert all(taken(errors))
+
+
+@conflicts
+@timeouts
+@outages
+async def test_an_outage_is_not_taken(servers, pair, hold, take, timeout, outage):
+    zk, other = pair
+    async with in_background(hold(other)):
+        outage(servers)
+        assert taken([await refusal_of(take(zk, timeout=timeout))]) == [False]
+
+
+@conflicts
+@outages
+async def test_an_outage_that_begins_during_the_wait_is_not_taken(
+    servers, pair, hold, take, outage
+):
+    zk, other = pair
+
+    async def fail_soon():
+        await trio.sleep(1.9)
+        outage(servers)
+
+    async with in_background(hold(other)), trio.open_nursery() as nursery:
+        nursery.start_soon(fail_soon)
+        began = trio.current_time()
+        assert taken([await refusal_of(take(zk, timeout=2))]) == [False]
+        if take is not upgraded:  # which also releases its read lock
+            assert trio.current_time() - began <= 3
+
+
+@exclusive
+@timeouts
+@outages
+@pytest.mark.parametrize("has_queued", [False, True])
+async def test_a_task_of_the_same_client_that_waits_for_a_server_proves_nothing(
+    servers, pair, take, timeout, outage, has_queued
+):
+    zk, other = pair
+    async with in_background(take(other)):
+        if not has_queued:
+            outage(servers)
+        async with in_background(take(zk)):
+            if has_queued:
+                outage(servers)
+            began = trio.current_time()
+            assert taken(await refusals_of(3, take, zk, timeout)) == [False] * 3
+            assert trio.current_time() - began <= (timeout or TRY_SECONDS) + 1.01
+
+
+async def test_a_holder_of_the_same_client_is_proof_without_a_request(fake, zk):
+    async with zk.lock("/a"):
+        before = fake.requests.total()
+        assert isinstance(await refusal_of(zk.lock("/a", timeout=0)), client.Taken)
+        assert fake.requests.total() == before
+        leave(fake)
+        await until_quiet()
+        assert taken([await refusal_of(zk.lock("/a", timeout=0))]) == [False]
+        fake.down = set()
+
+
+async def test_a_task_that_runs_on_after_losing_its_lock_is_no_holder(zk, other):
+    with pytest.raises(client.LockLost):
+        async with zk.lock("/a"):
+            with trio.CancelScope(shield=True):
+                await other.delete("/a", recursive=True)
+                await until_quiet()
+                error = await refusal_of(zk.lock("/a", timeout=0))
+    assert not isinstance(error, client.Taken)
+
+
+@pytest.mark.parametrize("loss", ["drop_reply", "drop_request"])
+async def test_a_withdrawal_without_a_reply_is_not_taken(fake, zk, other, loss):
+    async def lose_it():
+        await trio.sleep(1)
+        getattr(fake, loss)(OpCode.MULTI)
+
+    async with other.lock("/a"), trio.open_nursery() as nursery:
+        nursery.start_soon(lose_it)
+        assert taken([await refusal_of(zk.lock("/a", timeout=2))]) == [False]
+
+
+@timeouts
+async def test_a_slow_door_is_taken_only_if_no_permit_is_free(zk, other, timeout):
+    async with other.semaphore("/a", 2), other.lock("/a/door"):
+        assert taken([await refusal_of(zk.semaphore("/a", timeout=timeout))]) == [False]
+        await other.set_limit("/a", 1)
+        assert taken([await refusal_of(zk.semaphore("/a", timeout=timeout))]) == [True]
+
+
+async def test_callers_that_give_up_together_share_their_requests(fake, zk, other):
+    take = EXCLUSIVE["lock"]
+    async with take(other), in_background(take(zk)):
+        before = fake.requests[OpCode.SYNC]
+        assert all(taken(await refusals_of(100, take, zk, 0)))
+        assert fake.requests[OpCode.SYNC] - before <= LOOKS_MAX
+
+
+@timeouts
+async def test_a_ticket_is_taken_while_another_block_uses_it(servers, pair, timeout):
+    zk, other = pair
+    ticket = await zk.reserve("/a", 600)
+    async with in_background(other.reservation("/a", ticket.id)):
+        again = zk.reservation("/a", ticket.id, timeout=timeout)
+        assert isinstance(await refusal_of(again), client.Taken)
+        pause_all(servers)
+        again = zk.reservation("/a", ticket.id, timeout=timeout)
+        assert taken([await refusal_of(again)]) == [False]
+
+
+@timeouts
+async def test_what_has_no_holder_is_never_taken(zk, timeout):
+    claim = zk.queue("/jobs").claim(timeout=timeout)
+    barrier = zk.double_barrier("/a", 2, timeout=timeout)
+    assert taken([await refusal_of(claim), await refusal_of(barrier)]) == [False, False]
+
+
+@pytest.mark.parametrize("limit", [{"timeout": 0}, {"timeout": 1}, {"wait": False}, {"wait": 0.5}])
+async def test_taken_survives_pickling_and_copying(zk, other, limit):
+    async with other.lock("/a"):
+        error = await refusal_of(zk.lock("/a", **limit))
+    assert isinstance(error, client.Taken)
+    for again in (pickle.loads(pickle.dumps(error)), copy.copy(error), copy.deepcopy(error)):
+        assert (type(again), str(again)) == (type(error), str(error))
+
+
+LIMITS = ({"timeout": 0}, {"timeout": 0.05}, {"wait": False}, {"wait": 0.05})
+
+
+def test_threads_get_taken():
+    with (
+        client.blocking.entered(testing.ensemble(1)) as servers,
+        servers.connect(session_timeout=40) as zk,
+        servers.connect(session_timeout=40) as other,
+        other.lock("/a"),
+    ):
+        for caller, limit in [*((zk, each) for each in LIMITS), (other, {"timeout": 0})]:
+            with pytest.raises(client.Taken) as caught, caller.lock("/a", **limit):
+                pass
+            assert isinstance(caught.value, TimeoutError) == ("timeout" in limit)
+
+
+def test_asyncio_gets_taken():
+    async def program(zk):
+        async with zk.semaphore("/a", 1):
+            for limit in LIMITS:
+                with pytest.raises(client.Taken) as caught:
+                    await enter(zk.semaphore("/a", **limit))
+                assert isinstance(caught.value, TimeoutError) == ("timeout" in limit)
+
+    in_asyncio(program)
