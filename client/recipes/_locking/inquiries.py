@@ -9,8 +9,9 @@ or behind a task of their own client. Those make an *inquiry*:
 2. Without a connection it ends at once, in doubt.
 3. A task of this client whose hold is certain is proof enough, and so is the proof that a task of
    the same line gets meanwhile.
-4. Otherwise the caller *looks*: it syncs, and reads what its recipe needs. It looks up to LOOKS_MAX
-   times, because a lock or permit is free for some round trips while it changes hands.
+4. Otherwise the caller *looks*: it syncs and reads what its recipe needs, or awaits a reply that is
+   due anyway. It looks up to LOOKS_MAX times, because a lock or permit is free for some round trips
+   while it changes hands.
 5. Callers that give up together share each look.
 6. After TURN_SECONDS, or any error, the doubt remains.
 """
@@ -51,12 +52,12 @@ class Inquiries:
     """The inquiries of one client."""
 
     def __init__(self, calls: Calls) -> None:
-        self._loop = calls.loop
+        self._calls = calls
         self._looks: dict[Hashable, _SharedLook] = {}
 
     async def confirm(self, subject: Hashable, look: Look, line: Line | None = None) -> bool:
         """Return whether something is taken. Callers with the same `subject` share their looks."""
-        if self._loop.state is not State.CONNECTED:
+        if self._calls.loop.state is not State.CONNECTED:
             return False
         if line is not None and line.has_certain_holder:
             return True

@@ -99,7 +99,9 @@ class Line:
         self.exclusive_blocks = 0
         """How many exclusive blocks are open."""
         self.proofs = 0
-        """How often the servers have granted one of its tasks the hold, or shown it to be taken."""
+        """How often the servers have queued a task of the line, let it hold, or refused it."""
+        self.join_ended: trio.Event | None = None
+        """Wakes an inquiry when a task has joined or has left instead; None if nobody waits."""
         self.has_lost_holder = False
         """Whether an exclusive block is known to run on without the lock (rule 4)."""
         self.is_unsorted = False
@@ -134,6 +136,17 @@ class Line:
         if not self.count["entered"]:
             return False
         return any(each.seconds_left and each.seconds_left() > 0 for each in self.positions)
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether one of its tasks is about to get the servers' reply to its try or its create."""
+        return self.count["admitted"] + self.count["joining"] > 0
+
+    def end_join(self) -> None:
+        """Wake the inquiry that waits for a task to join, if any."""
+        if self.join_ended is not None:
+            self.join_ended.set()
+            self.join_ended = None
 
     @property
     def is_moving(self) -> bool:
@@ -345,6 +358,8 @@ class Position:
         """Record that the task's znode is in the servers' queue."""
         if not self.is_recalled:
             self.become("queued")
+        self.line.proofs += 1
+        self.line.end_join()
         self.line.move_up()
 
     def enter(self) -> bool:
@@ -409,6 +424,8 @@ class Position:
         line = self.line
         del line.positions[self]
         self.seconds_left = None  # or only the garbage collector would free the hold
+        if self.state != "waiting":
+            line.end_join()
         if self.is_writer and self.state == "entered":
             line.exclusive_blocks -= 1
             line.has_lost_holder = False

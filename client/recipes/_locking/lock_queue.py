@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+import trio
+
 from coord.client._requests.steps import Run, Steps
 from coord.client._requests.waiting import Deadlines
 from coord.client.recipes._locking.acquiring import Acquisition
@@ -49,6 +51,10 @@ class LockQueue(Acquirer):
             return False
 
         async def look() -> bool:
+            if line.is_joining:  # the inquiry will see the line's new proof, without a request
+                line.join_ended = ended = trio.Event()
+                await ended.wait()
+                return False
             await self.calls.sync()  # a task whose znode has gone hears of that before the reply
             return line.count["queued"] > 0
 
