@@ -3,7 +3,7 @@
 import json
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -11,20 +11,21 @@ import attrs
 import click
 import trio
 
-from coord.backups.backup_file import BackupError, read
+from coord.backups.backup_file import BackupError, BackupSummary, read
 from coord.backups.followed_backup import FollowedWriter, Stretch, stretches_in
 from coord.backups.followed_files import MISSING, Damage
 from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.offline import stopped_backup
 from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearse_folder, rehearsed_s
 from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected
-from coord.cli.data.backup_file import copy, described, opened, report, source, write
+from coord.cli.data.backup_file import copy, described, is_stream, opened, report, source, write
 from coord.cli.data.backup_follow import Following
 from coord.cli.options import FOLDER, PATH, DefaultGroup, duration_option, flag, json_option, option
 from coord.cli.output import (
     REFUSED,
     UNAVAILABLE,
     WRONG,
+    Advance,
     Ends,
     cannot_be_used,
     explained,
@@ -34,7 +35,7 @@ from coord.cli.output import (
     warn,
     with_reasons,
 )
-from coord.client import NoAuth, OperationTimeout, ZooKeeperError
+from coord.client import ClientConfig, NoAuth, OperationTimeout, ZooKeeperError
 from coord.state.genesis import NewerReleaseError
 from coord.storage.errors import DataFolderError, StorageError
 from coord.wire.errors import Unimplemented
@@ -62,13 +63,36 @@ def take(file: str, hosts: str, data: Path | None) -> None:
     Exit status: 0 done; 1 the server refuses, or FILE cannot be written; 2 an argument or the data
     folder cannot be used; 69 no server answers.
     """
-    with explained(_ends(file, hosts)), opened(file) as target, progress("backup") as advance:
+    with explained(_ends(file, hosts)), progress("backup") as advance:
         if data is None:
-            summary = run_connected(client_config(hosts), lambda zk: copy(zk, target, advance))
+            summary = _download(client_config(hosts), file, advance)
         else:
-            with stopped_backup(data, warn) as pieces:
+            with opened(file) as target, stopped_backup(data, warn) as pieces:
                 summary = write(target, pieces, advance)
     report(file, summary)
+
+
+def _download(config: ClientConfig, file: str, advance: Advance) -> BackupSummary:
+    """Download a backup. If it is damaged, as from a stale replica, ask each server in turn."""
+
+    def download_from(addresses: tuple[tuple[str, int], ...]) -> BackupSummary:
+        chosen = attrs.evolve(config, hosts=attrs.evolve(config.hosts, addresses=addresses))
+        with opened(file) as target:
+            return run_connected(chosen, lambda zk: copy(zk, target, advance))
+
+    try:
+        return download_from(config.hosts.addresses)
+    except BackupError:
+        if len(config.hosts.addresses) == 1 or is_stream(file):
+            raise
+        warn(
+            "warning: a replica has sent a damaged backup, so each server is now asked in turn."
+            " `coord status` shows whether a replica's tree is stale"
+        )
+        for address in config.hosts.addresses:
+            with suppress(BackupError, trio.TooSlowError):
+                return download_from((address,))
+        raise
 
 
 def _ends(file: str, hosts: str) -> Ends:

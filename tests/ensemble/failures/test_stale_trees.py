@@ -90,6 +90,21 @@ def test_a_stale_leader_does_not_spread_its_tree_and_the_procedure_replaces_it(t
         assert states(ensemble) == [(b"new", False)] * 3
 
 
+def test_a_backup_passes_over_stale_replicas(tmp_path):
+    def take(*replicas):
+        return coord_here("backup", file, "--hosts", ensemble.hosts_of(replicas))
+
+    file = str(tmp_path / "backup")
+    with CoordEnsemble(tmp_path) as ensemble:
+        make_stale(ensemble, 1, 2)
+        failed = take(1, 2)
+        assert (failed.returncode, "the backup is damaged" in failed.stderr) == (1, True)
+        assert "each server is now asked" in failed.stderr
+        for _ in range(5):  # the client chooses its first server
+            assert take(1, 2, 3).returncode == 0
+    assert coord_here("backup", "check", file).returncode == 0
+
+
 def test_two_stale_trees_do_not_outvote_the_sound_one(tmp_path):
     with CoordEnsemble(tmp_path, tick_ms=PATIENT_MS, super_digest=SUPER) as ensemble:
         make_stale(ensemble, 1, 2)
