@@ -491,6 +491,12 @@ class Client(Operations):
         semaphore there, `layout` must name that library. See `lock` for `data`, `timeout`, `wait`
         and `prove`, and for the errors TimedOut and LockLost. Taken means that no permit was free.
         """
+        semaphore = self._semaphore(path, limit, data, layout, prove)
+        return hold(Held, path, semaphore, wait=wait, timeout=timeout)
+
+    def _semaphore(
+        self, path: str, limit: int | None, data: bytes, layout: LayoutName, prove: Prove | None
+    ) -> Semaphore:
         chosen = layout_of(SEMAPHORES, layout, "semaphore")
         if limit is not None:
             refuse_fraction("limit", limit)
@@ -503,14 +509,13 @@ class Client(Operations):
             )
         full = self._below_root(path)
         door = self._queue(path, chosen.door_layout, data, prove)
-        semaphore = Semaphore(
+        return Semaphore(
             *self._shared(prove),
             attrs.evolve(door, parent=chosen.door.format(path=full), purpose=""),
             full,
             chosen,
             limit,
         )
-        return hold(Held, path, semaphore, wait=wait, timeout=timeout)
 
     async def set_limit(self, path: str, limit: int) -> None:
         """Change the limit of the semaphore at `path`. It applies at once to all contenders.

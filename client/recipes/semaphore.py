@@ -59,6 +59,15 @@ WARNINGS_MAX = 1000
 _log = LibraryLog("recipes.semaphore")
 
 
+class OtherLimitError(ValueError):
+    """The znode of a strict semaphore stores another limit."""
+
+    def __init__(self, stored: int | None) -> None:
+        super().__init__(stored)
+        self.stored = stored
+        """None if the znode's data are not a number."""
+
+
 class _Count(NamedTuple):
     """What one round trip shows of a semaphore."""
 
@@ -86,6 +95,9 @@ class Semaphore(Acquirer):
     layout: SemaphoreLayout
     limit: int | None
     """The limit to write if the root has none yet; None: it must have one."""
+    is_strict: bool = False
+    """Whether to raise OtherLimitError instead of accepting a stored limit, as `coord lock` does.
+    Each count compares the limits, and the multi checks that the limit has not changed since."""
 
     @property
     def permits(self) -> str:
@@ -95,6 +107,7 @@ class Semaphore(Acquirer):
     async def acquire(self, deadlines: Deadlines) -> Place:
         """Pass the door and take a permit."""
         at_door = deadlines
+        await self._refuse_early(deadlines)
         if not deadlines.waits:
             await self._refuse_if_full()
             at_door = Deadlines(trio.current_time() + DOOR_SECONDS)
@@ -129,6 +142,17 @@ class Semaphore(Acquirer):
         with suppress(ValueError):  # it has no limit
             return await self.queues.inquiries.confirm((self.permits, self.limit), self._is_full)
         return False
+
+    async def _refuse_early(self, deadlines: Deadlines) -> None:
+        """If strict, raise ValueError now: a full semaphore would put that off, or hide it."""
+        if not self.is_strict:
+            return
+        session = await self.attached(deadlines)
+        with suppress(SessionExpired):  # the door meets the same error, and starts over
+            count = await self._count(session, is_synced=True)
+            if count.root is not None and count.root.stat.num_children:
+                await self._listing_without_lock(session)
+            self._limit(count)
 
     async def _enter(self, entry: Place, deadlines: Deadlines) -> Place:
         session = entry.session
@@ -206,9 +230,12 @@ class Semaphore(Acquirer):
     def _limit(self, count: _Count) -> int | None:
         """Return the limit that counts; None if ours must be stored first."""
         data = b"" if count.root is None else count.root.data
-        if self.layout.stores_limit and data.strip().isdigit():
-            self._warn_if_other(int(data))
-            return int(data)
+        stored = int(data) if self.layout.stores_limit and data.strip().isdigit() else None
+        if self.is_strict and data and stored != self.limit:
+            raise OtherLimitError(stored)
+        if stored is not None:
+            self._warn_if_other(stored)
+            return stored
         if self.limit is None:
             raise ValueError(
                 f"the semaphore {self.calls.user_path(self.root)} has no limit yet, because its"
@@ -252,10 +279,7 @@ class Semaphore(Acquirer):
             ours = 1 + (count.permits is not None) + (count.taken if layout.twin else 0)
             if count.root is None or count.root.stat.num_children <= ours:
                 return
-        listing = Listing(await calls.names(self.root, session))
-        listing.leave_out(await persistent_among(calls, self.root, listing, session))
-        if listing.queue:
-            raise rivals.refusal(calls, self.root, "a lock or an election", "a semaphore")
+        listing = await self._listing_without_lock(session)
         if await rivals.has_lease(calls, self.root, listing.others, own):
             raise rivals.refusal(calls, self.root, "a lease", "a semaphore")
         if library := await self._other_library(listing, session, count):
@@ -264,6 +288,15 @@ class Semaphore(Acquirer):
                 f"{library} clients use a semaphore at {path}, and would not count this permit:"
                 f' pass layout="{library}"'
             )
+
+    async def _listing_without_lock(self, session: Session) -> Listing:
+        """List the root; raise ValueError if a lock or an election has a contender there."""
+        calls = self.calls
+        listing = Listing(await calls.names(self.root, session))
+        listing.leave_out(await persistent_among(calls, self.root, listing, session))
+        if listing.queue:
+            raise rivals.refusal(calls, self.root, "a lock or an election", "a semaphore")
+        return listing
 
     async def _other_library(
         self, listing: Listing, session: Session, count: _Count | None

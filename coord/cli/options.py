@@ -62,6 +62,14 @@ class DefaultGroup(Group):
         return super().parse_args(context, args)
 
 
+class LeadingOption(click.Option):
+    """An option of a `WithChild` that is a usage error after the child's name.
+
+    Scripts rely on older options being taken from there. A newer one must not change the meaning
+    of a line that was refused before.
+    """
+
+
 class WithChild(click.Command):
     """A command with PATH and a child command, whose options belong behind `--`."""
 
@@ -69,8 +77,10 @@ class WithChild(click.Command):
         """Remind of the `--` wherever a word may have been meant for the child."""
         has_dashes = "--" in args
         taken = [] if context.resilient_parsing else self._taken_from_child(context, args)
+        refused = {*context.help_option_names}  # the help's status 0 would pass for the child's
+        refused.update(*(each.opts for each in self.params if isinstance(each, LeadingOption)))
         for name, *_ in taken:
-            if name in context.help_option_names:  # the help's status 0 would pass for the child's
+            if name in refused:
                 context.fail(f"{name} comes after COMMAND's name, so nothing was run. {_DASHES}")
         if taken:  # no error, because scripts rely on `coord lock /x ./job --skip`
             words = " ".join(_without_secret(word) for each in taken for word in each)

@@ -21,6 +21,13 @@ def test_a_help_option_after_the_commands_name_is_a_usage_error(command, words):
         child_of(command, f"/x job {words}")
 
 
+@pytest.mark.parametrize("words", ["--limit 2", "--limit=2", "--limit", "a --skip --limit 2 -- b"])
+@pytest.mark.parametrize("before", ["", "--limit 2"])
+def test_limit_after_the_commands_name_is_a_usage_error(before, words):
+    with pytest.raises(click.UsageError, match=r"--limit comes after .* write -- before COMMAND"):
+        child_of(lock, f"{before} /x job {words}")
+
+
 @pytest.mark.parametrize("line", ["-h", "/x --help", "/x -h job", "--data me /x -h"])
 def test_a_help_option_before_the_commands_name_prints_the_help(capsys, line):
     with pytest.raises(click.exceptions.Exit):
@@ -35,6 +42,9 @@ def test_a_help_option_before_the_commands_name_prints_the_help(capsys, line):
         (lock, "--data job /x --timeout -3 --skip job -", "job -", None),
         (lock, "/x --skip -- job -h -- --wait", "job -h -- --wait", None),
         (lock, "-- /x job --skip", "job --skip", None),
+        (lock, "/x --limit 2 job", "job", None),
+        (lock, "--limit 2 /x -- job --limit 3", "job --limit 3", None),
+        (lock, "/x job --data --limit", "job", "--data --limit"),
         (watch, "/x --once -r", "", None),
         (lock, "/x job --skip", "job", "--skip"),
         (lock, "/x helm --wait shop --timeout 5m", "helm shop", "--wait --timeout 5m"),

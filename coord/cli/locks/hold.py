@@ -1,4 +1,4 @@
-"""Runs a command while holding a lock or a leadership (a hold), for `coord lock` and `elect`.
+"""Runs a command under a lock, a permit or a leadership (a hold), for `coord lock` and `elect`.
 
 The servers confirm the hold up to a deadline. A separate process, `coord.cli.child.guardian`, ends
 the command before then. The exit status is the command's own, unless the hold was refused or lost.
@@ -21,6 +21,7 @@ from coord.cli.child.guardian_pipes import GuardianProcess, start_guardian
 from coord.cli.child.running import Child, Running, is_ending
 from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import say_if_guessed
+from coord.cli.locks.permits import Permits
 from coord.cli.output import NOT_YET, UNAVAILABLE, warn
 from coord.client import (
     Client,
@@ -29,6 +30,7 @@ from coord.client import (
     LayoutName,
     LockLost,
     Reservation,
+    Taken,
     ZooKeeperError,
 )
 from coord.frozen import define
@@ -85,12 +87,18 @@ class Holding(Running):
     """Whether to try once, and to count a refusal as a success."""
     at_least: float | None = None
     """The minimum time for which the lock stays taken, in seconds from the command's start."""
+    limit: int | None = None
+    """How many commands may hold PATH at once, as a semaphore; None: PATH is a lock."""
     _ended: str | None = None
     _deadline: float = 0.0
     _told: set[int] = attrs.field(factory=set, init=False)
     """The forwarded signals that have asked the command to end."""
     _survivors: str = attrs.field(default="", init=False)
     """The pids and names of the command's processes that could not be killed, for messages."""
+
+    @property
+    def _permits(self) -> Permits | None:
+        return None if self.limit is None else Permits(self.hosts, self.path, self.limit)
 
     def _settings(self) -> ClientConfig:
         config = super()._settings()
@@ -124,7 +132,8 @@ class Holding(Running):
             waiting.cancel()
             # TimedOut replaces the lock's refusal. Without a refusal, no server has answered.
             is_refused = isinstance(late.__context__, trio.WouldBlock)
-            if self.skip and is_refused:
+            # A semaphore also refuses if its door is slow, while permits may be free.
+            if self.skip and (isinstance(late, Taken) if self._permits else is_refused):
                 self._status = 0
             else:
                 why = await self._holder(zk, is_refused=is_refused)
@@ -150,6 +159,8 @@ class Holding(Running):
     ) -> AbstractAsyncContextManager[Hold]:
         if self.at_least is not None:
             return self._reserved(zk, self.at_least + START_S, limit_s, waiting)
+        if permits := self._permits:
+            return permits.hold(zk, os.fsencode(self.data), self.layout, limit_s)
         take = zk.lock if self.what == "lock" else zk.lead
         return take(self.path, os.fsencode(self.data), layout=self.layout, timeout=limit_s)
 
@@ -198,11 +209,8 @@ class Holding(Running):
     async def _tell_of_wait(self, zk: Client, waiting: trio.CancelScope) -> None:
         with waiting:
             await trio.sleep(QUIET_WAIT_S)
-            if holder := await self._other_holder(zk):
-                warn(
-                    f"waiting: {self._held_by(holder)}. The command starts by itself when its turn"
-                    " comes"
-                )
+            if obstacle := await self._obstacle(zk):
+                warn(f"waiting: {obstacle}. The command starts by itself when its turn comes")
 
     async def _holder(self, zk: Client, *, is_refused: bool) -> str:
         """Say why the hold was not granted."""
@@ -211,9 +219,18 @@ class Holding(Running):
         if not is_refused:
             return f"no server answered in time while this command asked for {self.path}"
         with trio.move_on_after(HOLDER_WITHIN_S):
-            if holder := await self._other_holder(zk):
-                return self._held_by(holder)
+            if obstacle := await self._obstacle(zk):
+                return obstacle
+        if self._permits:
+            return f"this command got no permit of {self.path} in time"
         return f"{self.path} is held by another client"
+
+    async def _obstacle(self, zk: Client) -> str | None:
+        """Say which other clients keep this one out; None if none is found."""
+        if permits := self._permits:
+            return await permits.describe_if_full(zk)
+        holder = await self._other_holder(zk)
+        return self._held_by(holder) if holder else None
 
     def _held_by(self, holder: object) -> str:
         return (
@@ -239,8 +256,8 @@ class Holding(Running):
         }
 
     def _znode(self, held: Hold) -> str:
-        """Return the path of our znode in the lock's queue, relative to the client's chroot."""
-        return f"{self.path.rstrip('/')}/{held.guard().path.rpartition('/')[2]}"
+        """Return the path of our contender or permit, relative to the client's chroot."""
+        return held._calls.user_path(held.guard().path)  # noqa: SLF001
 
     async def _run(self, zk: Client, held: Hold, own_guardian: GuardianProcess) -> None:
         """Run the command, and leave none of its processes behind, except daemons."""

@@ -7,7 +7,15 @@ from typing import Any, Final, Literal
 import click
 
 from coord.cli.connecting import hosts_option
-from coord.cli.options import WithChild, combined, command_argument, duration_option, option, parsed
+from coord.cli.options import (
+    LeadingOption,
+    WithChild,
+    combined,
+    command_argument,
+    duration_option,
+    option,
+    parsed,
+)
 from coord.cli.output import NOT_YET
 from coord.lazy import lasting_imports
 from coord.text.duration import seconds_of
@@ -16,7 +24,7 @@ LAYOUTS: Final = ("coord", "kazoo", "curator", "zk")
 """The values of `client.LayoutName`."""
 
 
-def _limit(text: str) -> float:
+def _timeout(text: str) -> float:
     """Parse --timeout. A negative time, such as a script's passed deadline, tries once."""
     seconds = seconds_of(text.removeprefix("-"))
     return 0.0 if text.startswith("-") else seconds
@@ -33,7 +41,7 @@ _options = combined(
     option(
         "--timeout",
         metavar="TIME",
-        callback=parsed(_limit),
+        callback=parsed(_timeout),
         help=f"Wait for PATH this long, then exit with {NOT_YET}. 0 tries once.",
     ),
     duration_option(
@@ -61,6 +69,19 @@ _options = combined(
 )
 
 
+def _refuse_beside_limit(options: dict[str, Any]) -> None:
+    if options["at_least"] is not None:
+        raise click.UsageError(
+            "--limit and --at-least exclude each other, because a permit ends with its process:"
+            " give only one of them"
+        )
+    if options["layout"] not in ("coord", "kazoo"):
+        raise click.UsageError(
+            f"--limit does not work with --layout {options['layout']}, because that library stores"
+            " no limit on the servers: omit --layout"
+        )
+
+
 def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
     if options["timeout"] and (options["skip"] or not options["wait"]):
         once = "--skip" if options["skip"] else "--no-wait"
@@ -70,6 +91,8 @@ def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
             raise click.UsageError(f"--at-least must be from 1s to 7d, not {at_least:g}s")
         if options["layout"] != "coord":
             raise click.UsageError("--at-least works only in the default layout: omit --layout")
+    if options.get("limit") is not None:
+        _refuse_beside_limit(options)
     with lasting_imports():
         from coord.cli.locks.hold import Holding
 
@@ -83,12 +106,21 @@ def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
     " Stay well below cron's period, such as 4m for a job every 5 minutes: with the full period,"
     " every second run is skipped.",
 )
+@option(
+    "--limit",
+    cls=LeadingOption,
+    metavar="N",
+    type=click.IntRange(min=1),
+    help="Let up to N commands hold PATH at once, as a semaphore. All must give the same N. They"
+    " hold different tokens at the same time, so they cannot share one fence.",
+)
 @_options
 def lock(**options: Any) -> None:
     """Run COMMAND while holding the lock PATH.
 
     \b
       coord lock /locks/backup --skip --at-least 5m -- ./backup.sh
+      coord lock /limits/exports --limit 2 -- ./export.sh
 
     COMMAND's environment has COORD_LOCK_TOKEN (the fencing token), COORD_LOCK_PATH,
     COORD_LOCK_ZNODE (the znode that a transaction should check) and COORD_HOSTS. COMMAND runs in
@@ -100,9 +132,9 @@ def lock(**options: Any) -> None:
     process of another user cannot be ended, so write `sudo coord lock`, not `-- sudo COMMAND`.
     After `coord unlock` the lock passes on at once, while COMMAND may still run.
 
-    Exit status: that of COMMAND, or 128 + n after signal n; 1 the servers refuse; 2 wrong usage; 69
-    the lock was lost, or no server answers; 75 the lock is taken (--no-wait, --timeout); 126 or
-    127 COMMAND cannot be started.
+    Exit status: that of COMMAND, or 128 + n after signal n; 1 the servers refuse; 2 wrong usage, or
+    PATH has another limit or kind of holder; 69 the lock was lost, or no server answers; 75 the
+    lock is taken (--no-wait, --timeout); 126 or 127 COMMAND cannot be started.
     """
     _hold("lock", options)
 

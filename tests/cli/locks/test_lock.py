@@ -48,6 +48,27 @@ def test_a_timeout_is_a_time_and_may_be_zero_or_less(monkeypatch, options, limit
     assert (made, done.exit_code) == (limits, 0 if limits else 2)
 
 
+@pytest.mark.parametrize(
+    ("command", "options", "limits"),
+    [
+        (lock, "", [None]),
+        (lock, "--limit 1", [1]),
+        (lock, "--limit 3 --layout kazoo --skip", [3]),
+        (lock, "--limit 0", []),
+        (lock, "--limit 1.5", []),
+        (lock, "--limit 2 --at-least 5m", []),
+        (lock, "--limit 2 --layout curator", []),
+        (lock, "--limit 2 --layout zk", []),
+        (elect, "--limit 2", []),
+    ],
+)
+def test_a_limit_is_positive_and_excludes_some_options(monkeypatch, command, options, limits):
+    made = []
+    monkeypatch.setattr(Holding, "main", lambda self: made.append(self.limit))
+    done = CliRunner().invoke(command, f"{options} /l -- job")
+    assert (made, done.exit_code) == (limits, 0 if limits else 2)
+
+
 def test_an_option_of_the_command_needs_two_dashes_before_it():
     done = CliRunner().invoke(lock, "/a ls -l")
     assert (done.exit_code, "write -- before COMMAND" in done.output) == (2, True)

@@ -1,0 +1,84 @@
+"""The semaphore of `coord lock --limit`: takes a permit, and explains why there is none."""
+
+import os
+import shlex
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import Final
+from urllib.parse import unquote
+
+import attrs
+
+from coord.client import Client, Held, LayoutName, ZooKeeperError
+from coord.client.recipes.locks import hold
+from coord.client.recipes.semaphore import OtherLimitError
+from coord.frozen import record
+
+NAMED_MAX: Final = 3
+"""A message names this many of the holders."""
+_SECRET: Final = ("auth", "default_acl")
+"""The settings of a connection string that may hold a password, or its hash."""
+
+
+@record
+class Permits:
+    """The semaphore at one path, with the limit that the command line gives."""
+
+    hosts: str
+    path: str
+    limit: int
+
+    @asynccontextmanager
+    async def hold(
+        self, zk: Client, data: bytes, layout: LayoutName, timeout_s: float | None
+    ) -> AsyncIterator[Held]:
+        """Hold a permit as `zk.semaphore` does, but raise ValueError if another limit is stored."""
+        semaphore = zk._semaphore(self.path, self.limit, data, layout, None)  # noqa: SLF001
+        strict = attrs.evolve(semaphore, is_strict=True)
+        try:
+            async with hold(Held, self.path, strict, wait=True, timeout=timeout_s) as held:
+                yield held
+        except OtherLimitError as other:
+            raise ValueError(self._refusal(other.stored)) from None
+
+    def _refusal(self, stored: int | None) -> str:
+        if stored is None:
+            return (
+                f"{self.path} holds data that are not a limit, so nothing was run. A semaphore"
+                " stores its limit there: give it a path of its own"
+            )
+        # The operator's shell may lack the job's COORD_HOSTS, and with it the chroot.
+        hosts = _without_login(self.hosts)
+        if hosts == self.hosts:
+            words, login = ["--hosts", hosts], ""
+        elif self.hosts == os.environ.get("COORD_HOSTS"):
+            words, login = [], " with the same COORD_HOSTS"
+        else:
+            words, login = ["--hosts", hosts], " with your login in COORD_AUTH"
+        put = shlex.join(["coord", "put", *words, self.path, str(self.limit)])
+        return (
+            f"{self.path} has the limit {stored}, not {self.limit}, so nothing was run. To change"
+            f" the limit for all clients, run `{put}`{login}"
+        )
+
+    async def describe_if_full(self, zk: Client) -> str | None:
+        """Name the holders if other clients hold all permits; else return None."""
+        # Imported late, so that the command starts faster when a permit is free.
+        from coord.cli.holders.survey import Survey
+
+        with suppress(ZooKeeperError):
+            found = await Survey(zk).of(self.path, 0)
+            holders = [e for each in found if each.kind == "semaphore" for e in each.holders]
+            names = [each.name for each in holders if each.session != zk.session.id % 2**64]
+            if len(names) >= self.limit:
+                named = ", ".join(names[:NAMED_MAX])
+                more = f" and {len(names) - NAMED_MAX} more" * (len(names) > NAMED_MAX)
+                return f"all permits of {self.path} are held, by {named}{more}"
+        return None
+
+
+def _without_login(hosts: str) -> str:
+    """Return a connection string without its passwords: cron mails the message."""
+    servers, mark, query = hosts.partition("?")
+    kept = [each for each in query.split("&") if unquote(each.partition("=")[0]) not in _SECRET]
+    return f"{servers}{mark}{'&'.join(kept)}" if kept else servers
