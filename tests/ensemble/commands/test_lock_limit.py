@@ -79,10 +79,10 @@ def test_of_five_hosts_two_run_at_once_under_sigterm_sigkill_and_a_partition(tmp
             fault(struck[-1])
         wait_for(lambda: all(each.lived() for each in hosts), "every host has had its turn")
         statuses = [each.process.wait(PATIENCE_S) for each in struck]
-    assert statuses == [128 + signal.SIGTERM, -signal.SIGKILL, 69]
     spans = [(lived[0], lived[-1]) for lived in map(Host.lived, hosts)]
     at_once = [sum(first <= start <= last for first, last in spans) for start, _ in spans]
     assert max(at_once) == 2, spans
+    assert statuses == [128 + signal.SIGTERM, -signal.SIGKILL, 69]
 
 
 def test_an_ordinary_user_changes_the_limit_as_the_error_says_under_a_chroot(tmp_path):
