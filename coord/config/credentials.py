@@ -1,7 +1,7 @@
 """Builds a replica's TLS contexts, and checks its certificates.
 
-1. TLS 1.2 or later, without resumption or renegotiation. So each new connection shows its
-   certificate, and an expired one is refused.
+1. TLS 1.2 or later, without tickets or renegotiation. A new connection with an expired certificate
+   is refused; for a resumed session of TLS 1.2, `coord.driver.net.resumption` sees to that.
 2. A replica trusts a peer only if the certificate authority signed the peer's certificate, and the
    subjectAltName names the peer's configured host.
 3. Changed files are read again before the next handshake. If they are unusable, the previous ones
@@ -17,6 +17,7 @@ import contextlib
 import ipaddress
 import ssl
 from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
@@ -220,6 +221,7 @@ KEYWORDS = {
 }
 """The attributes that have a keyword in RFC 2253."""
 _VERSION: Final = 0xA0
+_UTC_TIME: Final = 0x17
 _LONG: Final = 0x80
 
 
@@ -246,13 +248,35 @@ def subjects_of(certificate: Mapping[str, Any], der: bytes | None) -> tuple[str,
     return tuple(dict.fromkeys(both))
 
 
+@frozen
+class ChainLink:
+    """A certificate's place in a chain, by names in DER, and its expiry."""
+
+    issuer: bytes
+    subject: bytes
+    end_s: float
+
+
+def link_of(der: bytes) -> ChainLink:
+    """Read a certificate. Raises ValueError or IndexError if it is not in DER."""
+    _serial, _algorithm, issuer, validity, subject, *_ = _fields(der)
+    _, (whole, end) = _elements(validity)
+    if whole[0] == _UTC_TIME:  # its years are 1950 to 2049
+        end = (b"19" if end >= b"50" else b"20") + end
+    moment = datetime.strptime(end.decode(), "%Y%m%d%H%M%SZ").replace(tzinfo=UTC)
+    return ChainLink(issuer, subject, moment.timestamp())
+
+
+def _fields(der: bytes) -> list[bytes]:
+    """Return a certificate's serial number, algorithm, issuer, validity, subject and the rest."""
+    ((_, certificate),) = _elements(der)
+    (_, content), *_ = _elements(certificate)
+    return [value for whole, value in _elements(content) if whole[0] != _VERSION]
+
+
 def _subject_in_numbers(der: bytes) -> Iterator[list[str]]:
     """Yield the parts of a certificate's subject, each a list of attributes as OID=#hex."""
-    ((_, certificate),) = _elements(der)
-    content = next(_elements(certificate))[1]
-    # The subject follows an optional version, serial number, algorithm, issuer and validity.
-    fields = [value for whole, value in _elements(content) if whole[0] != _VERSION]
-    for _, name in _elements(fields[4]):
+    for _, name in _elements(_fields(der)[4]):
         attributes = (list(_elements(attribute)) for _, attribute in _elements(name))
         yield [f"{_dotted(kind)}=#{whole.hex()}" for (_, kind), (whole, _) in attributes]
 

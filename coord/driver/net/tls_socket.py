@@ -12,9 +12,12 @@ Rules
 import contextlib
 import socket
 import ssl
+import time
+from collections.abc import Callable
 from typing import Any, Final
 
 from coord.config.credentials import subjects_of
+from coord.driver.net.resumption import HANDSHAKE_RECORD, may_go_on
 from coord.host.pem import reason_of
 
 RECEIVE_BYTES: Final = 64 << 10
@@ -27,6 +30,11 @@ CLOSED_EARLY: Final = (
     "the other side closed the connection during the TLS handshake; it may have"
     " timed out or stopped: check its log"
 )
+EXPIRED: Final = (
+    "it resumes a TLS session although a certificate of its chain has expired, so the connection is"
+    " closed; renew that certificate"
+)
+_DAMAGED_RECORD: Final = b"\x17\x03\x03\x00\x20" + bytes(0x20)
 _buffer: Final = bytearray(RECEIVE_BYTES)
 _view: Final = memoryview(_buffer)
 
@@ -35,7 +43,11 @@ class TlsSocket:
     """A connected socket with its TLS state."""
 
     def __init__(
-        self, sock: socket.socket, context: ssl.SSLContext, server_hostname: str | None = None
+        self,
+        sock: socket.socket,
+        context: ssl.SSLContext,
+        server_hostname: str | None = None,
+        now_s: Callable[[], float] = time.time,
     ) -> None:
         """The side that dialled passes `server_hostname`."""
         self.fault = ""
@@ -52,6 +64,10 @@ class TlsSocket:
         self._unsent = b""
         self._record = bytearray()
         self._record_bytes = RECORD_HEADER_BYTES
+        self._now_s = now_s
+        self._began_s = now_s()
+        self._messages: bytearray | None = bytearray() if server_hostname is None else None
+        """The caller's part of the handshake, until a listener has judged it."""
 
     def fileno(self) -> int:
         """Return the socket's descriptor."""
@@ -83,8 +99,22 @@ class TlsSocket:
                 self.push()
                 raise
             else:
+                self._refuse_expired_session()
                 self.push()
                 return True
+
+    def _refuse_expired_session(self) -> None:
+        messages = self._messages
+        self._messages = None
+        if messages is None or may_go_on(self._tls, bytes(messages), self._began_s, self._now_s()):
+            return
+        # Only a fatal error makes OpenSSL forget a session. The caller's next attempt is then a
+        # full handshake, in which it shows a renewed certificate or learns why it is refused.
+        self._incoming.write(_DAMAGED_RECORD)
+        with contextlib.suppress(ssl.SSLError):
+            self._tls.read(1)
+        self._outgoing.read()  # the alert would name the wrong cause
+        raise ConnectionError(EXPIRED)
 
     def _take_record(self) -> bool:
         """Pass one whole record to TLS (rule 1). Return False if it is still incomplete."""
@@ -105,6 +135,8 @@ class TlsSocket:
                         " without TLS"
                     )
                 self._record_bytes += length
+        if self._messages is not None and record[0] == HANDSHAKE_RECORD:
+            self._messages += record[RECORD_HEADER_BYTES:]
         self._incoming.write(record)
         self._record = bytearray()
         self._record_bytes = RECORD_HEADER_BYTES

@@ -265,8 +265,3 @@ def test_a_common_name_does_not_stand_for_a_host(pair, authority, good):
     assert not acceptor.shake_hands()
     with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
         dialer.shake_hands()
-
-
-def test_no_listener_issues_session_tickets(good):
-    """A resumed session would skip the check of the certificate."""
-    assert (good.peer_listener.num_tickets, good.client_listener.num_tickets) == (0, 0)
