@@ -6,7 +6,7 @@ hides an async function.
 
 from collections.abc import Callable
 from functools import partial
-from inspect import iscoroutine, iscoroutinefunction
+from inspect import CO_COROUTINE, iscoroutine, iscoroutinefunction
 from typing import Any, Final
 
 FOR_THREADS: Final = (
@@ -17,9 +17,16 @@ FOR_THREADS: Final = (
 
 def is_async(function: object) -> bool:
     """Whether a function, a `partial` or an object's `__call__` is declared with `async def`."""
-    while isinstance(function, partial):
+    while isinstance(function, partial) and issubclass(type(function), partial):  # not its mock
         function = function.func
-    return iscoroutinefunction(function) or iscoroutinefunction(type(function).__call__)
+    return _is_declared_async(function) or _is_declared_async(type(function).__call__)
+
+
+def _is_declared_async(function: object) -> bool:
+    flags = getattr(getattr(function, "__code__", None), "co_flags", 0)
+    if not isinstance(flags, int):  # a mock with a spec poses as a function, with mocks as flags
+        return False
+    return bool(flags & CO_COROUTINE) or iscoroutinefunction(function)
 
 
 def call_plain(refusal: str, function: Callable[..., Any], *arguments: object) -> Any:
