@@ -403,6 +403,20 @@ def _settings_in(
     return found, sorted(unknown)
 
 
+def unread_variables(config: "ClientConfig", environ: Mapping[str, str]) -> list[str]:
+    """Return the names of the TLS variables whose settings `config` lacks, then COORD_AUTH's."""
+    names = ["tls", *(f"tls_{field.name}" for field in attrs.fields(Tls))]
+    found, _unknown = _settings_in(environ, [*names, "auth"])
+    if config.tls is not None:
+        lacking = [f"tls_{name}" for name, it in attrs.asdict(config.tls).items() if it is None]
+    else:
+        lacking = names if _TRUTHS.get(found.get("tls", "").lower(), True) else []
+    unread = [name for name in lacking if name in found]
+    if unread and "auth" in found and not config.auth:  # it would be the next surprise
+        unread.append("auth")
+    return [PREFIX + name.upper() for name in unread]
+
+
 def hosts_variable(environ: Mapping[str, str]) -> str:
     """Return the value of COORD_HOSTS; "" if it is not set or blank."""
     return _unquoted(environ.get(f"{PREFIX}HOSTS", ""))

@@ -4,6 +4,7 @@ Distance only decides which server is tried first. A server that grants no sessi
 of the list, so a client still reaches far replicas if the near ones have no leader.
 """
 
+import os
 from functools import partial
 
 import trio
@@ -18,14 +19,18 @@ from coord.client._network.server_choice import (
     takes_writes,
     unencrypted,
 )
-from coord.client.config import ClientConfig, OpenStream, Tls, encryption
+from coord.client.config import ClientConfig, OpenStream, Tls, encryption, unread_variables
 
 
 def servers_for(config: ClientConfig, open_stream: OpenStream) -> ServerList:
     """Return the kind of server list that a client's settings ask for."""
+    addresses = config.hosts.addresses
     if open_stream is open_any and config.prefer_near:
-        return NearServers(config.hosts.addresses, open_stream, Distances(places_of), config.tls)
-    return ServerList(config.hosts.addresses, open_stream, open_with=_opening_with(config.tls))
+        servers: ServerList = NearServers(addresses, open_stream, Distances(places_of), config.tls)
+    else:
+        servers = ServerList(addresses, open_stream, open_with=_opening_with(config.tls))
+    servers.unread_variables = unread_variables(config, os.environ)
+    return servers
 
 
 def _opening_with(tls: Tls | None) -> OpenWith:

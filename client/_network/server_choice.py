@@ -188,6 +188,8 @@ class ServerList:
         """The last server that accepted a connection."""
         self.dial_seconds = 0.0
         """How long that connection took to open."""
+        self.unread_variables: list[str] = []
+        """The variables for TLS that the settings lack. They may be why no server has served."""
         self._logged: set[str] = set()
         self._members: list[tuple[str, int]] = []
 
@@ -325,6 +327,11 @@ class ServerList:
         reasons = [f"{Address(*each)}: {why}" for each, why in known.items()]
         if self._service is not None and self._service.why:
             reasons.insert(0, self._service.why)
+        if reasons and (unread := self.unread_variables):
+            reasons.append(
+                f"this client has not read {', '.join(unread)}: if the servers need that, set"
+                " COORD_HOSTS and pass no servers to connect() or shared(), or pass tls= too"
+            )
         return "; ".join(reasons) or "no server has been tried yet"
 
     async def complain(self, scope: trio.CancelScope) -> None:
@@ -347,6 +354,7 @@ class ServerList:
     def serves(self) -> None:
         """Forget why servers have failed, because one has accepted the session."""
         self._reasons.clear()
+        self.unread_variables = []
 
     def refuses(self, error: Exception) -> None:
         """Record why the last server that accepted a connection gave no session, or dropped it."""

@@ -5,7 +5,7 @@ import tempfile
 import pytest
 import trio
 
-from coord.client import Tls
+from coord.client import Away, Tls
 from coord.client.config import encrypted
 from coord.config import credentials
 from tests.client.waiting import is_waited_for
@@ -135,3 +135,53 @@ def test_the_fault_of_a_file_in_utf_16_is_named(authority, tls):
     tls.key.write_text(authority.sign("another")[1].read_text(), "utf-16")
     with pytest.raises(ValueError, match="is not the key of the first certificate"):
         tls.context()
+
+
+@pytest.mark.parametrize(
+    ("variables", "given", "unread"),
+    [
+        ({"TLS_CA": "hidden.pem"}, None, "COORD_TLS_CA"),
+        ({"TLS_CA": "hidden.pem"}, True, "COORD_TLS_CA"),
+        ({"TLS": "true", "AUTH": "digest:a:hidden"}, None, "COORD_TLS, COORD_AUTH"),
+        (
+            {"TLS_CERTIFICATE": "hidden", "TLS_KEY": "hidden"},
+            None,
+            "COORD_TLS_CERTIFICATE, COORD_TLS_KEY",
+        ),
+        ({"TLS": "true"}, True, ""),
+        ({"TLS": "false", "TLS_CA": "", "AUTH": "digest:a:hidden"}, None, ""),
+    ],
+)
+async def test_a_client_that_names_its_servers_says_which_variables_it_has_not_read(
+    fake, caplog, monkeypatch, variables, given, unread
+):
+    async def open_stream(host, port):
+        raise ConnectionResetError
+
+    for name, value in variables.items():
+        monkeypatch.setenv(f"COORD_{name}", value)
+    with pytest.raises(Away) as raised:
+        async with fake.connect(open_stream=open_stream, tls=given, connect_timeout=6):
+            pass
+    (warning,) = (each for each in caplog.messages if "no server has accepted" in each)
+    for text in (warning, str(raised.value)):
+        assert text.partition("has not read ")[2].partition(":")[0] == unread
+        assert "hidden" not in text
+
+
+async def test_unread_variables_are_not_blamed_once_a_server_has_served(fake, monkeypatch):
+    monkeypatch.setenv("COORD_TLS_CA", "authority.pem")
+    dials = []
+
+    async def only_at_first(host, port):
+        if dials:
+            raise ConnectionRefusedError
+        dials.append(host)
+        return await fake.open_stream(host, port)
+
+    async with fake.connect(open_stream=only_at_first, when_away="fail") as zk:
+        fake.cut()
+        await trio.sleep(2)
+        with pytest.raises(Away, match="Connection refused") as raised:
+            await zk.exists("/a")
+    assert "COORD_TLS_CA" not in str(raised.value)
