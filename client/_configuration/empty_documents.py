@@ -6,7 +6,7 @@
    Without such defaults, the document counts as emptied. So does YAML in the configuration's own
    znode, whose comments give no object.
 3. TOML cannot spell `{}`. The comment that `zk.typed` writes for it is a value.
-4. For a field that may be None, only white space is emptied, and a `.toml` file without bytes.
+4. For a field that may be None, YAML with only comments or `---` is that None.
 5. A znode without bytes and without a format's suffix may be a folder whose last file was deleted.
    It counts as emptied only for a reader whose settings came from that znode's own data.
 
@@ -57,9 +57,8 @@ def meaning_of_file(form: str, data: bytes, cls: Any, *, has_default: bool) -> M
     if data and not _lacks_values(form, data):
         return Meaning.VALUE
     kinds = alternatives(cls)
-    if NoneType in kinds:  # rule 4
-        is_emptied = is_blank(data) if data else form == "toml"
-        return Meaning.EMPTIED if is_emptied else Meaning.VALUE
+    if data and NoneType in kinds:  # rule 4
+        return Meaning.EMPTIED if is_blank(data) else Meaning.VALUE
     if not form:  # rule 5
         return Meaning.FOLDER_OR_EMPTIED
     if "#" in decoded(data) and (has_default or any(map(has_fields, kinds))):  # rule 2

@@ -5,25 +5,26 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import time
-from types import GenericAlias, NoneType, UnionType
-from typing import Annotated, Any, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
-
-import attrs
+from types import NoneType
+from typing import Any, NamedTuple, get_args
 
 from coord.client import conversion
 from coord.client._configuration.empty_documents import Meaning, format_of, meaning_of_file
 from coord.client._conversion.field_types import (
-    Preprocessed,
     alternatives,
-    declared_fields,
-    has_fields,
+    extra_types,
+    is_container,
+    is_named,
+    key_types,
+    plain_type,
+    required_keys,
+    without_none,
 )
 from coord.client._conversion.yaml_format import is_empty_yaml
 from coord.client._conversion.yaml_typing import has_times
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client.conversion import JSON, TOML, YAML, BadData, Codec, is_many, is_mapping, is_model
 from coord.client.znodes import child_of, parent_of
-from coord.lazy import dataclasses
 from coord.text.textfile import UnknownEncoding, decoded
 from coord.wire.errors import NoAuth
 
@@ -52,7 +53,11 @@ class Shape(NamedTuple):
     given: Any
     """The type. The reference keeps its id unique."""
     needed: Any
-    """The type without `| None`."""
+    """The plain type, which chooses how the file is read."""
+    declared: Any
+    """The type without `| None`, which hooks and validators get."""
+    is_named: bool
+    may_be_none: bool
     fields: dict[str, Any] | None
     is_nested: bool
     defaulted: set[str]
@@ -92,11 +97,18 @@ class FileFields:
     def _shape(self, cls: Any) -> Shape:
         """Look at each type once, for a folder may have a thousand files of it."""
         if (shape := self._shapes.get(id(cls))) is None:
-            needed = _required(cls)
-            fields = _fields_of(needed)
-            is_nested = fields is not None or is_many(needed) or is_mapping(needed)
-            defaulted = fields.keys() - _required_keys(needed) if fields else set()
-            shape = self._shapes[id(cls)] = Shape(cls, needed, fields, is_nested, defaulted)
+            needed = plain_type(cls)
+            fields = key_types(needed)
+            shape = self._shapes[id(cls)] = Shape(
+                given=cls,
+                needed=needed,
+                declared=without_none(cls),
+                is_named=is_named(cls),
+                may_be_none=NoneType in alternatives(cls),
+                fields=fields,
+                is_nested=fields is not None or is_many(needed) or is_mapping(needed),
+                defaulted=fields.keys() - required_keys(needed) if fields else set(),
+            )
         return shape
 
     def read(self, cls: Any) -> Any:
@@ -110,9 +122,13 @@ class FileFields:
         """Return the root's data as one value without quotes; None if they are meant as JSON."""
         data = self._files["/"]
         shape = self._shape(cls)
-        if self._codec is not JSON or shape.is_nested or shape.needed in (Any, bytes):
+        if self._codec is not JSON or shape.needed is Any:
             return None
         if not data or data.lstrip().startswith((b'"', b"{", b"[")):
+            return None
+        if shape.needed is bytes and not (shape.is_named and self._has_own_spelling(data, shape)):
+            return None
+        if shape.is_nested and not self._is_text_for_hook("", data, shape):
             return None
         return self._value("/", cls)
 
@@ -174,11 +190,8 @@ class FileFields:
             )
 
     def _extra(self, path: str, model: Any) -> Any:
-        # The annotation has a forward reference that only pydantic resolves.
-        with suppress(NameError):
-            if "__pydantic_extra__" in getattr(model, "__annotations__", ()):
-                kind = get_type_hints(model)["__pydantic_extra__"]
-                return self._value(path, (*get_args(_required(kind)), Any, Any)[1])
+        if (kind := next(iter(extra_types(model)), Any)) is not Any:
+            return self._value(path, kind)
         outer, self._is_in_extra = self._is_in_extra, True
         try:
             return self._value(path, Any)
@@ -208,7 +221,7 @@ class FileFields:
             raise NoAuth(self._root + path)
         suffix = path.rpartition(".")[2].lower()
         is_yaml_file = suffix in YAML_SUFFIXES and (data or path not in self._names)
-        if is_yaml_file and self._is_yaml_codec and _is_container(cls):
+        if is_yaml_file and self._is_yaml_codec and is_container(cls):
             self._yaml_files.add(path)
         meaning = Meaning.VALUE
         if (form := self._document_format(path, suffix, shape)) is not None:
@@ -219,7 +232,7 @@ class FileFields:
             if is_yaml_file and data:
                 self._yaml_files.add(path)  # its key in a dict stays the same
             may_be_typed = form == "toml" and not data  # until 0.7, `typed.put` wrote `{}` so
-            if has_default and not may_be_typed and NoneType not in alternatives(cls):
+            if has_default and not may_be_typed and not (data and shape.may_be_none):
                 return _DEFAULT
         if self._is_folder(path, suffix, data, shape):
             return self._folder(path, cls)
@@ -228,19 +241,58 @@ class FileFields:
     def _file(self, path: str, suffix: str, data: bytes, shape: Shape) -> Any:
         cls, needed = shape.given, shape.needed
         if needed is bytes:
-            return data if self._is_in_model else self._codec.converter.unstructure(data)
+            if shape.is_named and (written := self._written_by_typed(suffix, data, cls)):
+                return written[0]
+            if not (shape.is_named and self._has_own_spelling(data, shape)):
+                return data if self._is_in_model else self._codec.converter.unstructure(data)
         try:
+            if suffix not in FORMATS and self._is_text_for_hook(suffix, data, shape):
+                return self._scalar(decoded(data), shape)
             if suffix in YAML_SUFFIXES:
                 return self._maybe_yaml(path, data, shape)
             if suffix in FORMATS or shape.is_nested:
                 return self._parsed(FORMATS.get(suffix) or self._default_codec(needed), data, cls)
-            return self._scalar(decoded(data), needed)
+            return self._scalar(decoded(data), shape)
         except (BadData, UnknownEncoding) as error:
             is_secret = self._is_in_model and needed is sys.modules["pydantic"].SecretBytes
             if isinstance(error, UnknownEncoding) and (self._is_in_extra or is_secret):
                 return data
             self._problems.append(f"{path[1:]}: {error}")
             return None
+
+    def _written_by_typed(self, suffix: str, data: bytes, cls: Any) -> list[Any]:
+        """Return a list with the parsed file if `zk.typed` writes exactly these data, else []."""
+        for form in (JSON, YAML if suffix in YAML_SUFFIXES else self._codec):
+            codec = Codec(self._codec.converter, form.loads, form.dumps, form.name)
+            with suppress(Exception):  # a hook may raise anything
+                if codec.encode(codec.decode(data, cls), cls) == data:
+                    return [self._parsed(codec, data, cls)]
+        return []
+
+    def _has_own_spelling(self, data: bytes, shape: Shape) -> bool:
+        """Whether a hook reads a named `bytes` in its own way, as from hex. It needs the text."""
+        if self._is_in_model:
+            return False
+        converter = self._codec.converter
+        with suppress(Exception):  # a hook may raise anything
+            return bool(converter.structure(converter.unstructure(data), shape.declared) != data)
+        with suppress(UnknownEncoding):
+            decoded(data)
+            return True
+        return False
+
+    def _is_text_for_hook(self, suffix: str, data: bytes, shape: Shape) -> bool:
+        """Whether a named list, dict or class has a text such as `a,b`, which its hook takes."""
+        if not (shape.is_named and shape.is_nested):
+            return False
+        codec = YAML if suffix in YAML_SUFFIXES else self._default_codec(shape.needed)
+        with suppress(BadData):
+            if isinstance(conversion.parsed(codec, data), list | dict | None):
+                return False
+        with suppress(UnknownEncoding):
+            # A model's own validators may take a text that the field's type refuses.
+            return self._is_in_model or self._accepts_text(decoded(data).strip(), shape.declared)
+        return False
 
     def _document_format(self, path: str, suffix: str, shape: Shape) -> str | None:
         """Return a file's format for `meaning_of_file`; None if its rules do not apply."""
@@ -260,7 +312,7 @@ class FileFields:
             return suffix != "json" and (path in self._names or shape.is_nested)
         is_yaml = suffix in YAML_SUFFIXES or (self._is_yaml_codec and suffix not in FORMATS)
         # For a field that may be None, YAML without a value is that None.
-        return is_yaml and shape.is_nested and shape.needed is shape.given and is_empty_yaml(data)
+        return is_yaml and shape.is_nested and not shape.may_be_none and is_empty_yaml(data)
 
     def _parsed(self, codec: Codec, data: bytes, cls: Any) -> Any:
         return conversion.parsed(codec, data, cls, is_in_model=self._is_in_model)
@@ -273,10 +325,10 @@ class FileFields:
         if self._is_in_model and data and has_times(shape.given):
             self._refuse_misread(data, shape.given)
         if not shape.is_nested:
-            plain = self._scalar(decoded(data), shape.needed)
+            plain = self._scalar(decoded(data), shape)
             if isinstance(plain, list | dict) and shape.needed is not Any:
                 return self._as_written(plain, data, shape.given)
-            if not isinstance(plain, str) or self._accepts_text(plain, shape.needed):
+            if not isinstance(plain, str) or self._accepts_text(plain, shape.declared):
                 return plain
             if (value := self._yaml(data, shape.given)) == plain.strip() or not data:
                 return plain
@@ -321,14 +373,15 @@ class FileFields:
             return False
         return True
 
-    def _scalar(self, text: str, cls: Any) -> Any:
+    def _scalar(self, text: str, shape: Shape) -> Any:
         """Return the text if the field takes a text, else the number or truth that it spells."""
         if "\n" not in text.rstrip("\n"):
             text = text.rstrip("\n")
-        if cls is str or (cls is time and self._is_in_model):
+        if shape.needed is str or (shape.needed is time and self._is_in_model):
             return text
+        cls = shape.needed if self._is_in_model else shape.declared  # pydantic uses no hooks
         try:
-            if cls is not Any:
+            if shape.needed is not Any:
                 self._codec.converter.structure(text.strip(), cls)
                 return text.strip()
         except Exception as error:  # noqa: BLE001  (a hook may raise anything)
@@ -339,76 +392,12 @@ class FileFields:
         return text
 
 
-def _is_container(cls: Any) -> bool:
-    """Whether a type takes only classes, dicts and lists, apart from None."""
-    kinds = [each for each in alternatives(cls) if each not in (NoneType, Preprocessed)]
-    return is_model(cls) or all(
-        has_fields(each) or is_many(each) or is_mapping(each) for each in kinds
-    )
-
-
 def fields_among(names: list[str], cls: Any) -> list[str] | None:
     """Return the znode names that match fields of `cls`; None if `cls` accepts any name."""
-    needed = _required(cls)
-    if (fields := _fields_of(needed)) is not None:
+    needed = plain_type(cls)
+    if (fields := key_types(needed)) is not None:
         return [name for name in names if _key_of(name, fields) in fields]
     return None if needed is Any or is_many(needed) or is_mapping(needed) else []
-
-
-def _required(cls: Any) -> Any:
-    """Return X for `X | None`, and `bytes` for `bytes` with constraints."""
-    others = [each for each in get_args(cls) if each is not NoneType]
-    cls = others[0] if get_origin(cls) in (Union, UnionType) and len(others) == 1 else cls
-    return bytes if get_origin(cls) is Annotated and get_args(cls)[0] is bytes else cls
-
-
-def _keys_of_model(cls: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Map each key of these fields of a pydantic model, name or alias, to the type of its value."""
-    config = cls.model_config
-    keys: dict[str, Any] = {}
-    for name, field in fields.items():
-        alias = field.validation_alias or field.alias
-        if alias is None or config.get("populate_by_name") or config.get("validate_by_name"):
-            keys.setdefault(name, field.annotation)
-        for choice in getattr(alias, "choices", [alias] if alias else []):
-            first, *further = getattr(choice, "path", [choice])
-            kind = field.annotation
-            for step in reversed(further):  # an AliasPath leads through dicts and lists
-                kind = GenericAlias(dict, (str, kind)) if isinstance(step, str) else list[Any]
-            keys[first] = kind if keys.get(first, kind) == kind or not further else dict[str, Any]
-    return keys
-
-
-def _fields_of(cls: Any) -> dict[str, Any] | None:
-    """Return the type of each field; None for a class that takes any key."""
-    if is_model(cls):
-        return _keys_of_model(cls, cls.model_fields)
-    if not conversion.is_record(cls):
-        return None
-    kind = get_origin(cls) or cls
-    untyped = {each.name: each.type or Any for each in getattr(kind, "__attrs_attrs__", ())}
-    fields = untyped | get_type_hints(kind)
-    for name, hint in fields.items():
-        if isinstance(hint, TypeVar) and has_fields(argument := declared_fields(cls)[name][0]):
-            fields[name] = argument  # as in `Settings[Limits]`: a comment asks for its defaults
-    return fields
-
-
-def _required_keys(cls: Any) -> set[str]:
-    """Return the keys of the fields for which a class declares no default."""
-    kind = get_origin(cls) or cls
-    if fields := kind.model_fields if is_model(kind) else getattr(kind, "__pydantic_fields__", {}):
-        required = {name: field for name, field in fields.items() if field.is_required()}
-        return set(_keys_of_model(kind, required) if is_model(kind) else required)
-    if attrs.has(kind):
-        return {each.name for each in attrs.fields(kind) if each.default is attrs.NOTHING}
-    if dataclasses.is_dataclass(kind):
-        return {
-            each.name
-            for each in dataclasses.fields(kind)
-            if each.default is dataclasses.MISSING and each.default_factory is dataclasses.MISSING
-        }
-    return {*kind.__required_keys__, *kind.__optional_keys__}  # a TypedDict has no defaults
 
 
 def _key_of(name: str, fields: Mapping[str, Any] | None) -> str:

@@ -1,10 +1,11 @@
 """Finds out which types a user's class declares for the parts of its data."""
 
 import sys
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from functools import lru_cache
-from types import NoneType, SimpleNamespace, UnionType
+from inspect import signature
+from types import GenericAlias, NoneType, UnionType
 from typing import (
     Annotated,
     Any,
@@ -22,6 +23,9 @@ from typing import (
 import attrs
 
 from coord.lazy import dataclasses
+
+if sys.version_info >= (3, 14):
+    from annotationlib import Format, get_annotations
 
 
 class Preprocessed:
@@ -80,10 +84,41 @@ def _unwrapped(kind: Any) -> Sequence[Any]:
     if hasattr(kind, "__supertype__"):
         return [kind.__supertype__]
     if type(origin).__name__ == "TypeAliasType":
-        return [_substituted(origin.__value__, kind)]
+        with suppress(NameError):  # a hook can read an alias whose value only type checkers know
+            return [_substituted(origin.__value__, kind)]
     if getattr(kind, "__pydantic_root_model__", False):
         return declared_fields(kind)["root"]
     return ()
+
+
+def plain_type(kind: Any) -> Any:
+    """Return what a type stands for, without names, `Annotated`, `Final` and `| None`."""
+    if is_model(kind) or isinstance(kind, TypeVar):
+        return kind
+    inner = [each for each in _unwrapped(kind) if each not in (None, NoneType, Preprocessed)]
+    return plain_type(inner[0]) if len(inner) == 1 else kind
+
+
+def without_none(kind: Any) -> Any:
+    """Return X for `X | None`. X keeps its name, for which a program may have a hook."""
+    others = [each for each in get_args(kind) if each is not NoneType]
+    return others[0] if get_origin(kind) in (Union, UnionType) and len(others) == 1 else kind
+
+
+def is_named(kind: Any) -> bool:
+    """Whether an alias, a `NewType` or `Final` stands between a type and its plain type."""
+    kind = without_none(kind)
+    if get_origin(kind) is Annotated:
+        return is_named(get_args(kind)[0])
+    return bool(plain_type(kind) != kind)
+
+
+def is_container(cls: Any) -> bool:
+    """Whether a type takes only classes, dicts and lists, apart from None."""
+    kinds = [each for each in alternatives(cls) if each not in (NoneType, Preprocessed)]
+    return is_model(plain_type(cls)) or all(
+        has_fields(each) or is_many(each) or is_mapping(each) for each in kinds
+    )
 
 
 def _preprocessing(metadata: Iterable[Any]) -> list[Any]:
@@ -115,26 +150,130 @@ def declared_fields(kind: Any) -> dict[str, list[Any]]:
         return _model_fields(cls, cls.model_fields)
     if hasattr(cls, "__pydantic_fields__"):
         return _model_fields(cls, cls.__pydantic_fields__)
-    hints = _hints(cls)
-    for generic in (*getattr(cls, "__orig_bases__", ()), kind):
+    return {name: [hint] for name, hint in _with_arguments(_hints(cls), kind).items()}
+
+
+def _with_arguments(hints: dict[str, Any], kind: Any) -> dict[str, Any]:
+    for generic in (*getattr(get_origin(kind) or kind, "__orig_bases__", ()), kind):
         hints = {name: _substituted(hint, generic) for name, hint in hints.items()}
-    return {name: [hint] for name, hint in hints.items()}
+    return hints
 
 
 @lru_cache(maxsize=256)
 def _hints(cls: Any) -> dict[str, Any]:
-    hints = {each.name: each.type or Any for each in getattr(cls, "__attrs_attrs__", ())}
+    hints = _attribute_types(cls)
     with suppress(NameError, TypeError):
-        return hints | get_type_hints(cls, include_extras=True)
+        return hints | _evaluated(cls, include_extras=True)
     for base in reversed(cls.__mro__):  # one unknown name must not hide the other fields' types
-        names = getattr(sys.modules.get(base.__module__), "__dict__", {})
-        with suppress(NameError):
-            for name, hint in getattr(base, "__annotations__", {}).items():
-                hints.setdefault(name, Any)
-                with suppress(NameError, TypeError):
-                    single = SimpleNamespace(__annotations__={name: hint})
-                    hints |= get_type_hints(single, names, {cls.__name__: cls}, include_extras=True)
+        for name, hint in _own_annotations(base).items():
+            hints.setdefault(name, Any)
+            with suppress(NameError, TypeError):
+                hints |= _evaluated_in(base, {name: hint}, include_extras=True)
     return hints
+
+
+def _attribute_types(cls: Any) -> dict[str, Any]:
+    return {each.name: each.type or Any for each in getattr(cls, "__attrs_attrs__", ())}
+
+
+def _evaluated(cls: Any, *, include_extras: bool) -> dict[str, Any]:
+    """Return the annotations of a class's fields. Raises NameError."""
+    if sys.version_info >= (3, 14) and not hasattr(cls, "__required_keys__"):
+        hints: dict[str, Any] = {}
+        for base in reversed(cls.__mro__):
+            hints |= _evaluated_in(base, _own_annotations(base), include_extras=include_extras)
+        return hints
+    return get_type_hints(cls, include_extras=include_extras)
+
+
+def _evaluated_in(cls: Any, annotations: dict[str, Any], *, include_extras: bool) -> dict[str, Any]:
+    """Evaluate some of the annotations in a class's body."""
+    module = getattr(sys.modules.get(cls.__module__), "__dict__", {})
+    parameters = getattr(cls, "__type_params__", ())
+    variables = {each.__name__: each for each in parameters}
+    names = {**vars(cls), **module, **variables, cls.__name__: cls}
+    part = type(cls.__name__, (), {"__annotations__": annotations})
+    return get_type_hints(part, module, names, include_extras=include_extras)
+
+
+def _own_annotations(cls: Any) -> dict[str, Any]:
+    """Return the annotations in a class's own body. From Python 3.14 on, only those of fields.
+
+    The others may then name what only a type checker imports, without quotes.
+    """
+    if sys.version_info >= (3, 14):
+        if "__attrs_attrs__" in vars(cls):
+            return {each.name: each.type or Any for each in attrs.fields(cls) if not each.inherited}
+        if "__dataclass_fields__" in vars(cls):
+            bases = filter(dataclasses.is_dataclass, cls.__bases__)
+            inherited = [each for base in bases for each in dataclasses.fields(base)]
+            return {e.name: e.type for e in dataclasses.fields(cls) if e not in inherited}
+        if is_model(cls):
+            extra = "__pydantic_extra__"
+            if extra in get_annotations(cls, format=Format.STRING):
+                return {extra: get_annotations(cls, format=Format.FORWARDREF)[extra]}
+        has_only_fields = "_fields" in vars(cls) or hasattr(cls, "__required_keys__")
+        return get_annotations(cls, format=Format.FORWARDREF) if has_only_fields else {}
+    else:  # noqa: RET505  (mypy checks only the branch of its own Python)
+        return dict(getattr(cls, "__annotations__", {}))
+
+
+def parameter_names(function: Callable[..., Any]) -> list[str]:
+    """Return the names of a function's parameters, without evaluating their annotations."""
+    if sys.version_info >= (3, 14):
+        return list(signature(function, annotation_format=Format.STRING).parameters)
+    else:  # noqa: RET505  (mypy checks only the branch of its own Python)
+        return list(signature(function).parameters)
+
+
+def key_types(kind: Any) -> dict[str, Any] | None:
+    """Return one type for each key of a model or record; None for other types. Raises NameError."""
+    if is_model(kind):
+        return _keys_of_model(kind, kind.model_fields)
+    if not is_record(kind):
+        return None
+    cls = get_origin(kind) or kind
+    hints = _attribute_types(cls) | _evaluated(cls, include_extras=False)
+    if Final in hints.values():  # as cattrs does, take the type of a bare `Final` from its default
+        fields: Any = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cls)
+        for each in fields:
+            if hints[each.name] is Final and type(each.default) in (bytes, str):
+                hints[each.name] = Final[type(each.default)]
+    return _with_arguments(hints, kind)
+
+
+def _keys_of_model(cls: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Map each key of these fields of a pydantic model, name or alias, to the type of its value."""
+    config = cls.model_config
+    keys: dict[str, Any] = {}
+    for name, field in fields.items():
+        alias = field.validation_alias or field.alias
+        if alias is None or config.get("populate_by_name") or config.get("validate_by_name"):
+            keys.setdefault(name, field.annotation)
+        for choice in getattr(alias, "choices", [alias] if alias else []):
+            first, *further = getattr(choice, "path", [choice])
+            kind = field.annotation
+            for step in reversed(further):  # an AliasPath leads through dicts and lists
+                kind = GenericAlias(dict, (str, kind)) if isinstance(step, str) else list[Any]
+            keys[first] = kind if keys.get(first, kind) == kind or not further else dict[str, Any]
+    return keys
+
+
+def required_keys(cls: Any) -> set[str]:
+    """Return the keys of the fields for which a class declares no default."""
+    kind = get_origin(cls) or cls
+    if fields := kind.model_fields if is_model(kind) else getattr(kind, "__pydantic_fields__", {}):
+        required = {name: field for name, field in fields.items() if field.is_required()}
+        return set(_keys_of_model(kind, required) if is_model(kind) else required)
+    if attrs.has(kind):
+        return {each.name for each in attrs.fields(kind) if each.default is attrs.NOTHING}
+    if dataclasses.is_dataclass(kind):
+        return {
+            each.name
+            for each in dataclasses.fields(kind)
+            if each.default is dataclasses.MISSING and each.default_factory is dataclasses.MISSING
+        }
+    return {*kind.__required_keys__, *kind.__optional_keys__}  # a TypedDict has no defaults
 
 
 def _model_fields(cls: Any, fields: Mapping[str, Any]) -> dict[str, list[Any]]:

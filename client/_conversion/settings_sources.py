@@ -10,10 +10,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from copy import deepcopy
 from functools import lru_cache
-from inspect import signature
 from typing import Any, NoReturn
 
-from coord.client._conversion.field_types import is_model, types_within
+from coord.client._conversion.field_types import is_model, parameter_names, types_within
 from coord.client._conversion.locations import objects_within
 
 
@@ -40,7 +39,7 @@ def source_options(cls: Any) -> frozenset[str]:
         name
         for kind in filter(is_settings, types_within(cls))
         for base in kind.__mro__
-        for name in signature(base.__init__).parameters
+        for name in parameter_names(base.__init__)
         if name.startswith("_")
     )
 

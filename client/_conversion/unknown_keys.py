@@ -24,7 +24,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from functools import lru_cache
-from inspect import signature
 from types import NoneType
 from typing import Annotated, Any, get_args, get_origin
 
@@ -34,6 +33,7 @@ from coord.client._conversion.field_types import (
     has_fields,
     is_mapping,
     is_model,
+    parameter_names,
     part_types,
     typed_parts,
     types_within,
@@ -61,7 +61,7 @@ def validated(validate: Validate, raw: Any, cls: Any, *, is_lenient: bool) -> An
     is_lenient = is_lenient or _extra_setting(cls) == "ignore"
     if source_options(cls):
         raw = _without_source_options(raw, cls, is_lenient=is_lenient)
-    if "extra" not in signature(cls.model_validate_json).parameters:  # pydantic before 2.12
+    if "extra" not in parameter_names(cls.model_validate_json):  # pydantic before 2.12
         return validate(raw, cls, {})
     if not _has_own_init_within(cls):
         return _validate_by_extra(validate, raw, cls, is_lenient=is_lenient)

@@ -19,7 +19,7 @@ import re
 from collections.abc import Callable
 from enum import Enum, EnumType
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin
+from typing import Any, Literal, Union, get_args, get_origin
 
 from coord.client._conversion.field_types import (
     AliasStep,
@@ -31,6 +31,7 @@ from coord.client._conversion.field_types import (
     is_mapping,
     is_model,
     item_types,
+    plain_type,
     types_within,
     value_types,
 )
@@ -123,7 +124,8 @@ def _retag_unquoted(node: "yaml.Node", kinds: list[Any], convert: Convert | None
 
 def _is_for_pydantic(kind: Any) -> bool:
     """Whether a type is a `RootModel`, which `alternatives` replaces by its content."""
-    if get_origin(kind) in (Union, UnionType, Annotated):
+    kind = plain_type(kind)
+    if get_origin(kind) in (Union, UnionType):
         return any(map(_is_for_pydantic, get_args(kind)))
     return is_model(kind) and kind.__pydantic_root_model__
 

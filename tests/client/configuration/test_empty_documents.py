@@ -1,7 +1,7 @@
 """What running and starting readers make of a document without values."""
 
 from dataclasses import dataclass, field, make_dataclass
-from typing import Generic, NotRequired, TypedDict, TypeVar
+from typing import Generic, NewType, NotRequired, TypedDict, TypeVar
 
 import attrs
 import pydantic
@@ -38,6 +38,11 @@ FIELDS = {
     "class = Rate(7)": (Rate, Rate(7)),
     "optional": (Rate | None, Rate(7)),
     "text": (str, "default"),
+    "list | None": (list[int] | None,),
+    "list | None = None": (list[int] | None, None),
+    "named list": (NewType("Numbers", list[int]),),
+    "optional text": (str | None, None),
+    "optional bytes": (bytes | None, None),
 }
 DOCUMENTS = (b"", b" \r\n", b"# generated\n", b"---\n")
 
@@ -60,7 +65,14 @@ TABLE = [
     ("a.yml", YAML, "dict", [Emptied({})] * 4),
     ("a.yaml", JSON, "list = [7]", [Emptied([7]), Emptied([7]), [7], Emptied([7])]),
     ("a.yaml", TOML, "class", [Emptied(Rate()), Emptied(Rate()), Rate(), Emptied(Rate())]),
-    ("a.yaml", JSON, "optional", [Rate(), Emptied(None), None, None]),
+    ("a.yaml", JSON, "optional", [Emptied(Rate(7)), Emptied(None), None, None]),
+    ("a.yaml", JSON, "list | None", [Emptied([]), Emptied(None), None, None]),
+    ("a.yml", YAML, "list | None = None", [Emptied(None), Emptied(None), None, None]),
+    ("a.yaml", JSON, "named list", [Emptied([])] * 4),
+    ("a.yaml", JSON, "optional text", ["", " ", "# generated", "---"]),
+    ("a.yaml", JSON, "optional bytes", list(DOCUMENTS)),
+    ("a", JSON, "list | None", [Unnoticed([]), INVALID, INVALID, INVALID]),
+    ("a", YAML, "optional", [Unnoticed(Rate()), Emptied(None), None, None]),
     ("a.yaml", JSON, "text", ["", " ", "# generated", "---"]),
     ("a", JSON, "list", [Unnoticed([]), INVALID, INVALID, INVALID]),
     ("a", TOML, "class", [Unnoticed(Rate()), Emptied(Rate()), Rate(), INVALID]),
@@ -76,7 +88,7 @@ def settings_with(kind):
 def full_document(file, codec, kind):
     if file.endswith(".toml") or ("." not in file and codec is TOML):
         return b"rate = 5"
-    return b"[5]" if kind.startswith("list") else b'{"rate": 5}'
+    return b"[5]" if "list" in kind else b'{"rate": 5}'
 
 
 @pytest.mark.parametrize(("file", "codec", "kind", "outcomes"), TABLE)
@@ -127,6 +139,16 @@ async def after_change(zk, cls, file, before, after, **options):
 )
 async def test_a_list_or_dict_can_be_cleared_on_purpose(zk, kind, file, before, after):
     assert (await after_change(zk, settings_with(kind), file, before, after)).a in ([], {})
+
+
+@pytest.mark.parametrize(("file", "codec"), [("a", JSON), ("a.yaml", JSON), ("a.yaml", YAML)])
+async def test_what_typed_writes_for_none_clears_an_optional_list(zk, file, codec):
+    null = codec.encode(None, list[int] | None)
+    assert (await after_change(zk, settings_with("list | None"), file, b"[5]", null)).a is None
+
+
+async def test_the_last_file_of_an_optional_list_can_be_deleted(zk):
+    assert (await after_change(zk, settings_with("list | None"), "a/last", b"5", None)).a == []
 
 
 @pytest.mark.parametrize("data", DOCUMENTS)
