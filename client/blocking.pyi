@@ -19,6 +19,7 @@ from collections.abc import Iterable
 from collections.abc import Iterator
 from collections.abc import Mapping
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from coord.client import Acl as Acl
 from coord.client import Answer as Answer
 from coord.client import ApiError as ApiError
@@ -202,9 +203,10 @@ def shared(hosts: str | ClientConfig | None=None, *, wait: bool=True, instrument
                 ...
 
     Use it in request handlers and modules. The client needs no block. It connects at its first use,
-    which waits for a session, reconnects after a fork, and closes its session when the process
-    ends. You may pass it to a child of `multiprocessing`. Its configurations, queues, counters and
-    similar objects may be module globals too: they follow into a fork.
+    reconnects after a fork, and closes its session when the process ends. A call waits for the
+    first session, but no longer than its `timeout`. You may pass the client to a child of
+    `multiprocessing`. Its configurations, queues, counters and similar objects may be module
+    globals too: they follow into a fork.
 
     hosts: as for `connect`.
     wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`.
@@ -1132,6 +1134,19 @@ class Ensemble:
         chroot: the prefix of all paths of this client.
         config: a program's settings; its hosts are replaced by these replicas.
         options: those of `client.connect`, whose errors it raises, too."""
+
+    def intercept(self) -> AbstractContextManager[None]:
+        """Lead this process's shared clients and new `connect` calls here while a block runs.
+
+            with servers.intercept():
+                with client.connect("zk1.example.com:2181") as zk:
+                    zk.sync()
+
+        Write a plain `with` in every flavour. The block applies to all threads. Clients keep their
+        chroot; their hosts, TLS settings and `open_stream` are ignored. The sessions that shared
+        clients open here end with the block. Sessions that were opened earlier keep their locks.
+
+        In a fork, or in another Trio run than the ensemble's, such a client raises ForeignUse."""
 
     def open_stream(self, host: str, port: int) -> Awaitable[trio.abc.Stream]:
         """Replace `trio.open_tcp_stream` for a client that the code under test creates.

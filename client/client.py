@@ -26,6 +26,7 @@ from coord.client._network.dev_addresses import GuessedHosts, config_of, demand_
 from coord.client._network.near_servers import NearServers, servers_for
 from coord.client._network.server_choice import open_any
 from coord.client._process.exit_and_fork import PROCESS
+from coord.client._process.interception import current_interception
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import (
     deadlines_of,
@@ -1030,6 +1031,8 @@ async def connect(
     refuse_odd_session(session)
     refuse_odd_flags(wait=wait)
     config = config_of(hosts, overrides)
+    if (interception := current_interception()) is not None:
+        config, open_stream, clock = interception.redirect(config, open_stream, clock)
     async with running(config, instruments, session, open_stream, clock) as zk:
         loop = zk._calls.loop  # noqa: SLF001
         if wait:

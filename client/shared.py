@@ -1,11 +1,16 @@
 """The *shared client*: one client for a whole process and its settings, without a `with` block.
 
-It connects at its first use, and again after a fork or after an error has ended it.
+It connects at its first use, and again after a fork or after an error has ended it. Inside
+`servers.intercept()` it passes all calls to a *stand-in*: a second shared client, which is
+connected to the test kit and ends with that block.
 """
 
+# ruff: noqa: SLF001  (these members are private to the library, not to their classes)
+
+import math
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from contextvars import Context
 from functools import partial, wraps
 from typing import Any, Self, Unpack, get_origin, get_type_hints
@@ -13,21 +18,26 @@ from typing import Any, Self, Unpack, get_origin, get_type_hints
 import trio
 from outcome import Value
 
-from coord.client import Away, Client, ClientConfig, connect
+from coord.client import Away, Client, ClientConfig
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.usage_errors import refuse_block
-from coord.client._flavours.bridge import TrioThread, trio_thread
+from coord.client._flavours.bridge import Errand, TrioThread, trio_thread
 from coord.client._flavours.forked_config import following_config
 from coord.client._flavours.proxies import Flavour
-from coord.client._flavours.thread_calls import ThreadBlock, seconds_left
+from coord.client._flavours.shared_methods import shared_methods
+from coord.client._flavours.thread_calls import ThreadBlock, call, seconds_left
 from coord.client._network.dev_addresses import config_of
+from coord.client._network.server_choice import open_any
 from coord.client._process import exit_and_fork
 from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
+from coord.client._process.interception import ENDERS, Interception, current_interception
+from coord.client._requests.waiting import waiting_for
 from coord.client._runtime.spawning import spawn
 from coord.client.client import running
 from coord.client.config import Overrides
 from coord.client.instruments import Instrument
 from coord.client.threads import THREADS
+from coord.host.clock import boottime
 
 _log = LibraryLog("instruments")
 
@@ -49,10 +59,17 @@ class _Lasting:
 
     @property
     def _target(self) -> Any:
-        client = self._client._target  # noqa: SLF001
-        if self._made is None or self._made[0] is not client:  # a fork has a new client
-            self._made = client, self._thread.ask(partial(self._make, client))
-        return self._made[1]
+        return self._made_by(self._client._target)
+
+    @property
+    def _target_at_once(self) -> Any:
+        return self._made_by(self._client._target_at_once)
+
+    def _made_by(self, client: Client) -> Any:
+        made = self._made  # another thread may replace it, for another client
+        if made is None or made[0] is not client:  # a fork has a new client
+            made = self._made = client, self._thread.ask(partial(self._make, client))
+        return made[1]
 
     __repr__ = object.__repr__  # a proxy's repr would connect
 
@@ -61,7 +78,8 @@ def _lasting(flavour: Flavour, function: Callable[..., Any]) -> Callable[..., An
     made = get_type_hints(function)["return"]
     remote = flavour.remote_class(get_origin(made) or made)
     assert remote is not None
-    cls = type(remote.__name__, (_Lasting, remote), {"__doc__": remote.__doc__})
+    members = {"__doc__": remote.__doc__, **shared_methods(remote)}
+    cls = type(remote.__name__, (_Lasting, remote), members)
 
     @wraps(function)
     def method(client: "Sharing", *arguments: Any, **options: Any) -> Any:
@@ -75,7 +93,7 @@ def shared_class(flavour: Flavour) -> Any:
     """Return the base class of shared clients for threads, or for asyncio."""
     remote = flavour.remote_class(Client)
     assert remote is not None
-    methods = {each.__name__: _lasting(flavour, each) for each in LASTING}
+    methods = shared_methods(remote) | {each.__name__: _lasting(flavour, each) for each in LASTING}
     cls = type("Client", (remote,), methods | {"config": following_config(flavour)})
     refuse_block(cls, "needs no `with`: write `zk = shared()`, or call connect() for a block")
     return cls
@@ -85,6 +103,8 @@ class Sharing:
     """Enters the block of `connect` on behalf of the process, and stays in it until `close`."""
 
     _hidden = "forget of"
+    _waits = True
+    """Whether a use without a time limit waits for the first session."""
 
     @classmethod
     def of(
@@ -99,8 +119,10 @@ class Sharing:
         found._add_instruments(instruments)
         return found
 
-    def __init__(self, config: ClientConfig) -> None:
+    def __init__(self, config: ClientConfig, interception: Interception | None = None) -> None:
         self._config = config
+        self._interception = interception
+        """The block in which this client is a stand-in."""
         self._instruments: dict[type, list[Instrument]] = {}
         self._warned_of: set[type] = set()
         self.forget()
@@ -114,6 +136,9 @@ class Sharing:
             kept = self._instruments.setdefault(cls, given)
             if kept is given:
                 self._pass_instruments_on()
+                for (original, _), stand_in in _stand_ins.copy().items():
+                    if original is self:
+                        stand_in._pass_instruments_on()
             elif cls not in self._warned_of and any(each not in kept for each in given):
                 self._warned_of.add(cls)
                 _log.warning(
@@ -129,7 +154,7 @@ class Sharing:
         """Give a client that is already open the instruments that it lacks."""
         notice_fork()
         if self._instruments and (opened := self._opened) is not None:
-            loop = opened[1]._calls.loop  # noqa: SLF001
+            loop = opened[1]._calls.loop
             trio_thread().soon(lambda: loop.instruments.adopt(self._all_instruments(), loop.state))
 
     def forget(self) -> None:
@@ -147,12 +172,37 @@ class Sharing:
 
     @property
     def _target(self) -> Client:
+        client = self._target_at_once
+        if self._waits:
+            self._await_session(client)
+        return client
+
+    @property
+    def _target_at_once(self) -> Client:
+        return self._client_in(current_interception())
+
+    def _client_in(self, interception: Interception | None) -> Client:
+        """Return the client of the test kit, or with None the real one, without waiting for it."""
         notice_fork()
-        return (self._working() or self._open())[1]
+        sharing = self if interception is None else self._stand_in(interception)
+        return (sharing._working() or sharing._open())[1]
+
+    def _stand_in(self, interception: Interception) -> "Sharing":
+        interception.refuse_fork()
+        if (found := _stand_ins.get((self, interception))) is None:
+            new = Sharing(self._config, interception)
+            new._instruments = self._instruments
+            found = _stand_ins.setdefault((self, interception), new)
+        return found
+
+    def _await_session(self, client: Client, seconds: float = math.inf) -> None:
+        """Wait for a client's first connection, or for `seconds`; raise if the client gives up."""
+        if not client._calls.loop._was_connected:
+            call(self._thread, partial(_first_connection, client, seconds), Errand)
 
     def _working(self) -> tuple[ThreadBlock, Client] | None:
         opened = self._opened
-        return None if opened is None or opened[1]._calls.loop.has_failed else opened  # noqa: SLF001
+        return None if opened is None or opened[1]._calls.loop.has_failed else opened
 
     def _open(self) -> tuple[ThreadBlock, Client]:
         if (me := threading.get_ident()) in self._openers:
@@ -189,10 +239,35 @@ class Sharing:
         if opened is not new:
             block.leave(None, None)
         self._pass_instruments_on()  # another thread may have added some meanwhile
+        if self._interception is not None and self._interception.has_ended:
+            self._abandon()  # another thread has left the block meanwhile
         return opened
 
-    def _connect(self) -> AbstractAsyncContextManager[Client]:
-        return connect(self._config, instruments=self._all_instruments())
+    @asynccontextmanager
+    async def _connect(self) -> AsyncIterator[Client]:
+        """Run a client, and return it before it is connected: each caller has its own patience."""
+        route = self._config, open_any, boottime
+        config, open_stream, clock = (
+            route if self._interception is None else self._interception.redirect(*route)
+        )
+        async with running(config, self._all_instruments(), None, open_stream, clock) as zk:
+            waiting = trio.CancelScope()
+            spawn(zk._nursery, self._close_unless_connected, zk, waiting)
+            try:
+                yield zk
+            finally:
+                waiting.cancel()  # the close would wait for that task as for a request
+
+    async def _close_unless_connected(self, zk: Client, waiting: trio.CancelScope) -> None:
+        with waiting:
+            try:
+                await zk._calls.loop.connected()
+            except Exception:  # noqa: BLE001  (waiting requests raise it; the next use tries again)
+                while (opened := self._opened) is None or opened[1] is not zk:  # noqa: ASYNC110
+                    await trio.sleep(0.01)  # the connecting thread is about to set `_opened`
+                self._opened = None
+                # Close the failed client, or it would keep reconnecting.
+                opened[0].body.end(Value(None))
 
     def _early(self) -> "Sharing":
         """Return the shared client for these settings that does not wait for a session."""
@@ -202,30 +277,27 @@ class Sharing:
         """Close the session, unless it holds a lock or leadership."""
         if (opened := self._working()) is not None:
             block, client = opened
-            with suppress(Away):  # only read-only servers were found
+            with suppress(Away):  # there is no session yet
                 if client.session.holds:
                     return
             block.leave(None, None)
 
+    def _abandon(self) -> None:
+        """Close the session of a stand-in, whose holds are then lost."""
+        if (opened := self._opened) is not None:
+            opened[0].give_up()  # it waits only briefly: a body may need the caller's event loop
+
+
+async def _first_connection(client: Client, seconds: float) -> None:
+    loop = client._calls.loop
+    with trio.move_on_after(seconds), waiting_for("a session", loop):
+        await loop.room()
+
 
 class EarlySharing(Sharing):
-    """Returns the client before it is connected, so that no event loop is blocked."""
+    """Never waits for the first session, so that no event loop is blocked."""
 
-    @asynccontextmanager
-    async def _connect(self) -> AsyncIterator[Client]:
-        async def await_connection() -> None:
-            try:
-                await zk._calls.loop.connected()  # noqa: SLF001
-            except Exception:  # noqa: BLE001  (waiting requests raise it; the next use tries again)
-                while (opened := self._opened) is None or opened[1] is not zk:  # noqa: ASYNC110
-                    await trio.sleep(0.01)  # the connecting thread is about to set `_opened`
-                self._opened = None
-                # Close the failed client, or it would keep reconnecting.
-                opened[0].body.end(Value(None))
-
-        async with running(self._config, self._all_instruments()) as zk:
-            spawn(zk._nursery, await_connection)  # noqa: SLF001
-            yield zk
+    _waits = False
 
 
 class SharedClient(Sharing, shared_class(THREADS)):  # type: ignore[misc]  # made at run time
@@ -246,6 +318,7 @@ class EarlySharedClient(EarlySharing, SharedClient):
 
 
 _clients: dict[tuple[type, ClientConfig], Any] = {}
+_stand_ins: dict[tuple[Sharing, Interception], Sharing] = {}
 
 
 def shared(
@@ -264,9 +337,10 @@ def shared(
                 ...
 
     Use it in request handlers and modules. The client needs no block. It connects at its first use,
-    which waits for a session, reconnects after a fork, and closes its session when the process
-    ends. You may pass it to a child of `multiprocessing`. Its configurations, queues, counters and
-    similar objects may be module globals too: they follow into a fork.
+    reconnects after a fork, and closes its session when the process ends. A call waits for the
+    first session, but no longer than its `timeout`. You may pass the client to a child of
+    `multiprocessing`. Its configurations, queues, counters and similar objects may be module
+    globals too: they follow into a fork.
 
     hosts: as for `connect`.
     wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`.
@@ -285,7 +359,15 @@ def _close_all() -> None:
 def _forget_all() -> None:
     for client in _clients.values():
         client.forget()
+    _stand_ins.clear()
+
+
+def _close_stand_ins(interception: Interception) -> None:
+    for key in _stand_ins.copy():
+        if key[1] is interception:
+            _stand_ins.pop(key)._abandon()
 
 
 exit_and_fork.CLOSERS.append(_close_all)
 FORGETTERS.append(_forget_all)
+ENDERS.append(_close_stand_ins)

@@ -17,7 +17,7 @@ from coord.client._diagnosis.scopes import Enterable, opener_of
 from coord.client._flavours import thread_calls
 from coord.client._flavours.bridge import Abandoned, Errand, TrioThread
 from coord.client._flavours.lock_blocks import Enter
-from coord.client._flavours.proxies import Flavour, Make, Remote, Work
+from coord.client._flavours.proxies import Flavour, Make, Remote, Work, with_target
 from coord.client._flavours.shard_work import Launch, launching
 from coord.client._flavours.thread_calls import DEADLINES, ThreadBlock, ThreadBody, call
 from coord.client._inputs.callbacks import FOR_THREADS, call_plain, plain_for_threads
@@ -68,6 +68,8 @@ class ThreadScope(Enterable):
     """The context manager of a `ThreadBlock`."""
 
     _statement = "with"
+    _find_target: Callable[[], object] | None = None
+    """Looks up the object on which to enter the block: see `shared_methods`."""
 
     def __init__(self, thread: TrioThread, enter: Enter) -> None:
         Enterable.__init__(self)
@@ -79,6 +81,8 @@ class ThreadScope(Enterable):
 
     def __enter__(self) -> Any:
         self.use()  # outside `try`: a second entry must not end the first
+        if self._find_target is not None and not self._block.thread.is_foreign:
+            self._block.enter_by(with_target(self._enter, self._find_target()))
         try:
             return self._block.enter(getattr(currentframe(), "f_back", None))
         except BaseException:  # even Ctrl-C: `with` calls no `__exit__` if `__enter__` raises

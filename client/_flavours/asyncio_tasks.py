@@ -28,7 +28,7 @@ from coord.client._flavours.asyncio_cancelling import Cancellation
 from coord.client._flavours.bridge import Abandoned, Body, Errand, TrioThread, Visit
 from coord.client._flavours.lock_blocks import new_block
 from coord.client._flavours.mailbox import Mailbox
-from coord.client._flavours.proxies import Flavour, Remote, Work
+from coord.client._flavours.proxies import Flavour, Remote, Work, with_target
 from coord.client._flavours.shard_work import Launch, launching
 from coord.client._inputs.callbacks import is_async
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
@@ -336,6 +336,9 @@ class TaskScope(Enterable):
     leave the block after its task has ended.
     """
 
+    _find_target: Callable[[], object] | None = None
+    """Looks up the object on which to enter the block: see `shared_methods`."""
+
     def __init__(
         self, thread: TrioThread, enter: Callable[[], AbstractAsyncContextManager[Any]]
     ) -> None:
@@ -350,6 +353,8 @@ class TaskScope(Enterable):
     async def __aenter__(self) -> Any:
         self.use()
         await _pause_at_exit()
+        if self._find_target is not None and not self._thread.is_foreign:
+            self._enter = with_target(self._enter, self._find_target())
         entered, self._ended = Answers(), Answers()
         self._inside = inside = TaskBody(self._thread, asyncio.get_running_loop())
         tells = (entered.put, self._ended.put)

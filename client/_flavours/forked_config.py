@@ -1,4 +1,4 @@
-"""Keeps a shared client's `zk.config` working in a forked child, such as a web worker.
+"""Keeps a shared client's `zk.config` working in a forked child, and with the test kit.
 
 1. The child makes its own `ConfigWatch`, which begins with the parent's last valid release. Its
    client does not wait for a session, so a worker also starts while the servers are down.
@@ -6,30 +6,49 @@
    for START_SECONDS at most, because the fork may be long ago.
 3. A program with `on_change` may never use the object again. So there a thread makes the first use.
 4. A child that `on_change` itself has forked gets no calls: it would fork again.
+5. Each block of `servers.intercept()` has its own `ConfigWatch` too. That one inherits no release,
+   and gets no cache file that was named outside the block.
+6. `zk.config` does not wait for the first session, so that the `timeout` of `ready` counts. Unless
+   the client has `wait=False`, the cache file is not used before that session.
 """
 
 # ruff: noqa: SLF001  (these members are private to the library, not to their classes)
 
+import math
 import os
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import Context
 from functools import partial, wraps
 from typing import Any, NamedTuple
 from weakref import ref
 
+import trio
+
 from coord.client import Client, ConfigWatch
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._flavours.bridge import TrioThread
-from coord.client._flavours.proxies import Flavour
+from coord.client._flavours.proxies import Flavour, Remote
+from coord.client._flavours.thread_calls import seconds_left
 from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
+from coord.client._process.interception import (
+    BEGINNERS,
+    Interception,
+    current_interception,
+)
+from coord.client._requests.waiting import seconds_to_wait
 from coord.client.config_watch import START_SECONDS
 from coord.client.conversion import JSON
+from coord.client.errors import ForeignUse
 from coord.client.releases import release_of
 
 DELAY_SECONDS = 0.2
 """The delay before a forked child resumes `on_change`. It may first close files, fork or exec."""
+
+SESSION_SECONDS = 0.25
+"""How long `zk.config` waits for the first session all the same, to raise a refused login."""
 
 _log = LibraryLog("readers")
 
@@ -42,10 +61,30 @@ class ProcessWatch(NamedTuple):
     watch: ConfigWatch[Any]
     answered: threading.Event
     """Set once the servers have answered after the fork, or the wait for them has timed out."""
+    heard: trio.Event
+    """The same, for tasks of the Trio thread."""
+    needs_session: bool
+    """Whether the watch counts only once its client has had a session (rule 6)."""
+
+    @property
+    def is_void(self) -> bool:
+        """Whether the session that the watch needs will never come."""
+        if not self.needs_session:
+            return False
+        loop = self.watch._calls.loop
+        return not loop._was_connected and (loop.is_forked or loop._failure is not None)
+
+    async def ready(self, *, timeout: float | None = None) -> Any:
+        """Do `ConfigWatch.ready`. Its timeout also ends the wait for a newer release (rule 2)."""
+        seconds = seconds_to_wait(timeout)
+        if self.watch._reader.valid is not None and not self.answered.is_set():
+            with trio.move_on_after(seconds if seconds > 0 else math.inf):
+                await self.heard.wait()
+        return await self.watch.ready(timeout=timeout)
 
 
 class ForkableConfig:
-    """Remembers a call of `zk.config`, and repeats it in each forked child that uses the result."""
+    """Remembers a call of `zk.config`, and repeats it in each fork or test that uses the result."""
 
     def __init__(self, flavour: Flavour, client: Any, call: "partial[Any]") -> None:
         """Start the watch. `call` is `Client.config` with all arguments bound but the client."""
@@ -60,7 +99,16 @@ class ForkableConfig:
         # Trigger the lazy imports now. A child that is forked without Python's fork hooks during
         # another thread's import would deadlock on the import lock.
         _ = JSON.converter, release_of({})
-        self.latest = self._begin(client, None)
+        self._made_in = made_in = current_interception()
+        if client._waits:
+            # With `on_change` there may be no later call, which could raise Away.
+            is_last = self._on_change is not None and client._config.connect_timeout is not None
+            seconds = math.inf if is_last else SESSION_SECONDS
+            client._await_session(client._client_in(made_in), seconds)
+        self.latest = self._begin(client, made_in)
+        """The watch at the real servers; until there is one, the first at a test kit."""
+        self.watches = {made_in: self.latest}
+        """The watch for each open block of `intercept`, and under None that at the real servers."""
         if self._on_change is not None:
             _hook_into_uwsgi()
             with _lock:
@@ -68,49 +116,102 @@ class ForkableConfig:
 
     @property
     def is_open(self) -> bool:
-        """Whether the watch has not been stopped."""
-        return not self.latest.watch._is_closed
+        """Whether the watch has not been stopped, nor been left behind by a test that has ended."""
+        is_wanted = self.proxy() is not None or self._made_in is None or not self._made_in.has_ended
+        return is_wanted and not self.latest.watch._is_closed
 
     def here(self) -> ProcessWatch:
-        """Return this process's watch, and create it at the first use after a fork."""
-        if self.latest.process != os.getpid():
+        """Return the watch to use now. A new one first gets time to hear from the servers."""
+        found = self.here_at_once()
+        if not found.answered.is_set():
+            left = seconds_left()
+            if left is not None and left <= START_SECONDS:
+                found.answered.wait(left)
+            else:
+                found.answered.wait(START_SECONDS + 1)
+                found.answered.set()
+        return found
+
+    def here_at_once(self) -> ProcessWatch:
+        """Return the watch to use now; create it at the first use in a fork or a test."""
+        interception = current_interception()
+        if (found := self._usable(interception)) is None:
             notice_fork()
             with _lock:
-                if self.latest.process != os.getpid():
-                    self.latest = self._begin(self._client._early(), self.latest.watch)
-        latest = self.latest
-        if not latest.answered.is_set():
-            latest.answered.wait(START_SECONDS + 1)
-            latest.answered.set()
-        return latest
+                found = self._usable(interception) or self._renew(interception)
+        return found
 
-    def _begin(self, client: Any, parent: ConfigWatch[Any] | None) -> ProcessWatch:
-        target = client._target
+    def _usable(self, interception: Interception | None) -> ProcessWatch | None:
+        found = self.watches.get(interception)
+        return None if found is None or found.process != os.getpid() or found.is_void else found
+
+    def _renew(self, interception: Interception | None) -> ProcessWatch:
+        old = self.watches.get(interception)
+        if old is None or old.is_void:
+            new = self._begin(self._client, interception, like=(old or self.latest).watch)
+        else:
+            if self._has_loop and self._flavour.running_loop() is None:
+                self._on_change = None
+            new = self._begin(self._client._early(), interception, parent=old.watch)
+        if interception is None or old is self.latest:
+            self.latest = new
+        others = self.watches.items()
+        kept = {key: each for key, each in others if key is None or not key.has_ended}
+        self.watches = kept | {interception: new}
+        return new
+
+    def _begin(
+        self,
+        client: Any,
+        interception: Interception | None,
+        *,
+        parent: ConfigWatch[Any] | None = None,
+        like: ConfigWatch[Any] | None = None,
+    ) -> ProcessWatch:
+        """Make a watch that takes over from `parent`, or is started or stopped as `like` is."""
+        target = client._client_in(interception)
         thread = client._thread
         options = dict(self._call.keywords)
-        if parent is not None and self._has_loop and self._flavour.running_loop() is None:
-            self._on_change = None
-        if callable(self._on_change):
+        is_first = parent is None and like is None
+        lacks_loop = self._has_loop and self._flavour.running_loop() is None
+        if callable(self._on_change) and not lacks_loop:
             options["on_change"] = self._flavour.later(thread, self._call_back)
-        elif parent is not None:
+        elif not is_first:
             options["on_change"] = None
-        answered = threading.Event()
+        if interception not in (None, self._made_in):
+            options["cache_file"] = None
+        answered, heard = threading.Event(), trio.Event()
 
         def make() -> ConfigWatch[Any]:
             watch: ConfigWatch[Any] = self._call.func(target, *self._call.args, **options)
             vars(watch)["_proxy"] = self.proxy
-            if parent is None or not watch._take_over_from(parent):
+            lacks_session = client._waits and not target._calls.loop._was_connected
+            if lacks_session and watch._reader._may_recall:
+                watch._reader._may_recall = False
+                thread.spawn(partial(_allow_cache_file, watch), Context())
+            if parent is not None:
+                is_reading = watch._take_over_from(parent)
+            else:
+                is_reading = like is not None and _imitate(watch, like)
+            if not is_reading:
                 answered.set()
             return watch
 
         async def await_answer() -> None:
             await watch._reader.first_answer()
             answered.set()
+            heard.set()
 
         watch = thread.ask(make)
         if not answered.is_set():
             thread.spawn(await_answer, Context())
-        return ProcessWatch(os.getpid(), thread, watch, answered)
+        return ProcessWatch(os.getpid(), thread, watch, answered, heard, client._waits)
+
+    def intercepted(self) -> None:
+        """Call `on_change` for the test kit's releases, even if the test never uses the object."""
+        if not self._has_loop or self._flavour.running_loop() is not None:
+            with suppress(ForeignUse):  # a use of the object raises it
+                self.here_at_once()
 
     def _call_back(self, value: object) -> object:
         on_change: Any = self._on_change
@@ -125,7 +226,7 @@ class ForkableConfig:
         calling, self._calling = self._calling, None
         if calling == threading.get_ident():
             self._on_change = None
-        if self._on_change is None:
+        if self._on_change is None or None not in self.watches or current_interception():
             return
         if self._has_loop:
             _log.warning(
@@ -137,6 +238,22 @@ class ForkableConfig:
         timer = threading.Timer(DELAY_SECONDS, self.here)
         timer.daemon = True
         timer.start()
+
+
+async def _allow_cache_file(watch: ConfigWatch[Any]) -> None:
+    """Let a watch use its cache file once its client has a connection (rule 6)."""
+    with suppress(Exception):  # the client has ended, which the watch reports
+        await watch._calls.loop.room()
+        watch._reader._may_recall = True
+
+
+def _imitate(watch: ConfigWatch[Any], other: ConfigWatch[Any]) -> bool:
+    """Start or stop a watch as the program has done with another; return whether it reads."""
+    if other._is_closed:
+        watch.stop()
+    elif other._reader.is_started:
+        watch._reader.start()
+    return watch._reader.is_started and not watch._reader.has_ended
 
 
 class _ConfigProxy:
@@ -158,16 +275,23 @@ class _ConfigProxy:
         return repr(self._forkable.latest.watch)
 
     def __del__(self) -> None:
-        latest = self._forkable.latest
-        if not latest.thread.is_foreign:
-            latest.thread.soon(latest.watch._dropped)
+        for each in self._forkable.watches.values():
+            if not each.thread.is_foreign:
+                each.thread.soon(each.watch._dropped)
 
 
 def following_config(flavour: Flavour) -> Callable[..., Any]:
     """Return the method `config` of a shared client."""
     remote = flavour.remote_class(ConfigWatch)
     assert remote is not None
-    cls = type(remote.__name__, (_ConfigProxy, remote), {"__doc__": remote.__doc__})
+
+    @wraps(vars(remote)["ready"])
+    def ready(proxy: _ConfigProxy, **options: Any) -> Any:
+        found = proxy._forkable.here_at_once()
+        holder = Remote(proxy, found.thread)  # a proxy that is dropped would stop the watch
+        return flavour._call(holder, partial(ProcessWatch.ready, found, **options))
+
+    cls = type(remote.__name__, (_ConfigProxy, remote), {"__doc__": remote.__doc__, "ready": ready})
 
     @wraps(Client.config)
     def config(client: Any, *arguments: Any, **options: Any) -> Any:
@@ -190,6 +314,12 @@ def _after_fork() -> None:
             each.forked()
 
 
+def _follow_into_test() -> None:
+    for each in _calling_back.copy():
+        if each.is_open:
+            each.intercepted()
+
+
 def _hook_into_uwsgi() -> None:
     """Register a post-fork hook with uWSGI, whose forks bypass `os.register_at_fork`."""
     uwsgi: Any = sys.modules.get("uwsgi")
@@ -205,3 +335,4 @@ def _hook_into_uwsgi() -> None:
 
 
 FORGETTERS.append(_after_fork)
+BEGINNERS.append(_follow_into_test)

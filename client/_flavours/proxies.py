@@ -198,7 +198,7 @@ class Flavour(ABC):
             carry = self._run_shards
         elif inspect.iscoroutinefunction(kind):
             carry = self._dial if function.__name__ == "open_stream" else self._call
-        elif inspect.isasyncgenfunction(kind) or _opens_a_block(function):
+        elif opens_a_block(function):
             carry = self._open
         elif inspect.isgeneratorfunction(kind):
             carry = self._open_at_once
@@ -350,5 +350,13 @@ class Flavour(ABC):
             ask(partial(manager.__exit__, None, None, None))
 
 
-def _opens_a_block(function: Callable[..., Any]) -> bool:
+def with_target(call: Any, target: object) -> "partial[Any]":
+    """Return the same call of a method, a `partial`, on another object."""
+    return partial(call.func, target, *call.args[1:], **call.keywords)
+
+
+def opens_a_block(function: Callable[..., Any]) -> bool:
+    """Whether a method returns an async context manager."""
+    if inspect.isasyncgenfunction(inspect.unwrap(function)):
+        return True
     return get_origin(inspect.signature(function).return_annotation) is AbstractAsyncContextManager

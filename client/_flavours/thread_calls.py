@@ -231,6 +231,10 @@ class ThreadBlock(ThreadBody):
         self.exit: ref[Callable[..., bool]] | None = None
         """A weak reference to the bound `__exit__` that the `with` statement has fetched."""
 
+    def enter_by(self, enter: Enter) -> None:
+        """Replace the function that makes the context manager, before the block is entered."""
+        self._enter = enter
+
     def open(self, asker: Asker | None = None, context: Context | None = None) -> Any:
         """Enter the block and return its value, but do not begin the body.
 

@@ -35,6 +35,7 @@ run; another seed gives other elections, delays and orders of tasks.
 A test controls the ensemble through the methods of `Ensemble`:
 
     connect                           a client that the other methods can name
+    intercept                         the clients of the code under test come here
     expire                            its session ends at the servers
     crash                             its process dies
     partition, cut, heal              who reaches whom

@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 from collections.abc import AsyncIterator
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Unpack
 
@@ -10,12 +11,15 @@ import attrs
 import trio
 
 from coord import jute
-from coord.client import Client, ClientConfig, connect
+from coord.client import Client, ClientConfig, State, connect
+from coord.client import client as core
 from coord.client._diagnosis.scopes import is_made_of, scope
+from coord.client._process.interception import intercepting
 from coord.client.client import ConnectOptions
 from coord.client.config import Hosts
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import Dialer, Kind, KitConnection, LoopNetwork, Mishap
+from coord.client.testing.interception import KitInterception
 from coord.client.testing.loop import Loop
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
@@ -113,6 +117,26 @@ class Ensemble:
                 yield zk
             finally:
                 del self._dialers[zk]
+
+    def intercept(self) -> AbstractContextManager[None]:
+        """Lead this process's shared clients and new `connect` calls here while a block runs.
+
+            with servers.intercept():
+                async with client.connect("zk1.example.com:2181") as zk:
+                    await zk.sync()
+
+        Write a plain `with` in every flavour. The block applies to all threads. Clients keep their
+        chroot; their hosts, TLS settings and `open_stream` are ignored. The sessions that shared
+        clients open here end with the block. Sessions that were opened earlier keep their locks.
+
+        In a fork, or in another Trio run than the ensemble's, such a client raises ForeignUse.
+        """
+        if not hasattr(core, "current_interception"):  # its `connect` would reach real servers
+            raise RuntimeError(
+                "intercept() cannot redirect the client that this process has imported, because"
+                " coord was upgraded since: restart the process"
+            )
+        return intercepting(KitInterception(self.hosts, self._new_dialer))
 
     async def open_stream(self, host: str, port: int) -> trio.abc.Stream:
         """Replace `trio.open_tcp_stream` for a client that the code under test creates.
@@ -303,13 +327,19 @@ class Ensemble:
         return named
 
     def _dialer(self, zk: Client) -> Dialer:
-        dialer = self._dialers.get(zk)
+        dialer = self._dialers.get(zk) or self._intercepted_dialer(zk)
         if dialer is None:
             raise ValueError(
-                "zk must be an open client from this ensemble's connect(), but it is closed or"
-                " was made elsewhere"
+                "zk must be an open client from this ensemble's connect() or intercept(), but it is"
+                " closed or was made elsewhere"
             )
         return dialer
+
+    def _intercepted_dialer(self, zk: Client) -> Dialer | None:
+        if not isinstance(zk, Client) or zk.state is State.CLOSED:
+            return None
+        dialer = getattr(zk._calls.loop.servers.open_stream, "__self__", None)  # noqa: SLF001
+        return dialer if isinstance(dialer, Dialer) and dialer.network is self.network else None
 
     def drop_next_reply(self, zk: Client | None = None, opcode: OpCode | None = None) -> trio.Event:
         """Carry out the next request, then break the connection before the reply is sent.

@@ -36,6 +36,23 @@ async def test_anyio(zk, anyio_backend_name):
     {"trio": trio.current_time, "asyncio": asyncio.get_running_loop}[anyio_backend_name]()
     await zk.create("/a")
 
+shared = client.blocking.shared("zk.invalid")
+
+@pytest.mark.parametrize("again", range(2))
+def test_intercept(servers, again):
+    with servers.intercept():
+        assert shared.counter("/n").add(1) == 1
+
+@pytest.mark.asyncio
+async def test_intercept_asyncio(servers):
+    with servers.intercept():
+        assert await client.asyncio.shared("zk.invalid").counter("/n").add(1) == 1
+
+async def test_intercept_trio(servers):
+    with servers.intercept():
+        async with client.connect("zk.invalid") as zk:
+            assert await zk.counter("/n").add(1) == 1
+
 def test_blocking(servers):
     with pytest.raises(client.LockLost), servers.connect() as zk, zk.lock("/lock"):
         servers.expire(zk)
@@ -56,7 +73,7 @@ def test_the_plugin_needs_one_line_in_conftest(tmp_path, has_trio, package):
     others = () if has_trio else ("-p", "no:trio", "-p", "no:hypothesispytest")
     options = ("-p", "no:cacheprovider", "-p", "no:xdist", "-q", "-W", "error", *others)
     options += ("-p", "no:asyncio")
-    assert f"{5 + has_trio} passed" in run_python("-m", "pytest", *options, ".", folder=tmp_path)
+    assert f"{9 + has_trio} passed" in run_python("-m", "pytest", *options, ".", folder=tmp_path)
 
 
 def test_this_suite_runs_where_pytest_asyncio_is_installed(tmp_path):
