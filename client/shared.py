@@ -163,6 +163,8 @@ class Sharing:
         self._openers: set[int] = set()
         """The threads that hold or wait for `_opening`, to detect reentry by a signal handler."""
         self._opened: tuple[ThreadBlock, Client] | None = None
+        self._users: set[object] = set()
+        """The calls that wait for the first session, and None for all that did not wait."""
 
     __repr__ = object.__repr__  # a proxy's repr would connect
 
@@ -172,10 +174,9 @@ class Sharing:
 
     @property
     def _target(self) -> Client:
-        client = self._target_at_once
-        if self._waits:
-            self._await_session(client)
-        return client
+        if not self._waits:
+            return self._target_at_once
+        return self._in(current_interception())._connected()
 
     @property
     def _target_at_once(self) -> Client:
@@ -183,9 +184,41 @@ class Sharing:
 
     def _client_in(self, interception: Interception | None) -> Client:
         """Return the client of the test kit, or with None the real one, without waiting for it."""
-        notice_fork()
-        sharing = self if interception is None else self._stand_in(interception)
+        sharing = self._in(interception)
+        sharing._users.add(None)
         return (sharing._working() or sharing._open())[1]
+
+    def _in(self, interception: Interception | None) -> "Sharing":
+        notice_fork()
+        return self if interception is None else self._stand_in(interception)
+
+    def _connected(self) -> Client:
+        """Return the client once it has had a connection."""
+        if (opened := self._working()) is not None and opened[1]._calls.loop._was_connected:
+            return opened[1]
+        me = object()
+        try:
+            self._users.add(me)
+            client = (self._working() or self._open())[1]
+            self._await_session(client)
+            return client
+        finally:
+            self._users.discard(me)
+            self._thread.soon(self._close_if_unwanted)
+
+    def _close_if_unwanted(self) -> None:
+        """In the Trio thread: stop connecting if all callers have given up."""
+        if (opened := self._opened) is None or opened[1]._calls.loop._was_connected:
+            return
+        if not self._opening.acquire(blocking=False):
+            return
+        # Hide the client first: a caller that comes now is either counted, or waits for the lock.
+        opened, self._opened = self._opened, None
+        if opened is None or self._users or opened[1]._calls.loop._was_connected:
+            self._opened = opened
+        else:
+            opened[0].body.end(Value(None))
+        self._opening.release()
 
     def _stand_in(self, interception: Interception) -> "Sharing":
         interception.refuse_fork()

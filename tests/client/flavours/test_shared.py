@@ -38,7 +38,6 @@ def test_a_shared_client_connects_at_its_first_use():
         assert pickle.loads(pickle.dumps(shared)) is shared
         with pytest.raises(TimeoutError), blocking.fail_after(0.01):
             shared.get("/")
-        shared.close()
 
 
 def test_a_thread_that_waits_for_the_connect_of_another_keeps_its_time_limit():
