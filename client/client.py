@@ -142,7 +142,7 @@ class Client(Operations):
         super().__init__(calls)
         self._nursery = nursery
         self._janitor = janitor
-        self._lines = Lines(self._janitor.timers)
+        self._lines = Lines(janitor.timers, lambda: calls.loop.state is State.CONNECTED)
         self._queues = Queues(calls, nursery, janitor)
         self._reservations = Reservations(calls, nursery)
         self._members: set[str] = set()

@@ -58,6 +58,11 @@ class StillTaken(WaitOver, Taken):
     """A reply after the timeout has shown that another holder or waiter is ahead."""
 
 
+def as_taken(refusal: WouldBlock) -> Taken:
+    """Return the error that replaces a refusal once there is proof of it."""
+    return StillTaken() if isinstance(refusal, WaitOver) else Taken(*refusal.args)
+
+
 class Deadlines(NamedTuple):
     """When the stages of one call that queues end, by Trio's clock."""
 

@@ -41,13 +41,12 @@ import trio
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.steps import Run
-from coord.client._requests.waiting import Deadlines, WaitOver
+from coord.client._requests.waiting import Deadlines, WaitOver, as_taken
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import LockLost, MultiFailed, ReplyLost, Taken, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.acquiring import in_line, in_one_step
 from coord.client.recipes._locking.holding import Acquirer
-from coord.client.recipes._locking.inquiries import as_taken
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.renewing import RenewedHold

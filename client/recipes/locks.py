@@ -18,6 +18,7 @@ from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import (
     INTERRUPTIONS,
     Deadlines,
+    as_taken,
     deadlines_of,
     note_wait,
     wait_and_limit,
@@ -27,7 +28,6 @@ from coord.client.errors import DELETED, ClientClosed, Taken, WouldBlock
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
 from coord.client.recipes._locking.holding import Acquirer, BaseHold, HoldBlock
-from coord.client.recipes._locking.inquiries import as_taken
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.pinned_client import PinnedCalls
@@ -242,7 +242,7 @@ def _entering(
             else:
                 place = yield from source.acquiring(deadlines)
         except WouldBlock as refusal:
-            if not isinstance(refusal, Taken) and (yield source.is_taken):
+            if not isinstance(refusal, Taken) and (yield source.inquiry()):
                 raise as_taken(refusal) from None
             raise
     except INTERRUPTIONS as interruption:

@@ -17,7 +17,7 @@ go through `held.client` or `held.transaction()`, which add a *guard*: a check o
 """
 
 import math
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from types import TracebackType
@@ -77,6 +77,10 @@ class Acquirer:
     async def is_taken(self) -> bool:
         """Whether a refusal of `acquire` that is no Taken deserves to be one: see `inquiries`."""
         return False
+
+    def inquiry(self) -> Callable[[], Awaitable[bool]]:
+        """Return `is_taken` for a refusal of this moment. For a thread, it runs a step later."""
+        return self.is_taken
 
     async def release(self, place: Place) -> bool:
         """Give a place up; return whether its znode is known to be gone. Cannot be cancelled."""

@@ -23,8 +23,8 @@ from typing import Final
 import trio
 
 from coord.client._requests.calls import Calls
-from coord.client._requests.waiting import TURN_SECONDS, StillTaken, WaitOver
-from coord.client.errors import ClientClosed, Taken, WouldBlock
+from coord.client._requests.waiting import TURN_SECONDS
+from coord.client.errors import ClientClosed
 from coord.client.instruments import State
 from coord.client.recipes._locking.local_waiters import Line
 from coord.wire.errors import ZooKeeperError
@@ -34,11 +34,6 @@ LOOKS_MAX: Final = 4
 
 Look = Callable[[], Awaitable[bool]]
 """Asks the servers; returns whether they show a holder or waiter."""
-
-
-def as_taken(refusal: WouldBlock) -> Taken:
-    """Return the error that replaces a refusal once an inquiry has confirmed it."""
-    return StillTaken() if isinstance(refusal, WaitOver) else Taken(*refusal.args)
 
 
 class _SharedLook:

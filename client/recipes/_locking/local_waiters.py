@@ -48,7 +48,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, PARENTS, Asker, TrioAsker, note_parent
 from coord.client._network.pipeline import Pending
 from coord.client._requests.steps import Flag, Run, Steps, Timers
-from coord.client._requests.waiting import WaitOver
+from coord.client._requests.waiting import WaitOver, as_taken
 from coord.client.errors import WouldBlock, WouldDeadlock
 from coord.client.recipes._locking.line_bound import LineBound
 from coord.client.recipes._locking.writer_budget import WriterBudget
@@ -444,8 +444,9 @@ class Position:
 class Lines:
     """The lines of one client, by path. An empty line is removed."""
 
-    def __init__(self, timers: Timers) -> None:
+    def __init__(self, timers: Timers, is_connected: Callable[[], bool]) -> None:
         self._timers = timers
+        self._is_connected = is_connected
         self._lines: dict[str, Line] = {}
         self._budget = WriterBudget()
 
@@ -490,8 +491,14 @@ class Lines:
         else:
             try:
                 yield from position.waiting(self._timers)
-            except BaseException:
+            except BaseException as error:
                 position.leave()
+                # An inquiry begins a step later, when that holder may have left already.
+                if isinstance(error, WouldBlock) and self._is_proven_held(line):
+                    raise as_taken(error) from None
                 raise
         note_parent(asker.who)
         return position
+
+    def _is_proven_held(self, line: Line) -> bool:
+        return line.has_certain_holder and self._is_connected()

@@ -1,6 +1,7 @@
 """The arguments of a call such as `zk.lock`, and the start of its acquisition and its release."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 import trio
 
@@ -10,6 +11,7 @@ from coord.client.recipes._locking.acquiring import Acquisition
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.layouts import Layout
 from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.local_waiters import Line
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.session import Session
@@ -44,11 +46,17 @@ class LockQueue(Acquirer):
             self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose, deadlines
         ).steps()
 
-    async def is_taken(self) -> bool:
-        """Whether the tasks of this client that were ahead hold the lock, or are in its queue."""
+    def inquiry(self) -> Callable[[], Awaitable[bool]]:
+        """Remember the line now: its tasks may get their proof and leave before the inquiry."""
         line = self.lines.find(self.parent)
         if line is None or self.base is not None:  # an upgrade has not waited in the line
-            return False
+            return self.is_taken
+        return partial(self._is_taken_in, line, line.proofs)
+
+    async def _is_taken_in(self, line: Line, proofs: int) -> bool:
+        """Whether the tasks of this client that were ahead hold the lock, or are in its queue."""
+        if line.proofs > proofs:
+            return True
 
         async def look() -> bool:
             if line.is_joining:  # the inquiry will see the line's new proof, without a request

@@ -7,11 +7,13 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
+import trio.testing
 
 from coord import client
 from coord.client import testing
 from coord.client._requests.waiting import TRY_SECONDS
 from coord.client.recipes._locking.inquiries import LOOKS_MAX
+from coord.client.recipes._locking.layouts import LOCKS
 from coord.wire.numbers import OpCode
 from tests.client.flavours.clients import in_asyncio
 from tests.client.waiting import enter, leave, until_quiet
@@ -244,6 +246,24 @@ async def test_a_holder_of_the_same_client_is_proof_without_a_request(fake, zk):
         await until_quiet()
         assert taken([await refusal_of(zk.lock("/a", timeout=0))]) == [False]
         fake.down = set()
+
+
+async def test_a_holder_of_the_same_client_is_proof_at_the_moment_of_the_refusal(zk):
+    """A thread's inquiry begins a step later, and would find a line that the holder has left."""
+    async with zk.lock("/a"):
+        (line,) = zk._lines._lines
+        with pytest.raises(client.Taken):
+            await zk._lines.take(line, alone=True, wait=False)
+
+
+async def test_an_inquiry_counts_the_refusal_of_a_sibling_that_has_left_before_it_began(pair):
+    zk, other = pair
+    async with other.lock("/a"):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(refusal_of, zk.lock("/a", timeout=0))
+            await trio.testing.wait_all_tasks_blocked()
+            inquiry = zk._queue("/a", LOCKS["coord"], b"", None).inquiry()
+        assert await inquiry()
 
 
 async def test_a_task_that_runs_on_after_losing_its_lock_is_no_holder(zk, other):

@@ -206,7 +206,7 @@ async def test_a_busy_line_keeps_nothing_of_the_tasks_that_have_left_it(nursery)
     async def pass_through():
         (await lines.take("/x", alone=False, wait=False)).leave()
 
-    lines = Lines(Timers(nursery))
+    lines = Lines(Timers(nursery), lambda: True)
     staying = await lines.take("/x", alone=False, wait=False)
     async with trio.open_nursery() as tasks:
         tasks.start_soon(pass_through)
@@ -215,7 +215,9 @@ async def test_a_busy_line_keeps_nothing_of_the_tasks_that_have_left_it(nursery)
 
 async def test_a_writer_that_is_recalled_at_its_turn_enters_only_after_it_has_returned(nursery):
     timers = Timers(nursery)
-    writer = await Run(Lines(timers).taking("/x", alone=True, until=float("inf"))).finish()
+    writer = await Run(
+        Lines(timers, lambda: True).taking("/x", alone=True, until=float("inf"))
+    ).finish()
     writer.line.recall()
     assert not writer.enter()
     await Run(writer.returning(timers)).finish()
@@ -223,7 +225,7 @@ async def test_a_writer_that_is_recalled_at_its_turn_enters_only_after_it_has_re
 
 
 async def test_a_turn_that_was_taken_without_waiting_keeps_the_next_out(nursery):
-    lines = Lines(Timers(nursery))
+    lines = Lines(Timers(nursery), lambda: True)
     await lines.take("/x", alone=True, wait=False)
     with pytest.raises(trio.WouldBlock):
         await lines.take("/x", alone=True, wait=False)
