@@ -6,7 +6,9 @@ handshake, which TLS 1.2 does not encrypt. TLS 1.3 resumes only by tickets, whic
 """
 
 import ssl
+from collections import OrderedDict
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -17,8 +19,26 @@ _CERTIFICATE_MESSAGE: Final = 11
 _ROUNDING_S: Final = 2.0
 """OpenSSL compares whole seconds, so it may accept a certificate that has just expired."""
 
-_ends_s: "WeakKeyDictionary[ssl.SSLContext, dict[bytes, float]]" = WeakKeyDictionary()
-"""When the chain of each accepted certificate expires. Sessions, too, end with their context."""
+MAX_SESSIONS: Final = 20 * 1024
+"""As many as OpenSSL keeps. A forgotten one is refused, and its caller then starts a new one."""
+
+
+class _Sessions:
+    """What is known of the sessions of one context."""
+
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self.times_s: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
+        """When each session began and when its chain expires, by id, oldest first."""
+        self.authority_ends_s: dict[bytes, float] = {}
+        """The latest expiry by subject, because a renewed authority may stand beside the old."""
+        for certificate in context.get_ca_certs(binary_form=True):
+            with suppress(ValueError, LookupError):
+                link = link_of(certificate)
+                known_s = self.authority_ends_s.get(link.subject, 0.0)
+                self.authority_ends_s[link.subject] = max(known_s, link.end_s)
+
+
+_sessions: "WeakKeyDictionary[ssl.SSLContext, _Sessions]" = WeakKeyDictionary()
 
 
 def may_go_on(tls: ssl.SSLObject, messages: bytes, began_s: float, now_s: float) -> bool:
@@ -28,27 +48,31 @@ def may_go_on(tls: ssl.SSLObject, messages: bytes, began_s: float, now_s: float)
     """
     if tls.version() != "TLSv1.2" or not (certificate := tls.getpeercert(binary_form=True)):
         return True
-    ends_s = _ends_s.setdefault(tls.context, {})
+    if (session := tls.session) is None:
+        return not tls.session_reused
+    if (known := _sessions.get(tls.context)) is None:
+        known = _sessions[tls.context] = _Sessions(tls.context)
+    times_s = known.times_s
     if tls.session_reused:
-        return now_s < ends_s.get(certificate, 0.0)
-    ends_s.pop(certificate, None)
-    while ends_s and ends_s[oldest := next(iter(ends_s))] <= now_s:
-        del ends_s[oldest]
-    ends_s[certificate] = _end_of_chain([certificate, *_shown(messages)], tls.context, began_s)
+        return session.id in times_s and now_s < times_s[session.id][1]
+    stale_s = now_s - session.timeout - _ROUNDING_S
+    while times_s and (len(times_s) >= MAX_SESSIONS or next(iter(times_s.values()))[0] < stale_s):
+        times_s.popitem(last=False)
+    end_s = _end_of_chain([certificate, *_shown(messages)], known.authority_ends_s, began_s)
+    times_s[session.id] = now_s, end_s
     return True
 
 
-def _end_of_chain(shown: list[bytes], context: ssl.SSLContext, began_s: float) -> float:
+def _end_of_chain(shown: list[bytes], authorities: dict[bytes, float], began_s: float) -> float:
     """Return when the first certificate expires on which a handshake may have relied."""
     try:
         chain = [link_of(each) for each in shown]
-        authorities = [link_of(each) for each in context.get_ca_certs(binary_form=True)]
     except (ValueError, LookupError):  # OpenSSL also reads some encodings that are not DER
         return 0.0
-    issuers = {each.issuer for each in chain}
-    chain += [each for each in authorities if each.subject in issuers] or authorities
+    trusted_s = [authorities[each.issuer] for each in chain if each.issuer in authorities]
+    ends_s = [*(each.end_s for each in chain), *(trusted_s or authorities.values())]
     # One that had expired before the handshake was superfluous.
-    return min((each.end_s for each in chain if each.end_s > began_s - _ROUNDING_S), default=0.0)
+    return min((each for each in ends_s if each > began_s - _ROUNDING_S), default=0.0)
 
 
 def _shown(messages: bytes) -> Iterator[bytes]:

@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from coord.config.credentials import contexts
+from coord.driver.net import resumption
 from coord.driver.net.tls_socket import TlsSocket
 from tests.support.certificates import Authority
 
@@ -34,7 +35,7 @@ def issued(name, issuer, seconds):
     )
 
 
-def ends_of(folder, port, *, brief="", version=ssl.TLSVersion.TLSv1_2):
+def ends_of(folder, port, *, brief="", renewed=False, version=ssl.TLSVersion.TLSv1_2):
     """The contexts of a caller and a listener. The certificate `brief` expires in an hour."""
 
     def certificate(name, issuer):
@@ -43,6 +44,8 @@ def ends_of(folder, port, *, brief="", version=ssl.TLSVersion.TLSv1_2):
     authority = Authority(folder)
     with authority.path.open("ab") as trusted:
         trusted.write(certificate("root", "root") + certificate("unrelated", "unrelated"))
+        if renewed:
+            trusted.write(issued("root", "root", DECADES))
     key = KEY.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
@@ -87,6 +90,23 @@ def test_a_refused_session_gives_way_to_a_full_handshake(tmp_path):
     with pytest.raises(ConnectionError):
         visit(*ends, session, after_s=HOUR)
     assert not visit(*ends, session)[1]
+
+
+def test_a_renewed_authority_counts_beside_the_old_one(tmp_path):
+    ends = ends_of(tmp_path, "client_listener", brief="root", renewed=True)
+    session, _ = visit(*ends)
+    assert visit(*ends, session, after_s=HOUR)[1]
+
+
+@pytest.mark.parametrize(("limit", "after_s"), [(1, 0), (9, 3 * HOUR)])
+def test_old_and_surplus_sessions_are_forgotten_and_refused(tmp_path, monkeypatch, limit, after_s):
+    monkeypatch.setattr(resumption, "MAX_SESSIONS", limit)
+    ends = ends_of(tmp_path, "client_listener")
+    first, _ = visit(*ends)
+    second, _ = visit(*ends, after_s=after_s)
+    assert visit(*ends, second)[1]
+    with pytest.raises(ConnectionError):
+        visit(*ends, first)
 
 
 def test_the_expiry_of_an_unrelated_authority_ends_no_session(tmp_path):
