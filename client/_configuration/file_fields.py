@@ -11,10 +11,13 @@ from typing import Any, NamedTuple, get_args
 from coord.client import conversion
 from coord.client._configuration.empty_documents import Meaning, format_of, meaning_of_file
 from coord.client._conversion.field_types import (
+    Preprocessed,
     alternatives,
     extra_types,
+    has_own_hook,
     is_container,
     is_named,
+    item_types,
     key_types,
     plain_type,
     required_keys,
@@ -57,6 +60,8 @@ class Shape(NamedTuple):
     declared: Any
     """The type without `| None`, which hooks and validators get."""
     is_named: bool
+    has_hook: bool
+    """Whether the program has its own hook for the name of a list, dict or class."""
     may_be_none: bool
     fields: dict[str, Any] | None
     is_nested: bool
@@ -99,6 +104,7 @@ class FileFields:
         if (shape := self._shapes.get(id(cls))) is None:
             needed = plain_type(cls)
             fields = key_types(needed)
+            is_nested = fields is not None or is_many(needed) or is_mapping(needed)
             shape = self._shapes[id(cls)] = Shape(
                 given=cls,
                 needed=needed,
@@ -106,9 +112,17 @@ class FileFields:
                 is_named=is_named(cls),
                 may_be_none=NoneType in alternatives(cls),
                 fields=fields,
-                is_nested=fields is not None or is_many(needed) or is_mapping(needed),
+                is_nested=is_nested,
+                has_hook=is_nested and has_own_hook(cls, self._codec.converter.get_structure_hook),
                 defaulted=fields.keys() - required_keys(needed) if fields else set(),
             )
+        return shape
+
+    def _shape_at(self, path: str, cls: Any) -> Shape:
+        """A program's own hook knows the format of its file, so it is offered the text first."""
+        shape = self._shape(cls)
+        if shape.has_hook and not self._is_in_model and path not in self._names:
+            return shape._replace(needed=shape.declared, fields=None, is_nested=False)
         return shape
 
     def read(self, cls: Any) -> Any:
@@ -121,7 +135,7 @@ class FileFields:
     def plain_value(self, cls: Any) -> Any:
         """Return the root's data as one value without quotes; None if they are meant as JSON."""
         data = self._files["/"]
-        shape = self._shape(cls)
+        shape = self._shape_at("/", cls)
         if self._codec is not JSON or shape.needed is Any:
             return None
         if not data or data.lstrip().startswith((b'"', b"{", b"[")):
@@ -141,8 +155,8 @@ class FileFields:
             if getattr(cls, "__pydantic_root_model__", False):
                 return self._folder(path, cls.model_fields["root"].annotation)
             if is_many(cls):
-                item = next(iter(get_args(cls)), Any)
-                return [self._value(child_of(path, name), item) for name in names]
+                items = ((*item_types(cls, at, len(names)), Any)[0] for at in range(len(names)))
+                return [self._value(child_of(path, name), next(items)) for name in names]
             return self._keyed(path, names, cls)
         finally:
             self._is_in_model = outer
@@ -216,7 +230,7 @@ class FileFields:
 
     def _value(self, path: str, cls: Any, *, has_default: bool = False) -> Any:
         data = self._files[path]
-        shape = self._shape(cls)
+        shape = self._shape_at(path, cls)
         if data is None:
             raise NoAuth(self._root + path)
         suffix = path.rpartition(".")[2].lower()
@@ -261,11 +275,11 @@ class FileFields:
             return None
 
     def _written_by_typed(self, suffix: str, data: bytes, cls: Any) -> list[Any]:
-        """Return a list with the parsed file if `zk.typed` writes exactly these data, else []."""
+        """Return a list with the parsed file if `zk.typed` writes these data, else []."""
         for form in (JSON, YAML if suffix in YAML_SUFFIXES else self._codec):
             codec = Codec(self._codec.converter, form.loads, form.dumps, form.name)
             with suppress(Exception):  # a hook may raise anything
-                if codec.encode(codec.decode(data, cls), cls) == data:
+                if codec.encode(codec.decode(data, cls), cls).rstrip() == data.rstrip():
                     return [self._parsed(codec, data, cls)]
         return []
 
@@ -283,7 +297,7 @@ class FileFields:
 
     def _is_text_for_hook(self, suffix: str, data: bytes, shape: Shape) -> bool:
         """Whether a named list, dict or class has a text such as `a,b`, which its hook takes."""
-        if not (shape.is_named and shape.is_nested):
+        if not (shape.is_nested and (shape.is_named or Preprocessed in alternatives(shape.given))):
             return False
         codec = YAML if suffix in YAML_SUFFIXES else self._default_codec(shape.needed)
         with suppress(BadData):

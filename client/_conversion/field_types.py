@@ -113,6 +113,19 @@ def is_named(kind: Any) -> bool:
     return bool(plain_type(kind) != kind)
 
 
+def has_own_hook(kind: Any, hook_of: Callable[[Any], Any]) -> bool:
+    """Whether a program has registered a hook for one of the names around a plain type."""
+    plain = plain_type(kind)
+    while kind != plain:
+        with suppress(Exception):  # cattrs may have no hook, and a factory may raise anything
+            hook = hook_of(kind)
+            package = (getattr(hook, "__module__", "?") or "cattrs").partition(".")[0]
+            if package not in ("cattrs", "coord") and hook != hook_of(plain):
+                return True
+        kind = next(each for each in _unwrapped(kind) if each not in (None, NoneType))
+    return False
+
+
 def is_container(cls: Any) -> bool:
     """Whether a type takes only classes, dicts and lists, apart from None."""
     kinds = [each for each in alternatives(cls) if each not in (NoneType, Preprocessed)]
@@ -165,7 +178,7 @@ def _hints(cls: Any) -> dict[str, Any]:
     with suppress(NameError, TypeError):
         return hints | _evaluated(cls, include_extras=True)
     for base in reversed(cls.__mro__):  # one unknown name must not hide the other fields' types
-        for name, hint in _own_annotations(base).items():
+        for name, hint in _own_annotations(base, cls).items():
             hints.setdefault(name, Any)
             with suppress(NameError, TypeError):
                 hints |= _evaluated_in(base, {name: hint}, include_extras=True)
@@ -181,7 +194,7 @@ def _evaluated(cls: Any, *, include_extras: bool) -> dict[str, Any]:
     if sys.version_info >= (3, 14) and not hasattr(cls, "__required_keys__"):
         hints: dict[str, Any] = {}
         for base in reversed(cls.__mro__):
-            hints |= _evaluated_in(base, _own_annotations(base), include_extras=include_extras)
+            hints |= _evaluated_in(base, _own_annotations(base, cls), include_extras=include_extras)
         return hints
     return get_type_hints(cls, include_extras=include_extras)
 
@@ -196,14 +209,15 @@ def _evaluated_in(cls: Any, annotations: dict[str, Any], *, include_extras: bool
     return get_type_hints(part, module, names, include_extras=include_extras)
 
 
-def _own_annotations(cls: Any) -> dict[str, Any]:
+def _own_annotations(cls: Any, heir: Any) -> dict[str, Any]:
     """Return the annotations in a class's own body. From Python 3.14 on, only those of fields.
 
     The others may then name what only a type checker imports, without quotes.
+    heir: the class whose fields count, which is `cls` or inherits from it.
     """
     if sys.version_info >= (3, 14):
         if "__attrs_attrs__" in vars(cls):
-            return {each.name: each.type or Any for each in attrs.fields(cls) if not each.inherited}
+            return {e.name: e.type for e in attrs.fields(cls) if e.type and not e.inherited}
         if "__dataclass_fields__" in vars(cls):
             bases = filter(dataclasses.is_dataclass, cls.__bases__)
             inherited = [each for base in bases for each in dataclasses.fields(base)]
@@ -212,8 +226,13 @@ def _own_annotations(cls: Any) -> dict[str, Any]:
             extra = "__pydantic_extra__"
             if extra in get_annotations(cls, format=Format.STRING):
                 return {extra: get_annotations(cls, format=Format.FORWARDREF)[extra]}
-        has_only_fields = "_fields" in vars(cls) or hasattr(cls, "__required_keys__")
-        return get_annotations(cls, format=Format.FORWARDREF) if has_only_fields else {}
+        if "_fields" in vars(cls) or hasattr(cls, "__required_keys__"):
+            return get_annotations(cls, format=Format.FORWARDREF)
+        fields = {*_attribute_types(heir), *getattr(heir, "__dataclass_fields__", ())}
+        if not fields or fields.isdisjoint(get_annotations(cls, format=Format.STRING)):
+            return {}
+        annotations = get_annotations(cls, format=Format.FORWARDREF)
+        return {name: hint for name, hint in annotations.items() if name in fields}
     else:  # noqa: RET505  (mypy checks only the branch of its own Python)
         return dict(getattr(cls, "__annotations__", {}))
 
@@ -239,7 +258,11 @@ def key_types(kind: Any) -> dict[str, Any] | None:
         for each in fields:
             if hints[each.name] is Final and type(each.default) in (bytes, str):
                 hints[each.name] = Final[type(each.default)]
-    return _with_arguments(hints, kind)
+    hints = _with_arguments(hints, kind)
+    for name, hint in hints.items():
+        if isinstance(hint, TypeVar) and getattr(hint, "__default__", None) in (bytes, str):
+            hints[name] = Final[getattr(hint, "__default__", None)]
+    return hints
 
 
 def _keys_of_model(cls: Any, fields: Mapping[str, Any]) -> dict[str, Any]:

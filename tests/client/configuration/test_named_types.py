@@ -120,7 +120,7 @@ def test_a_named_bytes_reads_what_typed_wrote(name, file, codec):
         (str, str.upper, b"eu\n", "EU"),
         (list[str], lambda text: text.split(","), b"a,b\n", ["a", "b"]),
         (list[str], lambda text: text.split(","), b"80\n", ["80"]),
-        (list[str], sorted, b'["b", "a"]', ["a", "b"]),
+        (list[str], lambda raw: sorted(raw.split()), b"b a", ["a", "b"]),
     ],
 )
 def test_the_hook_of_a_named_type_gets_its_file(kind, hook, data, value):
