@@ -136,7 +136,7 @@ class Ensemble:
                 "intercept() cannot redirect the client that this process has imported, because"
                 " coord was upgraded since: restart the process"
             )
-        return intercepting(KitInterception(self.hosts, self._new_dialer))
+        return intercepting(KitInterception(self.hosts, self._new_dialer, self._run))
 
     async def open_stream(self, host: str, port: int) -> trio.abc.Stream:
         """Replace `trio.open_tcp_stream` for a client that the code under test creates.
@@ -338,7 +338,9 @@ class Ensemble:
     def _intercepted_dialer(self, zk: Client) -> Dialer | None:
         if not isinstance(zk, Client) or zk.state is State.CLOSED:
             return None
-        dialer = getattr(zk._calls.loop.servers.open_stream, "__self__", None)  # noqa: SLF001
+        # `ServerList` binds the client's `open_stream` to a function that may add TLS.
+        [open_stream] = zk._calls.loop.servers.open_stream.args  # noqa: SLF001
+        dialer = getattr(open_stream, "__self__", None)
         return dialer if isinstance(dialer, Dialer) and dialer.network is self.network else None
 
     def drop_next_reply(self, zk: Client | None = None, opcode: OpCode | None = None) -> trio.Event:
