@@ -8,8 +8,9 @@
 4. A child that `on_change` itself has forked gets no calls: it would fork again.
 5. Each block of `servers.intercept()` has its own `ConfigWatch` too. That one inherits no release,
    and gets no cache file that was named outside the block.
-6. `zk.config` does not wait for the first session, so that the `timeout` of `ready` counts. Unless
-   the client has `wait=False`, the cache file is not used before that session.
+6. `zk.config` does not wait for the first session, so that the `timeout` of `ready` counts. With a
+   `connect_timeout` it does, to raise Away. A client with `wait=False` never waits, and only such a
+   client uses the cache file before that session.
 """
 
 # ruff: noqa: SLF001  (these members are private to the library, not to their classes)
@@ -101,9 +102,7 @@ class ForkableConfig:
         _ = JSON.converter, release_of({})
         self._made_in = made_in = current_interception()
         if client._waits:
-            # With `on_change` there may be no later call, which could raise Away.
-            is_last = self._on_change is not None and client._config.connect_timeout is not None
-            seconds = math.inf if is_last else SESSION_SECONDS
+            seconds = SESSION_SECONDS if client._config.connect_timeout is None else math.inf
             client._await_session(client._client_in(made_in), seconds)
         self.latest = self._begin(client, made_in)
         """The watch at the real servers; until there is one, the first at a test kit."""
