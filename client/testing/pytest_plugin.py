@@ -35,8 +35,8 @@ import asyncio  # noqa: TID251  (it runs the tests of others)
 import contextlib
 import traceback
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
-from functools import partial
-from inspect import iscoroutinefunction, signature
+from functools import partial, wraps
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature
 from typing import Any
 
 import pytest
@@ -47,6 +47,12 @@ from coord.client.testing.servers import Ensemble, ensemble
 
 PATIENCE_SECONDS = 300.0
 """A test's time limit. The autojump clock skips waits, so a Trio test that hangs fails at once."""
+
+_USERS = pytest.StashKey[set[str]]()
+"""The fixtures of a Trio test that depend on `servers`. pytest-trio defers these."""
+
+_SURROUNDING = pytest.StashKey[list[str]]()
+"""Those of them that may hold a block of `intercept` around the test and its later fixtures."""
 
 
 class TookTooLong(TimeoutError, trio.TooSlowError):  # noqa: N818  (it says what happened)
@@ -99,15 +105,68 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
                 item.add_marker("trio")
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, object, object]:
+    """Start a Trio fixture after those that surround it; pytest-trio would start all at once."""
+    item, function, names = request.node, fixturedef.func, fixturedef.argnames
+    is_deferring = request.config.pluginmanager.hasplugin("trio") and _is_for_trio(item)
+    if not is_deferring or item.get_closest_marker("trio") is None:
+        return (yield)
+    users = item.stash.setdefault(_USERS, {"servers"})
+    surrounding = item.stash.setdefault(_SURROUNDING, [])
+    is_user = not users.isdisjoint(names)
+    if is_user or iscoroutinefunction(function) or isasyncgenfunction(function):
+        earlier = [name for name in surrounding if name not in (*names, fixturedef.argname)]
+        if earlier:  # as its arguments, they also make pytest-trio defer the plain wrapper
+            fixturedef.func, fixturedef.argnames = _ignoring(earlier, function), (*names, *earlier)
+    try:
+        value = yield
+    finally:
+        fixturedef.func, fixturedef.argnames = function, names
+    if is_user and type(value).__module__.startswith("pytest_trio"):  # it has been deferred
+        users.add(fixturedef.argname)
+        if isgeneratorfunction(function) or not _names(item, fixturedef.argname):
+            surrounding.append(fixturedef.argname)
+    return value
+
+
+def _names(item: Any, fixture: str) -> bool:
+    return fixture in signature(item.obj).parameters
+
+
+def _ignoring(names: list[str], function: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda **given: function(**{key: given[key] for key in given if key not in names})
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
-    """Run a test on the autojump clock that one of its fixtures has asked for."""
+def pytest_runtest_call(item: Any) -> Generator[None, object, object]:
+    """Run a test on the clock that a fixture has asked for, and with fixtures it does not name."""
     own: trio.testing.MockClock | None = getattr(item, "funcargs", {}).get("autojump_clock")
     marker = item.get_closest_marker("trio")
     if own is not None and marker is not None:
         run = partial(_run_on, own, marker.kwargs.get("run", trio.run))
         item.add_marker(pytest.mark.trio(run=run), append=False)
-    return (yield)
+    if not (unnamed := _unnamed(item)):
+        return (yield)
+    test = item.obj
+
+    @wraps(test)
+    async def with_unnamed(**given: object) -> object:
+        return await _ignoring(unnamed, test)(**given)
+
+    item.obj = with_unnamed
+    try:
+        return (yield)
+    finally:
+        item.obj = test
+        del item.stash[_SURROUNDING]  # a plugin may run the test again
+
+
+def _unnamed(item: pytest.Item) -> list[str]:
+    """Return the users of `servers`, such as autouse fixtures, that pytest-trio would skip."""
+    given = getattr(item, "funcargs", {})
+    surrounding = item.stash.get(_SURROUNDING, [])
+    return [name for name in surrounding if name in given and not _names(item, name)]
 
 
 def _run_on(
@@ -123,8 +182,11 @@ def _run_on(
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Run an async test whose own plugin is not installed."""
+    """Run an async test whose own plugin is not installed; give pytest-trio unnamed fixtures."""
     test, given = pyfuncitem.obj, pyfuncitem.funcargs
+    if unnamed := _unnamed(pyfuncitem):
+        pyfuncitem.obj = partial(test, **{name: given[name] for name in unnamed})
+        return None
     if not iscoroutinefunction(test) or "servers" not in given:
         return None
     if pyfuncitem.config.pluginmanager.hasplugin(_plugin_for(pyfuncitem)):
@@ -172,6 +234,16 @@ def _place(error: BaseException, path: str) -> str:
     return "".join([path, *lines[-1:]])
 
 
+class _NotStarted:
+    """What the fixtures of a Trio test get as `servers` if no plugin runs them inside Trio."""
+
+    def __getattr__(self, name: str) -> object:
+        raise AttributeError(
+            f"a fixture of a Trio test cannot use servers.{name} without pytest-trio: install"
+            " pytest-trio, or use `servers` in the test itself"
+        )
+
+
 @pytest.fixture
 def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
     """Three replicas in memory, in the flavour of the test."""
@@ -192,7 +264,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
             request.node.funcargs.setdefault("autojump_clock", clock)
         yield request.getfixturevalue("servers_for_trio")
     else:
-        yield None  # `pytest_pyfunc_call` starts the ensemble inside Trio
+        yield _NotStarted()  # `pytest_pyfunc_call` starts the ensemble inside Trio
 
 
 @pytest.fixture

@@ -76,6 +76,64 @@ def test_the_plugin_needs_one_line_in_conftest(tmp_path, has_trio, package):
     assert f"{9 + has_trio} passed" in run_python("-m", "pytest", *options, ".", folder=tmp_path)
 
 
+AUTOUSE = """
+import pytest
+from coord import client
+
+async def refuse(host, port):
+    pytest.fail("not intercepted")
+
+@pytest.fixture(autouse=True)
+def in_memory(servers):
+    with servers.intercept():
+        yield
+
+@pytest.fixture
+async def app():
+    async with client.connect("127.0.0.1:1", open_stream=refuse) as zk:
+        yield zk
+
+async def add():
+    async with client.connect("127.0.0.1:1", open_stream=refuse) as zk:
+        return await zk.counter("/n").add(1)
+
+async def test_bare():
+    assert await add() == 1
+
+async def test_bare_with_servers(servers):
+    assert await add() == 1
+
+class TestClass:
+    async def test_fixture(self, app):
+        assert (await app.counter("/n").add(1), await add()) == (1, 2)
+
+async def test_named(app, in_memory):
+    assert (await app.counter("/n").add(1), await add()) == (1, 2)
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["trio"])
+async def test_anyio(anyio_backend):
+    assert await add() == 1
+"""
+
+
+def run_with_autouse(folder, *options):
+    """Return pytest's output, also if tests fail."""
+    (folder / "test_it.py").write_text(AUTOUSE)
+    options += ("-p", pytest_plugin.__name__, "-p", "no:asyncio", "-p", "no:xdist", "-q", ".")
+    return run_python("-c", f"import pytest; pytest.main({list(options)})", folder=folder)
+
+
+def test_an_autouse_fixture_intercepts_a_trio_test_and_its_async_fixtures(tmp_path):
+    assert "5 passed" in run_with_autouse(tmp_path)
+
+
+def test_an_autouse_fixture_of_a_trio_test_asks_for_pytest_trio(tmp_path):
+    output = run_with_autouse(tmp_path, "-p", "no:trio", "-k", "bare")
+    assert "cannot use servers.intercept without pytest-trio: install" in output
+    assert "2 errors" in output
+
+
 def test_this_suite_runs_where_pytest_asyncio_is_installed(tmp_path):
     """The package here warns at the start, as that one does."""
     (tmp_path / "loud.py").write_text("def pytest_configure(): __import__('warnings').warn('a')")
