@@ -261,7 +261,8 @@ def two_lost_volumes(cluster: Cluster) -> str:
     cluster.eventually("(kubectl exec coord-1 -- coord status || true) | grep 'coord rescue'")
     typed(cluster, "stop")
     said = cluster.sh(example(PAGE, "rescue").replace("POD", "coord-1")).output
-    assert said.endswith(advice := "kubectl delete pvc data-coord-0 data-coord-2\n"), said
+    advice = "kubectl delete pvc data-coord-0 data-coord-2\n"
+    assert said.endswith(advice), said
     cluster.run(advice)
     typed(cluster, "rescue", "await-voters", POD="coord-1")
     return still_has(cluster, "/shop/rate", "rescued", before)
