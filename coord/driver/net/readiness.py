@@ -17,6 +17,8 @@ READ: Final = 0x01
 WRITE: Final = 0x04
 BROKEN: Final = 0x08 | 0x10
 """These are epoll's bits. Elsewhere, a broken socket is ready for whatever it is watched for."""
+EDGE: Final = 1 << 31
+"""Makes epoll report a descriptor once for each event, and not until it has been read."""
 TURN_S: Final = 0.005
 """How long poll and select may block Trio's thread."""
 _ALL: Final = 1 << 30
@@ -130,3 +132,8 @@ def open_bell() -> tuple[int, int]:
     bell, button = [os.eventfd(0)] * 2 if hasattr(os, "eventfd") else os.pipe()
     unix.set_blocking(bell, False)
     return bell, button
+
+
+def has_edge_bells() -> bool:
+    """Tell whether a bell may be watched with `EDGE` and never be read. A pipe would fill up."""
+    return hasattr(select, "epoll") and hasattr(os, "eventfd")

@@ -1,8 +1,11 @@
 """The thread for jobs that wait for the disk."""
 
+import os
 import select
 import weakref
 from contextlib import closing
+from functools import partial
+from threading import Event
 
 import pytest
 
@@ -52,3 +55,38 @@ def test_the_result_of_a_job_is_delivered_in_the_loop():
         writer.submit(lambda: 7, results.append)
         poller.serve(poller.wait(30))
         assert results == [7]
+
+
+@pytest.fixture(params=[(), ("epoll",), ("eventfd",), ("epoll", "eventfd")], ids=str)
+def writing(request):
+    """A poller and a writer, on a system that lacks some of Linux's calls."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in request.param:
+            patch.delitem(vars(select if name == "epoll" else os), name, raising=False)
+        poller = Poller()
+        writer = Writer(poller, "writer")
+    with closing(poller), closing(writer):
+        yield poller, writer
+
+
+def test_every_result_is_delivered_in_order(writing):
+    poller, writer = writing
+    count, results = 10_000, []  # more rings than a pipe takes
+    for number in range(count):
+        writer.submit(partial(int, number), results.append)
+        while writer.busy > (count - 1 - number) % 4:
+            ready = poller.wait(30)
+            assert ready
+            poller.serve(ready)
+    assert results == list(range(count))
+
+
+def test_the_loop_sleeps_while_a_job_runs(writing):
+    poller, writer = writing
+    begun, may_end = Event(), Event()
+    writer.submit(int, lambda _zero: None)
+    writer.submit(lambda: (begun.set(), may_end.wait(30)), print)
+    assert begun.wait(30)
+    poller.serve(poller.wait(0))
+    assert (writer.busy, poller.wait(0)) == (1, [])
+    may_end.set()
