@@ -25,6 +25,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 PYTHONS = ["3.11", "3.12", "3.13", "3.14", "3.15"]
+"""Add a newer Python to `other_pythons` in .ci/run too. For 3.18, see `pack` in backend.py."""
 PROCESSORS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 """As wheels name them -> as micromamba does."""
 GLIBC_MINOR = 17

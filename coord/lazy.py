@@ -1,4 +1,10 @@
-"""Defers the import of modules, and the compiling of patterns, that few programs use."""
+"""Defers the import of modules, and the compiling of patterns, that few programs use.
+
+`import coord.client` loads the core of the client at once, so that an upgrade beneath a running
+program does not mix two versions there. The flavours and the optional parts load at their first
+use, so they must work on top of an earlier core (`tests/gates/test_late_flavours.py`). The class
+decorators of `coord/frozen.py` defer work too.
+"""
 
 import gc
 import os

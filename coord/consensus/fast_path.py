@@ -28,6 +28,17 @@ W7. A voter whose disk has lost votes says so. Beyond the votes that it can read
     for anything. It votes again only beyond the lost ones or in a later window. A voter gives no
     final word if damage has cut its log short, or it has trimmed the entries asked for. A leader
     with too few words resigns, but not while its own disk stalls: an election needs disks too.
+
+Votes add up in any order. Offers and votes name their window, and a message of an earlier window
+undoes nothing. A replica's disk holds its votes, and which windows it has closed. After a restart,
+the replica joins the window again once its log equals the leader's.
+
+The leader closes the window before an up-to-date read, a change of configuration or a hand-over. It
+opens the next one only after the change is committed.
+
+A leader that stops hearing a replica may expire that replica's sessions, so the replica must not go
+on answering their writes. It offers writes only while it holds a lease, and otherwise sends them to
+the leader.
 """
 
 from coord.consensus import checks

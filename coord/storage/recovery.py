@@ -7,6 +7,12 @@ many frames after it were flushed.
 An unreadable write is *damaged* if the mark or a later frame proves that it was flushed. It may
 have been acknowledged, so it is never dropped. Any other unreadable write is *torn*, and is
 dropped. The step numbers are those of docs/design/storage.md; step 1 locks the folder.
+
+A torn transaction may pass the check of pages, because old, well-formed pages lie where its own are
+missing. So a transaction without a proof must also be *consistent*: the hard state must hold the
+transaction's number, and the entries must form one chain up to `reach`. A stored configuration over
+1,900 bytes gets pages of its own, which neither check covers. Such a transaction counts as torn
+without a proof, so the replica flushes the mark before it acknowledges one.
 """
 
 import shlex

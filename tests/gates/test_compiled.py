@@ -1,4 +1,26 @@
-"""The compiled modules: of this very source, and as good as it."""
+"""The compiled modules: of this very source, and as good as it.
+
+mypyc reaches two things directly: `Final` names of compiled modules, and attributes of objects
+whose declared class is compiled. It looks up everything else by name each time, including
+attributes of `Any` and of a `record`. Avoid that on the path of a request. `coord/consensus/log.py`
+shows an attrs class that mypyc compiles to a C struct.
+
+mypyc differs from Python in these ways. The client's modules are checked for the first three.
+
+1. A generator or coroutine must not wait inside `except`, `finally` or `async with`. Its exception
+   would leak to other code, and can crash the process.
+2. `super().__init__(*arguments)` passes one tuple.
+3. After `if x is None`, mypyc assumes that `x` stays None, even if another thread or task changes
+   it. Code that mypy finds unreachable raises an error.
+4. `yield from` throws into an uncompiled generator with three arguments, which warns from Python
+   3.12 on. Compiled steps must delegate only to compiled steps.
+5. `raise … from` sets no cause, and a StopIteration that leaves a coroutine counts as its return.
+6. Compiled code runs no signal handler and raises no exception that another thread has set. A loop
+   that waits must call an interpreted function.
+7. A class keeps only plain types as annotations, so a record for `jute` must stand in a module that
+   is not compiled.
+8. Compiled functions have no frames, docstrings or signatures. So public classes are not compiled.
+"""
 
 import ast
 import os

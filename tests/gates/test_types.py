@@ -1,4 +1,7 @@
-"""What mypy and pyright make of users' programs in all three flavours. Each runs once."""
+"""What mypy and pyright make of users' programs in all three flavours. Each runs once.
+
+Without `npm install --global pyright`, pyright's part is skipped.
+"""
 
 import json
 import re
