@@ -60,6 +60,21 @@ def test_an_idle_leader_returns_to_the_preferred_site_only_when_the_disks_work(d
     ensemble.await_site("A")
 
 
+@pytest.mark.parametrize("is_idle", [True, False], ids=["idle", "writing"])
+@pytest.mark.parametrize("is_leaders", [True, False], ids=["the leader's", "a follower's"])
+def test_one_stalled_disk_delays_the_return_to_the_preferred_site_but_not_for_ever(
+    is_leaders, is_idle
+):
+    ensemble = Sites(preferred="A")
+    assert ensemble.stays(10)
+    (follower,) = {2, 3} - {ensemble.leader}
+    with ensemble.stuck_disk(ensemble.leader if is_leaders else follower):
+        if not is_idle:
+            ensemble.commit()
+        assert all_serve_for(ensemble, 60_000)
+        ensemble.await_site("A")
+
+
 @pytest.mark.rule("W7")
 def test_a_leader_that_closes_a_window_stays_while_all_disks_stall():
     ensemble = ServedEnsemble.led(5, "simple L=3 R=3 F=4")

@@ -12,7 +12,8 @@ A voter that passes a trial (`trickle`) takes over at once. For one that `leader
    confirms once those that have answered are enough for a safe election.
 4. Meanwhile the successor and enough other voters must store something, because an election among
    stalled disks would end every lease. In case they are idle, the leader makes a write that changes
-   nothing.
+   nothing. A voter whose disk stalls cannot follow a new leader, so its clients would have to move.
+   A return to a preferred site therefore waits for every voter that answers, up to AWAIT_DISKS_S.
 5. The leader then checks everything again, and resigns as it does for `coord leader move`.
 """
 
@@ -57,6 +58,9 @@ FREQUENT_CHECKS_AFTER_S: Final = 12
 The voter must catch up between two checks, so this tightens the limit on its lag. That matters
 because writes wait during a transfer until the successor has stored the whole log.
 """
+AWAIT_DISKS_S: Final = STEADY_S + 60
+"""Counts from when a better leader appears. A disk that hangs for good must not prevent a return,
+because a dead replica would not."""
 LEARN_EVERY_S: Final = 10
 """How often the leader updates the baseline round trips, once every pair of voters is measured."""
 
@@ -86,6 +90,8 @@ class LeaderPlacement:
         """The commit index at the last evaluation. A voter that has stored it is caught up."""
         self._better_ms: dict[int, int] = {}
         """For each voter, how long it has continuously been a better leader than this replica."""
+        self._best_until_ms = 0
+        """When this replica was last the best leader, or began to lead."""
         self._asked: tuple[int, int] | None = None
         """On the leader: the receiver and the send time of the pending TakeOverRequest."""
         self._is_confirmed = False
@@ -117,6 +123,7 @@ class LeaderPlacement:
         """Reset the transfer state after a leader change. `leader` is 0 if there is none."""
         now_ms = self._replica.now_ms
         self._better_ms.clear()
+        self._best_until_ms = now_ms
         self._asked = self._request = None
         self._quiet_probes.led_by()
         self._trickle.led_by()
@@ -168,6 +175,8 @@ class LeaderPlacement:
             self._better_ms.pop(self._asked[0], None)  # timed out: let another voter be asked
             self._asked = None
         better = self._successors({})
+        if not better:
+            self._best_until_ms = now_ms
         self._better_ms = {
             each.id: self._better_ms[each.id] + passed_ms if each.id in self._better_ms else 0
             for each in better
@@ -362,10 +371,23 @@ class LeaderPlacement:
             return
         if not can_risk_election(self._node.membership.system, working):
             return
-        self._asked = None
         successor = next((each for each in self._successors({}) if each.id == peer), None)
+        if successor is not None and not successor.is_for_links and self._awaits_disk(working):
+            return
+        self._asked = None
         if successor is not None and self._is_steady(peer) and self._may_start(successor):
             self._hand_over(successor, now_ms)
+
+    def _awaits_disk(self, working: set[int]) -> bool:
+        """Whether to wait for a voter that has stored nothing, although its link is free."""
+        now_ms = self._replica.now_ms
+        if now_ms - self._best_until_ms > AWAIT_DISKS_S * self._second_ms:
+            return False
+        return self._own_id not in working or any(
+            each.counts and each.flow is Flow.ENTRIES and each.peer not in working
+            for each in self._node.peers
+            if each.contact_ms >= now_ms - self._patience_ms and not self._links.is_busy(each.peer)
+        )
 
     def _trial_passed(self, peer: int, reply: TrialReply) -> None:
         if (successor := self._trickle.passed(peer, reply)) is not None:
