@@ -5,8 +5,9 @@ import pytest
 
 from tests.simulation.device import needs_device
 from tests.simulation.impatience import ImpatientRun
+from tests.simulation.invariants import Violation
 from tests.simulation.library import PROGRAMS, LibraryRun
-from tests.simulation.liveness.plan import Fault
+from tests.simulation.liveness.plan import Fault, draw_liveness_plan
 from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.plan import Faults, access_only_plan
 from tests.simulation.reserving import ReservingRun
@@ -187,6 +188,18 @@ def test_a_dead_holders_lock_passes_on_in_time_under_a_fault_that_recurs(seed, f
     run.to_the_end()
     counted = {name for name, count in run.world.counts.items() if count}
     assert {f"fault {fault.value}", "premise 29", "premise 95", "premise 97", *met} <= counted
+
+
+def test_holders_in_the_farthest_site_need_pings_to_outlast_large_writes_on_lossy_lines():
+    """The manual names this limit and its remedy. About one such seed in 15 meets the limit."""
+    plan = attrs.evolve(draw_liveness_plan(327), holder_sites=10 * "C")
+    assert plan.fault is Fault.LARGE_WRITES
+    with pytest.raises(Violation, match=r"90: program C\d+ has lost"):
+        LivenessRun(plan).to_the_end()
+
+    run = LivenessRun(attrs.evolve(plan, prove="ping"))
+    run.to_the_end()
+    assert run.world.counts["premise 90"] == 30
 
 
 @pytest.mark.parametrize("seed", [50, 52, 53])

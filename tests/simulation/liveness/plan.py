@@ -15,6 +15,8 @@ A holder survives an outage of 4.4 s. These combinations take longer, and are le
 - A restart during a large write. To resume a session is a write, which waits up to 10 s behind it.
 - A default holder that writes during a large write. If its replica lags, it needs a `sync`, and
   replies come in order. Such holders use `prove="ping"` here. While a line is narrow, none writes.
+- A default holder in C during large writes. Its replica may still lack one such write when the next
+  begins. The holder then leaves that replica, and its resume waits behind the next write.
 - A narrow line with packet loss, with several large writes at once between continents, or with a
   restart that leaves only quorums with a replica that lags. Writes are then slow, and so is
   resuming a session.
@@ -40,7 +42,7 @@ DELAYS_MS = {
     "regions": {"AB": 20, "AC": 40, "BC": 50},
     "continents": {"AB": 40, "AC": 110, "BC": 85},
 }
-"""One way, between the sites. Programs run in A and B."""
+"""One way, between the sites."""
 LOSS_MAX = 0.01
 LARGE_BYTES = 900_000
 LARGE_EVERY_S = 10
@@ -149,6 +151,10 @@ class LivenessPlan(Plan):
     """The further connections of a replica that is stopped: they decide how long it drains."""
     timeout_s: int
     """The session timeout of the holders that die, and the time to live of their reservation."""
+    holder_sites: str = "AB"
+    """The site of each group of living holders. All other programs run in A and B."""
+    prove: str | None = None
+    """The holders' setting, unless their fault needs another. None is the default."""
     narrowing: Burst | None = None
     recurrence: Recurrence | None = None
     disk_stall: DiskStall | None = None

@@ -1,7 +1,7 @@
 """The programs of a liveness run, which check invariants 90 to 92 of `run`.
 
-In each of the sites A and B, some programs hold a leadership and seldom or never write. Another
-program keeps writing.
+In each of the plan's `holder_sites`, some programs hold a leadership and seldom or never write. In
+A and in B, another program keeps writing.
 """
 
 import math
@@ -28,7 +28,7 @@ from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.tcp import Machine
 
 HOLDERS = 3
-"""In each site that has programs."""
+"""In each group."""
 HOLDERS_WRITE_EVERY_S = (8, math.inf, math.inf)
 """Each holder draws one of these intervals."""
 WRITE_EVERY_S = 0.7
@@ -63,7 +63,7 @@ class Programs:
         self._nursery = nursery
         everybody = world.replicas
         wanted = [(self._write, site, everybody) for site in "AB"]
-        wanted += [(self._hold, site, everybody) for site in "AB" * HOLDERS]
+        wanted += [(self._hold, site, everybody) for site in self.plan.holder_sites * HOLDERS]
         if self.plan.fault is Fault.LARGE_WRITES:
             wanted.append((self._write_large, self._random.choice("AB"), everybody))
         if self.plan.fault is Fault.ONE_SERVER:
@@ -108,8 +108,10 @@ class Programs:
     async def _hold(self, program: ClientMachine, zk: client.Client, task_status) -> None:
         name = program.machine.name
         pause_s = self._random.choice(HOLDERS_WRITE_EVERY_S)
+        prove = self.plan.prove
         # A sync waits behind the holder's own write, and so behind any large one. A ping does not.
-        prove = "ping" if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf else None
+        if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf:
+            prove = "ping"
         if self.plan.fault is Fault.NARROW_LINE:
             pause_s = math.inf
             # A late sync makes its client leave. A client that only pings has to be sent away.
