@@ -99,6 +99,10 @@ def add_clients(clients: Witnesses, servers: ProcessEnsemble, holders: int) -> N
 def measure(kind: str, stall: Stall, layer: str, holders: int) -> StallCost:
     """Put new servers and clients through one stall."""
     with TemporaryDirectory() as folder, ExitStack() as stack:
+        for library in ("kazoo", "coord.client"):  # the table counts what they would warn of
+            logger, silence = logging.getLogger(library), logging.NullHandler()
+            logger.addHandler(silence)
+            stack.callback(logger.removeHandler, silence)
         servers = servers_of(kind, Path(folder))
         disks = {i: stack.enter_context(disk_at(Path(folder, str(i), "data"))) for i in servers.ids}
         stack.enter_context(servers)
@@ -131,8 +135,6 @@ def main(arguments: Sequence[str]) -> int:
         sys.exit(missing)
     if "zookeeper" in given.servers and (missing := zookeeper_missing()):
         sys.exit(f"{missing}; --servers coord runs without it")
-    for library in ("kazoo", "coord.client"):  # the table counts what they would warn of
-        logging.getLogger(library).addHandler(logging.NullHandler())
     print_line("", HEADINGS)
     harms = 0
     for name in given.rows:

@@ -1,5 +1,7 @@
 """The benchmark of stalls stalls the disks that the servers use, and judges only coord."""
 
+import logging
+
 import pytest
 
 from benchmarks import stalls
@@ -27,6 +29,7 @@ def test_a_short_stall_of_all_disks_pauses_the_writes_of_both_systems(monkeypatc
         *counts, _read_s, write_s = line.split()
         assert counts == [kind, "0", "0", "0"]
         assert float(write_s) >= 1
+    assert not logging.getLogger("coord.client").handlers  # one would rename later tests' lines
 
 
 @pytest.mark.parametrize("harm", ["locks", "connections", "elections"])
