@@ -2,7 +2,6 @@
 
 import json
 import os
-import select
 import shutil
 import subprocess
 from base64 import b64decode
@@ -11,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.support.descriptors import readable
 from tests.support.processes import PATIENCE_S, wait_for
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
@@ -61,7 +61,7 @@ class ChromiumTab:
 
     def _next(self) -> Any:
         while b"\0" not in self._unread:
-            assert select.select([self._from], [], [], 2 * PATIENCE_S)[0], "Chromium is silent"
+            assert readable([self._from], 2 * PATIENCE_S), "Chromium is silent"
             piece = os.read(self._from, 1 << 20)
             assert piece, "Chromium has ended"
             self._unread += piece

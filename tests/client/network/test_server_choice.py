@@ -1,6 +1,5 @@
 """Which server a client tries next, and how long it pauses between attempts."""
 
-import select
 import socket
 
 import pytest
@@ -10,6 +9,7 @@ import trio.testing
 from coord import client
 from coord.client._network.server_choice import ATTEMPT_SECONDS, ServerList, await_names, open_any
 from coord.wire.numbers import OpCode
+from tests.support.descriptors import readable
 
 
 async def test_a_connection_that_has_lasted_resets_the_backoff():
@@ -95,7 +95,7 @@ async def test_names_are_resolved_at_each_attempt(autojump_clock):
         with pytest.raises(client.Away):
             await client.connect("moving.example:1", connect_timeout=300).__aenter__()
         assert names.asked >= 2
-        assert select.select([mute, other], [], [], 0)[0] == [mute, other]
+        assert readable([mute, other], 0) == [mute, other]
     names.found = [(socket.AF_INET6, socket.SOCK_STREAM, 6, "", ("fe80::1", 1, 0, 1))]
     with pytest.raises(OSError, match="fe80::1%"):  # it needs its interface
         await open_any("moving.example", 1)

@@ -11,6 +11,7 @@ import pytest
 
 from coord.driver.disk.writer import Writer
 from coord.driver.net.poller import Poller
+from tests.support.descriptors import readable
 
 
 class Bulk:
@@ -29,7 +30,7 @@ def test_an_idle_writer_keeps_nothing_of_its_last_job():
         alive = weakref.ref(bulk)
         writer.submit(bulk.commit, bulk.committed)
         del bulk
-        assert select.select([writer._bell], [], [], 60)[0]
+        assert readable([writer._bell], 60)
         writer.ready(0)
         assert (writer.busy, alive()) == (0, None)
 

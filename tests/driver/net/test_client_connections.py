@@ -1,7 +1,6 @@
 """What a client's greeting agrees on: shared TLS records, and that only FIN means its death."""
 
 import os
-import select
 import socket
 import struct
 import sys
@@ -24,6 +23,7 @@ from coord.wire.records import ConnectRequest
 from tests.driver.net.socket_pairs import ends, record_count
 from tests.replica.served import Served
 from tests.support.certificates import Authority
+from tests.support.descriptors import readable
 from tests.support.systems.stubs import LIKE
 
 __all__ = ["ends"]
@@ -40,7 +40,7 @@ def fin(far, _near, _stream):
 def reset(far, near, _stream):
     far.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     far.close()
-    select.select([near], [], [], 60)
+    readable([near], 60)
 
 
 def reset_that_a_send_meets(far, near, stream):
@@ -78,7 +78,7 @@ def is_taken_for_a_crash(end, tls=None):
         while not transport.connection.session_id:
             transport.ready(READ)
             served.commit()
-        while select.select([far], [], [], 0)[0]:  # TLS's tickets: unread bytes would make a reset
+        while readable([far], 0):  # TLS's tickets: unread bytes would make a reset
             far.recv(1 << 16)
         end(far, near, theirs)
         while not transport.connection.closed:

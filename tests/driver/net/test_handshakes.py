@@ -1,6 +1,5 @@
 """The order, the budget and the limits of incoming TLS handshakes."""
 
-import select
 import socket
 import struct
 from contextlib import ExitStack, asynccontextmanager, suppress
@@ -28,6 +27,7 @@ from coord.driver.net.tls import HANDSHAKE_S, timeout_text
 from coord.driver.net.tls_socket import TlsSocket
 from coord.host import tcp
 from tests.support.certificates import Authority
+from tests.support.descriptors import readable
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -164,7 +164,7 @@ async def test_no_handshake_starts_for_a_client_that_has_already_disconnected(
         await trio.sleep(waited_s)
         theirs.close()
         while tcp.state_of(ours) == tcp.ESTABLISHED:
-            select.select([ours], [], [])
+            readable([ours])
         if tcp.state_of(ours):  # only Linux reports the TCP state
             port.settle()
             assert (port.begun, port.refused) == (0, {"gone": reason})
@@ -198,7 +198,7 @@ async def test_a_connection_closed_without_sending_a_byte_is_not_reported_as_a_f
         port.connect("measuring", pair=(theirs, ours))
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
         theirs.close()
-        select.select([ours], [], [])
+        readable([ours])
         port.settle()
         assert (port.begun, port.refused, ours.fileno()) == (0, {}, -1)
 

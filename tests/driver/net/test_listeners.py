@@ -1,6 +1,5 @@
 """Which connections a replica accepts and keeps, at its client and peer ports."""
 
-import select
 import socket
 from contextlib import closing
 from functools import partial
@@ -26,6 +25,7 @@ from tests.driver.net.listening import (
 )
 from tests.replica.served import Served
 from tests.support.certificates import Authority
+from tests.support.descriptors import readable
 from tests.support.processes import reserve_ports
 
 
@@ -197,6 +197,6 @@ def test_a_caller_for_whom_macos_gives_no_address_is_dropped():
     sock.settimeout(0)
     listener = Listener(poller, sock, lambda *both: admitted.append(both), admitted.append)
     with closing(listener), socket.create_connection(sock.getsockname()) as caller:
-        select.select([sock], [], [])
+        readable([sock])
         listener.ready(0)
         assert (caller.recv(1), admitted) == (b"", [])

@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import select
 import shutil
 import socket
 import ssl
@@ -25,6 +24,7 @@ from tests.ensemble.security.secure_ensemble import (
 )
 from tests.ensemble.upgrade import has, unpack
 from tests.support.commands import coord_here
+from tests.support.descriptors import readable
 from tests.support.processes import PATIENCE_S, reserve_ports, wait_for
 
 __all__ = ["serve"]
@@ -176,7 +176,7 @@ def test_replicas_reject_the_gateways_certificate_on_incoming_and_outgoing_peer_
         serve(2, **({"PYTHONPATH": str(unpack(release, tmp_path / "old"))} if release else {}))
 
         def verdicts(file):
-            dialed = select.select([lower, higher], [], [], PATIENCE_S)[0][0].accept()[0]
+            dialed = readable([lower, higher], PATIENCE_S)[0].accept()[0]
             yield is_accepted(dialed, file, listens=True)
             yield is_accepted(socket.create_connection(peers[1]), file, listens=False)
 

@@ -1,0 +1,12 @@
+"""Waits for input. `select.select` refuses descriptors above 1023, which a long run can reach."""
+
+import selectors
+
+
+def readable(files, seconds=None):
+    """Wait until a file is readable; return those that are, in the given order."""
+    with selectors.PollSelector() as selector:
+        for file in files:
+            selector.register(file, selectors.EVENT_READ)
+        ready = [key.fileobj for key, _events in selector.select(seconds)]
+    return [file for file in files if file in ready]
