@@ -25,6 +25,7 @@ import attrs
 from coord import jute
 from coord.consensus.log import LogEntry
 from coord.consensus.propose_and_ack import Ack as Ack
+from coord.consensus.propose_and_ack import Commit as Commit
 from coord.consensus.propose_and_ack import LogPrefix as LogPrefix
 from coord.consensus.propose_and_ack import Propose as Propose
 from coord.frozen import record
@@ -155,15 +156,6 @@ class History:
     last_index: jute.Long
     entries: jute.Items[LogEntry]
     """Empty if the sender has trimmed the entries that the candidate needs."""
-
-
-@record
-class Commit:
-    """Tells a member the leader's commit index."""
-
-    TAG = 10
-    epoch: jute.Long
-    index: jute.Long
 
 
 @record

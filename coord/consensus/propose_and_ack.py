@@ -1,4 +1,4 @@
-"""The two messages of every write, `Propose` and `Ack`; `messages` explains their fields.
+"""The messages of every write: `Propose`, `Ack` and `Commit`. `messages` explains their fields.
 
 They are compiled to C structs, as the records of `log` are. Compiling drops the annotations that
 `jute` reads, so they encode themselves.
@@ -15,6 +15,7 @@ from coord.consensus.log import LogEntry
 
 _PROPOSE_TAG: Final = 8
 _ACK_TAG: Final = 9
+_COMMIT_TAG: Final = 10
 
 _PREFIX: Final = Struct(">qQ")
 _PROPOSE: Final = Struct(">qqqQqi")
@@ -28,8 +29,13 @@ _ACK: Final = Struct(">qqqq")
 _ACK_BYTES: Final[int] = _ACK.size
 _pack_ack: Final = _ACK.pack
 _unpack_ack: Final[Callable[[bytes, int], tuple[int, int, int, int]]] = _ACK.unpack_from
+_COMMIT: Final = Struct(">qq")
+_COMMIT_BYTES: Final[int] = _COMMIT.size
+_pack_commit: Final = _COMMIT.pack
+_unpack_commit: Final[Callable[[bytes, int], tuple[int, int]]] = _COMMIT.unpack_from
 _PROPOSE_HEAD: Final = bytes([_PROPOSE_TAG])
 _ACK_HEAD: Final = bytes([_ACK_TAG])
+_COMMIT_HEAD: Final = bytes([_COMMIT_TAG])
 
 
 class _Tagged:
@@ -139,25 +145,51 @@ class Ack(_Tagged):
         return Ack(epoch, disk_id, stored, gathered), at + _ACK_BYTES
 
 
-Propose.TAG, Ack.TAG = _PROPOSE_TAG, _ACK_TAG
+@attr.s(auto_attribs=True, init=False, order=False, unsafe_hash=True)
+class Commit(_Tagged):
+    """Tells a member the leader's commit index."""
+
+    epoch: Final[int]
+    index: Final[int]
+
+    def __init__(self, epoch: int, index: int) -> None:
+        self.epoch = epoch
+        self.index = index
+
+    def to_jute(self) -> bytes:
+        """Return its bytes, without the tag."""
+        return _pack_commit(self.epoch, self.index)
+
+    @staticmethod
+    def from_jute(data: bytes, at: int) -> "tuple[Commit, int]":
+        """Read one; return it and where it ends."""
+        epoch, index = _unpack_commit(data, at)
+        return Commit(epoch, index), at + _COMMIT_BYTES
+
+
+Propose.TAG, Ack.TAG, Commit.TAG = _PROPOSE_TAG, _ACK_TAG, _COMMIT_TAG
 
 
 def encode_steady(message: object) -> bytes | None:
     """Do as `messages.encode`, without its look-ups; None for any other message."""
     if isinstance(message, Ack):
         return _ACK_HEAD + message.to_jute()
+    if isinstance(message, Commit):
+        return _COMMIT_HEAD + message.to_jute()
     return _PROPOSE_HEAD + message.to_jute() if isinstance(message, Propose) else None
 
 
-def decode_steady(frame: bytes) -> Propose | Ack | None:
+def decode_steady(frame: bytes) -> Propose | Ack | Commit | None:
     """Do as `messages.decode`, likewise; None for any other message, and for a malformed one."""
-    message: Propose | Ack
+    message: Propose | Ack | Commit
     tag = frame[0] if frame else 0
     try:
         if tag == _ACK_TAG:
             message, end = Ack.from_jute(frame, 1)
         elif tag == _PROPOSE_TAG:
             message, end = Propose.from_jute(frame, 1)
+        elif tag == _COMMIT_TAG:
+            message, end = Commit.from_jute(frame, 1)
         else:
             return None
     except (struct_error, ValueError):

@@ -1,4 +1,4 @@
-"""`Propose` and `Ack` encode themselves, to the same bytes as the general encoder."""
+"""`Propose`, `Ack` and `Commit` encode themselves, to the same bytes as the general encoder."""
 
 import pytest
 from hypothesis import given
@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from coord import jute
 from coord.consensus import messages
 from coord.consensus.log import LogEntry
-from coord.consensus.messages import MESSAGES, Ack, LogPrefix, Propose
+from coord.consensus.messages import MESSAGES, Ack, Commit, LogPrefix, Propose
 from coord.consensus.propose_and_ack import decode_steady, encode_steady
 from tests.consensus.drawn import built
 
@@ -21,11 +21,12 @@ def test_the_messages_that_encode_themselves_have_the_bytes_of_earlier_releases(
     assert messages.encode(Ack(1, 2**63 - 1, -1, 4)).hex() == (
         "0900000000000000017fffffffffffffffffffffffffffffff0000000000000004"
     )
+    assert messages.encode(Commit(1, 2**63 - 1)).hex() == "0a00000000000000017fffffffffffffff"
 
 
 @given(st.one_of([built(cls) for cls in MESSAGES.values()]), st.data())
 def test_the_fast_encoder_gives_the_same_bytes_as_the_general_one(message, data):
-    whole, is_steady = messages.encode(message), isinstance(message, Propose | Ack)
+    whole, is_steady = messages.encode(message), isinstance(message, Propose | Ack | Commit)
     assert encode_steady(message) == (whole if is_steady else None)
     assert decode_steady(whole) == (message if is_steady else None)
     assert decode_steady(whole + b"\0") is None
