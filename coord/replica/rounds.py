@@ -23,7 +23,7 @@ from coord.consensus.effects import Persist
 from coord.replica.replica import Replica
 from coord.replica.rounds_interface import Checkpoints, LogWriter, Output, WritableLog
 
-MARK_EVERY_MS: Final = 20
+MARK_EVERY_MS: Final = 50
 """A mark after each write would double the hand-overs to threads. Meanwhile, each frame proves the
 flush of those before it."""
 QUICK_MS: Final = 1.5
