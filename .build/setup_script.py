@@ -11,8 +11,8 @@ DIGESTS = Path("coord/compiled.json")
 """Names the sources to compile. It is missing in a pure build."""
 NO_WARNINGS = ["-Wno-all", "-Wno-sign-compare"]
 """The warnings that Python's own flags ask for take longer than compiling the generated code."""
-DIRECT_CALLS = ["-fvisibility=hidden"]
-"""Without it, one compiled function calls another through the dynamic linker's table."""
+DIRECT_CALLS = ["-fvisibility=hidden", "-fno-plt"]
+"""Without them, compiled functions call each other and Python through the linker's stubs."""
 
 
 class WithPathFile(build_py):
