@@ -10,7 +10,6 @@ At last all clients vanish in the same moment, each with an ephemeral node.
 import argparse
 import os
 import resource
-import select
 import socket
 import struct
 import sys
@@ -146,7 +145,7 @@ def _receive(client: socket.socket) -> None:
 def live(crowd: Crowd, orders: Connection) -> None:
     """Do what is ordered, and keep the sessions alive meanwhile."""
     while True:
-        if not select.select([orders], [], [], TIMEOUT_MS / 4000)[0]:
+        if not orders.poll(TIMEOUT_MS / 4000):
             crowd.stay()
             continue
         name, *arguments = orders.recv()

@@ -13,7 +13,7 @@ import errno
 import logging
 import math
 import os
-import select
+import selectors
 import signal
 import stat
 import threading
@@ -86,7 +86,7 @@ class Hangups:
         watched = [each for each in (self._woken, self._session) if each is not None]
         look_s = SAME_MOMENT_S / 2 if self._is_bound and self._session is None else None
         while True:
-            ready = select.select(watched, [], [], look_s)[0]
+            ready = _readable(watched, look_s)
             if self._session in ready or (look_s and not _has_terminal()):
                 watched, look_s = [self._woken], None
                 self._left_s = time.monotonic()
@@ -129,6 +129,14 @@ def _has_terminal() -> bool:
     except OSError as error:
         return error.errno in (errno.EMFILE, errno.ENFILE)  # out of descriptors: cannot tell
     return True
+
+
+def _readable(descriptors: list[int], seconds: float | None) -> list[int]:
+    """Wait for input. `select` would fail behind a thousand inherited descriptors."""
+    with selectors.PollSelector() as selector:  # type: ignore[attr-defined,unused-ignore]
+        for each in descriptors:
+            selector.register(each, selectors.EVENT_READ)
+        return [key.fd for key, _events in selector.select(seconds)]
 
 
 def _session_leader() -> int | None:

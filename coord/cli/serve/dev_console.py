@@ -10,7 +10,7 @@ and a console that nobody has asked for must not keep an ensemble from starting.
 3. A relay does not take a claimed port, and closes its port as soon as that is claimed.
 """
 
-import select
+import selectors
 import socket
 import sys
 import threading
@@ -88,10 +88,14 @@ def _copy(browser: socket.socket, console: Address, room: threading.Semaphore) -
     with ExitStack() as stack, suppress(OSError), browser:
         stack.callback(room.release)
         replica = stack.enter_context(socket.create_connection((console.host, console.port)))
-        towards = {browser: replica, replica: browser}
-        while replica in towards:
-            for source in select.select([*towards], [], [])[0]:
+        selector = stack.enter_context(selectors.DefaultSelector())
+        selector.register(browser, selectors.EVENT_READ, (browser, replica))
+        selector.register(replica, selectors.EVENT_READ, (replica, browser))
+        while replica in selector.get_map():
+            for key, _events in selector.select():
+                source, target = key.data
                 if data := source.recv(1 << 16):
-                    towards[source].sendall(data)
+                    target.sendall(data)
                 else:
-                    towards.pop(source).shutdown(socket.SHUT_WR)
+                    selector.unregister(source)
+                    target.shutdown(socket.SHUT_WR)

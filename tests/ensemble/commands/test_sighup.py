@@ -1,6 +1,7 @@
 """SIGHUP ends what a terminal started when that hangs up; a service opens its log anew."""
 
 import os
+import resource
 import shlex
 import shutil
 import signal
@@ -10,6 +11,7 @@ import time
 import tomllib
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -17,7 +19,7 @@ from coord.cli.child.descendants import below
 from coord.cli.sighup import SAME_MOMENT_S
 from tests.support.certificates import Authority
 from tests.support.commands import ROOT, dev_port, run
-from tests.support.processes import ServerProcess, reserve_ports, wait_for
+from tests.support.processes import PATIENCE_S, ServerProcess, reserve_ports, wait_for
 from tests.support.servers import CoordEnsemble, kazoo
 from tests.support.systems.stubs import python_path
 from tests.support.terminal import PseudoTerminal
@@ -35,6 +37,14 @@ def hang_up(event, given):
         signal.raise_signal(signal.SIGHUP)
 
 sys.addaudithook(hang_up)
+runpy.run_module("coord", run_name="__main__")
+"""
+BEHIND_MANY_FILES = """
+import os, resource, runpy
+
+resource.setrlimit(resource.RLIMIT_NOFILE, (2000, 2000))
+for _ in range(1100):
+    os.open(os.devnull, os.O_RDONLY)
 runpy.run_module("coord", run_name="__main__")
 """
 
@@ -120,6 +130,18 @@ def test_dev_and_its_replicas_open_their_log_anew(tmp_path):
         rotate(process.pid, tmp_path / "output", replica)
         assert process.terminate() == 0
         assert "ending: SIGTERM" in process.output
+
+
+@pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 2000, reason="too few files")
+def test_dev_may_inherit_more_descriptors_than_select_can_watch(tmp_path):
+    arguments = "dev", "--replicas", "1", "--port", str(dev_port(1))
+    with service(tmp_path, *arguments, start=("-c", BEHIND_MANY_FILES)) as process:
+        wait_for(lambda: "Ctrl-C" in process.output, "it serves")
+        (console,) = (word for word in process.output.split() if word.endswith("/console"))
+        with urlopen(console, timeout=PATIENCE_S) as page:
+            assert page.status == 200
+        rotate(process.pid, tmp_path / "output")
+        assert process.terminate() == 0
 
 
 def test_commands_that_run_as_services_go_on(tmp_path):
