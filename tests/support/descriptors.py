@@ -1,4 +1,4 @@
-"""Waits for input. `select.select` refuses descriptors above 1023, which a long run can reach."""
+"""Waits for input. `select.select` refuses descriptors above 1023, which a busy test can reach."""
 
 import selectors
 

@@ -41,7 +41,11 @@ LAUNCHER = (
 
 T = TypeVar("T")
 
+RESERVATIONS_MAX = 400
+"""Each costs a descriptor, and a long run makes over a thousand. An older port is no longer needed,
+or a server listens on it."""
 _reservations: list[socket.socket] = []
+_ever_reserved: set[int] = set()
 
 
 def wait_for(condition: Callable[[], T | None], what: str, *, seconds: float = PATIENCE_S) -> T:
@@ -76,7 +80,7 @@ def stretched(seconds: float) -> float:
 
 
 def reserve_ports(count: int) -> list[int]:
-    """Free ports that no other run on this machine picks while this process lives."""
+    """Free ports that no other run on this machine picks, and this one never picks again."""
     ports: list[int] = []
     for port in random.Random().sample(PORTS, 100 * count):  # a seed of a test means nothing here
         if len(ports) == count:
@@ -94,6 +98,8 @@ def has_ipv6() -> bool:
 
 
 def is_reserved(port: int) -> bool:
+    if port in _ever_reserved:
+        return False
     # An abstract Unix socket is a lock that the kernel releases with the process.
     claim = socket.socket(socket.AF_UNIX)
     with socket.socket() as trial:
@@ -103,7 +109,10 @@ def is_reserved(port: int) -> bool:
         except OSError:
             claim.close()
             return False
+    _ever_reserved.add(port)
     _reservations.append(claim)
+    if len(_reservations) > RESERVATIONS_MAX:
+        _reservations.pop(0).close()
     return True
 
 
