@@ -3,6 +3,9 @@
 OpenSSL resumes such a session for two hours without looking at a certificate, and `ssl` cannot turn
 that off. It gives only the first certificate of a chain, so the others are taken from the
 handshake, which TLS 1.2 does not encrypt. TLS 1.3 resumes only by tickets, which are off.
+
+The session's id comes from the handshake too. Before Python 3.12.7, each read of `tls.session`
+leaks a copy of the session (CPython's gh-116810).
 """
 
 import ssl
@@ -16,6 +19,10 @@ from coord.config.credentials import link_of
 
 HANDSHAKE_RECORD: Final = 22
 _CERTIFICATE_MESSAGE: Final = 11
+_SESSION_ID_AT: Final = 43
+"""In a ServerHello: behind two headers, the version and the random bytes (RFC 5246, 7.4.1.3)."""
+_SESSION_S: Final = 2 * 3600
+"""How long OpenSSL keeps a session."""
 _ROUNDING_S: Final = 2.0
 """OpenSSL compares whole seconds, so it may accept a certificate that has just expired."""
 
@@ -41,25 +48,33 @@ class _Sessions:
 _sessions: "WeakKeyDictionary[ssl.SSLContext, _Sessions]" = WeakKeyDictionary()
 
 
-def may_go_on(tls: ssl.SSLObject, messages: bytes, began_s: float, now_s: float) -> bool:
+def session_id_in(hello: bytes) -> bytes:
+    """Return the id that a listener's first record gives the session, whether new or resumed."""
+    start = _SESSION_ID_AT + 1
+    return hello[start : start + int.from_bytes(hello[_SESSION_ID_AT:start])]
+
+
+def may_go_on(
+    tls: ssl.SSLObject, session_id: bytes, messages: bytes, began_s: float, now_s: float
+) -> bool:
     """Judge a handshake that a listener has finished, and remember a full one for later.
 
     messages: the content of the caller's handshake records.
     """
     if tls.version() != "TLSv1.2" or not (certificate := tls.getpeercert(binary_form=True)):
         return True
-    if (session := tls.session) is None:
+    if not session_id:
         return not tls.session_reused
     if (known := _sessions.get(tls.context)) is None:
         known = _sessions[tls.context] = _Sessions(tls.context)
     times_s = known.times_s
     if tls.session_reused:
-        return session.id in times_s and now_s < times_s[session.id][1]
-    stale_s = now_s - session.timeout - _ROUNDING_S
+        return session_id in times_s and now_s < times_s[session_id][1]
+    stale_s = now_s - _SESSION_S - _ROUNDING_S
     while times_s and (len(times_s) >= MAX_SESSIONS or next(iter(times_s.values()))[0] < stale_s):
         times_s.popitem(last=False)
     end_s = _end_of_chain([certificate, *_shown(messages)], known.authority_ends_s, began_s)
-    times_s[session.id] = now_s, end_s
+    times_s[session_id] = now_s, end_s
     return True
 
 

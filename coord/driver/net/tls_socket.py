@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from coord.config.credentials import subjects_of
-from coord.driver.net.resumption import HANDSHAKE_RECORD, may_go_on
+from coord.driver.net.resumption import HANDSHAKE_RECORD, may_go_on, session_id_in
 from coord.host.pem import reason_of
 
 RECEIVE_BYTES: Final = 64 << 10
@@ -68,6 +68,7 @@ class TlsSocket:
         self._began_s = now_s()
         self._messages: bytearray | None = bytearray() if server_hostname is None else None
         """The caller's part of the handshake, until a listener has judged it."""
+        self._session_id: bytes | None = None
 
     def fileno(self) -> int:
         """Return the socket's descriptor."""
@@ -92,6 +93,7 @@ class TlsSocket:
             try:
                 self._tls.do_handshake()
             except ssl.SSLWantReadError:
+                self._note_session_id()
                 self.push()
                 if not self._take_record():
                     return False
@@ -103,10 +105,18 @@ class TlsSocket:
                 self.push()
                 return True
 
+    def _note_session_id(self) -> None:
+        """Read the id from a listener's first output, which the next `push` then sends."""
+        if self._messages is not None and self._session_id is None and self._outgoing.pending:
+            self._unsent = self._outgoing.read()
+            self._session_id = session_id_in(self._unsent)
+
     def _refuse_expired_session(self) -> None:
         messages = self._messages
         self._messages = None
-        if messages is None or may_go_on(self._tls, bytes(messages), self._began_s, self._now_s()):
+        if messages is None or may_go_on(
+            self._tls, self._session_id or b"", bytes(messages), self._began_s, self._now_s()
+        ):
             return
         # Only a fatal error makes OpenSSL forget a session. The caller's next attempt is then a
         # full handshake, in which it shows a renewed certificate or learns why it is refused.

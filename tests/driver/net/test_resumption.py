@@ -92,6 +92,31 @@ def test_a_refused_session_gives_way_to_a_full_handshake(tmp_path):
     assert not visit(*ends, session)[1]
 
 
+def test_a_renewed_chain_of_the_same_certificate_does_not_prolong_an_older_session(tmp_path):
+    caller, listener = ends_of(tmp_path, "client_listener", brief="intermediate")
+    older, _ = visit(caller, listener)
+    leaf = x509.load_pem_x509_certificate((tmp_path / "caller.pem").read_bytes())
+    chain = leaf.public_bytes(serialization.Encoding.PEM) + issued("intermediate", "root", DECADES)
+    (tmp_path / "renewed.pem").write_bytes(chain)
+    caller.load_cert_chain(tmp_path / "renewed.pem", tmp_path / "caller.pem")
+    newer, _ = visit(caller, listener)
+    assert visit(caller, listener, newer, after_s=HOUR)[1]
+    with pytest.raises(ConnectionError, match="has expired"):
+        visit(caller, listener, older, after_s=HOUR)
+
+
+def test_a_listener_never_asks_for_the_session_which_older_pythons_would_leak(tmp_path):
+    class WithoutSession(ssl.SSLObject):
+        @property
+        def session(self):
+            pytest.fail("this leaks 5 KiB before Python 3.12.7")
+
+    caller, listener = ends_of(tmp_path, "client_listener")
+    listener.sslobject_class = WithoutSession
+    session, _ = visit(caller, listener)
+    assert visit(caller, listener, session)[1]
+
+
 def test_a_renewed_authority_counts_beside_the_old_one(tmp_path):
     ends = ends_of(tmp_path, "client_listener", brief="root", renewed=True)
     session, _ = visit(*ends)
