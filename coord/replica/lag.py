@@ -13,7 +13,8 @@ its leader. The leader reads each member's lag from what that member has stored.
    writes are quick: otherwise the other replicas may be just as busy.
 4. A replica is *far behind* from a lag of FAR_MS until it is nearly current. While writes are
    quick, it sends all its clients away. Resuming a session is a write: behind slow writes, a holder
-   would lose the lock that its pings keep here.
+   would lose the lock that its pings keep here. A replica that is not nearly current does the same
+   while its log has been stalled for STALLED_MS, because it gets no entry until its disk is back.
 5. A replica that has sent its clients away is unready until it is nearly current. No other lag
    makes it unready, or an overload would make all replicas unready at once.
 6. The leader's echoes say that writes are *quick* when for CALM_MS no write has waited CURRENT_MS
@@ -34,6 +35,9 @@ from coord.consensus.role import PeerStatus
 TRAILING_MS: Final = 500
 CURRENT_MS: Final = 1000
 FAR_MS: Final = 10_000
+STALLED_MS: Final = 2500
+"""A log write on a disk that is merely slow takes less. With the spread of `lag_refusals`, clients
+then wait about as long as at a replica that hangs altogether."""
 CALM_MS: Final = 5000
 BUSY_MS: Final = 250
 """A leader with this lag is busy. It says so before an equally busy follower begins to trail."""
@@ -127,8 +131,14 @@ class Lag:
         self.are_writes_quick = False
         self._leaders_first_commit = self._node.commit_index
 
-    def tick(self, applied: int, now_ms: int, *, has_lease: bool, is_busy: bool) -> None:
-        """Measure and decide. `is_busy` says that committed entries wait here to be applied."""
+    def tick(
+        self, applied: int, now_ms: int, *, has_lease: bool, is_busy: bool, stalled_ms: int = 0
+    ) -> None:
+        """Measure and decide.
+
+        is_busy: committed entries wait here to be applied. No log write begins meanwhile.
+        stalled_ms: how long the log has waited for the disk without progress.
+        """
         node = self._node
         committed = node.known_commit_index
         self._commits.note(committed, now_ms)
@@ -142,10 +152,12 @@ class Lag:
         self._has_lease = has_lease
         is_quick = has_lease and self.are_writes_quick
         self._is_trailing = ms >= (TRAILING_MS // 2 if self._is_trailing else TRAILING_MS)
-        may_be_alone = is_quick or now_ms >= self._busy_until_ms
+        was_busy = now_ms < self._busy_until_ms
+        may_be_alone = is_quick or not was_busy
         self.turns_away = self._is_trailing and may_be_alone and node.hears_leader
         self._is_far = ms >= (CURRENT_MS if self._is_far else FAR_MS)
-        self.sends_away = self._is_far and is_quick
+        is_stuck = stalled_ms >= STALLED_MS and ms >= CURRENT_MS and not was_busy
+        self.sends_away = (self._is_far or is_stuck) and is_quick
         self._judge_readiness(committed, applied)
         self._judge_catching_up(now_ms)
 

@@ -345,7 +345,10 @@ class Replica:
     def _measure_lag(self, now_ms: int) -> None:
         lag = self.lag
         applied = 0 if self.reload.is_needed else self.applied.index
-        lag.tick(applied, now_ms, has_lease=self.serves, is_busy=self.is_behind)
+        stalled_ms = now_ms - self._disk_ms
+        lag.tick(
+            applied, now_ms, has_lease=self.serves, is_busy=self.is_behind, stalled_ms=stalled_ms
+        )
         self.clients.admission.lag_refusals.tick(
             self.clients.connections, now_ms, turns_away=lag.turns_away, sends_away=lag.sends_away
         )

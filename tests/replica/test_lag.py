@@ -40,10 +40,12 @@ class Follower:
         for _ in range(200):
             self.lags_by(0)
 
-    def lags_by(self, ms: int, *, has_lease: bool = True, is_busy: bool = False) -> Lag:
+    def lags_by(self, ms: int, *, has_lease=True, is_busy=False, stalled_ms=0) -> Lag:
         index = self._node.known_commit_index = self._node.known_commit_index + 1
         applied = index - ms // 100 - bool(ms)
-        self.lag.tick(applied, index * 100, has_lease=has_lease, is_busy=is_busy)
+        self.lag.tick(
+            applied, index * 100, has_lease=has_lease, is_busy=is_busy, stalled_ms=stalled_ms
+        )
         assert self.lag.ms == ms
         return self.lag
 
@@ -56,6 +58,20 @@ def test_no_decision_flaps_while_the_lag_hovers_around_its_threshold():
         lag = follower.lags_by(ms)
         assert (lag.sends_away, lag.is_behind, not lag.is_ready) == (is_far,) * 3
     assert follower.lags_by(9900).is_ready
+
+
+def test_clients_are_sent_away_early_only_while_a_stalled_log_lags_and_writes_are_quick():
+    follower = Follower()
+    assert not follower.lags_by(900, stalled_ms=60_000).sends_away
+    assert not follower.lags_by(9000, stalled_ms=2000).sends_away
+    assert follower.lags_by(1000, stalled_ms=2500).sends_away
+    assert not follower.lags_by(1100).sends_away
+    follower.lag.are_writes_quick = False
+    assert not follower.lags_by(9000, stalled_ms=60_000).sends_away
+
+
+def test_a_log_that_waits_until_entries_are_applied_does_not_count_as_stalled():
+    assert not Follower().lags_by(5000, is_busy=True, stalled_ms=5000).sends_away
 
 
 def test_a_replica_that_has_sent_clients_away_stays_unready_when_writes_become_slow():

@@ -9,6 +9,7 @@ from coord.replica.messages import Padding, TrialRequest
 from coord.status.admin_pages import page
 from coord.status.status import ServerFacts, Status
 from tests.replica.ensemble import ServedEnsemble
+from tests.replica.narrow_lines import NarrowEnsemble
 from tests.replica.peers.placement.sites import Sites
 
 
@@ -49,6 +50,42 @@ def test_writes_at_a_follower_whose_disk_stalls_wait_for_no_heartbeat():
         for number in range(20):
             client.create(f"/{number}")
             ensemble.until(client.xids, 40)
+
+
+def write_for_100_ms(ensemble, bytes_a_second):
+    ensemble.writer.set("/large", bytes(bytes_a_second // 10))
+    ensemble.run(100)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("bytes_a_second", [500_000, 5_000_000])
+def test_a_follower_whose_disk_hangs_sends_its_clients_away_once_it_stops_applying(bytes_a_second):
+    ensemble = NarrowEnsemble()
+    clients = [ensemble.pinging(ensemble.far) for _ in range(10)]
+    lag = ensemble[ensemble.far].replica.lag
+    lags_ms = {}
+    with ensemble.stuck_disk(ensemble.far):
+        while len(lags_ms) < len(clients) and lag.ms < 7000:
+            write_for_100_ms(ensemble, bytes_a_second)
+            lags_ms = {client: lag.ms for client in clients if client.is_cut} | lags_ms
+    assert len(lags_ms) == len(clients)
+    assert 1000 <= min(lags_ms.values()) < max(lags_ms.values()) - 4000
+    ensemble.until(lambda: ensemble.passes(ensemble.far, "/ready"), 20_000)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("bytes_a_second", "after_ms"), [(1000, 20_000), (5_000_000, 1200)])
+def test_disks_that_stall_one_after_another_close_no_connection(bytes_a_second, after_ms):
+    ensemble = NarrowEnsemble()
+    clients = [ensemble.pinging(number) for number in ensemble.living]
+    with ensemble.stuck_disk(ensemble.far):
+        for _ in range(after_ms // 100):
+            write_for_100_ms(ensemble, bytes_a_second)
+        with stalled(ensemble, ensemble.near):
+            write_for_100_ms(ensemble, bytes_a_second)
+            ensemble.run(15_000)
+    ensemble.run(10_000)
+    assert not any(client.is_cut for client in clients)
 
 
 @pytest.mark.parametrize("disks", [(1,), (2, 3), (1, 2), (1, 2, 3)], ids=str)

@@ -6,8 +6,9 @@
    can take seconds to return, if it backs off or dials a dead host. But a client that has seen a
    newer zxid was served elsewhere meanwhile, and is turned away once more. A local session is not
    turned away: no other replica knows it, and it needs no write.
-3. A replica that is far behind accepts no client, and closes the connections of its sessions over
-   SPREAD_MS. Each client resumes by a write, and together they must not flood the leader.
+3. A replica that is far behind, or lags with a stalled log, accepts no client. It closes the
+   connections of its sessions over SPREAD_MS: each client resumes by a write, and together they
+   must not flood the leader.
 4. Closing ends no session. The replica closes the whole socket, so it never sees the client's own
    close, which `release_on_crash` would take for a crash.
 """
@@ -27,7 +28,8 @@ TRAILS: Final = (
 )
 FAR_BEHIND: Final = (
     "all clients are sent to other replicas: this one is far behind the leader. It takes clients"
-    " again when it has caught up; do not restart it. Check its link to the leader, and its load"
+    " again when it has caught up; do not restart it. Check its disk, its link to the leader, and"
+    " its load"
 )
 
 
