@@ -81,11 +81,9 @@ def test_pending_writes_on_a_small_volume_stay_below_its_reserve():
     client = served.attached()
     served.clients.disk_reserve.measured(space(8.0, total=96 * MIB))
     served.pass_time(25)
-    paused = []
-    for _ in range(2):
+    for _ in range(3):
         client.set("/", bytes(900_000))
-        paused.append(client.connection.paused)
-    assert paused == [False, True]
+    assert (len(served.clients.origin.pending), len(client.connection.parked)) == (2, 1)
 
 
 @pytest.fixture

@@ -202,7 +202,7 @@ def test_holders_in_the_farthest_site_need_pings_to_outlast_large_writes_on_loss
     assert run.world.counts["premise 90"] == 30
 
 
-@pytest.mark.parametrize("seed", [50, 52, 53])
+@pytest.mark.parametrize("seed", [50, 52, 53, 194])
 def test_nobody_loses_a_lock_while_disks_stall(seed):
     run = LivenessRun.of(seed)
     run.to_the_end()

@@ -9,8 +9,7 @@ from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import READ, WRITE
 from coord.driver.net.sockets import ends_at_server, limit_unsent, probe_host, traffic_of
 from coord.driver.net.tls_socket import Stream, TlsSocket
-from coord.replica.clients.connections import OUTBOX_PAUSE_BYTES, Connection
-from coord.replica.clients.memory_budget import OBJECT_BYTES
+from coord.replica.clients.connections import OBJECT_BYTES, OUTBOX_PAUSE_BYTES, Connection
 from coord.replica.clients.requests import Clients
 
 

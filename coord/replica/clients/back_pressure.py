@@ -20,18 +20,18 @@ replica's loop, the waiting clients get a *turn*. A *long reply* is built over s
    load of LOAD_MAX. A *bulk writer* has used up its equal share of a full queue. While there are
    several, each waits at its share. A single bulk writer is not limited, because on a slow link it
    needs a long pipeline.
+8. A client that waits by rule 5 or 7 is *throttled*. Its writes are parked, but the replica reads
+   on: while disks stall, only the replies to its pings let it keep its locks.
+9. The parked requests of all clients share PARKED_BYTES_MAX. Once they take a quarter of that, a
+   client is read from only while it has parked a fraction of what is still free. So the largest
+   senders are paused first, and they leave room for the others.
 """
 
 from typing import Final
 
 from coord.operations.machine import StateMachine
 from coord.operations.slices import Slices
-from coord.replica.clients.connections import (
-    OUTBOX_PAUSE_BYTES,
-    PARKED_BYTES,
-    Connection,
-    InFlightRequest,
-)
+from coord.replica.clients.connections import OUTBOX_PAUSE_BYTES, Connection, InFlightRequest
 from coord.replica.clients.origin import PENDING_BYTES_MAX, Origin
 from coord.replica.clients.outbox import FINISH_MS, SlicedReplies
 from coord.replica.clients.refusal_log import RefusalLog
@@ -43,7 +43,13 @@ from coord.wire.errors import ZooKeeperError
 from coord.wire.numbers import OpCode
 
 PARKED_BYTES_MAX: Final = 64 << 20
-"""Parked requests of all clients; beyond it, clients with parked requests are not read from."""
+"""The memory for the parked requests of all clients."""
+PARKED_REQUESTS_MAX: Final = 64_000
+"""Not even rule 4 lets a client park more: the reply to each ping looks through them."""
+PARKING_DIVISOR: Final = 4
+"""A client may park the free part of that memory, divided by this (rule 9)."""
+THROTTLED_DIVISOR: Final = 32
+"""The same for a throttled client. Even 50 that flood the replica then leave a third free."""
 UNSENT_BYTES_MAX: Final = 24 << 20
 """Unsent replies of all clients; beyond it, the portion is small (rule 3)."""
 SLICED_BYTES_MAX: Final = 128 << 20
@@ -54,7 +60,9 @@ LARGE_REPLY_BYTES: Final = 1 << 20
 PORTION_BYTES: Final = 16 << 10
 """The small portion: a hundred small replies, or one large one."""
 TURN_BYTES: Final = 4 << 20
-"""Reply bytes in one turn, a few ms of work. Each request counts as PARKED_BYTES more."""
+"""Reply bytes in one turn, a few ms of work."""
+REQUEST_BYTES: Final = 1 << 10
+"""What a request counts for in a turn, beside its reply."""
 OWED_BYTES_MAX: Final = 1 << 20
 """Limit on the estimated replies to one client's reads that are queued between its writes."""
 TOUCHED_BYTES_MAX: Final = 16 << 20
@@ -119,7 +127,7 @@ class BackPressure:
         self._is_urgent = False
         self._answered_bytes = 0
         self._unsent_bytes = self._parked_bytes = 0
-        """Of all waiting connections, when they were last added up."""
+        """Of all waiting connections at the last turn. Requests that arrive count at once."""
         self._costly_ms = self._costly_round_ms = 0
         self._ticked_ms = 0
 
@@ -216,7 +224,7 @@ class BackPressure:
         return now_ms < self._held_until_ms
 
     def _must_pause(self, connection: Connection) -> bool:
-        """Whether a client is over its own limits, or adds to a total that is over its limit."""
+        """Whether a client is over its own limits, or has parked more than rule 9 allows."""
         if connection.over_budget:
             if connection.load >= LOAD_MAX:
                 self._held_until_ms = self._ticked_ms + RECENT_MS
@@ -224,11 +232,18 @@ class BackPressure:
         # A client with only one request in flight is not throttled by its share of the queue.
         may_be_held = len(connection.queue) > 1 or connection.parking or self._has_many_writes
         if may_be_held and connection.queue and self._holds_writes_of(connection):
-            return True
-        return connection.parking and self._parked_bytes > PARKED_BYTES_MAX
+            size = connection.parked_bytes + connection.long_bytes
+            return not self._may_park(size, THROTTLED_DIVISOR)
+        return connection.parking and not self._may_park(connection.parked_bytes, PARKING_DIVISOR)
 
-    def check(self, connection: Connection) -> None:
+    def _may_park(self, size: int, divisor: int) -> bool:
+        if self._parked_bytes < PARKED_BYTES_MAX // 4:
+            return True
+        return size <= max(0, PARKED_BYTES_MAX - self._parked_bytes) // divisor
+
+    def check(self, connection: Connection, newly_parked_bytes: int = 0) -> None:
         """Stop reading from a connection that has sent too much."""
+        self._parked_bytes += newly_parked_bytes
         if self._must_pause(connection):
             connection.pause()
         elif not connection.parking:
@@ -331,7 +346,10 @@ class BackPressure:
             self.sliced.make_slice()
         self._watches.sweep()
         waiting = list(self.waiting)
-        self._unsent_bytes = sum([connection.outbox_bytes for connection in waiting])
+        self._unsent_bytes = self._parked_bytes = 0
+        for connection in waiting:
+            self._unsent_bytes += connection.outbox_bytes
+            self._parked_bytes += connection.parked_bytes
         is_much = self._unsent_bytes > UNSENT_BYTES_MAX
         self.portion = PORTION_BYTES if is_much else OUTBOX_PAUSE_BYTES
         self._answered_bytes = 0
@@ -347,7 +365,7 @@ class BackPressure:
         connection.park_next(is_needed=bool(connection.parked) or not self.may_begin(connection))
         if requests > 0:
             self._is_urgent = True  # there may be writes to send on
-            self._answered_bytes += reply_bytes + requests * PARKED_BYTES
+            self._answered_bytes += reply_bytes + requests * REQUEST_BYTES
             self.waiting.pop(connection, None)  # other clients come first in the next turn
         if connection.parking or connection.paused:
             self.waiting[connection] = None
@@ -371,8 +389,6 @@ class BackPressure:
         for writer, seen_ms in list(self._bulk_writers.items()):
             if now_ms - seen_ms > RECENT_MS:
                 del self._bulk_writers[writer]
-        self._parked_bytes = sum([connection.queue_bytes for connection in self.waiting])
-        has_room = self._parked_bytes < PARKED_BYTES_MAX
         heard = []
         for connection in list(self.waiting):
             if connection.session_id and connection.is_heard(
@@ -382,9 +398,13 @@ class BackPressure:
             stuck_ms = connection.stuck_for(passed_ms)
             if stuck_ms > max(connection.timeout_ms, FINISH_MS):
                 self._refusals.cut_off(connection, READS_NOTHING)
-            elif stuck_ms and connection.paused and not connection.stops and has_room:
+            elif stuck_ms and connection.paused and self._may_exceed_budget(connection):
                 connection.read_on()  # rule 4
         return heard
+
+    def _may_exceed_budget(self, connection: Connection) -> bool:
+        has_room = self._parked_bytes < PARKED_BYTES_MAX
+        return has_room and len(connection.parked) < PARKED_REQUESTS_MAX and not connection.stops
 
 
 def _target_bytes(frame: bytes, machine: StateMachine) -> int:

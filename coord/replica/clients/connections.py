@@ -36,12 +36,12 @@ from coord.wire.numbers import OpCode
 from coord.wire.records import Id
 
 QUEUE_LENGTH_MAX: Final = 4000
-"""With more unanswered requests, a connection is not read from. Pipelining clients keep a few
-hundred in flight; ZooKeeper's limit for a whole server is 1000."""
+"""With more requests queued, or more parked, a connection is not read from. Pipelining clients keep
+a few hundred in flight; ZooKeeper's limit for a whole server is 1000."""
 QUEUE_BYTES_MAX: Final = 4 << 20
-"""The same in bytes: four frames of the default maximum."""
-PARKED_BYTES: Final = 1 << 10
-"""What a parked request counts for beside its own bytes, so that about 4000 can be parked."""
+"""The same in bytes, for both together: four frames of the default maximum."""
+OBJECT_BYTES: Final = 64
+"""The overhead of a frame in a list."""
 OUTBOX_PAUSE_BYTES: Final = 256 << 10
 """With this much unsent, further requests are parked: the kernel has enough to send."""
 OUTBOX_STOP_BYTES: Final = 4 << 20
@@ -133,7 +133,8 @@ class Connection(Outbox):
         write."""
         self.parking = False
         self.parked: deque[bytes] = deque()
-        """The parked requests; they count in `queue_bytes`."""
+        self.parked_bytes = 0
+        """The memory that the parked requests take."""
         self._reserved_barriers: dict[bytes, int] = {}
         """Maps the frame of each parked sync to the token of the read barrier reserved for it."""
         self._restoring = 0
@@ -359,7 +360,7 @@ class Connection(Outbox):
     def park(self, frame: bytes) -> None:
         """Keep a request for later."""
         self.parked.append(frame)
-        self.queue_bytes += len(frame) + PARKED_BYTES
+        self.parked_bytes += len(frame) + OBJECT_BYTES
 
     def note_reserved_barrier(self, frame: bytes, token: int) -> None:
         """Remember the read barrier reserved for a parked sync.
@@ -376,7 +377,7 @@ class Connection(Outbox):
         """Park a request ahead of the others."""
         self.parking = True
         self.parked.appendleft(frame)
-        self.queue_bytes += len(frame) + PARKED_BYTES
+        self.parked_bytes += len(frame) + OBJECT_BYTES
 
     def park_reads(self) -> bool:
         """Park the reads at the end of the queue; return whether the queue is empty then.
@@ -394,7 +395,7 @@ class Connection(Outbox):
     def unpark(self) -> bytes:
         """Remove and return the first parked request."""
         frame = self.parked.popleft()
-        self.queue_bytes -= len(frame) + PARKED_BYTES
+        self.parked_bytes -= len(frame) + OBJECT_BYTES
         self.parking = False
         return frame
 
@@ -480,7 +481,8 @@ class Connection(Outbox):
         """Whether the connection must be paused."""
         return (
             len(self.queue) > QUEUE_LENGTH_MAX
-            or self.queue_bytes > QUEUE_BYTES_MAX
+            or len(self.parked) > QUEUE_LENGTH_MAX
+            or self.queue_bytes + self.parked_bytes > QUEUE_BYTES_MAX
             or self.outbox_bytes > OUTBOX_STOP_BYTES
             or self.protocol.kept_bytes > KEPT_PAUSE_BYTES
             or self.stops > 0

@@ -3,7 +3,7 @@
 import heapq
 from typing import Final
 
-from coord.replica.clients.connections import PARKED_BYTES, Connection, host_of
+from coord.replica.clients.connections import OBJECT_BYTES, Connection, host_of
 from coord.replica.clients.origin import PENDING_BYTES_MAX, Origin
 from coord.replica.clients.outbox import OUTBOX_BYTES_MAX
 from coord.replica.clients.refusal_log import RefusalLog
@@ -11,8 +11,6 @@ from coord.state.watches import WatchTable
 
 CONNECTION_BYTES: Final = 4 << 10
 TLS_CONNECTION_BYTES: Final = 48 << 10
-OBJECT_BYTES: Final = 64
-"""The overhead of a frame in a list."""
 IN_FLIGHT_BYTES: Final = 384
 """The overhead of a queued request."""
 GROWTH: Final = 16
@@ -102,7 +100,7 @@ class MemoryBudget:
             + protocol.unfinished_bytes
             + connection.queue_bytes
             + len(connection.queue) * IN_FLIGHT_BYTES
-            + len(connection.parked) * (OBJECT_BYTES - PARKED_BYTES)
+            + connection.parked_bytes
         )
         parts = len(connection.outbox) + len(connection.held) + connection.unsent_parts
         replies_bytes = connection.outbox_bytes + connection.held_bytes + parts * OBJECT_BYTES

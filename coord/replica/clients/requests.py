@@ -244,6 +244,7 @@ class Clients:
     def received(self, connection: Connection, data: bytes) -> None:
         """Handle bytes from a client. With b"", handle what it sent before it had its session."""
         unsent_bytes = connection.outbox_bytes
+        parked_bytes = connection.parked_bytes
         try:
             events = connection.receive(data, self.now_ms)
         except FrameError as error:
@@ -265,7 +266,7 @@ class Clients:
         if connection.outbox_bytes - unsent_bytes > PORTION_BYTES:
             self.back_pressure.answered(connection.outbox_bytes - unsent_bytes)
         if connection.queue or connection.parking or connection.over_budget:
-            self.back_pressure.check(connection)
+            self.back_pressure.check(connection, connection.parked_bytes - parked_bytes)
         self.memory.grown(GROWTH * len(data))
 
     def _greet(self, connection: Connection, event: ServerEvent) -> None:

@@ -1,5 +1,6 @@
 """Clients that have to wait: how much is kept for them, in what order, what goes on meanwhile."""
 
+from itertools import cycle
 from struct import pack, unpack_from
 
 import pytest
@@ -43,7 +44,7 @@ def test_reads_are_answered_as_their_client_takes_the_answers(served, client, be
         served.pass_barrier()
     assert taken(client) == list(range(COUNT))
     assert not served.clients.back_pressure.are_due
-    assert client.connection.queue_bytes == 0
+    assert client.connection.queue_bytes == client.connection.parked_bytes == 0
 
 
 def test_a_replica_goes_idle_once_all_requests_behind_a_sync_are_answered(served):
@@ -167,6 +168,58 @@ def test_throttled_writes_are_answered_in_order_and_throttling_ends_after_the_fl
     assert not pressure.has_held_writes(later_ms)
 
 
+def send_until_paused(client: ServedClient, frame: bytes) -> None:
+    while not client.connection.paused:
+        client.ask([frame] * max(1, 30_000 // len(frame)))
+
+
+@pytest.mark.parametrize("served", [{}, {"outstanding_max": 1000}], indirect=True, ids=str)
+def test_throttled_clients_are_read_from_up_to_their_own_limit_while_nothing_commits(served):
+    client = served.attached()
+    rival = served.attached()
+    rival.ask([put(1, b"1")] * 1100)
+    client.ask([put(1, bytes(900))] * connections.QUEUE_LENGTH_MAX)
+    assert len(client.connection.queue) <= back_pressure.LOAD_MAX // 2
+    assert not client.connection.paused
+    client.send(OpCode.PING, xid=-2)
+    assert client.xids() == [-2]
+    send_until_paused(client, put(1, bytes(900)))
+    assert client.connection.parked_bytes < connections.QUEUE_BYTES_MAX + 40_000
+
+
+@pytest.mark.parametrize("size", [1, 1000, LARGE, 1_000_000])
+@pytest.mark.parametrize("count", [16, 50])
+def test_flooders_are_paused_first_and_leave_room_for_busy_clients(served, count, size):
+    """No tick and no turn comes in between: the bytes count as they arrive."""
+    flooders = [served.attached() for _ in range(count)]
+    busy = [served.attached() for _ in range(12)]
+    frame = put(1, bytes(size))
+    data = (pack(">i", len(frame)) + frame) * max(1, 60_000 // len(frame))
+    for at in cycle(range(0, len(data), 65_536)):
+        sending = [each.connection for each in flooders if not each.connection.paused]
+        if not sending:
+            break
+        for connection in sending:
+            served.clients.received(connection, data[at : at + 65_536])
+    for client in busy:
+        client.ask([put(1, bytes(1000))] * 300)
+        assert client.connection.parked
+        assert not client.connection.paused
+    parked_bytes = sum(each.connection.parked_bytes for each in flooders + busy)
+    assert parked_bytes < back_pressure.PARKED_BYTES_MAX
+
+
+def test_a_client_that_was_paused_for_the_sake_of_others_goes_on_when_they_have_left(served):
+    *others, last = [served.attached() for _ in range(12)]
+    for client in (*others, last):
+        send_until_paused(client, put(1, bytes(LARGE)))
+    assert not last.connection.over_budget
+    for client in others:
+        served.clients.closed(client.connection)
+    served.clients.go_on()
+    assert not last.connection.paused
+
+
 @limited(write_shares=False)
 def test_bulk_writers_are_not_throttled_when_write_shares_is_off(served, client, other):
     for writer in (client, other):
@@ -239,7 +292,7 @@ def not_read_from(served: Served) -> ServedClient:
     client.ask([get(xid) for xid in range(COUNT)])
     while not client.connection.paused:
         client.set("/small", b"x" * LARGE)
-    assert client.connection.queue_bytes <= connections.QUEUE_BYTES_MAX + 2 * LARGE
+    assert client.connection.parked_bytes <= connections.QUEUE_BYTES_MAX + 2 * LARGE
     return client
 
 
@@ -385,7 +438,7 @@ def test_a_turn_that_is_used_up_asks_for_the_next_one(served, client, other):
 
 
 def test_when_all_have_parked_too_much_only_clients_that_park_are_paused(served, monkeypatch):
-    monkeypatch.setattr(back_pressure, "PARKED_BYTES_MAX", 10 * connections.PARKED_BYTES)
+    monkeypatch.setattr(back_pressure, "PARKED_BYTES_MAX", 10 * connections.OBJECT_BYTES)
     parks = served.attached()
     writes = served.attached()
     parks.ask([sync(0), *(get(xid) for xid in range(1, 20))])

@@ -96,7 +96,7 @@ def test_the_longest_write_is_that_of_the_present_queue(connection):
             connection.add(request)
         assert connection.longest_write == max(sizes)
         assert not connection.send_replies(0)
-        assert connection.queue_bytes == 0
+        assert connection.queue_bytes == connection.parked_bytes == 0
 
 
 def test_in_each_pause_a_client_is_heard_when_its_backlog_grows(client):
@@ -139,4 +139,4 @@ def test_requests_that_are_parked_and_taken_again_leave_no_bytes_in_the_count(co
     assert connection.park_reads()
     connection.park(b"third")
     assert [connection.unpark() for _ in range(3)] == [b"first", b"second", b"third"]
-    assert connection.queue_bytes == 0
+    assert connection.queue_bytes == connection.parked_bytes == 0

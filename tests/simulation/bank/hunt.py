@@ -161,6 +161,7 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     liveness.a_replica_without_a_leader_keeps_its_clients: _has(Fault.SITES_CUT),
     liveness.a_replica_that_is_far_behind_keeps_its_clients: _has(Fault.NARROW_LINE),
     liveness.no_ping_is_a_proof: _has(Fault.STALLED_DISKS),
+    liveness.a_throttled_client_is_not_read_from: _has(Fault.STALLED_DISKS),
     liveness.the_loop_waits_for_the_disk: _has(Fault.STALLED_DISKS),
     liveness.a_drain_shuts_holders_out_first: _has(Fault.ONE_SERVER),
     liveness.each_new_link_repeats_the_unechoed_sessions: _has(Fault.LONG_PACKETS),

@@ -6,6 +6,7 @@ from coord.client._network.server_choice import ServerList
 from coord.consensus.node import Node
 from coord.driver import draining
 from coord.replica import lag
+from coord.replica.clients import back_pressure
 from coord.replica.clients.leaderless import Leaderless
 from coord.replica.peers import links
 from coord.replica.session_reports import SessionTracker
@@ -59,6 +60,13 @@ def a_lost_quorum_restarts_all_timeouts(patch: pytest.MonkeyPatch) -> None:
 
 def no_ping_is_a_proof(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(lag.Lag, "allows_proofs", lambda _lag, _applied, _now_ms: False)
+
+
+def a_throttled_client_is_not_read_from(patch: pytest.MonkeyPatch) -> None:
+    def may_park(_pressure, _size: int, divisor: int) -> bool:
+        return divisor != back_pressure.THROTTLED_DIVISOR
+
+    patch.setattr(back_pressure.BackPressure, "_may_park", may_park)
 
 
 def the_loop_waits_for_the_disk(patch: pytest.MonkeyPatch) -> None:

@@ -69,6 +69,7 @@ FIRST_SEED = {
     liveness.near_replicas_that_refuse_win_each_race: 29,
     liveness.a_replica_that_is_far_behind_keeps_its_clients: 108,
     liveness.no_ping_is_a_proof: 53,
+    liveness.a_throttled_client_is_not_read_from: 194,
     liveness.the_loop_waits_for_the_disk: 50,
     liveness.a_drain_shuts_holders_out_first: 66,
     liveness.each_new_link_repeats_the_unechoed_sessions: 815,

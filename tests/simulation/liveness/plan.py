@@ -133,6 +133,8 @@ class DiskStall:
     """Each disk stalls up to this long after the one before."""
     times: int
     pause_s: float
+    busy_holders: int = 0
+    """All are in site A, so that at least two share the write queue of one replica."""
 
     @property
     def stops_writes(self) -> bool:
@@ -241,6 +243,7 @@ def _with_disk_stall(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
         stagger_s=rng.choice((0, 0, 0.2, 3)),
         times=rng.choice((1, 1, 3)),
         pause_s=rng.choice((2, 6)),
+        busy_holders=rng.choice((0, 3)),
     )
     loss = 0.0 if stall.stops_writes else plan.loss
     return attrs.evolve(plan, fault=Fault.STALLED_DISKS, disk_stall=stall, loss=loss)

@@ -1,12 +1,15 @@
 """The programs of a liveness run, which check invariants 90 to 92 of `run`.
 
 In each of the plan's `holder_sites`, some programs hold a leadership and seldom or never write. In
-A and in B, another program keeps writing.
+A and in B, another program keeps writing. While disks stall, the plan's busy holders also start
+short locks, without awaiting the earlier ones.
 """
 
 import math
 import random
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from itertools import count
 
 import trio
 
@@ -32,6 +35,7 @@ HOLDERS = 3
 HOLDERS_WRITE_EVERY_S = (8, math.inf, math.inf)
 """Each holder draws one of these intervals."""
 WRITE_EVERY_S = 0.7
+BUSY_LOCK_EVERY_S = 0.1
 LARGE_BOUND_S = 30
 START_S = 20
 """The ensemble serves, and all programs have their sessions and holds, within this time."""
@@ -47,6 +51,8 @@ class Programs:
         self.only_server = rng.choice([n for n in plan.replicas if n < plan.voters])
         """The replica in A or B that some programs know alone, with `Fault.ONE_SERVER`."""
         self.has_fault = trio.Event()
+        self.is_busy_time = False
+        """Whether the busy holders start locks. Doing so all the time would make the runs slow."""
         self.silent_until: dict[Machine, float] = {}
         """For each machine whose connection a cut has hit: when it must have found that out."""
         self.lines_in_use = trio.Lock()
@@ -69,6 +75,8 @@ class Programs:
         if self.plan.fault is Fault.ONE_SERVER:
             site = world.machines[self.only_server].site
             wanted += [(self._hold, site, [self.only_server])] * HOLDERS
+        if self.plan.disk_stall is not None:
+            wanted += [(self._hold_busily, "A", everybody)] * self.plan.disk_stall.busy_holders
         if self.plan.recurrence is not None:
             wanted = []
         with trio.move_on_after(START_S) as limit:
@@ -127,6 +135,28 @@ class Programs:
             finally:  # LockLost comes only after the release, which needs a server
                 if term.lost:
                     self.world.clock.fail(Violation(f"90: {name} has lost its leadership"))
+        self.world.counts["premise 90"] += 1
+
+    async def _hold_busily(self, program: ClientMachine, zk: client.Client, task_status) -> None:
+        name = program.machine.name
+
+        async def take_short_lock(number: int) -> None:
+            with suppress(client.TimedOut):
+                async with zk.lock(f"/orders/{name}-{number}", timeout=1):
+                    pass
+
+        async with zk.lead(f"/leaders/{name}", b"") as term, trio.open_nursery() as locks:
+            task_status.started()
+            try:
+                for number in count():
+                    if self.is_over.is_set():
+                        break
+                    if self.is_busy_time:
+                        locks.start_soon(take_short_lock, number)
+                    await trio.sleep(BUSY_LOCK_EVERY_S)
+            finally:
+                if term.lost:
+                    self.world.clock.fail(Violation(f"90: busy {name} has lost its leadership"))
         self.world.counts["premise 90"] += 1
 
     async def _write(self, program: ClientMachine, zk: client.Client, task_status) -> None:

@@ -32,7 +32,9 @@ class StalledDisks:
         for _ in range(self._stall.times):
             while self._is_electing():  # noqa: ASYNC110 - the world has no event for it
                 await trio.sleep(0.2)
+            self._programs.is_busy_time = True
             await self._strike()
+            self._programs.is_busy_time = False
             await trio.sleep(self._stall.pause_s)
 
     def _is_electing(self) -> bool:
