@@ -137,6 +137,7 @@ class Server:
             raise
         replica = self.replica
         self._checkpointer.disk_reserve = replica.disk_reserve
+        self._checkpointer.log_tail = replica.node.log_tail
         self.loop = loop = ReplicaLoop(
             replica, self._poller, storage.log, self._log_writers, self._checkpointer
         )

@@ -13,7 +13,7 @@ N4. A replica answers a candidate even if its own configuration, which may be ol
     candidate lacks names another disk for that id.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from coord.consensus import checks
@@ -201,6 +201,10 @@ class Node:
     def base_index(self) -> int:
         """The index just below the first entry that can be read."""
         return self._log.base.index
+
+    def log_tail(self) -> Sequence[LogEntry]:
+        """Return the last entries of the log that are in memory, among them all unstored ones."""
+        return self._log.in_memory(self._log.last.index)
 
     def holds(self, snapshot: InstalledSnapshot) -> bool:
         """Tell whether the log holds the snapshot's last entry, or has it as its base."""

@@ -7,7 +7,7 @@ is written. After a start, a large tree is first scrubbed (checked for damage) i
 
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from coord.backups.backup_file import Backup
@@ -77,6 +77,8 @@ class Checkpointer(Checkpoints):
         waits, because after a crash the history can recover only the entries that are replayed from
         the log."""
         self._frozen_index = 0
+        self.log_tail: Callable[[], Sequence[LogEntry]] = tuple
+        """Returns the entries that the replica has in memory. The server sets it."""
         self.disk_reserve = DiskReserve()
         """The server replaces it by the replica's, which is built later."""
 
@@ -236,8 +238,19 @@ class Checkpointer(Checkpoints):
         return backup
 
     def entries(self, after: int, bytes_max: int) -> list[LogEntry]:
-        """Return the next applied entries; raises IndexError if they are trimmed."""
+        """Return the next applied entries; raises IndexError if they are trimmed.
+
+        Applied entries are committed, even if this disk hangs and has not stored them. It may then
+        still hold the entries that they replace, so those in memory take precedence.
+        """
+        if after >= self.applied_index:
+            return []
         last = min(self.applied_index, self._storage.log.appended_index)
+        if tail := self.log_tail():
+            base = tail[0].index - 1
+            if after >= base:
+                return _first_within(tail[after - base : self.applied_index - base], bytes_max)
+            last = min(last, base)
         return self._storage.log.read(after + 1, last, bytes_max) if after < last else []
 
     def _checkpoint_soon(self) -> None:
@@ -251,3 +264,15 @@ class Checkpointer(Checkpoints):
     def discard(self, name: str) -> None:
         """Remove a received tree that is not needed."""
         self._storage.discard(name)
+
+
+def _first_within(entries: Sequence[LogEntry], bytes_max: int) -> list[LogEntry]:
+    """Return the first entries that fit into `bytes_max`, but at least one if there is any."""
+    found: list[LogEntry] = []
+    size = 0
+    for entry in entries:
+        size += len(entry.payload)
+        if found and size > bytes_max:
+            break
+        found.append(entry)
+    return found

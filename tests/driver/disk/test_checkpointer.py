@@ -227,3 +227,15 @@ def test_a_reader_of_the_log_gets_no_entry_that_may_be_uncommitted(held):
     held._storage.log.write([persist(*entries)])
     apply(held, 1)
     assert held.entries(0, MIB) == entries[:1]
+
+
+def test_a_reader_of_the_log_gets_applied_entries_that_the_disk_has_not_stored(held):
+    """The disk hangs, and still has a deposed leader's entry 2. Entry 4 may be uncommitted."""
+    stored = history(2)
+    held._storage.log.write([persist(*stored)])
+    unstored = history(3, after=position_after(stored[0]), epoch=2)
+    held.log_tail = lambda: unstored
+    held.applied(3, 1, 0)
+    found = [held.entries(after, MIB) for after in range(5)]
+    assert found == [stored[:1], unstored[:2], unstored[1:2], [], []]
+    assert held.entries(1, bytes_max=1) == unstored[:1]
