@@ -2,14 +2,15 @@
 
 import json
 import math
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from itertools import takewhile
 from typing import Any, Final
 
 import attrs
 import trio
 
+from coord.client._network.distances import Route, name_of
 from coord.client._network.pipeline import Pending
 from coord.client._session.abilities import (
     ASK_ABILITIES,
@@ -22,6 +23,8 @@ from coord.client._session.abilities import (
 from coord.client.errors import Away
 from coord.client.operations import Operations
 from coord.client.znodes import parent_of
+from coord.hedging import Hedge
+from coord.parallel import for_each
 from coord.wire.errors import BadArguments, Unimplemented
 from coord.wire.numbers import OpCode
 from coord.wire.requests import (
@@ -44,6 +47,54 @@ from coord.wire.requests import (
     WhereaboutsRequest,
 )
 from coord.wire.reservations import ABILITY, GetReservationRequest, ReservationReply
+
+LOOK_UP_S: Final = 1.0
+"""A name that takes longer to resolve counts as one replica."""
+MORE_HISTORY_WITHIN_S: Final = 15.0
+"""Once one replica has answered, another is given up if it sends nothing for this long."""
+
+
+async def _replicas(zk: Operations) -> list[Route]:
+    """Return a route to each server. Only a name with several servers has routes with a place."""
+    servers = zk._requests.loop.servers  # noqa: SLF001 - not in the public API
+    found = {address: [Route(address)] for address in servers}
+
+    async def look_up(address: tuple[str, int]) -> None:
+        with suppress(OSError, UnicodeError):
+            routes = await servers.routes_of(address)
+            versions = [":" in each.place[0] for each in routes if each.place]
+            if len(versions) > len(set(versions)):  # one host may have an IPv4 and an IPv6 address
+                found[address] = routes
+
+    with trio.move_on_after(LOOK_UP_S):
+        await for_each(look_up, list(found))
+    return [route for routes in found.values() for route in routes]
+
+
+async def other_replicas(zk: Operations) -> list[Route]:
+    """Return the routes to the servers that the client knows, except that of its session."""
+    routes = await _replicas(zk)
+    own = zk._requests.loop.servers.current  # noqa: SLF001 - not in the public API
+    return [each for each in routes if each not in (own, Route(own.address))]
+
+
+def visit_at(zk: Operations, route: Route) -> AbstractAsyncContextManager[ServerVisit]:
+    """Open a short session at one replica of the client's ensemble; raises as `visit`."""
+    return visit(zk._requests.loop, *route)  # noqa: SLF001 - not in the public API
+
+
+async def leave_replica(zk: Operations) -> str:
+    """Let the client reconnect elsewhere, if it can. Return the name of the server left, or ""."""
+    loop = zk._requests.loop  # noqa: SLF001 - not in the public API
+    if not await other_replicas(zk) or loop.live is None:
+        return ""
+    loop.live.drop("the server does not keep up")
+    return name_of(loop.servers.current)
+
+
+def last_zxid(zk: Operations) -> int:
+    """Return the newest zxid that the client has seen in a reply."""
+    return zk._requests.loop.zxid  # noqa: SLF001 - not in the public API
 
 
 async def alter(zk: Operations, wanted: ReconfigRequest, *, is_trial: bool = False) -> AlterReply:
@@ -123,40 +174,69 @@ async def _request_if_supported(
     return found
 
 
-async def kept_history(zk: Operations, request: HistoryRequest) -> bytes | None:
+async def kept_history(zk: Operations, request: HistoryRequest, given_up: set[str]) -> bytes | None:
     """Return the most complete history that the replicas have; None if no replica keeps one.
 
     Replicas are queried until an answer has no gap. The request's path includes the chroot. Raises
-    NoAuth, and Away if no replica returned a history and some were unreachable.
+    NoAuth, and Away if no replica returned a history and some were unreachable. For `given_up`, see
+    `history_answers`.
     """
-    answers, unreachable = await history_answers(zk, request)
+    answers, unreachable = await history_answers(zk, request, given_up)
     if unreachable and not answers:
         raise Away(
             "cannot read the history, because these replicas do not answer:"
-            f" {', '.join(unreachable)}. Start them, or try again later"
+            f" {', '.join(unreachable)}. Run `coord status`, which says what to do"
         )
     return json.dumps(_merged(answers)).encode() if answers else None
 
 
 async def history_answers(
-    zk: Operations, request: HistoryRequest, *, asks_all: bool = False
+    zk: Operations, request: HistoryRequest, given_up: set[str], *, asks_all: bool = False
 ) -> tuple[list[Any], list[str]]:
-    """Return each replica's history as parsed JSON, and the addresses of unreachable replicas."""
-    loop = zk._requests.loop  # noqa: SLF001 - admin requests are not in the public API
-    answers = []
+    """Return each replica's history as parsed JSON, and the addresses of unreachable replicas.
+
+    The replicas that were too late are added to `given_up`. A later query with that set asks them
+    only if no other replica answers, so that a command waits for a hung disk only once.
+    """
+    routes = sorted(await _replicas(zk), key=lambda each: name_of(each) in given_up)
+    answers: list[Any] = []
     unreachable = []
-    for address in loop.servers:
+    awaited = set()
+    hedge = Hedge()
+
+    async def ask(route: Route) -> None:
+        name = name_of(route)
+        if answers and name in given_up:
+            return
+        awaited.add(name)
+        answer = None
         try:
-            async with visit(loop, address) as server:
-                with suppress(Unimplemented):
-                    if await server.can("history"):
-                        answers.append(json.loads(await _history_pieces(server, request)))
+            answer = await _history_at(zk, route, request, hedge.note_progress)
         except (*VISIT_FAILURES, BadArguments):
             # BadArguments: this process paused, and the query expired.
-            unreachable.append("{}:{}".format(*address))
-        if answers and _incompleteness(answers[-1]) == (0, 0) and not asks_all:
-            break
-    return answers, unreachable
+            unreachable.append(name)
+        awaited.discard(name)
+        if answer is not None:
+            answers.append(answer)
+            hedge.limit_patience(MORE_HISTORY_WITHIN_S)
+            if _incompleteness(answer) == (0, 0) and not asks_all:
+                await hedge.win()
+                awaited.clear()
+
+    await hedge.run(ask, routes)
+    given_up.update(awaited)
+    return answers, [*unreachable, *sorted(awaited)]
+
+
+async def _history_at(
+    zk: Operations, route: Route, request: HistoryRequest, on_piece: Callable[[], None]
+) -> Any:
+    """Return one replica's answer as parsed JSON; None if it keeps no history."""
+    async with visit_at(zk, route) as server:
+        with suppress(Unimplemented):
+            if await server.can("history"):
+                return json.loads(await _history_pieces(server, request, on_piece))
+    return None
 
 
 def _incompleteness(answer: Any) -> tuple[int, float]:
@@ -209,12 +289,14 @@ async def set_forget_mark(zk: Operations, path: str, *, is_recursive: bool) -> F
         except VISIT_FAILURES:  # repeating the request at the next replica is harmless
             unreachable.append("{}:{}".format(*address))
     raise Away(
-        f"cannot forget, because these replicas do not answer: {', '.join(unreachable)}. Start"
-        " them, and run the command again"
+        f"cannot forget, because these replicas do not answer: {', '.join(unreachable)}. Do"
+        " what `coord status` says, and run the command again"
     )
 
 
-async def _history_pieces(server: ServerVisit, request: HistoryRequest) -> bytes:
+async def _history_pieces(
+    server: ServerVisit, request: HistoryRequest, on_piece: Callable[[], None]
+) -> bytes:
     await server.ask(OpCode.SYNC, SyncRequest("/"))
     answer = bytearray()
     while True:
@@ -223,6 +305,7 @@ async def _history_pieces(server: ServerVisit, request: HistoryRequest) -> bytes
             await trio.sleep(ASK_AGAIN_S)
         elif reply.piece:
             answer += reply.piece
+            on_piece()
         else:
             return bytes(answer)
 
@@ -248,8 +331,17 @@ async def backup_piece(zk: Operations, number: int) -> bytes:
     server has changed or the backup took too long: start again.
     """
     requests = zk._requests  # noqa: SLF001 - admin requests are not in the public API
+    return await _awaited_piece(requests.read, number)
+
+
+async def backup_piece_at(server: ServerVisit, number: int) -> bytes:
+    """Like `backup_piece`, at a visited replica. Also raises one of VISIT_FAILURES."""
+    return await _awaited_piece(server.ask, number)
+
+
+async def _awaited_piece(ask: Callable[[OpCode, object], Awaitable[Any]], number: int) -> bytes:
     while True:
-        reply: BackupReply = await requests.read(OpCode.BACKUP, BackupRequest(number))
+        reply: BackupReply = await ask(OpCode.BACKUP, BackupRequest(number))
         if reply.piece is not None:
             return reply.piece
         await trio.sleep(ASK_AGAIN_S)

@@ -15,6 +15,7 @@ from typing import Any, Final
 import trio
 
 from coord import jute
+from coord.client._network.distances import Route
 from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._session.session_loop import SessionLoop
 from coord.client.connection import FAILURES, SessionConnection, attach, log_in
@@ -87,13 +88,19 @@ class ServerVisit:
 
 
 @asynccontextmanager
-async def visit(loop: SessionLoop, address: tuple[str, int]) -> AsyncIterator[ServerVisit]:
+async def visit(
+    loop: SessionLoop, address: tuple[str, int], place: tuple[str, int] | None = None
+) -> AsyncIterator[ServerVisit]:
     """Log in at a server of the client's ensemble as the client does; raises one of VISIT_FAILURES.
 
-    Moving the client's own session there would cut off its requests in flight.
+    Moving the client's own session there would cut off its requests in flight. `place` selects one
+    of the IP addresses of the server's name.
     """
     seen = loop.zxid
-    async with visit_by(loop, partial(loop.servers.open_stream, *address)) as server:
+    connect: Callable[[], Awaitable[trio.abc.Stream]] = partial(loop.servers.open_stream, *address)
+    if place is not None:
+        connect = partial(loop.servers.open_at, Route(address, place))
+    async with visit_by(loop, connect) as server:
         with suppress(NoNode):  # a server without abilities is asked nothing anyway
             if not await _shares_log(loop, server, seen):
                 complaint = (

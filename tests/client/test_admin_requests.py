@@ -1,15 +1,28 @@
-"""The requests that only commands send: reconfigurations and backups."""
+"""The requests that only commands send: reconfigurations, backups and the history."""
 
+import json
+import math
 from types import SimpleNamespace
 
+import pytest
 import trio
 
 from coord import jute
-from coord.admin_requests import backup_pieces
+from coord.admin_requests import (
+    MORE_HISTORY_WITHIN_S,
+    backup_pieces,
+    history_answers,
+    other_replicas,
+)
+from coord.client._network.distances import Distances
+from coord.client._network.near_servers import NearServers
 from coord.client.errors import ReplyLost
+from coord.driver.disk.live_backups import LiveBackups
+from coord.hedging import HEDGE_AFTER_S
 from coord.wire.connection import Reply
 from coord.wire.numbers import OpCode
-from coord.wire.requests import BackupReply, ReconfigRequest
+from coord.wire.requests import BackupReply, HistoryRequest, ReconfigRequest
+from tests.driver.disk.live_backups import offer
 
 
 async def test_a_backup_takes_no_piece_from_behind_a_missing_one():
@@ -28,3 +41,78 @@ async def test_a_reconfiguration_names_the_version_that_it_expects(fake, zk):
         await zk.reconfig("joins", "leaves", "members", 7)
     (sent,) = zk._calls.loop._connection._pending
     assert sent.request == ReconfigRequest("joins", "leaves", "members", 7)
+
+
+QUERY = HistoryRequest("/", False, -1, -1, -1, -1, 0)
+WHOLE = {"events": []}
+WITH_GAP = {"events": [{"reason": "evicted", "until_ms": 1, "zxids": [1, 2]}]}
+HUNG = WHOLE, math.inf
+
+
+def keep_histories(servers, zk, *histories):
+    """Give the replicas, in the client's order, an answer and the seconds that each byte takes."""
+    began = trio.current_time()
+
+    def sending(answer, byte_s):
+        def piece(_caller, request):
+            if trio.current_time() < began + (request.offset + 1) * byte_s:
+                return None
+            return json.dumps(answer).encode()[request.offset :][: 1 if byte_s else None]
+
+        backups = LiveBackups(None)
+        backups.history_piece = piece
+        return backups
+
+    addresses = list(zk._requests.loop.servers)
+    for (_host, replica), history in zip(addresses, histories, strict=False):
+        offer(servers, replica, sending(*history))
+    return ["{}:{}".format(*each) for each in addresses]
+
+
+async def test_the_history_comes_from_the_next_replica_if_a_disk_hangs(servers):
+    async with servers.connect() as zk:
+        keep_histories(servers, zk, HUNG, (WHOLE, 0), HUNG)
+        with trio.fail_after(HEDGE_AFTER_S + 1):
+            assert await history_answers(zk, QUERY, set()) == ([WHOLE], [])
+
+
+@pytest.mark.parametrize("place", range(3))
+@pytest.mark.parametrize(("answer", "asks_all"), [(WITH_GAP, False), (WHOLE, True)])
+async def test_a_command_that_asks_all_replicas_waits_for_a_hung_one_only_once(
+    servers, place, answer, asks_all
+):
+    histories, given_up = [(answer, 0)] * 2, set()
+    histories.insert(place, HUNG)
+    async with servers.connect() as zk:
+        hung = keep_histories(servers, zk, *histories)[place]
+        with trio.fail_after(HEDGE_AFTER_S + MORE_HISTORY_WITHIN_S + 1):
+            for silent in ([hung], []):
+                found = await history_answers(zk, QUERY, given_up, asks_all=asks_all)
+                assert found == ([answer] * 2, silent)
+    assert given_up == {hung}
+
+
+async def test_a_history_that_arrives_slowly_is_not_given_up(servers):
+    async with servers.connect() as zk:
+        keep_histories(servers, zk, (WITH_GAP, 0), (WHOLE, HEDGE_AFTER_S - 1), (WITH_GAP, 0))
+        assert await history_answers(zk, QUERY, set()) == ([WITH_GAP, WHOLE], [])
+
+
+async def test_the_only_replica_with_a_history_is_awaited(servers):
+    async with servers.connect() as zk:
+        keep_histories(servers, zk, ({}, 2 * MORE_HISTORY_WITHIN_S))
+        assert await history_answers(zk, QUERY, set()) == ([{}], [])
+
+
+@pytest.mark.parametrize(("second", "others"), [("127.0.0.2", 1), ("::1", 0)])
+async def test_a_name_stands_for_several_replicas_unless_it_has_one_address_per_family(
+    second, others, autojump_clock
+):
+    async def resolve(_host, port):
+        return ("127.0.0.1", port), (second, port)
+
+    servers = NearServers((("coord", 1),), None, Distances(resolve))
+    own, other = await servers.routes_of(("coord", 1))
+    servers.moved_to(own)
+    zk = SimpleNamespace(_requests=SimpleNamespace(loop=SimpleNamespace(servers=servers)))
+    assert await other_replicas(zk) == [other] * others

@@ -90,7 +90,7 @@ def _download(config: ClientConfig, file: str, advance: Advance) -> BackupSummar
             " `coord status` shows whether a replica's tree is stale"
         )
         for address in config.hosts.addresses:
-            with suppress(BackupError, trio.TooSlowError):
+            with suppress(BackupError, OperationTimeout, trio.TooSlowError):
                 return download_from((address,))
         raise
 

@@ -8,8 +8,8 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO, Final, TextIO
 
-from coord.admin_requests import backup_piece, backup_pieces
 from coord.backups.backup_file import BackupReader, BackupSummary
+from coord.cli.data.backup_source import Fetch, with_backup
 from coord.cli.output import Advance, shown_time
 from coord.client import Client
 from coord.storage.lmdb_environment import whole_file
@@ -80,14 +80,17 @@ async def copy(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:
 
 
 async def _copy_once(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:
-    reading = BackupReader()
-    number = 1
-    summary = write(target, [await backup_piece(zk, 0)], advance, reading)
-    while not reading.is_complete:
-        pieces = await backup_pieces(zk, number)
-        write(target, pieces, advance, reading)
-        number += len(pieces)
-    return summary
+    async def download(first: bytes, fetch: Fetch) -> BackupSummary:
+        reading = BackupReader()
+        number = 1
+        summary = write(target, [first], advance, reading)
+        while not reading.is_complete:
+            pieces = await fetch(number)
+            write(target, pieces, advance, reading)
+            number += len(pieces)
+        return summary
+
+    return await with_backup(zk, download)
 
 
 def write(

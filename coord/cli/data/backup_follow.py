@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from coord import jute
-from coord.admin_requests import backup_piece, log_entries
+from coord.admin_requests import last_zxid, leave_replica, log_entries
 from coord.backups.backup_file import BackupReader
 from coord.backups.followed_backup import (
     FollowedBackupError,
@@ -25,6 +25,7 @@ from coord.backups.followed_files import Damage
 from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.rehearsal import rehearsed_s
 from coord.cli.data.backup_file import copy, described
+from coord.cli.data.backup_source import Fetch, with_backup
 from coord.cli.output import shown_time, warn
 from coord.client import Client
 from coord.consensus.configuration import shown_number
@@ -35,7 +36,10 @@ from coord.wire.errors import BadArguments
 POLL_S: Final = 0.5
 """The pause between polls. It bounds the writes that are lost if the ensemble is lost."""
 AHEAD_EVERY_S: Final = 5.0
-"""While no entries come, the command checks this often whether the folder is ahead."""
+"""While no entries come, the command checks this often whether its replica keeps up, and whether
+the folder is ahead."""
+SYNCED_WITHIN_S: Final = 5.0
+"""A replica that takes longer for a `sync` is left. The time doubles, in case all are slow."""
 LOG_BYTES_MAX: Final = 1 << 30
 """This much log forces another backup, which bounds disk use and the time of a restore."""
 GAPS_MERGE_S: Final = 3600.0
@@ -83,25 +87,61 @@ class Following:
             )
         async with self._copying:  # first, because `append` cannot check the chain of every entry
             await self._refuse_if_ahead()
-        check_s = trio.current_time() + AHEAD_EVERY_S
         while True:
-            if self._cut:
-                await self._fetch_again()
-            try:
-                reply = await log_entries(self._zk, writer.position.index, self._rehearsed_s)
-                writer.append(reply.ensemble, reply.entries)
-            except (GapError, BadArguments):
-                await self._bridge_gap()
-                continue
-            if reply.entries:
-                self._has_hook_run = False
-                check_s = trio.current_time() + AHEAD_EVERY_S
-                continue
-            if trio.current_time() >= check_s and not self._copying.locked():
-                async with self._copying:
-                    await self._refuse_if_ahead()
-                check_s = trio.current_time() + AHEAD_EVERY_S
-            await trio.sleep(POLL_S)
+            is_withheld = await self._record_until_quiet()
+            if self._copying.locked():
+                continue  # leaving the replica would abort the copy
+            async with self._copying:
+                if is_withheld:
+                    await self._leave()
+                await self._refuse_if_ahead()
+
+    async def _record_until_quiet(self) -> bool:
+        """Append entries until none has come for AHEAD_EVERY_S.
+
+        Return whether the replica has withheld a write for half of that time. A replica of an
+        older release sends only the entries that its disk has stored.
+        """
+        zxids: list[int] = []  # the replica's, at each poll since the last entry
+        while len(zxids) * POLL_S <= AHEAD_EVERY_S:
+            if await self._record():
+                zxids.clear()
+            else:
+                zxids.append(last_zxid(self._zk))
+                await trio.sleep(POLL_S)
+        return zxids[len(zxids) // 2] > zxids[0]
+
+    async def _record(self) -> bool:
+        """Append the next entries, or bridge a gap. Return False if the replica has nothing new."""
+        writer = self._writer
+        if self._cut:
+            await self._fetch_again()
+        try:
+            reply = await log_entries(self._zk, writer.position.index, self._rehearsed_s)
+            writer.append(reply.ensemble, reply.entries)
+        except (GapError, BadArguments):
+            await self._bridge_gap()
+            return True
+        if reply.entries:
+            self._has_hook_run = False
+        return bool(reply.entries)
+
+    async def _sync(self) -> None:
+        """Wait until the session is at a replica that has applied all earlier writes."""
+        seconds = SYNCED_WITHIN_S
+        while True:
+            with trio.move_on_after(seconds):
+                await self._zk.sync("/")
+                return
+            await self._leave()
+            seconds *= 2
+
+    async def _leave(self) -> None:
+        if replica := await leave_replica(self._zk):
+            warn(
+                f"{replica} does not send the newest writes, so this command tries another replica."
+                " If this repeats, run `coord status`"
+            )
 
     async def _refuse_if_ahead(self) -> None:
         """Raise FollowedBackupError if the ensemble has lost entries that the folder holds.
@@ -109,6 +149,7 @@ class Following:
         A replica may also lack the last entry because it lags, or its disk hangs. The position of a
         backup that begins after a `sync` is proof. The caller holds `_copying`.
         """
+        await self._sync()
         newest = self._writer.newest
         if newest is None:
             return
@@ -138,13 +179,17 @@ class Following:
 
     async def _head_of_backup(self) -> BackupReader:
         """Read only the summary and the position of a new backup. The replica drops the rest."""
-        while True:
+
+        async def read_head(first: bytes, fetch: Fetch) -> BackupReader:
             head = BackupReader()
-            await self._zk.sync("/")
+            for piece in (first, (await fetch(1))[0]):
+                head.take(piece)
+            return head
+
+        while True:
+            await self._sync()
             with suppress(BadArguments):  # the client has moved to another replica
-                for number in (0, 1):
-                    head.take(await backup_piece(self._zk, number))
-                return head
+                return await with_backup(self._zk, read_head)
             await trio.sleep(POLL_S)
 
     async def _scrub(self) -> None:
@@ -255,8 +300,7 @@ class Following:
     async def _back_up(self, instead_of: int = 0, damaged: Sequence[Damage] = ()) -> None:
         async with self._copying:
             before = self._writer.newest
-            await self._zk.sync("/")  # so that the backup holds all entries fetched so far
-            await self._refuse_if_ahead()
+            await self._refuse_if_ahead()  # it syncs, so the backup holds all entries so far
             with self._writer.backup() as file:
                 summary = await copy(self._zk, file, lambda _done, _all: None)
             # If the ensemble was replaced, keep the old one's last backup: it matters most.

@@ -97,8 +97,9 @@ async def _forget(zk: Client, path: str, full: str, *, is_recursive: bool) -> _O
     if reply.refusal:
         return reply.refusal
     request = HistoryRequest(full, is_recursive, -1, -1, -1, reply.zxid, 0)
+    given_up: set[str] = set()
     try:
-        outcome = _Outcome(reply.zxid, *await history_answers(zk, request, asks_all=True))
+        outcome = _Outcome(reply.zxid, *await history_answers(zk, request, given_up, asks_all=True))
     except NoAuth:  # the ADMIN permission allows forgetting, but verifying needs READ
         return _Outcome(reply.zxid, [{"is_refused": True}], [])
     try:
@@ -106,17 +107,19 @@ async def _forget(zk: Client, path: str, full: str, *, is_recursive: bool) -> _O
     except NoAuth:
         outcome.exists = True
     if not is_recursive:
-        outcome.omits_children = await _is_folder(zk, path, request)
+        outcome.omits_children = await _is_folder(zk, path, request, given_up)
     return outcome
 
 
-async def _is_folder(zk: Client, path: str, request: HistoryRequest) -> bool:
+async def _is_folder(zk: Client, path: str, request: HistoryRequest, given_up: set[str]) -> bool:
     """Return whether a path has descendants, now or in the history."""
     with suppress(NoAuth, NoNode):
         if any(_is_user_data(child_of(path, name)) for name in await zk.get_children(path)):
             return True
     try:
-        answers, _silent = await history_answers(zk, attrs.evolve(request, is_recursive=True))
+        answers, _silent = await history_answers(
+            zk, attrs.evolve(request, is_recursive=True), given_up
+        )
     except NoAuth:
         return False
     return any(map(_is_user_data, _paths_in(answers) - {request.path}))

@@ -90,6 +90,8 @@ from coord.storage.errors import StorageError
 from coord.text.difference import difference, first_few, visible
 from coord.text.duration import seconds_of
 
+GIVEN_UP: Final = "coord.history.given_up"
+"""The key in click's context for the replicas that this command no longer waits for."""
 ENDS: Final[Ends] = {
     (NoSuchVersion, NewerReleaseError, NoAuth): (REFUSED, error_text),
     (StorageError, ValueError, PublishError): (WRONG, lambda error: visible(str(error))),
@@ -437,14 +439,21 @@ def _read(folder: Path | None, path: str, hosts: str, **options: Any) -> ZnodeHi
     _require_path(path)
     settings = client_config(hosts)
     request = request_for((settings.hosts.chroot + path).rstrip("/") or "/", **options)
+    given_up = click.get_current_context().meta.setdefault(GIVEN_UP, set())
+    known = set(given_up)
 
     async def ask(zk: Client) -> bytes | NoAuth | None:
         try:
-            return await kept_history(zk, request)
+            return await kept_history(zk, request, given_up)
         except NoAuth as error:
             return error
 
     answer = in_session(hosts, settings, ask)
+    for replica in sorted(given_up - known):
+        warn(
+            f"warning: {replica} has not sent its history in time, and may know more changes."
+            " `coord status` shows whether its disk hangs. To wait for it, name it alone in --hosts"
+        )
     if isinstance(answer, NoAuth):
         raise answer
     if answer is None:

@@ -10,12 +10,23 @@ from coord.backups.followed_backup import FollowedBackupError, Stretch, backups_
 from coord.backups.followed_files import Damage, path_of
 from coord.cli.data import backup_follow
 from coord.cli.data.backup_follow import Following
+from coord.client.testing import ensemble
 from coord.consensus.log import LogPosition
+from coord.driver.disk.live_backups import LiveBackups
 from coord.wire.errors import BadArguments
 from coord.wire.numbers import OpCode
-from tests.driver.disk.live_backups import FlushingClient, backup_writer, entries, guarded
+from tests.driver.disk.live_backups import (
+    FlushingClient,
+    ManualCheckpointer,
+    backup_writer,
+    entries,
+    guarded,
+    offer,
+    replica_of,
+)
+from tests.support.super_user import with_super_user
 
-__all__ = ["backup_writer", "guarded"]
+__all__ = ["backup_writer", "guarded", "with_super_user"]
 
 
 class ScriptedFollowing(Following):
@@ -190,3 +201,34 @@ async def test_a_replica_whose_log_lags_does_not_put_the_folder_ahead(
     with trio.move_on_after(20):
         await Following(LaggingClient(guarded), backup_writer, 1e9, 7, None)._follow()
     assert len(backups_in(backup_writer.folder)) == 1
+
+
+@pytest.mark.usefixtures("with_super_user")
+@pytest.mark.parametrize("fault", ["withholds entries", "answers no sync", None])
+async def test_a_follower_leaves_only_a_replica_that_does_not_keep_up(
+    guarded, backup_writer, autojump_clock, capsys, fault
+):
+    """The replicas in memory all offer the log of `guarded`."""
+    await Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
+    async with (
+        ensemble() as servers,
+        servers.connect(auth=[("digest", "super:secret")], session_timeout=40) as zk,
+        trio.open_nursery() as nursery,
+    ):
+        first, logs = replica_of(zk), {i: ManualCheckpointer(guarded) for i in servers.replicas}
+        for replica, log in logs.items():
+            offer(servers, replica, LiveBackups(log))
+        nursery.start_soon(Following(zk, backup_writer, 1e9, 7, None)._follow)
+        await trio.sleep(1)
+        if fault:
+            logs[first].stuck_index = backup_writer.position.index
+        guarded.run("set /secret later")
+        if fault == "answers no sync":
+            servers.ignore_next_request(zk, OpCode.SYNC)
+        else:
+            await zk.create("/later")
+        await trio.sleep(15)
+        assert backup_writer.position.index == guarded.storage.log.last_index
+        assert (replica_of(zk) != first) == bool(fault)
+        assert ("tries another replica" in capsys.readouterr().err) == bool(fault)
+        nursery.cancel_scope.cancel()

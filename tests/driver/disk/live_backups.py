@@ -1,11 +1,13 @@
 """A replica on real storage that offers backups, and clients that fetch them."""
 
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
 from coord.backups.backup_file import Backup
 from coord.backups.followed_backup import FollowedWriter
+from coord.client._network.server_choice import ServerList
 from coord.driver.disk.live_backups import LiveBackups
 from coord.wire.numbers import OpCode
 from coord.wire.requests import EntriesRequest
@@ -70,6 +72,7 @@ class NearClient:
 
     def __init__(self, replica):
         self._requests, self._replica = self, replica
+        self.loop = SimpleNamespace(servers=ServerList((("replica", 1),), None), zxid=0)
 
     async def read(self, kind, request):
         return self._replica.connection(1).ask(kind, request)
@@ -92,3 +95,13 @@ def backup_writer(guarded, tmp_path):
     guarded.run("auth digest super:test")
     with closing(FollowedWriter(tmp_path / "kept")) as opened:
         yield opened
+
+
+def offer(servers, replica, backups):
+    """Let a replica of the test kit serve these backups."""
+    grant(servers._running(replica).replica.machine, backups=backups)
+
+
+def replica_of(zk):
+    """The replica of the test kit that a client is connected to."""
+    return zk._requests.loop.servers.reached[1]

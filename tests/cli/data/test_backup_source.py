@@ -1,0 +1,115 @@
+"""Which replica sends a backup. The ensemble is in memory, and each replica offers a real tree."""
+
+import io
+from contextlib import ExitStack, closing
+
+import pytest
+import trio
+
+from coord.backups.backup_file import read
+from coord.cli.data.backup_file import copy
+from coord.cli.data.backup_source import with_backup
+from coord.driver.disk.live_backups import DATA_WITHIN_S, LiveBackups
+from coord.hedging import HEDGE_AFTER_S
+from coord.wire.errors import OperationTimeout
+from coord.wire.numbers import OpCode
+from tests.driver.disk.live_backups import (
+    ManualCheckpointer,
+    NearClient,
+    guarded,
+    offer,
+    replica_of,
+)
+from tests.state.trees import SETTINGS
+from tests.storage.survivors import StoredReplica
+
+__all__ = ["guarded"]
+
+
+@pytest.fixture
+async def disks(servers, tmp_path):
+    """Each replica's tree, whose checkpoint hangs until the test flushes it."""
+    await servers.elected()
+    with ExitStack() as stack:
+        disks = {each: StoredReplica(tmp_path / str(each), SETTINGS) for each in servers.replicas}
+        for replica, disk in disks.items():
+            stack.enter_context(closing(disk.storage))
+            disk.run(f"create /from-{replica} x")
+            offer(servers, replica, LiveBackups(ManualCheckpointer(disk)))
+        yield disks
+
+
+async def sender_of_backup(zk, advance=lambda _done, _all: None):
+    """Take a backup, check it, and return the replica whose tree it has."""
+    await copy(zk, file := io.BytesIO(), advance)
+    file.seek(0)
+    [path] = [path for _, nodes, _ in read(file) for path, _ in nodes if b"from-" in path]
+    return int(path[-1:])
+
+
+@pytest.mark.parametrize("healthy", [1, 2, 3])
+async def test_a_backup_comes_from_the_replica_whose_disk_works(servers, disks, healthy):
+    disks[healthy].flush()
+    async with servers.connect() as zk:
+        with trio.fail_after(2 * HEDGE_AFTER_S + 1):
+            assert await sender_of_backup(zk) == healthy
+
+
+async def test_a_replica_that_was_only_slow_is_still_awaited(servers, disks, nursery):
+    async def flush_late(disk):
+        await trio.sleep(DATA_WITHIN_S - 1)
+        disk.flush()
+
+    async with servers.connect() as zk:
+        nursery.start_soon(flush_late, disks[own := replica_of(zk)])
+        assert await sender_of_backup(zk) == own
+
+
+async def test_no_other_replica_is_asked_during_a_slow_copy(servers, disks):
+    async def read_slowly(_first, fetch):
+        await trio.sleep(10 * HEDGE_AFTER_S)
+        return await fetch(1)
+
+    async with servers.connect() as zk:
+        disks[replica_of(zk)].flush()
+        servers.requests.clear()
+        assert await with_backup(zk, read_slowly)
+        assert servers.requests[OpCode.CREATE_SESSION] == 0
+
+
+async def test_a_copy_starts_again_if_the_visited_replica_is_lost(servers, disks):
+    async with servers.connect() as zk:
+        own = replica_of(zk)
+        running = [own % 3 + 1]
+        disks[running[0]].flush()
+
+        def lose_the_sender(_done, _all):
+            if running:
+                servers.stop(running.pop())
+                disks[own].flush()
+
+        assert await sender_of_backup(zk, lose_the_sender) == own
+
+
+@pytest.mark.parametrize("known", [(1,), (1, 2)])
+async def test_a_backup_fails_at_the_servers_limit_if_all_known_disks_hang(servers, disks, known):
+    disks[3].flush()
+    async with servers.connect(*known) as zk:
+        began = trio.current_time()
+        with pytest.raises(OperationTimeout):
+            await sender_of_backup(zk)
+        assert 0 < trio.current_time() - began - DATA_WITHIN_S < HEDGE_AFTER_S + 1
+
+
+async def test_a_backup_that_was_given_up_does_not_pass_for_the_next_one(guarded, autojump_clock):
+    zk = NearClient(guarded)
+    guarded.run("auth digest super:test; create /earlier x")
+    with trio.move_on_after(1):
+        await sender_of_backup(zk)
+    guarded.flush()
+    guarded.run("create /from-1 x")
+    zk.loop.zxid = guarded.server.machine.zxid
+    with pytest.raises(trio.TooSlowError), trio.fail_after(1):
+        await sender_of_backup(zk)
+    guarded.flush()
+    assert await sender_of_backup(zk) == 1
