@@ -9,9 +9,9 @@ Rules
    or a full disk has left empty quarantines the folder.
 3. The record is about the log as it was then. It says nothing about a log of another disk, or about
    one that has come further: newer files were put over the old ones, or the folder was rescued.
-4. A *key* lifts the quarantine of a replaced ensemble, because the later ensemble may be a trial.
-   All replicas that have met that ensemble get the same key. A replica never records a key that its
-   environment already has, so a forgotten variable lifts no later quarantine.
+4. A *key* lifts the quarantine of a replaced ensemble, because the later ensemble may be a trial,
+   or unrelated. All replicas that have met that ensemble get the same key. A replica never records
+   a key that its environment already has, so a forgotten variable lifts no later quarantine.
 5. Only a replica's start obeys the record. Commands read the folder as any other.
 """
 
@@ -87,9 +87,13 @@ class Quarantine:
                 " this process stopped"
             )
         return (
-            f"{self.finding}. To join the later ensemble, {TO_EMPTY}. To go on with this folder's"
-            " data instead, as after a trial of a backup, stop all replicas of the later ensemble"
-            f" for good, and start this replica with {LIFT}={self.key} in its environment"
+            f"{self.finding}. First check whether that ensemble has replaced this one: was it"
+            " restored or rescued from this ensemble's data, in order to take its place? If it is"
+            " unrelated, or only a trial, keep this folder, and separate the addresses: move that"
+            " ensemble off every address that these replicas or their clients use, and take these"
+            " replicas out of its members. Then lift the quarantine: start this replica with"
+            f" {LIFT}={self.key} in its environment. Only if that ensemble has replaced this one,"
+            f" {TO_EMPTY} to join it"
         )
 
     def is_lifted(self, environ: Mapping[str, str]) -> bool:

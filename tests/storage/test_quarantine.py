@@ -151,3 +151,9 @@ def test_a_key_names_the_later_ensemble_and_is_never_one_that_is_already_set():
     second = new_key(0xAB, {LIFT: KEY})
     third = new_key(0xAB, {LIFT: second})
     assert len({KEY, second, third, new_key(0xAC, {}), new_key(0, {}), new_key(0, {})}) == 6
+
+
+def test_the_operator_first_checks_whether_the_later_ensemble_has_replaced_this_one(survivor):
+    said = impose(survivor, Cause.REPLACED, SEEN, KEY)
+    steps = ["check whether", "unrelated", "separate the addresses", KEY, "Only if", "empty the"]
+    assert sorted(steps, key=said.index) == steps
