@@ -51,6 +51,8 @@ _DIAL_FAILURES = (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedRe
 WINSOCK = 10_000
 """Error numbers from this one on are Winsock's, which `os.strerror` does not know."""
 NO_NAME = "no answer yet; the DNS may not have resolved the name"
+NO_SESSION = "no answer to the request for a session"
+"""The server has accepted the connection, so its address and the TLS settings are not to blame."""
 
 OpenWith = Callable[[OpenStream, str, int], Awaitable[trio.abc.Stream]]
 """Calls an `open_stream`, and adds TLS if the client uses it."""
@@ -334,14 +336,21 @@ class ServerList:
             )
         return "; ".join(reasons) or "no server has been tried yet"
 
+    @property
+    def advice(self) -> str:
+        """What to do about `why`."""
+        if NO_SESSION in self._reasons.values():
+            return "a server or its disk may hang, so check the ensemble's status"
+        return "check the addresses and that the servers run"
+
     async def complain(self, scope: trio.CancelScope) -> None:
         """Log why each server has failed, unless the scope is cancelled within TOLD_SECONDS."""
         with scope:
             await trio.sleep(TOLD_SECONDS)
             _log.warning(
-                "no server has accepted a session for %.0f s; check the addresses and that the"
-                " servers run. The client keeps trying: %s",
+                "no server has accepted a session for %.0f s; %s. The client keeps trying: %s",
                 TOLD_SECONDS,
+                self.advice,
                 self.why,
             )
 
@@ -359,7 +368,7 @@ class ServerList:
     def refuses(self, error: Exception) -> None:
         """Record why the last server that accepted a connection gave no session, or dropped it."""
         silence = isinstance(error, trio.TooSlowError)
-        self._reasons[self.reached] = "no answer" if silence else self._reason(*self.reached, error)
+        self._reasons[self.reached] = NO_SESSION if silence else self._reason(*self.reached, error)
 
     def failed(self, why: str, *, all_failed: bool = False) -> bool:
         """Count a failure of the front server, or of all; return whether the pass is over."""

@@ -482,8 +482,8 @@ class SessionLoop(Sender[SessionConnection]):
             await self.room()
             return
         away = Away(
-            f"no connection within {seconds:g} s (connect_timeout); check the addresses and that"
-            f" the servers run: {self.servers.why}"
+            f"no connection within {seconds:g} s (connect_timeout); {self.servers.advice}:"
+            f" {self.servers.why}"
         )
         self._fail(away)  # other threads or tasks may have queued requests already
         raise copy(away)

@@ -33,6 +33,14 @@ NOT_KNOWN = (
     "cannot tell whether replica {} serves: {} accepts connections but reports no status. Set"
     " COORD_TLS_CA if it uses TLS, or make sure that it is stopped"
 )
+CHECK_ADDRESSES = (
+    "Check the addresses, and that the servers run: `coord status` asks each. Servers with TLS need"
+    " COORD_TLS_CA"
+)
+MAY_STALL = (
+    "Run `coord status`, which says why. Until then, keep the servers running: if their disks hang,"
+    " only writes and new sessions wait"
+)
 
 hosts_option = click.option(
     "--hosts",
@@ -147,12 +155,16 @@ def shown(hosts: str) -> str:
     return f"{hosts} ({NOT_SET})" if is_guessed(hosts) else hosts.partition("?")[0]
 
 
-def no_answer(hosts: str) -> str:
-    """Return the message for servers that did not open a session in time."""
-    advice = (
-        "Check the addresses, and that the servers run: `coord status` asks each."
-        " Servers with TLS need COORD_TLS_CA"
-    )
+def no_answer(hosts: str, why: object = "") -> str:
+    """Return the message for servers that did not open a session in time.
+
+    `why` has the client's reason for each server, if known, as the error of `connected` does.
+    """
+    from coord.client._network.server_choice import NO_SESSION
+
+    if NO_SESSION in str(why):
+        return f"no server of {shown(hosts)} opens a session, though one or more run. {MAY_STALL}"
+    advice = CHECK_ADDRESSES if str(why) else MAY_STALL
     if is_guessed(hosts):
         advice = "Name your servers, or start local ones with `coord dev`"
     return f"no server of {shown(hosts)} answers. {advice}"
@@ -177,10 +189,17 @@ async def connected(config: "ClientConfig") -> AsyncIterator["Client"]:
     from coord.client._network.server_choice import await_names
 
     await await_names(config.hosts.addresses)
-    with trio.fail_after(CONNECTED_WITHIN_S) as scope:
-        async with connect(config) as zk:
-            scope.deadline = float("inf")
-            yield zk
+    why = ""
+    with trio.move_on_after(CONNECTED_WITHIN_S) as scope:
+        try:
+            async with connect(config) as zk:
+                scope.deadline = float("inf")
+                yield zk
+        except trio.Cancelled as cancelled:
+            why = "; ".join(getattr(cancelled, "__notes__", ()))
+            raise
+    if scope.cancelled_caught:
+        raise trio.TooSlowError(why)
 
 
 def run_connected(config: "ClientConfig", work: Callable[["Client"], Awaitable[Result]]) -> Result:

@@ -47,6 +47,7 @@ from coord.status.sites import (
 )
 from coord.status.status import Status
 
+BESIDE_HUNG_DISK = "While a disk hangs, writes could stop, and holders could lose their locks."
 _UNASKED: Final = Report({})
 QUORUMS_SHOWN: Final = 20
 QUORUMS_COUNTED: Final = 1000
@@ -75,6 +76,7 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     diagnosis = diagnose(rows)
     up = frozenset(counting(rows))
     pairs = unlinked(rows)
+    is_any_hung = any(row.disk_hangs or row.commits_stall for row in rows)
     leader = leader_of(rows)
     if by_id.get(leader, _UNASKED).fault:
         leader = 0  # the leader is gone, but its followers have not noticed yet
@@ -107,7 +109,9 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
                 "is_voter": member.id in membership.voters,
                 "is_heard": member.id in up or by_id.get(member.id, _UNASKED).replica != 0,
                 "counts": member.id in up,
-                "without": without(member.id, membership, up, leader, pairs, diagnosis.behind),
+                "without": BESIDE_HUNG_DISK
+                if is_any_hung
+                else without(member.id, membership, up, leader, pairs, diagnosis.behind),
             }
             for member in members
         ],

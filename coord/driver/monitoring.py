@@ -73,6 +73,7 @@ class Monitoring:
             started_ms=self._started_ms,
             warnings=(*filter(None, [self.open_files.warning]), *self.reporter.warnings),
             disk_hangs=self.reporter.disk_hangs,
+            commits_stall=self.reporter.commits_stall,
             files_gone=bool(self.open_files.warning),
             followed_until_s=self._backups.followed_until_s,
             rehearsed_s=self._backups.rehearsed_s,

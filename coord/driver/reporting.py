@@ -17,6 +17,7 @@ from coord.driver.service_manager import ServiceManager
 from coord.host.pem import stamps
 from coord.replica.replica import Replica
 from coord.status.event_log import EventLog, Level, Line
+from coord.status.report import CHECKPOINT_HANGS, DISK_HANGS
 from coord.wire.address import certified_name
 
 LOOK_EVERY_S: Final = 0.25
@@ -128,16 +129,22 @@ class Reporter:
     ) -> None:
         self._replica = replica
         self._log_disk = DiskHang(
-            "the disk hangs: a log write does not finish. This replica stores no writes, so it"
+            f"{DISK_HANGS}a log write does not finish. This replica stores no writes, so it"
             " cannot stand in when another one fails. Check the disk",
             "the disk no longer hangs: log writes finish again",
             log_writes,
         )
         self._tree_disk = DiskHang(
-            "the disk hangs: a checkpoint of the tree does not finish. This replica stops storing"
+            f"{CHECKPOINT_HANGS} of the tree does not finish. This replica stops storing"
             " writes once their changes fill its memory. Check the disk of the data folder",
             "the disk no longer hangs: checkpoints finish again",
             tree_commits,
+        )
+        self._commits = DiskHang(
+            "writes wait: the leader commits none, as when the disks of a quorum hang. Keep all"
+            " replicas running, and run `coord status`",
+            "the stall of commits has ended",
+            self._commit_progress,
         )
         self._clock = LastingTrouble(
             "this host's clock and the leader's differ by more than 5 s: correct the clock that"
@@ -167,6 +174,19 @@ class Reporter:
         """Whether a log write or a checkpoint's commit has hung for LASTING_S."""
         return self._log_disk.is_there or self._tree_disk.is_there
 
+    @property
+    def commits_stall(self) -> bool:
+        """Whether entries have waited for LASTING_S without any commit, though there is a leader.
+
+        This is all that a replica notices of the hung disks of others.
+        """
+        return self._commits.is_there
+
+    def _commit_progress(self) -> tuple[bool, int]:
+        node = self._replica.node
+        committed = node.known_commit_index
+        return self._replica.serves and node.last_index > committed, committed
+
     def remember(self, line: Line) -> None:
         """Add a line to `events`."""
         self.events.append((time.time_ns() // 1_000_000, line))
@@ -177,12 +197,16 @@ class Reporter:
 
     def log_changes(self) -> None:
         """Log what has changed since the last look."""
-        for line in (*self._event_log.due_lines(), *self._file.compare(), *self._host()):
+        commits = self._commits.look(self._running_s())
+        for line in (*self._event_log.due_lines(), *self._file.compare(), *self._host(), *commits):
             self._tell(line)
+
+    def _running_s(self) -> float:
+        return time.monotonic() - self._replica.paused_ms / 1000
 
     def _host(self) -> Iterator[Line]:
         """Check the disk and the clock. Other replicas cannot notice trouble with them."""
-        now = time.monotonic() - self._replica.paused_ms / 1000
+        now = self._running_s()
         yield from self._log_disk.look(now)
         yield from self._tree_disk.look(now)
         leaders_ms = self._replica.sessions.leaders_time_ms(self._replica.now_ms)

@@ -12,13 +12,14 @@ from coord.frozen import frozen
 from coord.quorums import QuorumError, QuorumSystem, joint, parse
 from coord.quorums.tolerance import LiveVoters, Pairs, named, possible_leaders, shortage, tolerance
 from coord.state.genesis import CLOSED, OPEN, WARN
+from coord.status.hung_disks import HungDisks, hung_disk_findings
 from coord.status.report import Report, grouped
 
 WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
 NOT_SERVING: Final = 1
 """A replica does not answer, is behind, or has no leader that a quorum confirms. Or the replicas
-belong to different ensembles."""
+belong to different ensembles. Or hung logs leave no replication quorum."""
 DISK_FULL: Final = 3
 """A replica's disk is nearly full, or it refuses writes that need disk space."""
 VOTER_LOST: Final = 4
@@ -100,6 +101,8 @@ class Diagnosis:
     findings: tuple[str, ...]
     behind: tuple[int, ...] = ()
     """The replicas that are behind their leader."""
+    is_only_stalled: bool = False
+    """Whether hung logs are the only reason for NOT_SERVING."""
 
     def status_for(self, asked: int, *, strict: bool = False) -> int:
         """Return the exit status for a command that has asked this many replicas.
@@ -109,7 +112,8 @@ class Diagnosis:
         """
         if strict or asked > 1:
             return self.exit_status
-        return NOT_SERVING if self.exit_status == NOT_SERVING and not self.behind else WELL
+        is_alive = self.exit_status != NOT_SERVING or self.behind or self.is_only_stalled
+        return WELL if is_alive else NOT_SERVING
 
 
 def diagnose(rows: Sequence[Report]) -> Diagnosis:
@@ -122,6 +126,8 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
     if len(ensembles) > 1:
         return Diagnosis(NOT_SERVING, tuple(_different_ensembles(ensembles)))
     up, voteless = _counted_voters(rows)
+    lags = behind(rows)
+    is_stalled = can_be_spared = False
     try:
         system = needed(newest_of(told))
     except QuorumError:  # not founded yet, or by a newer release: the replicas say what is missing
@@ -129,22 +135,22 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
         findings = sorted({row.missing for row in told if row.missing})
     else:
         absent = set(system.members) - up - voteless
-        findings = _abilities(rows, system, up, voteless)
-    if voteless:
-        is_led = any(row.serves for row in told)
-        way = f". If this lasts, run `coord member readmit {min(voteless)}`" if is_led else ""
-        findings.append(
-            f"without a vote: {named(sorted(voteless))}. Its original data folder is lost, or not"
-            f" mounted at data_dir{way}"
-        )
-    lags = behind(rows)
-    findings += _lagging(lags)
+        hung = HungDisks(told, system, up)
+        is_stalled = hung.logs_stop_writes
+        can_be_spared = hung.can_be_spared(up.difference(lags)) and not _is_damaged(told)
+        findings = _abilities(rows, system, up, voteless, hung)
+    findings += _without_vote(voteless, told)
+    findings += _lagging(lags, told)
     if former := _ids(row for row in told if is_former(row, rows)):
         findings.append(f"former member, but still running: {named(former)}. {FORMER}")
     if left_out := _left_out(rows):
         findings.append(left_out)
+    findings += hung_disk_findings(told, can_be_spared=can_be_spared)
     findings += _disk_troubles(told)
-    if holding := _ids(row for row in told if row.holds_writes):
+    holding = _ids(
+        row for row in told if row.holds_writes and not (row.disk_hangs or row.commits_stall)
+    )
+    if holding and not is_stalled:
         findings.append(f"writes are being held back at {named(holding)}: {TOO_MANY_WRITES}")
     if foreign := {each for row in told for each in row.foreign}:
         findings.append(
@@ -152,13 +158,27 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
             " of both ensembles, to see whether both serve"
         )
     status = _exit_status(rows, is_degraded=bool(absent or voteless or foreign))
+    if is_stalled and status != NOT_SERVING:
+        return Diagnosis(NOT_SERVING, tuple(findings), is_only_stalled=True)
     return Diagnosis(status, tuple(findings), tuple(lags))
 
 
-def _lagging(lags: Mapping[int, int]) -> list[str]:
+def _without_vote(voteless: set[int], told: Sequence[Report]) -> Iterator[str]:
+    if voteless:
+        is_led = any(row.serves for row in told)
+        way = f". If this lasts, run `coord member readmit {min(voteless)}`" if is_led else ""
+        yield (
+            f"without a vote: {named(sorted(voteless))}. Its original data folder is lost, or not"
+            f" mounted at data_dir{way}"
+        )
+
+
+def _lagging(lags: Mapping[int, int], told: Sequence[Report]) -> list[str]:
+    hung = _ids(row for row in told if row.disk_hangs)  # they get advice of their own
     listed = [
         f"replica {replica} by {ms // 1000} s" if ms >= 1000 else f"replica {replica}"
         for replica, ms in lags.items()
+        if replica not in hung
     ]
     return [f"behind: {', '.join(listed)}. {BEHIND_ADVICE}"] if listed else []
 
@@ -169,8 +189,11 @@ def _exit_status(rows: Sequence[Report], *, is_degraded: bool) -> int:
         return NOT_SERVING
     if any(row.refuses_writes or row.is_disk_short for row in told):
         return DISK_FULL
-    is_damaged = any(row.has_lost_files or row.is_stale for row in told)
-    return VOTER_LOST if is_degraded or is_damaged else WELL
+    return VOTER_LOST if is_degraded or _is_damaged(told) else WELL
+
+
+def _is_damaged(told: Sequence[Report]) -> bool:
+    return any(row.has_lost_files or row.is_stale for row in told)
 
 
 def comparable_to(row: Report, rows: Sequence[Report]) -> list[Report]:
@@ -191,11 +214,6 @@ def _different_ensembles(ensembles: Mapping[int, Sequence[Report]]) -> Iterator[
 
 
 def _disk_troubles(told: Sequence[Report]) -> Iterator[str]:
-    if hanging := _ids(row for row in told if row.disk_hangs):
-        yield (
-            f"the disk hangs at {named(hanging)}: no write is stored there. Repair or replace the"
-            " disk"
-        )
     yield from _full_disks(told)
     if bare := _ids(row for row in told if row.has_lost_files):
         yield f"files of the data folder are gone at {named(bare)}: {BACKUP_FIRST}"
@@ -412,20 +430,21 @@ def _counted_voters(rows: Sequence[Report]) -> tuple[set[int], set[int]]:
 
 
 def _abilities(
-    rows: Sequence[Report], system: QuorumSystem, up: set[int], voteless: set[int]
+    rows: Sequence[Report], system: QuorumSystem, up: set[int], voteless: set[int], hung: HungDisks
 ) -> list[str]:
     """Say what works, what may stop it, and how to repair that."""
     told = _answers(rows)
     is_served = any(row.serves for row in told)
     is_led = any(row.has_leader for row in told)
     has_room = not any(row.refuses_writes for row in told if row.serves)
-    missing = shortage(system, up, voteless, has_leader=is_led, has_room=has_room)
     absent = set(system.members).difference(
         up, voteless, _ids(row for row in told if row.disk_hangs)
     )
     cut_off = absent & set(_ids(told))
     stopped = _stopped(rows, absent - cut_off)
     unheard = absent - cut_off - stopped
+    missing = hung.shortage(stopped, voteless, is_led=is_led)
+    missing = missing or shortage(system, up, voteless, has_leader=is_led, has_room=has_room)
     pairs = unlinked(rows)
     voters = LiveVoters(system, dependable(system, frozenset(up), rows), pairs)
     treeless = "" if is_led else _without_trees(told, set(system.members))

@@ -319,6 +319,9 @@ def _disk_figures(status: Status) -> Iterator[Metric]:
     yield gauge("coord_disk_hangs", int(server.disk_hangs)).help(
         "1 while a write of the log or a checkpoint's commit has hung for over 10 s."
     )
+    yield gauge("coord_commits_stall", int(server.commits_stall)).help(
+        "1 while writes wait, and the leader has committed none for over 10 s."
+    )
     yield gauge("coord_disk_short", int(room.is_short)).help(
         "1 while the volume of the data folder or of the log has less room than the reserve."
     )

@@ -13,6 +13,10 @@ T = TypeVar("T")
 Key = TypeVar("Key")
 Pairs = frozenset[tuple[int, int]]
 
+DISK_HANGS = "the disk hangs: "
+CHECKPOINT_HANGS = f"{DISK_HANGS}a checkpoint"
+"""How a replica's warnings begin. In every release, only these tell its two disks apart."""
+
 
 def _field(read: Callable[[Mapping[str, str]], T]) -> T:
     """Declare a field. A class of attrs with this many would slow each command's start by 3 ms."""
@@ -98,6 +102,7 @@ class Report:
     lossy: Pairs | None = _key("coord_lossy", _pairs, None)
 
     disk_hangs: bool = _flag("coord_disk_hangs")
+    commits_stall: bool = _flag("coord_commits_stall")
     is_disk_short: bool = _flag("coord_disk_short")
     is_log_disk_short: bool = _flag("coord_log_disk_short")
     has_lost_files: bool = _flag("coord_files_gone")
@@ -134,6 +139,13 @@ class Report:
     def has_leader(self) -> bool:
         """Whether the replica serves, or is behind a living leader."""
         return self.serves or self.is_behind
+
+    @property
+    def log_hangs(self) -> bool:
+        """Whether a write of the log hangs, and not only a checkpoint."""
+        hangs = [each for each in self.warnings.values() if each.startswith(DISK_HANGS)]
+        is_only_checkpoint = len(hangs) == 1 and hangs[0].startswith(CHECKPOINT_HANGS)
+        return self.disk_hangs and not is_only_checkpoint
 
     @property
     def is_empty(self) -> bool:

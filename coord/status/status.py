@@ -42,6 +42,7 @@ class ServerFacts:
     started_ms: int = 0
     warnings: tuple[str, ...] = ()
     disk_hangs: bool = False
+    commits_stall: bool = False
     files_gone: bool = False
     followed_until_s: int = 0
     rehearsed_s: int = 0

@@ -49,7 +49,13 @@ groups:
         expr: coord_disk_hangs == 1
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} answers, but stores nothing: one failure less is survived. Look at its disk"
+          summary: "{{ $labels.instance }} answers, but stores nothing: one failure less is survived. Look at its disk, and run `coord status` before you stop any replica"
+      - alert: CoordCommitsStall
+        expr: max by (job) (coord_commits_stall) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "writes stop, as when disks hang: keep all replicas running, and do what `coord status` says"
       - alert: CoordFilesGone
         expr: coord_files_gone == 1
         labels: {severity: critical}

@@ -3,8 +3,9 @@
 from contextlib import nullcontext
 
 import pytest
+import trio
 
-from coord.cli.connecting import _ask, client_config, shown
+from coord.cli.connecting import _ask, client_config, connected, no_answer, shown
 from coord.cli.znodes.watch import Watching
 from coord.client import Auth
 
@@ -44,3 +45,19 @@ def test_a_url_for_the_servers_leaves_the_other_variables_in_force(monkeypatch):
     config = client_config("zk://a:1/app?timeout=6s")
     assert config.auth == (Auth("digest", b"ann:secret"),)
     assert config.session_timeout == 6
+
+
+@pytest.mark.parametrize(("fault", "blames_addresses"), [("stop", True), ("pause", False)])
+async def test_addresses_are_blamed_only_if_no_server_takes_the_connection(
+    servers, caplog, fault, blames_addresses
+):
+    for replica in servers.replicas:
+        getattr(servers, fault)(replica)
+    with servers.intercept(), pytest.raises(trio.TooSlowError) as caught:
+        async with connected(client_config("127.0.0.1:1")):
+            pass
+    said = no_answer("a:1", caught.value)
+    assert "`coord status`" in said
+    assert ["addresses" in said, "TLS" in said, "addresses" in caplog.text] == [
+        blames_addresses
+    ] * 3

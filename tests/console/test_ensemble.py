@@ -140,3 +140,9 @@ def test_a_follower_that_is_down_does_not_count_as_lag(three):
     three.run(100)
     past = ReplicaTimeline(three[three.leader].replica, ())
     assert sampled(three, past, 6, lambda: client.set("/", b""))[0][4] == 0
+
+
+def test_stopping_a_replica_whose_disk_hangs_is_not_called_harmless(three):
+    rows = {each: row(three, each) | {"coord_disk_hangs": "1"} for each in three.followers}
+    members = shown_at(three, three.leader, rows)["members"]
+    assert ["lose their locks" in each["without"] for each in members] == [True] * 3

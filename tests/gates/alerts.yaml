@@ -83,6 +83,16 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 15m
         exp_samples: [{labels: '{alertname="CoordDiskHangs"}', value: 2}]
+  - name: there is a leader, but it commits nothing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_serving{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_commits_stall{job="coord", instance="1"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 2m
+        exp_samples: [{labels: '{alertname="CoordCommitsStall"}', value: 1}]
   - name: a log's volume fills, another one is full to the last byte, the third is small and has room; so it is with the data's
     interval: 1m
     input_series:

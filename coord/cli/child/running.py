@@ -74,8 +74,8 @@ class Running(abc.ABC):
             try:
                 async with connected(self._settings()) as zk:
                     await self._work(zk)
-            except trio.TooSlowError:
-                self._give_up(no_answer(self.hosts), UNAVAILABLE)
+            except trio.TooSlowError as error:
+                self._give_up(no_answer(self.hosts, error), UNAVAILABLE)
             except ZooKeeperError as error:
                 self._give_up(refusal_text(error, self.path), REFUSED)
             except ValueError as error:

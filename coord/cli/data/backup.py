@@ -110,7 +110,7 @@ def _ends(file: str, hosts: str) -> Ends:
         " server"
     )
     return {
-        trio.TooSlowError: (UNAVAILABLE, no_answer(hosts)),
+        trio.TooSlowError: (UNAVAILABLE, lambda error: no_answer(hosts, error)),
         NoAuth: (REFUSED, no_super),
         Unimplemented: (REFUSED, another),
         OperationTimeout: (UNAVAILABLE, stuck),

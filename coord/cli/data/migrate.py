@@ -65,8 +65,8 @@ def migrate(source: str, listen: str, hosts: str) -> None:
     used; 69 no server answers; 130 stopped before the switch, and ZooKeeper is unchanged.
     """
     no_answer = (
-        f"no server of {shown(source)}, or of {shown(hosts)}, answers: check --from and --hosts,"
-        " and that both ensembles run"
+        f"no server of {shown(source)}, or of {shown(hosts)}, answers: check the status of both"
+        " ensembles, then --from and --hosts"
     )
     no_super = "log in as the super user of both ensembles, with COORD_AUTH and COORD_FROM_AUTH"
     own: Ends = {

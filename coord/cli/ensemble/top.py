@@ -82,7 +82,7 @@ def top(*, hosts: str, rows: int | None, once: bool, as_json: bool) -> None:
     is_live = sys.stdout.isatty() and not (once or as_json)
     work = partial(_refresh, rows=rows) if is_live else partial(_print, rows=rows, as_json=as_json)
     ends: Ends = {
-        trio.TooSlowError: (UNAVAILABLE, no_answer(hosts)),
+        trio.TooSlowError: (UNAVAILABLE, lambda error: no_answer(hosts, error)),
         ZooKeeperError: (REFUSED, lambda error: f"{type(error).__name__}: {error}"),
         ValueError: (WRONG, str),
     }

@@ -151,7 +151,7 @@ class Access:
             if is_away and not was_away:
                 warn(
                     "the connection is lost, and this command keeps reconnecting; the lines above"
-                    f" may be outdated: {no_answer(self.hosts)}"
+                    f" may be outdated: {no_answer(self.hosts, zk.standing)}"
                 )
             elif was_away and not is_away:
                 warn(
@@ -165,7 +165,7 @@ class Access:
         if isinstance(error, trio.TooSlowError):
             name = "ConnectionLoss"
             status = UNAVAILABLE
-            text = no_answer(self.hosts)
+            text = no_answer(self.hosts, error)
         elif name == "ConnectionLoss":
             status = UNAVAILABLE
             doubt = f", so {self.path} may or may not have changed" if self._writes else ""

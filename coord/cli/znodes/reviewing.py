@@ -136,7 +136,7 @@ def in_session(
     An error exits with one line. `refused` is the exit status if the servers refuse.
     """
     ends: Ends = {
-        trio.TooSlowError: (UNAVAILABLE, no_answer(hosts)),
+        trio.TooSlowError: (UNAVAILABLE, lambda error: no_answer(hosts, error)),
         ConnectionLoss: (UNAVAILABLE, error_text),
         (ZooKeeperError, ChangedMeanwhile): (refused, error_text),
         (PublishError, ValueError): (WRONG, error_text),

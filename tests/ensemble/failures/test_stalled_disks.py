@@ -14,7 +14,7 @@ import pytest
 
 from coord.driver.disk.checkpointer import CHECKPOINT_BYTES
 from coord.status.admin_pages import COMMANDS
-from coord.status.diagnosis import VOTER_LOST
+from coord.status.diagnosis import NOT_SERVING, VOTER_LOST
 from tests.ensemble.operating.admin_ports import AdminEnsemble
 from tests.ensemble.upgrade import has, unpack
 from tests.ensemble.witnesses import Witnesses, longest_pause_s
@@ -133,19 +133,25 @@ def assert_operators_get_answers(servers, replicas):
         wait_for(lambda replica=replica: servers.has_fed_watchdog(replica), "a keep-alive")
 
 
-def assert_reported_as_hanging(servers, replicas):
+def assert_reported_as_hanging(servers, replicas, exit_status):
     """Check that these replicas report a hung disk, and no others."""
     for replica in servers.ids:
         hangs = replica in replicas
         assert servers.get(replica, "/ready")[0] == (503 if hangs else 200)
         assert f"\ncoord_disk_hangs {hangs:d}" in servers.get(replica, "/metrics")[1]
     status = coord_here("status", "--strict", "--hosts", servers.hosts)
-    assert status.returncode == (VOTER_LOST if replicas else 0), status.stdout
+    assert status.returncode == exit_status, status.stdout
     assert ("the disk hangs at replica" in status.stdout) == bool(replicas)
+    assert " start " not in status.stdout
+    if exit_status == NOT_SERVING:
+        for host in servers.hosts.split(","):
+            assert coord_here("status", "--hosts", host).returncode == 0
+            strict = ("status", "--strict", "--hosts", host)
+            wait_for(lambda ask=strict: coord_here(*ask).returncode == NOT_SERVING, "it notices")
 
 
 @contextmanager
-def reported_stall(servers, layers):
+def reported_stall(servers, layers, exit_status=VOTER_LOST):
     """Stall a layer of some replicas' disks, until that is reported and a session has passed."""
     began, replicas = time.monotonic(), set(layers)
     with ExitStack() as stalls:
@@ -160,11 +166,11 @@ def reported_stall(servers, layers):
             seconds=3 * REPORTED_AFTER_S,
         )
         assert time.monotonic() - began >= REPORTED_AFTER_S
-        assert_reported_as_hanging(servers, replicas)
+        assert_reported_as_hanging(servers, replicas, exit_status)
         assert_operators_get_answers(servers, replicas)
         wait_for(lambda: time.monotonic() > ends, "the stall has outlasted a session")
     wait_for(lambda: servers.that_logged("the disk no longer hangs") == replicas, "the all-clear")
-    wait_until_passes(lambda: assert_reported_as_hanging(servers, ()))
+    wait_until_passes(lambda: assert_reported_as_hanging(servers, (), 0))
 
 
 def make_checkpoint_due(probe):
@@ -200,7 +206,9 @@ def test_only_writes_wait_while_the_disks_of_a_quorum_stall(servers, who, layer)
                 # Once writes wait, the leader proposes no more. A disk that stalled after that
                 # would have no write to hang in, and nothing to report.
                 with clients.resting():
-                    stall.enter_context(reported_stall(servers, dict.fromkeys(sick, layer)))
+                    stall.enter_context(
+                        reported_stall(servers, dict.fromkeys(sick, layer), NOT_SERVING)
+                    )
                 write = writer.send(frames.CREATE, frames.create_body("/late", b"", 0))
                 assert_operators_get_answers(servers, [1])
                 assert watcher.try_exists("/late", watch=True).error == frames.NO_NODE
