@@ -41,6 +41,10 @@ IN_CLEAR: Final = (
     "the relay works without TLS: name addresses at which both ensembles accept plain connections,"
     " and unset COORD_TLS_CA and the other TLS variables"
 )
+OF_C_CLIENTS: Final = (
+    "Warning: the switch expires the sessions of ZooKeeper's C client, and of libraries built on"
+    " it, so they lose their locks and ephemeral znodes. Stop such programs before the switch."
+)
 
 
 @click.command()
@@ -54,7 +58,7 @@ def migrate(source: str, listen: str, hosts: str) -> None:
     to ZooKeeper, and they keep their sessions.
 
     2. When all of them use the relay, send SIGUSR1. Within about a second they all work with coord,
-    and keep their locks and ephemeral znodes.
+    and keep their locks and ephemeral znodes. Sessions of ZooKeeper's C client expire instead.
 
     3. Point them at coord, in any order. Then stop this command with Ctrl-C.
 
@@ -219,6 +223,7 @@ class Migration:
             await _hash_alike(target, probed, copy)
             self._copy = copy
             self._mover = trio.lowlevel.current_trio_token()
+            _say(OF_C_CLIENTS)
             _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
             switch = Switch(source, target, copy, self._relay, _say)
             bypassers = Bypassers(self._source.hosts.addresses, source, self._relay, _say)
