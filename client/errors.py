@@ -391,8 +391,9 @@ def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperE
         )
     if code == Unimplemented.code and isinstance(request, CreateTtlRequest):
         error.add_note(
-            "the servers do not allow a time to live: set `ttl = true` in the configuration of"
-            " coord's replicas"
+            "the servers do not allow a time to live: as the super user, run `coord settings"
+            " --ttl`. A new local ensemble needs `coord dev --ttl`, and ZooKeeper needs"
+            " extendedTypesEnabled=true"
         )
     if code == InvalidAcl.code:
         error.add_note(

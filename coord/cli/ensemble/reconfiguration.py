@@ -253,7 +253,8 @@ NOT_ALLOWED: Final = (
 )
 NOBODY_ALLOWED: Final = (
     "the ensemble has no super user, and only that user may change it: add super_digest to the file"
-    " of one replica, restart it, and connect to it with COORD_AUTH=digest:super:PASSWORD"
+    " of one replica (in a zoo.cfg, DigestAuthenticationProvider.superDigest), restart it, and"
+    " connect to it with COORD_AUTH=digest:super:PASSWORD"
 )
 
 
