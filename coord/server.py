@@ -74,6 +74,7 @@ from coord.storage.errors import (
 )
 from coord.storage.folder import HISTORY, TO_EMPTY, give_to_owner, lost_disks
 from coord.storage.recovery import way_out
+from coord.storage.served import is_unserved
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import UNDER_WAY_MAX
 from coord.wire.records import Id
@@ -356,6 +357,8 @@ Join = Callable[[Config], Awaitable[Config]]
 
 async def run(config: Config, join: Join | None = None) -> None:
     """Run one replica until it is told to end; raises StartError, StopError."""
+    if refused := refused_flags(config):
+        raise StartError(". ".join(refused))
     take_descriptors()
     fault = ""
     warn = partial(_warn, config.id)
@@ -468,6 +471,15 @@ def _open_folder(config: Config, *, suspects: bool) -> Storage:
     return storage
 
 
+def refused_flags(config: Config) -> tuple[str, ...]:
+    """Return a fault for each flag of Java that restricts logins.
+
+    A folder that has served only gets warnings, so that an upgrade stops no ensemble.
+    """
+    flags = config.file.login_flags
+    return flags if flags and is_unserved(config.data_dir) else ()
+
+
 def may_rescue_itself(config: Config) -> bool:
     """Whether a start may rescue the data folder (`_go_on_alone`), which ends a quarantine."""
     return config.is_alone and bool(lost_disks(config.data_dir))
@@ -570,7 +582,7 @@ def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
             connects_per_s=config.connects_per_s,
             connections_per_host=config.connections_per_host,
             changes_bytes_max=config.changes_bytes_max,
-            deletions_kept=0 if config.admin_address is None else DELETIONS_KEPT,
+            deletions_kept=0 if config.console_address is None else DELETIONS_KEPT,
         ),
         addresses=MemberAddresses(*config.reached) if config.reached else None,
         joins=bool(config.join),

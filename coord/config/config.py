@@ -10,8 +10,10 @@ from typing import Any, get_args
 import attrs
 
 from coord.config.credentials import CLIENT_AUTH, CredentialError, CredentialFiles, contexts
+from coord.config.java_flags import general_flags, java_flags
 from coord.config.sasl import NAMES, KeytabError, logins
-from coord.config.zoo_cfg import ZooCfg, is_zoo_cfg, java_flags
+from coord.config.zoo_cfg import ZooCfg, is_zoo_cfg
+from coord.config.zoo_tls import with_store_names
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.frozen import frozen
 from coord.quorums import QuorumError, excerpt, parse
@@ -91,6 +93,19 @@ class ReplicaConfig:
 
 
 @frozen
+class FileFacts:
+    """What a configuration file says beyond the values of coord's keys."""
+
+    is_zoo_cfg: bool = False
+    writes_client_auth: bool = False
+    """Whether `tls_client_auth` is written, and not just the default."""
+    console_refusal: str = ""
+    """Why `admin_address` serves no console; "" if it does."""
+    login_flags: tuple[str, ...] = ()
+    """A message for each flag of Java that restricts logins, which coord does not enforce."""
+
+
+@frozen
 class Config:
     """A replica's configuration file. docs/reference/configuration.md explains each key.
 
@@ -118,6 +133,7 @@ class Config:
         default=None, kw_only=True, validator=attrs.validators.optional(_one_of(TLS_PEERS))
     )
     """None acts like "need", but is also allowed without `tls_authority`."""
+    tls_common_name: bool = attrs.field(default=False, kw_only=True)
     tick_ms: int = attrs.field(default=2000, validator=_between(20, 600_000))
     session_min_ms: int = attrs.field(default=0, validator=_between(0, INT_MAX))
     session_max_ms: int = attrs.field(default=0, validator=_between(0, INT_MAX))
@@ -167,6 +183,8 @@ class Config:
     sasl_users: dict[str, str] = attrs.field(factory=dict, repr=False)
     sasl_keytab: Path | None = None
     sasl_names: str = attrs.field(default=NAMES[0], validator=_one_of(NAMES))
+    file: FileFacts = attrs.field(factory=FileFacts, kw_only=True, eq=False)
+    """Not a key: `load` and `structure` set it."""
 
     @property
     def is_alone(self) -> bool:
@@ -228,6 +246,22 @@ class Config:
             return None
         return self.client_address or told
 
+    def client_of(self, replica: ReplicaConfig) -> Address | None:
+        """Return where to ask a replica for its status; None if that is unknown.
+
+        A zoo.cfg names only its own secure port. Other hosts usually have the same ports.
+        """
+        if replica.client or self.tls_client_address is None or replica.peer.is_wildcard:
+            return replica.client
+        if replica.id != self.id and replica.peer.host == self.own.peer.host:
+            return None
+        return Address(replica.peer.host, (self.listen or self.tls_client_address).port)
+
+    @property
+    def console_address(self) -> Address | None:
+        """Where the console is served; None if nowhere."""
+        return None if self.file.console_refusal else self.admin_address
+
     @property
     def places(self) -> dict[str, Address]:
         """The listening addresses, by their keys."""
@@ -271,7 +305,8 @@ class Config:
         if self.super_digest and not hash_size(self.super_digest):
             found.append(
                 'super_digest is not "super:" and the base64 of a hash, so nobody can log in as'
-                " the super user: correct it, or run `coord settings --super-password`"
+                " the super user: correct it. If the ensemble has already started with this value,"
+                ' also follow "A forgotten super password" in docs/operating/access.md'
             )
         return found
 
@@ -281,7 +316,11 @@ class Config:
         if self.tls_certificate is None or self.tls_key is None:
             return None
         return CredentialFiles(
-            self.tls_certificate, self.tls_key, self.tls_authority, self.tls_client_auth
+            self.tls_certificate,
+            self.tls_key,
+            self.tls_authority,
+            self.tls_client_auth,
+            self.tls_common_name,
         )
 
     @property
@@ -376,9 +415,14 @@ _READERS: dict[object, Callable[[object], object]] = {
 }
 
 
+def keys_of(cls: type) -> "dict[str, attrs.Attribute[Any]]":
+    """Return the fields of a class that a file may set."""
+    return {field.name: field for field in attrs.fields(cls) if field.type is not FileFacts}
+
+
 def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> Any:
     """Build `cls` from a table, or add to `faults` and return None. `where` is the table's key."""
-    fields = attrs.fields_dict(cls)
+    fields = keys_of(cls)
     values = {}
     before = len(faults)
     above = f"{where}." if where else ""
@@ -407,9 +451,15 @@ def _instead(key: str, known: Collection[str]) -> str:
     from difflib import get_close_matches
 
     if key == "site":
-        return "write it into each replica's [[replicas]] table"
+        return (
+            "write it into each replica's [[replicas]] table. Once the ensemble has started, a site"
+            " also needs `coord member site`"
+        )
     if key in ("leader_sites", "leader_by_links"):
-        return "move it above the first [[replicas]] table"
+        return (
+            "move it above the first [[replicas]] table. Once the ensemble has started, the setting"
+            " also needs `coord settings`"
+        )
     close = get_close_matches(key.lower(), known, 1, 0.7)
     return (
         f"did you mean {close[0]}?"
@@ -447,7 +497,7 @@ def load(path: Path) -> Config:
     try:
         text = read_text(path)
         if is_zoo_cfg(text):
-            return _translated(ZooCfg(text, java_flags(path.parent)))
+            return _translated(ZooCfg(text, java_flags(path.parent), general_flags()))
         raw = toml_of(text)
     except OSError as error:
         where = "" if error.filename in (None, str(path)) else f"{error.filename} "
@@ -483,14 +533,16 @@ def _translated(found: ZooCfg) -> Config:
         )
     for warning in found.warnings:
         LOG.warning("%s", warning)
-    if found.admin_closed_by:
-        LOG.warning(
-            "no admin address is opened: %s asks for TLS there, and coord has only plain HTTP. For"
-            " the console and health checks remove that, set admin.serverAddress=127.0.0.1, and put"
-            " a proxy with TLS in front",
-            " with ".join(found.admin_closed_by),
-        )
-    return structure(found.settings)
+    try:
+        config = structure(found.settings)
+    except ConfigError as error:
+        raise ConfigError([*dict.fromkeys(map(with_store_names, error.faults))]) from None
+    facts = FileFacts(
+        is_zoo_cfg=True,
+        console_refusal=found.console_refusal,
+        login_flags=tuple(found.login_flags.values()),
+    )
+    return attrs.evolve(config, file=facts)
 
 
 def structure(raw: dict[str, Any]) -> Config:
@@ -512,7 +564,8 @@ def structure(raw: dict[str, Any]) -> Config:
     quorums = parse(config.quorums, config.voters).text
     if ignored := ignored_size(config.quorums):
         LOG.warning("quorums = %s is read as %r: %s", excerpt(config.quorums), quorums, ignored)
-    return attrs.evolve(config, quorums=quorums)
+    facts = FileFacts(writes_client_auth="tls_client_auth" in raw)
+    return attrs.evolve(config, quorums=quorums, file=facts)
 
 
 def _with_super_password(config: Config) -> Config:

@@ -3,7 +3,8 @@
 1. TLS 1.2 or later, without tickets or renegotiation. A new connection with an expired certificate
    is refused; for a resumed session of TLS 1.2, `coord.driver.net.resumption` sees to that.
 2. A replica trusts a peer only if the certificate authority signed the peer's certificate, and the
-   subjectAltName names the peer's configured host.
+   subjectAltName names the peer's configured host. The common name counts only on request:
+   otherwise a client's certificate that is named after its host would become a replica's.
 3. Changed files are read again before the next handshake. If they are unusable, the previous ones
    stay in use and the read is retried. `coord.driver.reporting` checks the files too and warns at
    once, because the next handshake may come only when the replica has lost its links to its peers.
@@ -25,6 +26,7 @@ import attrs
 
 from coord.frozen import frozen
 from coord.host.pem import authorities_in, expiry_warning, load_identity, pem_faults, reason_of
+from coord.wire.address import Address
 
 CLIENT_AUTH = {
     "none": ssl.CERT_NONE,
@@ -51,6 +53,8 @@ class CredentialFiles:
     authority: Path | None
     """The authorities that sign replicas and clients; None: nobody is asked for a certificate."""
     client_auth: str
+    common_name: bool = False
+    """Whether a peer's common name counts if its subjectAltName names no host."""
 
     @property
     def paths(self) -> tuple[Path | None, ...]:
@@ -97,6 +101,19 @@ def contexts(files: CredentialFiles) -> Contexts:
         ) from None
 
 
+def status_context(files: CredentialFiles) -> ssl.SSLContext:
+    """Return a context that asks for a status with the replica's certificate; raises OSError.
+
+    It checks no host name, because a certificate seldom names the address at which its replica
+    listens. Send nothing secret through it.
+    """
+    context = _context(ssl.PROTOCOL_TLS_CLIENT, files, ssl.CERT_REQUIRED)
+    context.check_hostname = False
+    if files.authority is None:
+        context.verify_mode = ssl.CERT_NONE
+    return context
+
+
 def _why(error: Exception) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return error.verify_message + HINTS.get(error.verify_message, "")
@@ -110,7 +127,7 @@ def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
     if the files are unusable.
     """
     made = contexts(files)
-    if host and not names_host(made.shown, host):
+    if host and not names_host(made.shown, host, common_name=files.common_name):
         fault = f"does not name {host} in its subjectAltName, so other replicas refuse it"
         return f"tls_certificate = {files.certificate} {fault}; issue a certificate with that name"
     own = ("tls_certificate", files.certificate, made.shown)
@@ -147,7 +164,7 @@ def _context(protocol: int, files: CredentialFiles, mode: ssl.VerifyMode) -> ssl
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
-    context.hostname_checks_common_name = False
+    context.hostname_checks_common_name = files.common_name  # `names_host` then narrows this
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0
     load_identity(context, files.certificate, files.key)
@@ -182,12 +199,21 @@ def _self_handshake(files: CredentialFiles, made: Contexts) -> Mapping[str, Any]
     return ends[0].getpeercert() or {}
 
 
-def names_host(certificate: Mapping[str, Any], host: str) -> bool:
-    """Whether a certificate from `getpeercert` names a host or an IP address (rule 2)."""
+def names_host(certificate: Mapping[str, Any], host: str, *, common_name: bool = False) -> bool:
+    """Whether a certificate from `getpeercert` names a host or an IP address (rule 2).
+
+    With `common_name`, the most specific common name counts if the subjectAltName has neither a DNS
+    name nor an IP address. Source: ZooKeeper's common/ZKHostnameVerifier.java.
+    """
+    alternatives = certificate.get("subjectAltName", ())
+    names = [(kind, name) for kind, name in alternatives if kind in ("DNS", "IP Address")]
+    # OpenSSL, which checks the dialled side, never compares a common name with an IP address.
+    if common_name and not names and Address(host, 0).ip is None:
+        subject = dict(pair for part in certificate.get("subject", ()) for pair in part)
+        return _is_name(subject.get("commonName", ""), host)
     return any(
         _is_address(name, host) if kind == "IP Address" else _is_name(name, host)
-        for kind, name in certificate.get("subjectAltName", ())
-        if kind in ("DNS", "IP Address")
+        for kind, name in names
     )
 
 

@@ -53,7 +53,13 @@ def _role(member: EnsembleMember) -> str:
 
 
 def _settings(config: Config, settings: Settings) -> Iterator[str]:
-    yield from _compared("ttl", config.ttl, settings.ttl_nodes)
+    if config.file.is_zoo_cfg and config.ttl and not settings.ttl_nodes:
+        yield (
+            "extendedTypesEnabled is true in the file or among Java's flags, but ttl is false in"
+            " the ensemble (to turn it on, run `coord settings --ttl`)"
+        )
+    else:
+        yield from _compared("ttl", config.ttl, settings.ttl_nodes)
     if config.access is not None:
         yield from _compared("access", config.access, settings.access)
     if config.digest_algorithms:

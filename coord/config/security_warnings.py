@@ -1,9 +1,13 @@
 """Warns of security settings that give less protection than an operator would expect."""
 
 from collections.abc import Iterator
+from typing import Final
 
 from coord.config.config import Config
 from coord.state.genesis import CLOSED
+
+_STEPS: Final = '"TLS between running replicas" in docs/operating/access.md'
+TO_SSL_QUORUM: Final = f"set sslQuorum=true without portUnification, by the steps of {_STEPS}"
 
 
 def warnings_for_file(config: Config) -> Iterator[str]:
@@ -20,6 +24,7 @@ def security_warnings(
 
     `has_password` says whether the ensemble has a super user's password.
     """
+    yield from config.file.login_flags
     if "digest" in config.require_auth and access != CLOSED:
         yield (
             'require_auth = ["digest"] admits any invented password unless access is closed: add'
@@ -31,24 +36,75 @@ def security_warnings(
             f" in by {' or '.join(config.require_auth)}. Name such a login in super_users, and give"
             " it to the backups"
         )
-    if access != CLOSED:
-        return
+    if access == CLOSED:
+        yield from _ways_around_grants(config, is_alone=is_alone)
+    else:
+        yield from _ways_around_certificates(config)
+
+
+def _ways_around_grants(config: Config, *, is_alone: bool) -> Iterator[str]:
     if config.takes_plain_peers and not is_alone:
-        cure = "remove tls_peers" if config.has_tls_peers else "set up TLS with a tls_authority"
         yield (
             "access is closed, but the links between replicas are open: anybody who reaches a peer"
-            f" port can act as a replica, and read and write everything. To close them, {cure}"
+            " port can act as a replica, and read and write everything. To close them,"
+            f" {_cure_for_plain_peers(config)}"
         )
     if config.listen is not None and not config.listen.is_loopback:
         yield (
             "access is closed, but a client port has no TLS, so passwords cross the network"
-            " unencrypted: give `client` the port of tls_client_address, and set no client_address"
+            f" unencrypted: {_cure_for_plain_port(config)}"
         )
-    if config.admin_address is not None and not config.admin_address.is_loopback:
+    if _has_public_console(config):
+        key = "admin.serverAddress" if config.file.is_zoo_cfg else "admin_address"
         yield (
-            "access is closed, but admin_address has no TLS, so passwords for the console cross the"
+            f"access is closed, but {key} has no TLS, so passwords for the console cross the"
             " network unencrypted: put it on 127.0.0.1, behind SSH or a proxy with TLS"
         )
+
+
+def _ways_around_certificates(config: Config) -> Iterator[str]:
+    """Yield each way in which a client gets in without the certificate that the file demands."""
+    if config.tls_client_address is None or config.tls_client_auth != "need":
+        return
+    if config.require_auth and "digest" not in config.require_auth:  # digest admits everybody
+        return
+    if config.tls_authority is None:
+        if not config.file.writes_client_auth:  # the operator wants only encryption
+            return
+        yield (
+            'tls_client_auth = "need" asks no client for a certificate, because tls_authority is'
+            " missing. That key also turns on TLS between the replicas, so add it by the steps of"
+            f" {_STEPS}"
+        )
+    if config.listen is not None:
+        yield (
+            "TLS clients must show a certificate, but the plain client port"
+            f" {config.listen.port} admits clients without one: {_cure_for_plain_port(config)}"
+        )
+    if _has_public_console(config):
+        yield (
+            "TLS clients must show a certificate, but the console shows znodes without one: put"
+            " admin_address on 127.0.0.1, and use metrics_address for monitoring"
+        )
+
+
+def _has_public_console(config: Config) -> bool:
+    return config.console_address is not None and not config.console_address.is_loopback
+
+
+def _cure_for_plain_port(config: Config) -> str:
+    if not config.file.is_zoo_cfg:
+        return "give `client` the port of tls_client_address, and set no client_address"
+    return (
+        "move the clients to a secureClientPort, and remove clientPort. If the lines server.N name"
+        " the plain port, write the secure port in its place"
+    )
+
+
+def _cure_for_plain_peers(config: Config) -> str:
+    if config.file.is_zoo_cfg:
+        return TO_SSL_QUORUM
+    return "remove tls_peers" if config.has_tls_peers else "set up TLS with a tls_authority"
 
 
 def _shuts_out_backups(config: Config, *, has_password: bool) -> bool:

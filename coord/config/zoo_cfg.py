@@ -1,21 +1,23 @@
 """Translates ZooKeeper's configuration file, so that `coord serve zoo.cfg` works.
 
 Keys without a counterpart are listed in a warning, and so are ZooKeeper's settings among Java's
-flags. If ignoring a key would weaken security, as with a demand for certificates, the file is
-refused. The admin address is the exception: coord serves only plain HTTP there, so if the file
-wants TLS, that address stays closed.
+flags. If ignoring a key would weaken security, as with a demand for SASL, the file is refused. The
+admin address is the exception: coord serves only plain HTTP there, so if the file wants TLS, that
+address stays closed. `zoo_tls` translates the keys of TLS.
+
+Unlike ZooKeeper's HTTP ports, the console shows znodes' data. It is therefore served neither at the
+port for Prometheus, nor beside a secure client port.
 
 A zoo.cfg need not give the other servers' client addresses. /zookeeper/config then lists none, as
 in ZooKeeper. coord does not guess them, because all replicas must derive the same list of members.
 """
 
-import os
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final
 
+from coord.config.java_flags import JAAS, JAVAS_TLS, flags_in
+from coord.config.zoo_tls import PEER_SWITCHES, SWITCHES, X509_SUPER, tls_settings
 from coord.consensus.epochs import REPLICA_MAX
 from coord.replica.clients.origin import REQUEST_BYTES_MAX
 from coord.text.location import located
@@ -29,29 +31,25 @@ _PROPERTY: Final = re.compile(r"((?:\\.|[^\s=:\\])+)\s*[=:]?\s*(.*)")
 _SERVER: Final = re.compile(r"(\[[^\]]+\]|[^:]+):(\d+)(?::\d+)?(?::(\w+))?")
 _SECURITY_KEY: Final = re.compile(
     r"ssl.*|secureClient.*|quorum\.auth\..*|authProvider\..*|.*requireClient.*|enforce\.auth\..*|"
-    r"client\.portUnification|portUnification|the secure port .*",
+    r"client\.portUnification|portUnification|"
+    r"zookeeper\.(ssl\.clientAuth|portUnification)",
     re.IGNORECASE,
 )
+_MISSPELLED: Final = ("zookeeper.ssl.clientAuth", "zookeeper.portUnification")
+"""ZooKeeper ignores a key with this prefix. These two could let strangers in if coord obeyed."""
 _ADMIN_TLS: Final = ("admin.forceHttps", "admin.needClientAuth")
 _DIGEST_LOGINS: Final = "DigestAuthenticationProvider.enabled"
 _DIGEST_ALG: Final = "DigestAuthenticationProvider.digestAlg"
 _MAX_BUFFER: Final = "jute.maxbuffer"
-_FLAG: Final = re.compile(
-    r"""(?<!\w)-D["']?((?:zookeeper|jute|znode|fsync|readonlymode|java\.security\.auth)\.[\w.-]+)"""
-    r"""(?:=\\?["']?((?:\$\{[^}\s]*\}|[^\s"'\\;}])*))?"""
+_OF_FOUNDING: Final = {_DIGEST_ALG: "--digest-algorithm ALGORITHM", "extendedTypesEnabled": "--ttl"}
+"""The keys that count only at the founding, and the options of `coord settings` for later."""
+_FROM_FLAGS: Final = (*_OF_FOUNDING, "readonlymode.enabled")
+"""The keys that a flag may stand for. `jute.maxbuffer` and TLS have their own rules."""
+_LOGIN_SWITCHES: Final = ("sessionRequireClientSASLAuth", "enforce.auth.enabled")
+_TO_DEMAND_LOGINS: Final = (
+    'write a TOML file with require_auth, and for SASL with sasl_users or sasl_keytab ("Other'
+    ' logins" in docs/operating/access.md)'
 )
-"""A flag of Java that ZooKeeper reads."""
-_FROM_FLAGS: Final = (_DIGEST_ALG, "readonlymode.enabled")
-"""The keys that a flag may stand for. `jute.maxbuffer` has its own rules."""
-_ASSIGNMENT: Final = re.compile(
-    r"""(?<![^\s;])(\w+)\+?=((?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s;"'\\])*)""", re.DOTALL
-)
-_VARIABLE: Final = re.compile(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}")
-FLAG_VARIABLES: Final = ("KAFKA_OPTS", "SERVER_JVMFLAGS", "JVMFLAGS")
-"""The environment variables with JVM flags in Kafka's and ZooKeeper's start scripts. Later
-variables override earlier ones."""
-_SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
-"""The files beside a zoo.cfg from which Debian's service and zkEnv.sh take Java's flags."""
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)
 _ROLES: Final = {"participant": "voter", "observer": "observer"}
 _OFF: Final = ("", "0", "false", "no")
@@ -66,25 +64,18 @@ def is_zoo_cfg(text: str) -> bool:
     return bool(_ZK_KEY.search(text)) and not _COORD_KEY.search(text)
 
 
-def java_flags(folder: Path, environment: Mapping[str, str] = os.environ) -> str:
-    """Return the environment and scripts that hold Java's flags. The scripts are not run."""
-    texts = [environment.get(name, "") for name in FLAG_VARIABLES]
-    variables = dict(environment)
+def client_keys(server: str) -> dict[str, str]:
+    """Convert the client addresses at the end of a `server.N` line into zoo.cfg keys."""
+    found = {}
+    for key, place in zip(("clientPort", "secureClientPort"), server.split(";")[1:], strict=False):
+        found[f"{key}Address"], _, found[key] = place.strip().rpartition(":")
+    return {key: value for key, value in found.items() if value}
 
-    def value_of(use: re.Match[str]) -> str:
-        return variables.get(use[1] or use[2]) or use[3] or use[0]
 
-    def assigned(assignment: re.Match[str]) -> str:
-        name = assignment[1]
-        value = _VARIABLE.sub(value_of, assignment[2])
-        variables[name] = value.strip("\"'")
-        return "" if name == "CLIENT_JVMFLAGS" else f"{name}={value}"
-
-    for name in _SCRIPTS:
-        with suppress(OSError):
-            script = (folder / name).read_text(errors="replace")
-            texts.append(_ASSIGNMENT.sub(assigned, re.sub(r"(?m)(^|\s)#.*", "", script)))
-    return "\n".join(texts)
+def has_secure_port(keys: Mapping[str, str]) -> bool:
+    """Whether a zoo.cfg gives any of its servers a secure client port."""
+    servers = (client_keys(value) for key, value in keys.items() if key.startswith("server."))
+    return any(each.get("secureClientPort", "").lower() not in _OFF for each in (keys, *servers))
 
 
 def security_keys(keys: Mapping[str, str]) -> list[str]:
@@ -96,47 +87,75 @@ def security_keys(keys: Mapping[str, str]) -> list[str]:
 class ZooCfg:
     """A translated zoo.cfg. Each key that is translated is taken out of `unused`."""
 
-    def __init__(self, text: str, flags: str = "") -> None:
+    def __init__(self, text: str, flags: str = "", general_flags: str = "") -> None:
         """Read a zoo.cfg and the files that it names; raises OSError or ValueError.
 
-        `flags` comes from `java_flags`. As in ZooKeeper, a later flag overrides an earlier one, and
-        the file overrides all flags.
+        As in ZooKeeper, a later flag overrides an earlier one, and the file overrides all flags. Of
+        `general_flags`, only those count that decide who is admitted.
         """
-        found = _FLAG.findall(os.path.expandvars(flags))
-        given = [(name.removeprefix("zookeeper."), value) for name, value in found]
-        self._buffer_flags = [value for key, value in given if key == _MAX_BUFFER]
-        self.unused = {key: value for key, value in given if key in _FROM_FLAGS}
-        self.unused.update(properties(text))
-        self.ignored_flags = sorted({key for key, _ in given} - {_MAX_BUFFER, *self.unused})
-        """The keys that only Java's flags set. Their values may be passwords."""
         self.warnings: list[str] = []
         """What coord does differently than a setting says."""
         self.faults: list[str] = []
-        # a shell variable that is not in our environment
-        if "$" in self.unused.get(_DIGEST_ALG, ""):
-            unknown = f"{_DIGEST_ALG}={self._take(_DIGEST_ALG)}"
-            self.unused[f"{unknown} (write its value into this file)"] = ""
+        self.unused = dict(properties(text))
         if "dynamicConfigFile" in self.unused:
             self.unused.update(properties(read_text(located(self._take("dynamicConfigFile")))))
             self._take("version")
+        self._has_secure_port = has_secure_port(self.unused)
+        switches = [self.unused.get(key, "").lower() for key in PEER_SWITCHES]
+        self._has_tls_peers = "true" in switches
+        self._buffer_flags = [value for key, value in _flag_keys(flags) if key == _MAX_BUFFER]
+        own_flags = self._not_in_file(flags)
+        all_flags = self._not_in_file(general_flags) | own_flags
+        self.login_flags = dict(_login_flags(all_flags))
+        """Each flag that restricts logins, which coord does not enforce, and what to do."""
+        self._adopt_flags(own_flags)
+        if self._has_secure_port or self._has_tls_peers:
+            self._adopt_tls_flags(all_flags)
+        heeded = {_MAX_BUFFER, *_FROM_FLAGS, *self.login_flags, *self.unused}
+        self.ignored_flags = sorted(own_flags.keys() - heeded)
+        """The keys that only Java's flags set. Their values may be passwords."""
         self.settings = self._settings()
         """The settings as coord's TOML file would hold them."""
         self._refuse_weaker_security()
-        admin_tls = [key for key in _ADMIN_TLS if self._take(key).lower() not in _OFF]
-        admin, metrics = self._http_addresses(wants_tls=bool(admin_tls))
-        places = {"admin_address": "" if admin_tls else admin, "metrics_address": metrics}
-        self.settings |= {key: place for key, place in places.items() if place}
-        self.admin_closed_by = admin_tls if admin or metrics else []
-        """The keys that demand TLS for the admin address, which therefore stays closed."""
+        self.console_refusal = ""
+        """Why the admin address serves no console; "" if it does."""
+        self._set_http()
+
+    def _not_in_file(self, flags: str) -> dict[str, str]:
+        return {key: value for key, value in _flag_keys(flags) if key not in self.unused}
+
+    def _adopt_flags(self, flags: dict[str, str]) -> None:
+        self.unused |= {key: flags[key] for key in _FROM_FLAGS if key in flags}
+        for key, option in _OF_FOUNDING.items():
+            if "$" in self.unused.get(key, ""):
+                self.warnings.append(
+                    f"{key}={self._take(key)} is ignored, because coord runs no script to compute"
+                    " it: write its value into this file. Once the ensemble has started, the"
+                    f" setting also needs `coord settings {option}`"
+                )
+
+    def _adopt_tls_flags(self, flags: dict[str, str]) -> None:
+        """Treat the flags that decide who is admitted like keys: each is translated or refused."""
+        for key, value in flags.items():
+            if key == JAAS or re.fullmatch(JAVAS_TLS, key):
+                if value.lower() not in _OFF:
+                    self._refuse_untranslated(f"-D{key}")
+            elif key in (*SWITCHES, *_LOGIN_SWITCHES, "enforce.auth.schemes"):
+                continue
+            elif key == X509_SUPER or key.startswith("admin.") or _SECURITY_KEY.fullmatch(key):
+                self.unused[key] = value
+
+    def _refuse_untranslated(self, names: str) -> None:
+        self.faults.append(
+            f"{names}: coord has its own settings for TLS and SASL, and cannot translate these; it"
+            " would let in clients that this file keeps out. If you can do without them, remove"
+            " them from the file and from Java's flags. Key stores count only with secureClientPort"
+            f" or sslQuorum=true. To demand logins, {_TO_DEMAND_LOGINS}"
+        )
 
     def _refuse_weaker_security(self) -> None:
-        if closing := ", ".join(security_keys(self.unused)):
-            self.faults.append(
-                f"{closing}: coord has its own settings for TLS and SASL, and cannot translate"
-                " these; it would let in clients that this file keeps out. Write a TOML file, with"
-                " tls_client_address, tls_certificate, tls_key and tls_authority, or sasl_users"
-                " and require_auth"
-            )
+        if closing := security_keys(self.unused):
+            self._refuse_untranslated(", ".join(closing))
         if self._take(_DIGEST_LOGINS, "true").lower() != "true":
             self.faults.append(
                 f"{_DIGEST_LOGINS}: coord always accepts digest logins, and would let in clients"
@@ -281,9 +300,7 @@ class ZooCfg:
     def _replica(self, number: int, text: str) -> dict[str, Any]:
         """Read host:port:port[:role][|…][;[host:]port[;secure port]]."""
         places, _, ports = text.partition(";")
-        client, _, secure = ports.partition(";")
-        if secure.strip():
-            self.unused[f"the secure port of server.{number}"] = secure
+        client = ports.partition(";")[0]
         first, *others = places.split("|")
         found = _SERVER.fullmatch(first.strip())
         last = _SERVER.fullmatch((others or [first])[-1].strip())
@@ -307,31 +324,74 @@ class ZooCfg:
 
     def _set_listening(self, found: dict[str, Any], own: str) -> None:
         """Set the listening addresses: all of the host's, unless the file names one."""
-        host, _, port = own.partition(";")[2].strip().rpartition(":")
-        elsewhere = (self._take("clientPortAddress", ANYWHERE), self._take("clientPort"))
-        host = host or elsewhere[0]
-        port = port or elsewhere[1]
-        if not port:
+        self.unused |= client_keys(own)
+        host = self._take("clientPortAddress", ANYWHERE)
+        port = self._take("clientPort")
+        secure = self._secure_address()
+        # A line server.N may publish the secure port, as `client` does in coord's own file.
+        if port and port != secure.rpartition(":")[2]:
+            found["client_address"] = f"{_bracketed(host)}:{port}"
+        elif not self._has_secure_port:
             self.faults.append("clientPort: is missing; add a line such as clientPort=2181")
-        found["client_address"] = f"{_bracketed(host)}:{port}"
+        if secure or self._has_tls_peers:
+            found |= tls_settings(self.unused, secure, self.faults)
+        if secure and (subject := self._take(X509_SUPER)):
+            found["super_users"].append(f"x509:{subject}")
         if self._is_true("quorumListenOnAllIPs") and own:
             peer = next(each["peer"] for each in found["replicas"] if each["id"] == found["id"])
             found["peer_address"] = f"{ANYWHERE}:{peer.rpartition(':')[2]}"
 
-    def _http_addresses(self, *, wants_tls: bool) -> tuple[str, str]:
-        """Return the admin address and the metrics address; "" for none."""
+    def _secure_address(self) -> str:
+        """Return where to listen for TLS clients; "" for nowhere."""
+        if not self._has_secure_port:
+            return ""
+        port = self._take("secureClientPort")
+        if not port:
+            self.faults.append(
+                "secureClientPort: is missing, but other servers have a secure port; write a line"
+                " such as secureClientPort=2281"
+            )
+        elif not (port.isdecimal() and 0 < int(port) < 1 << 16):
+            self.faults.append(f"secureClientPort must be a port number such as 2281, not {port!r}")
+        return f"{_bracketed(self._take('secureClientPortAddress', ANYWHERE))}:{port}"
+
+    def _set_http(self) -> None:
+        """Set the admin address and the metrics address, and decide on the console."""
         host, port = self._metrics_place()
         metrics = f"{_bracketed(host or ANYWHERE)}:{port}" if port else ""
+        admin = self._admin_address()
+        wanting_tls = [key for key in _ADMIN_TLS if self._take(key).lower() not in _OFF]
+        if admin and admin.endswith(f":{port}"):
+            metrics = ""
+        if wanting_tls and (admin or metrics):
+            admin = ""
+            self.warnings.append(
+                f"no admin address is opened: {' with '.join(wanting_tls)} asks for TLS there, and"
+                " coord has only plain HTTP. For that address's pages remove that, set"
+                " admin.serverAddress=127.0.0.1, and put a proxy with TLS in front"
+            )
+        elif self._has_secure_port:
+            self.console_refusal = (
+                "a zoo.cfg with a secure port has no console, which would show znodes without TLS."
+                ' For the console, write a TOML file with admin_address = "127.0.0.1:8181"'
+            )
+        elif admin is None and metrics:  # scripts use /commands at this port too
+            admin, metrics = metrics, ""
+            self.console_refusal = (
+                "the port for Prometheus has no console. Write admin.serverAddress=127.0.0.1 into"
+                " the zoo.cfg, restart the replica, and open http://127.0.0.1:8080/console"
+            )
+        places = {"admin_address": admin, "metrics_address": metrics}
+        self.settings |= {key: place for key, place in places.items() if place}
+
+    def _admin_address(self) -> str | None:
+        """Return the admin server's address; "" if it is off, None if the file does not say."""
         is_on = self._take("admin.enableServer").lower()
-        admin_host = self._take("admin.serverAddress")
-        admin_port = self._take("admin.serverPort")
-        if not (is_on or admin_host or admin_port or wants_tls):
-            return metrics, ""  # the admin address serves /metrics too, on the port that is scraped
-        if is_on == "false" or not (is_on or admin_host or admin_port):
-            return "", metrics
-        admin_port = admin_port or ADMIN_PORT
-        admin = f"{_bracketed(admin_host or ANYWHERE)}:{admin_port}"
-        return admin, "" if port == admin_port else metrics
+        host = self._take("admin.serverAddress")
+        port = self._take("admin.serverPort")
+        if not (is_on or host or port):
+            return None
+        return "" if is_on == "false" else f"{_bracketed(host or ANYWHERE)}:{port or ADMIN_PORT}"
 
     def _metrics_place(self) -> tuple[str, str]:
         is_prometheus = "Prometheus" in self.unused.get("metricsProvider.className", "")
@@ -340,6 +400,28 @@ class ZooCfg:
         is_clear = is_prometheus and "metricsProvider.httpsPort" not in self.unused
         port = self._take("metricsProvider.httpPort", METRICS_PORT if is_clear else "")
         return self._take("metricsProvider.httpHost"), port
+
+
+def _flag_keys(text: str) -> list[tuple[str, str]]:
+    return [(name.removeprefix("zookeeper."), value) for name, value in flags_in(text)]
+
+
+def _login_flags(flags: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield the key and a message for each flag that restricts logins."""
+    for key in _LOGIN_SWITCHES:
+        if flags.get(key, "").lower() not in _OFF:
+            message = (
+                f"Java's flag -Dzookeeper.{key} demands a login, but with a zoo.cfg coord serves"
+                f" clients without one. To keep them out, {_TO_DEMAND_LOGINS}. To serve them,"
+                " remove the flag"
+            )
+            yield key, message
+    if flags.get(_DIGEST_LOGINS, "true").lower() != "true":
+        message = (
+            f"Java's flag -Dzookeeper.{_DIGEST_LOGINS} turns digest logins off, but coord always"
+            " accepts them. Remove the digest entries of your ACLs, then the flag"
+        )
+        yield _DIGEST_LOGINS, message
 
 
 def _java_number(text: str) -> int:
@@ -369,7 +451,13 @@ def properties(text: str) -> Iterator[tuple[str, str]]:
         found = _PROPERTY.fullmatch(line.strip())
         if found is not None:
             key, value = (re.sub(r"\\(.)", r"\1", part) for part in found.groups())
-            yield key.removeprefix("zookeeper."), value
+            if key.endswith(X509_SUPER):  # Java's format needs these escapes beyond Latin-1
+                value = re.sub(r"\\(?:u([0-9a-fA-F]{4})|(.))", _unescaped, found[2])
+            yield key if key in _MISSPELLED else key.removeprefix("zookeeper."), value
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    return escape[2] or chr(int(escape[1], 16))
 
 
 def _whole_lines(text: str) -> Iterator[str]:

@@ -3,12 +3,11 @@
 import os
 import platform
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from coord.config import Config
-from coord.config.security_warnings import security_warnings, warnings_for_file
 from coord.driver.bug_containment import FAILED_ANSWER, Containment
 from coord.driver.disk.folder_chores import OpenFiles
 from coord.driver.disk.live_backups import LiveBackups
@@ -77,19 +76,9 @@ class Monitoring:
             files_gone=bool(self.open_files.warning),
             followed_until_s=self._backups.followed_until_s,
             rehearsed_s=self._backups.rehearsed_s,
-            security_warnings=tuple(self._security_warnings()),
+            security_warnings=self.reporter.security_warnings(),
         )
         return Status(self.replica, facts)
-
-    def _security_warnings(self) -> Iterator[str]:
-        settings = self.replica.machine.settings
-        is_alone = not self.replica.node.others
-        if not settings.password_key:  # the ensemble is not founded yet
-            return warnings_for_file(self._config)
-        has_password = bool(settings.super_digest)
-        return security_warnings(
-            self._config, settings.access, has_password=has_password, is_alone=is_alone
-        )
 
 
 def _environment() -> tuple[tuple[str, str], ...]:

@@ -10,6 +10,8 @@ import trio
 from coord.config import Config, credentials
 from coord.config.credentials import CredentialError, CredentialFiles
 from coord.config.drift import drift
+from coord.config.security_warnings import security_warnings, warnings_for_file
+from coord.config.zoo_tls import with_store_names
 from coord.consensus.configuration import Configuration
 from coord.driver.bug_containment import OWN_FAULTS, Complaints, described
 from coord.driver.chores import IDLE_TIMES
@@ -161,6 +163,7 @@ class Reporter:
         self._complaints = Complaints(lambda text: self._tell(Line(Level.WARNING, text)))
         self._file = FileComparison(config, replica)
         self._certificate_warning = ""
+        self._logged_security: tuple[str, ...] = ()
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -187,6 +190,19 @@ class Reporter:
         committed = node.known_commit_index
         return self._replica.serves and node.last_index > committed, committed
 
+    def security_warnings(self) -> tuple[str, ...]:
+        """Return the present gaps in this replica's security."""
+        settings = self._replica.machine.settings
+        if not settings.password_key:  # the ensemble is not founded yet
+            return tuple(warnings_for_file(self._config))
+        found = security_warnings(
+            self._config,
+            settings.access,
+            has_password=bool(settings.super_digest),
+            is_alone=not self._replica.node.others,
+        )
+        return tuple(found)
+
     def remember(self, line: Line) -> None:
         """Add a line to `events`."""
         self.events.append((time.time_ns() // 1_000_000, line))
@@ -200,6 +216,15 @@ class Reporter:
         commits = self._commits.look(self._running_s())
         for line in (*self._event_log.due_lines(), *self._file.compare(), *self._host(), *commits):
             self._tell(line)
+        self._log_security()
+
+    def _log_security(self) -> None:
+        """Log each gap when it appears: at the start, or with a change of the access mode."""
+        present = self.security_warnings()
+        for warning in present:
+            if warning not in self._logged_security:
+                self._log(Line(Level.WARNING, warning))
+        self._logged_security = present
 
     def _running_s(self) -> float:
         return time.monotonic() - self._replica.paused_ms / 1000
@@ -247,6 +272,8 @@ class Reporter:
             except CredentialError as error:
                 kept = KEPT if seen != in_use else ""
                 self._certificate_warning = f"{kept}{error}"
+            if self._config.file.is_zoo_cfg:
+                self._certificate_warning = with_store_names(self._certificate_warning)
             warning = self._certificate_warning
             if warning not in (known, ""):
                 self._tell(Line(Level.WARNING, warning))
@@ -258,6 +285,8 @@ class Reporter:
     async def _certificate_trouble(self, files: CredentialFiles) -> str:
         peer, has_links = self._config.own.peer, not self._config.is_alone
         is_shown = has_links and self._config.has_tls_peers and not peer.is_wildcard
+        if self._config.file.is_zoo_cfg and self._config.dials_in_clear:
+            is_shown = False  # without sslQuorum, the certificate is only for clients
         host = certified_name(peer.host) if is_shown else ""
         return await trio.to_thread.run_sync(
             credentials.trouble, files, time.time(), host, abandon_on_cancel=True

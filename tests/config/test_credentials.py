@@ -52,6 +52,28 @@ def test_a_certificate_names_a_host_by_its_alternative_names_alone(kind, name, h
     assert credentials.names_host(shown, host) is names
 
 
+@pytest.mark.parametrize(
+    ("common_names", "alternatives", "host", "names"),
+    [
+        (["a.example.org"], [], "a.example.org", True),
+        (["*.example.org"], [("email", "a@b")], "a.example.org", True),
+        (["other", "a"], [], "a", True),
+        (["a", "other"], [], "a", False),
+        (["a"], [("DNS", "other")], "a", False),
+        (["a"], [("IP Address", "10.0.0.1")], "a", False),
+        (["*.0.0.1"], [], "10.0.0.1", False),
+        ([], [], "a", False),
+    ],
+)
+def test_on_request_the_last_common_name_counts_if_no_other_name_is_a_host(
+    common_names, alternatives, host, names
+):
+    subject = [[("commonName", name)] for name in common_names]
+    shown = {"subject": subject, "subjectAltName": alternatives}
+    assert credentials.names_host(shown, host, common_name=True) is names
+    assert not credentials.names_host(shown, host)
+
+
 SUBJECT = b"""
 MIIBLjCB4aADAgECAgEBMAUGAytlcDAMMQowCAYDVQQDDAFhMB4XDTI2MDEwMTAwMDAwMFoXDTI2MDEwMTAwMDAwMFow
 YTELMAkGA1UEBhMCREUxCjAIBgNVBAoMAXoxJDAKBgNVBAsMA3FcIjAWBgNVBAMMD2EsYj1jK2Q8ZT5mO2cjaDEMMAoG

@@ -4,6 +4,7 @@ import attrs
 
 from coord import jute
 from coord.config import structure
+from coord.config.config import FileFacts
 from coord.config.drift import drift as differences
 from coord.consensus.configuration import Configuration, MemberRole
 from coord.state.genesis import Settings
@@ -81,3 +82,9 @@ def test_a_file_with_another_algorithm_or_super_password_is_told_which_one_appli
     algorithm, password = drift(config, attrs.evolve(RULING, settings=jute.encode(settings)))
     assert algorithm == 'digest_algorithm = "SHA3-256" in the file, "SHA-1" in the ensemble'
     assert "A forgotten super password" in password
+
+
+def test_a_zoo_cfg_that_wants_times_to_live_too_late_is_told_the_command():
+    [difference] = drift(attrs.evolve(FILE, ttl=True, file=FileFacts(is_zoo_cfg=True)), RULING)
+    assert "extendedTypesEnabled" in difference
+    assert "`coord settings --ttl`" in difference

@@ -9,6 +9,7 @@ from coord.config import ConfigError, structure
 from coord.config.security_warnings import security_warnings, warnings_for_file
 from coord.state.passwords import digest_id
 from coord.wire.address import Address
+from tests.support.certificates import Authority
 from tests.support.commands import coord_here
 
 SUPER = digest_id(b"super:secret")
@@ -89,6 +90,38 @@ def test_each_misleading_security_setting_gets_a_warning(keys, words):
 )
 def test_a_secure_or_deliberately_open_config_gets_no_security_warning(keys):
     assert [*warnings_for_file(attrs.evolve(SECURE, **keys))] == []
+
+
+PLAIN = {"client_address": "0.0.0.0:2182"}
+CONSOLE = {"admin_address": "0.0.0.0:8080"}
+UNASKED = {"tls_authority": None, "tls_client_auth": "need"}
+
+
+@pytest.mark.parametrize(
+    ("keys", "cures"),
+    [
+        ({}, []),
+        (PLAIN, ["set no client_address"]),
+        ({"tls_client_address": "h1:2281"}, ["give `client` the port"]),
+        (CONSOLE, ["put admin_address on 127.0.0.1"]),
+        ({"admin_address": "127.0.0.1:8080", "metrics_address": "0.0.0.0:7000"}, []),
+        (UNASKED, ['"TLS between running replicas"']),
+        (UNASKED | PLAIN | CONSOLE, ["tls_authority", "client_address", "admin_address"]),
+        (PLAIN | {"access": "warn", "super_digest": SUPER}, ["client_address"]),
+        (PLAIN | {"require_auth": ["x509", "digest"]}, ["invented password", "client_address"]),
+        (UNASKED | PLAIN | CONSOLE | {"require_auth": ["sasl"]}, []),
+        (PLAIN | CONSOLE | {"require_auth": ["x509"]}, []),
+        (PLAIN | CONSOLE | {"tls_authority": None}, []),
+        (PLAIN | CONSOLE | {"tls_client_auth": "want"}, []),
+        (PLAIN | CONSOLE | {"tls_client_address": None}, []),
+    ],
+)
+def test_each_way_around_a_demanded_certificate_is_warned_of_with_its_cure(tmp_path, keys, cures):
+    files = Authority(tmp_path).files("replica").paths
+    tls = dict(zip(("tls_certificate", "tls_key", "tls_authority"), files, strict=True))
+    config = structure(RAW | tls | {"tls_client_address": "h1:2181"} | keys)
+    for warning, cure in zip(warnings_for_file(config), cures, strict=True):
+        assert cure in warning
 
 
 def test_security_warnings_use_the_live_ensemble_settings_instead_of_the_file():

@@ -126,6 +126,9 @@ def test_a_server_alone_needs_no_number(read, own):
         ("metricsProvider.httpPort=7000\nadmin.enableServer=false", "admin_address", None),
         (PROMETHEUS, "admin_address", Address("::", 7000)),
         (PROMETHEUS, "metrics_address", None),
+        (PROMETHEUS, "console_address", None),
+        ("metricsProvider.httpPort=7001\nadmin.idleTimeout=1", "console_address", None),
+        (f"{PROMETHEUS}\nadmin.serverAddress=::1", "console_address", Address("::1", 8080)),
         (f"{PROMETHEUS}\nadmin.enableServer=true", "metrics_address", Address("::", 7000)),
         (f"{PROMETHEUS}\nadmin.enableServer=false", "metrics_address", Address("::", 7000)),
         (f"{PROMETHEUS}\nadmin.forceHttps=true", "metrics_address", Address("::", 7000)),
@@ -185,7 +188,46 @@ def test_the_digest_algorithm_is_found_where_zookeeper_finds_it(
 def test_an_algorithm_that_only_running_a_script_would_tell_is_warned_of(read, tmp_path, caplog):
     (tmp_path / "java.env").write_text(f"JVMFLAGS={FLAG}=$CHOSEN")
     assert read(CLASSIC).digest_algorithms == ()
-    assert "digestAlg=$CHOSEN (write its value into this file)" in caplog.text
+    assert "digestAlg=$CHOSEN is ignored" in caplog.text
+    assert "`coord settings --digest-algorithm ALGORITHM`" in caplog.text
+
+
+@pytest.mark.parametrize(("line", "has_ttl"), [("", True), ("extendedTypesEnabled=false", False)])
+def test_the_flag_for_times_to_live_counts_at_the_founding(read, monkeypatch, line, has_ttl):
+    monkeypatch.setenv("JVMFLAGS", "-Dzookeeper.extendedTypesEnabled=true")
+    assert read(CLASSIC + line).ttl == has_ttl
+
+
+SASL = "-Dzookeeper.sessionRequireClientSASLAuth"
+
+
+@pytest.mark.parametrize(
+    ("place", "text", "count"),
+    [
+        ("SERVER_JVMFLAGS", f"{SASL}=TRUE -Dzookeeper.enforce.auth.enabled=true", 2),
+        ("KAFKA_OPTS", "-Dzookeeper.DigestAuthenticationProvider.enabled=false", 1),
+        ("JVMFLAGS", "-Dzookeeper.DigestAuthenticationProvider.enabled", 1),
+        ("JAVA_TOOL_OPTIONS", f"{SASL}=true", 1),
+        ("java.env", f"JVMFLAGS={SASL}=$NOT_SET_HERE", 1),
+        ("environment", f"JAVA_OPTS=\"{SASL}='true'\"\r\n", 1),
+        ("JVMFLAGS", f"{SASL}=true {SASL}=false", 0),
+        ("JVMFLAGS", "-Dzookeeper.requireClientAuthScheme=sasl", 0),  # ZooKeeper ignores it
+        ("java.env", f"CLIENT_JVMFLAGS={SASL}=true\n# JVMFLAGS={SASL}=true", 0),
+    ],
+)
+def test_flags_that_restrict_logins_are_found_unless_the_file_overrides_them(
+    read, tmp_path, monkeypatch, *, place, text, count
+):
+    if place.isupper():
+        monkeypatch.setenv(place, text)
+    else:
+        (tmp_path / place).write_text(text)
+    assert len(read(CLASSIC).file.login_flags) == count
+    overrides = (
+        "sessionRequireClientSASLAuth=false\nenforce.auth.enabled=false\n"
+        "DigestAuthenticationProvider.enabled=true"
+    )
+    assert read(CLASSIC + overrides).file.login_flags == ()
 
 
 BUFFER = "-Djute.maxbuffer"
@@ -271,13 +313,12 @@ def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        (f"{CLASSIC}secureClientPort=2281", "secureClientPort: coord has its own settings"),
+        (f"{CLASSIC}secureClientPort=2281", r"ssl\.keyStore\.location: is missing"),
         (f"{CLASSIC}ssl.quorum.keyStore.location=/x", r"ssl.* would let in clients that this"),
         (f"{CLASSIC}quorum.auth.enableSasl=true", r"quorum\.auth\.enableSasl: coord has"),
         (f"{CLASSIC}sessionRequireClientSASLAuth=true", "sessionRequireClientSASLAuth: coord has"),
         (f"{CLASSIC}DigestAuthenticationProvider.enabled=false", r"Digest.*enabled: coord always"),
-        (f"{CLASSIC}server.4=a:2888:3888;2181;2281", r"the secure port of server\.4: coord has"),
-        (f"{CLASSIC}server.4=a:2888:3888;;a:2281", r"the secure port of server\.4: coord has"),
+        (f"{CLASSIC}server.4=a:2888:3888;2181;2281", "secureClientPort: is missing"),
         (f"{CLASSIC}weight.1=much", r"weight\.1 must be numbers .*, not 'much'"),
         (f"{CLASSIC}server.0=a:2888:3888", r"server\.0: .* from 1 to 255; give this server"),
         (f"{CLASSIC}server.4=host", r"server\.4 must be HOST:PEER_PORT.*, not 'host'"),

@@ -51,6 +51,16 @@ def narrated(quorums, peer="p"):
     return ensemble, reporter, lines
 
 
+def test_a_security_warning_is_logged_once():
+    ensemble, lines = ServedEnsemble(2), []
+    file = attrs.evolve(config("majority"), require_auth=("digest",))
+    reporter = Reporter(ensemble[1].replica, file, ServiceManager({}), lines.append)
+    for _ in range(3):
+        reporter.log_changes()
+        ensemble.run(2000)
+        assert [line.level for line in lines if "invented password" in line.text] == [Level.WARNING]
+
+
 def test_a_file_that_differs_from_the_log_is_logged_once_and_stays_a_warning():
     ensemble, reporter, lines = narrated("simple L=2 R=1")
     for run_ms, told in ((2000, False), (6000, True), (6000, True)):

@@ -323,7 +323,8 @@ def middles_forget_handshakes(site, *, tls=False):
     """The first new connections lead nowhere either."""
     hosts = [f"coord-{n}.test" for n in site.ids]
     files = attrs.asdict(Authority(site.folder).files("replica", *hosts))
-    site.start_all(**{f"tls_{name}": str(path) for name, path in files.items() if tls})
+    keys = {f"tls_{name}": str(files[name]) for name in ("certificate", "key", "authority")}
+    site.start_all(**keys if tls else {})
     with site.writers() as write:
         for middle in site.middles:
             middle.forgets_new = True

@@ -4,13 +4,13 @@ import re
 import tomllib
 from collections import Counter
 
-import attrs
 import click
 
 from coord import __version__
 from coord.cli.main import main
 from coord.cli.shell.table import COMMANDS as SHELL_COMMANDS
 from coord.config import Config, ReplicaConfig, load
+from coord.config.config import keys_of
 from coord.state.genesis import FORMAT_LEVEL
 from tests.ensemble.upgrade import RELEASES
 from tests.support.pages import PAGES, ROOT, blocks, example, page
@@ -106,7 +106,7 @@ def test_a_command_that_a_page_names_is_there():
 def test_each_configuration_key_is_explained():
     rows = re.findall(r"^\| (`.*?`) \|", page("reference/configuration"), re.MULTILINE)
     explained = {key for row in rows for key in re.findall(r"`(\w+)`", row)}
-    keys = {field.name for record in (Config, ReplicaConfig) for field in attrs.fields(record)}
+    keys = {*keys_of(Config), *keys_of(ReplicaConfig)}
     assert keys - explained == set()
 
 

@@ -13,6 +13,7 @@ import tomllib
 from collections.abc import Sequence
 from functools import cached_property
 from pathlib import Path
+from typing import Any
 
 from cryptography.hazmat.primitives import serialization
 
@@ -119,9 +120,7 @@ class SecureZooKeeperEnsemble(ZooKeeperEnsemble):
         authority = Authority(folder)
         self.authority = authority.path
         self.tls = authority.context()
-        certificate, key = authority.sign("server")
-        self._key_store = folder / "key-store.pem"
-        self._key_store.write_bytes(as_pkcs8(key) + certificate.read_bytes())
+        self._key_store = key_store(authority, "server")
         self._plain_ports = dict(enumerate(reserve_ports(size), 1))
         super().__init__(folder, size, tick_ms=TICK_MS, jvm=jvm)
 
@@ -145,6 +144,13 @@ class SecureZooKeeperEnsemble(ZooKeeperEnsemble):
 
     def send_word(self, replica: int, word: str, seconds: float) -> str:
         return four_letter_word(("127.0.0.1", self._plain_ports[replica]), word, seconds)
+
+
+def key_store(authority: Authority, name: str, *hosts: str, **options: Any) -> Path:
+    """Return a new file with a key and its certificate, as ZooKeeper reads them."""
+    certificate, key = authority.sign(name, *hosts, **options)
+    certificate.write_bytes(as_pkcs8(key) + certificate.read_bytes())
+    return certificate
 
 
 def as_pkcs8(key: Path) -> bytes:

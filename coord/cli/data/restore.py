@@ -1,5 +1,6 @@
 """`coord restore FILE CONFIG`: founds a new ensemble from a backup."""
 
+import ssl
 import sys
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, epoch_ms, option, parsed, zxid_in
 from coord.cli.output import REFUSED, WRONG, Ends, give_up, progress, shown_time, warn
 from coord.config import Config, ConfigError, load
+from coord.config.credentials import status_context
 from coord.config.security_warnings import security_warnings
 from coord.state.genesis import OPEN, Settings
 
@@ -73,9 +75,12 @@ def _warn_of_access(config: Config, settings: Settings) -> None:
             f" {config.access}`"
         )
     if access != OPEN and not (has_password or config.super_schemes):
+        key = (
+            "DigestAuthenticationProvider.superDigest" if config.file.is_zoo_cfg else "super_digest"
+        )
         warn(
             "neither the backup nor the configuration has a super user, so nobody can change users"
-            " or take backups: add super_digest or super_users before you start the replica"
+            f" or take backups: add {key} or super_users before you start the replica"
         )
     for doubt in security_warnings(
         config, access, has_password=has_password, is_alone=config.is_alone
@@ -83,19 +88,25 @@ def _warn_of_access(config: Config, settings: Settings) -> None:
         warn(doubt)
 
 
+def _tls_for_others(config: Config) -> ssl.SSLContext | None:
+    if config.file.is_zoo_cfg and config.tls is not None:
+        return status_context(config.tls)
+    own = tls_of_file(config)
+    return own.context() if own is not None and own.ca is not None else tls_of_environment()
+
+
 def refuse_beside(config: Config) -> None:
     """Exit if another replica of the configuration serves: a restore would split the ensemble."""
-    own = tls_of_file(config)
-    tls = own.context() if own is not None and own.ca is not None else tls_of_environment()
+    tls = _tls_for_others(config)
     for other in config.replicas:
-        if other.id != config.id and other.client is not None:
-            told = said_by(other.client, tls)
+        if other.id != config.id and (place := config.client_of(other)):
+            told = said_by(place, tls)
             if told and told.is_empty:
-                print(NOT_KNOWN.format(other.id, other.client), file=sys.stderr)
+                print(NOT_KNOWN.format(other.id, place), file=sys.stderr)
             if told and told.has_leader:
                 state = "serves" if told.serves else "follows a leader"
                 give_up(
-                    f"replica {other.id} at {other.client} {state}, so nothing was restored:"
+                    f"replica {other.id} at {place} {state}, so nothing was restored:"
                     " start this replica with its empty folder, and it catches up. To go back to"
                     " the backup, stop all other replicas first",
                     REFUSED,
@@ -131,6 +142,8 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
     own: Ends = {ConfigError: (WRONG, lambda e: "; ".join(f"{config}: {x}" for x in e.faults))}
     with data_errors(file, unusable=WRONG, own=own):
         found = load(config)
+        if found.file.login_flags:
+            raise ConfigError([*found.file.login_flags])
         refuse_beside(found)
         summary = _restored(file, WantedState(zxid, at), found)
         settings = settings_in(found.data_dir)

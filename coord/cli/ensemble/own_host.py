@@ -15,6 +15,7 @@ from typing import Final
 from coord.cli.connecting import DEFAULT_HOSTS, NOT_SET, said_by, tls_of_file
 from coord.cli.output import warn
 from coord.config import Config, ConfigError, load
+from coord.config.credentials import status_context
 from coord.status.diagnosis import members_of
 from coord.status.report import Report
 from coord.wire.address import Address
@@ -30,9 +31,8 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
         return DEFAULT_HOSTS, tls
     configs, faults = _configurations()
     for config in configs:
-        if config.listen is None and tls is None and (files := tls_of_file(config)):
-            with suppress(ValueError):
-                tls = files.context()
+        if config.listen is None and tls is None:
+            tls = _tls_of(config)
         running |= _answering([_local_address(config)], tls)
     if len({row.ensemble for row in running.values()}) > 1:
         warn(
@@ -44,6 +44,9 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
     if not members and configs:  # the replica is stopped, or its ensemble is not founded
         members = {each.id: each.client_address for each in configs[0].members}
         members[configs[0].id] = str(_local_address(configs[0]))
+    for each in configs[0].replicas if configs else ():
+        if members.get(each.id) == "":  # a zoo.cfg does not publish its secure port
+            members[each.id] = str(configs[0].client_of(each) or "")
     members |= {row.replica: place for place, row in running.items()}
     if hosts := ",".join(place for _member, place in sorted(members.items()) if place):
         warn(f"{NOT_SET}: asking the ensemble of this host's replica, as with COORD_HOSTS={hosts}")
@@ -54,6 +57,15 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
     )
     warn(". ".join([note, *faults[:1]]))
     return DEFAULT_HOSTS, tls
+
+
+def _tls_of(config: Config) -> ssl.SSLContext | None:
+    with suppress(OSError, ValueError):
+        if config.file.is_zoo_cfg and config.tls is not None:
+            return status_context(config.tls)
+        if files := tls_of_file(config):
+            return files.context()
+    return None
 
 
 def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, Report]:
@@ -70,7 +82,7 @@ def _local_address(config: Config) -> Address:
     )
     if not place.is_wildcard:
         return place
-    told = config.own.client
+    told = config.client_of(config.own)
     if config.listen is None and told and not told.is_wildcard:
         return told  # its certificate is for this name
     return Address("127.0.0.1", place.port)

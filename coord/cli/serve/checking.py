@@ -11,7 +11,7 @@ from coord.client import ClientConfig, ClientConfigError
 from coord.config import Config, ConfigError, load
 from coord.config.credentials import CredentialError, contexts
 from coord.config.security_warnings import warnings_for_file
-from coord.server import may_rescue_itself
+from coord.server import may_rescue_itself, refused_flags
 from coord.storage.errors import DataFolderError
 from coord.storage.file_systems import doubts
 from coord.storage.folder import check_folder
@@ -41,6 +41,7 @@ def check(path: Path, join: str) -> int:
 
 
 def _faults(config: Config) -> Iterator[str]:
+    yield from refused_flags(config)
     try:
         if config.join:
             ClientConfig.of(config.join)

@@ -8,6 +8,7 @@ import logging
 import os
 import re
 import socket
+import ssl
 import subprocess
 import sys
 from contextlib import suppress
@@ -20,7 +21,7 @@ from coord.cli.options import option
 from coord.cli.output import WRONG, Ends, explained, give_up, warn
 from coord.cli.serve.other_images import HOME
 from coord.cli.serve.zoo_variables import ZooImage
-from coord.config.zoo_cfg import FLAG_VARIABLES
+from coord.config.java_flags import FLAG_VARIABLES
 from coord.host import unix
 
 OWN_FILE: Final = Path("/etc/coord/coord.toml")
@@ -202,25 +203,31 @@ def _status(named: Path | None = None) -> int:
     Health checks call this. A replica that is behind passes: a restart would only set it back.
     """
     from coord.config import ConfigError, load
+    from coord.config.credentials import status_context
     from coord.status.report import report_in
 
     file = OWN_FILE if OWN_FILE.exists() else _image(named).data / HOME / "zoo.cfg"
     logging.disable(logging.WARNING)
     with suppress(ConfigError, OSError):
-        if place := load(file).listen:
+        config = load(file)
+        tls = status_context(config.tls) if config.tls and not config.listen else None
+        if place := config.listen or config.tls_client_address:
             host = "127.0.0.1" if place.is_wildcard else place.host
-            if mode := re.search("Mode: .*", _answer_to(b"srvr", host, place.port)):
+            if mode := re.search("Mode: .*", _answer_to(b"srvr", host, place.port, tls)):
                 print(mode[0])
                 return 0
-            if report_in(_answer_to(b"tell", host, place.port)).is_behind:
+            if report_in(_answer_to(b"tell", host, place.port, tls)).is_behind:
                 print("Mode: behind")
                 return 0
     print("Error contacting service. It is probably not running.")
     return 1
 
 
-def _answer_to(word: bytes, host: str, port: int) -> str:
-    with socket.create_connection((host, port), ANSWER_S) as link:
+def _answer_to(word: bytes, host: str, port: int, tls: ssl.SSLContext | None) -> str:
+    with (
+        socket.create_connection((host, port), ANSWER_S) as plain,
+        tls.wrap_socket(plain) if tls else plain as link,
+    ):
         link.sendall(word)
         return link.makefile(errors="replace").read()
 

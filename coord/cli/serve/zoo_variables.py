@@ -4,7 +4,8 @@ Rules
 1. As in that image, a zoo.cfg in ZOO_CONF_DIR replaces the variables that would make one.
 2. Java's flags `-Dzookeeper.KEY=…` count as keys that the file may override. So
    `coord.config.zoo_cfg` honours or refuses them like the file's own.
-3. A variable or flag that asks for logins or TLS is refused, also one of another vendor's image.
+3. A variable of another vendor's image that asks for logins or TLS is refused. So is a flag that
+   turns TLS on, because ZooKeeper would not obey it.
 4. A single server runs standalone, and publishes no address. Otherwise Curator would follow
    /zookeeper/config to the default name, localhost.
 5. The id and the folders of another vendor's image (`other_images`) count where the official
@@ -12,6 +13,7 @@ Rules
 6. Another image's variables for ports and addresses override Java's flags. The official image's
    variables, and a zoo.cfg, override both.
 7. Bitnami's NAME_FILE counts as the variable NAME with that file's text.
+8. Beside a secure port, only the zoo.cfg of rule 1 opens a plain client port.
 """
 
 import os
@@ -21,7 +23,9 @@ from pathlib import Path
 from typing import Final
 
 from coord.cli.serve import other_images
-from coord.config.zoo_cfg import java_flags, properties
+from coord.config.java_flags import JAAS, flags_in, general_flags, java_flags
+from coord.config.zoo_cfg import client_keys, has_secure_port, properties, security_keys
+from coord.config.zoo_tls import SWITCHES
 from coord.consensus.epochs import REPLICA_MAX
 from coord.text.textfile import read_text
 
@@ -53,12 +57,6 @@ _ASKS_IF_OFF: Final = (
     r"|ZOO.*_DIGEST_?AUTHENTICATION_?PROVIDER[_.]ENABLED"
 )
 _OFF: Final = ("", "0", "false", "no", "off", "none")
-_OF_JAVA: Final = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS")
-"""Java itself reads flags from these variables."""
-_OF_KAFKA: Final = ("KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_JMX_OPTS", "EXTRA_ARGS")
-"""Environment variables that Confluent's image passes to Java as flags, like KAFKA_OPTS."""
-_FLAG: Final = r"""-D["']?zookeeper\.([\w.-]+)=\\?["']?([^\s"'\\;]+)"""
-_JAAS: Final = "java.security.auth.login.config"
 
 
 class ZooImage:
@@ -68,9 +66,13 @@ class ZooImage:
         """`file` replaces the zoo.cfg in ZOO_CONF_DIR. Raises OSError and ValueError."""
         self._variables, self._unreadable = other_images.with_files(os.environ)
         usual = Path(self._variables.get("ZOO_CONF_DIR") or "/conf", "zoo.cfg")
-        javas = (self._variables.get(name, "") for name in (*_OF_JAVA, *_OF_KAFKA))
-        self.flags = "\n".join([*javas, java_flags((file or usual).parent, self._variables)])
-        self._keys = dict(re.findall(_FLAG, os.path.expandvars(self.flags)))
+        own_flags = java_flags((file or usual).parent, self._variables)
+        self.flags = f"{general_flags(self._variables)}\n{own_flags}"
+        self._keys = {
+            name.removeprefix("zookeeper."): value
+            for name, value in flags_in(self.flags)
+            if name.startswith("zookeeper.") and value
+        }
         self._unknown = {
             name: value for name, value in self._variables.items() if _is_unknown(name, value)
         }
@@ -81,10 +83,16 @@ class ZooImage:
             self._keys["clientPort"] = port
         self._has_file = file is not None or usual.exists()
         text = read_text(file or usual) if self._has_file else _made_file(self._variables)
-        self._keys.update(properties(text))
+        written = dict(properties(text))
+        self._flagged_switches = [
+            key for key in security_keys(self._keys) if key in SWITCHES and key not in written
+        ]
+        self._keys.update(written)
         if dynamic := self._keys.pop("dynamicConfigFile", ""):
             self._keys.update(properties(read_text(Path(dynamic))))
             self._keys.pop("version", "")
+        if has_secure_port(self._keys):  # rule 8
+            self._keys["clientPort"] = written.get("clientPort", "")
         self.data = Path(self._keys.pop("dataDir", "") or DATA).absolute()
         self.logs = Path(self._keys.pop("dataLogDir", "") or self.data).absolute()
         self._servers = other_images.servers_among(self._keys)
@@ -118,21 +126,26 @@ class ZooImage:
         keys = {"clientPort": "2181", "admin.enableServer": "true"}
         keys |= self._keys | {"dataDir": str(data_dir).replace("$", "$$")}
         if self.is_single and self._servers:  # rule 4
-            keys |= _client_keys(keys.pop(self._servers[0]))
+            keys |= client_keys(keys.pop(self._servers[0]))
         return "".join(f"{key}={value}\n" for key, value in keys.items()).replace("\\", "\\\\")
 
     def faults(self) -> list[str]:
         """Return a sentence for each setting that it would be unsafe to skip."""
         asking = [name for name, value in sorted(self._variables.items()) if _asks(name, value)]
-        asking += [f"-D{_JAAS}"] * (_JAAS in self.flags)
+        asking += [f"-D{JAAS}"] * (JAAS in self.flags)
         found = [*self._unreadable]
         if asking:
             found.append(
                 f"{', '.join(asking)}: coord cannot translate these variables for logins or TLS,"
-                " and would let in clients that ZooKeeper keeps out. Mount a TOML file at"
-                " /etc/coord/coord.toml, with tls_client_address, tls_certificate, tls_key and"
-                " tls_authority, or sasl_users and require_auth"
+                " and would let in clients that ZooKeeper keeps out. Remove them. For TLS, mount a"
+                " zoo.cfg with secureClientPort and its stores at /conf/zoo.cfg. For logins, mount"
+                " a TOML file with sasl_users and require_auth at /etc/coord/coord.toml"
             )
+        found += (
+            f"-Dzookeeper.{key}: ZooKeeper ignores this setting among Java's flags. Remove the"
+            " flag, or write the key into the zoo.cfg or ZOO_CFG_EXTRA"
+            for key in self._flagged_switches
+        )
         words = [] if self._has_file else self._variables.get("ZOO_SERVERS", "").split()
         if wrong := [word for word in words if "=" not in word or ",server." in word]:
             # Skipped, it would leave each server an ensemble of its own.
@@ -233,7 +246,7 @@ class ZooImage:
         """Return the variables that are meant for ZooKeeper, and have no effect."""
         used = {str(self.data), str(self.logs)}
         own = self._servers[0] if len(self._servers) == 1 else f"server.{self.own_id()}"
-        keys = self._keys | _client_keys(self._keys.get(own, ""))
+        keys = self._keys | client_keys(self._keys.get(own, ""))
         honoured = {name for name, (key, value) in self._listening.items() if keys[key] == value}
         if not self.is_single:
             honoured.update(other_images.IDS)
@@ -244,17 +257,9 @@ class ZooImage:
         )
 
 
-def _client_keys(server: str) -> dict[str, str]:
-    """Convert the client address at the end of a `server.N` line into zoo.cfg keys."""
-    _peer, client, secure, *_ = f"{server};;".split(";")
-    host, _, port = client.strip().rpartition(":")
-    named = {"clientPortAddress": host, "clientPort": port, "secureClientPort": secure}
-    return {key: value for key, value in named.items() if value}
-
-
 def _with_single_servers_address(keys: dict[str, str]) -> dict[str, str]:
     servers = other_images.servers_among(keys)
-    return keys | _client_keys(keys[servers[0]]) if len(servers) == 1 else keys
+    return keys | client_keys(keys[servers[0]]) if len(servers) == 1 else keys
 
 
 def _made_file(variables: Mapping[str, str]) -> str:

@@ -58,6 +58,7 @@ class AdminSite:
         takes_posts = bool(config.console_editors)
         self.admin = Admin(sockets, self._answer, driver.complain, takes_posts=takes_posts)
         self._monitoring = monitoring
+        self._console_refusal = config.file.console_refusal
         self._is_unasked = takes_posts and os.environ.get("COORD_DEV") == "1"
         """`coord dev` opens this site beside a browser, so rule 2 of editing covers /commands."""
         self._logins = ConsoleLogins(replica)
@@ -83,6 +84,8 @@ class AdminSite:
 
     async def _answer(self, request: AdminRequest) -> Page:
         """Verify or strip the request's credentials, so that no handler sees unverified ones."""
+        if self._console_refusal and request.path.startswith(ROOT):
+            return Page(404, "text/plain", f"{self._console_refusal}\n".encode())
         is_closed = self._monitoring.replica.machine.access.is_closed
         places = (ROOT, "/commands/") if is_closed else ROOT
         if not (request.path.startswith(places) and self._console.rules.is_own(request.host)):

@@ -20,6 +20,7 @@ import trio
 
 from coord.config import Config
 from coord.config.credentials import Contexts, names_host
+from coord.config.security_warnings import TO_SSL_QUORUM
 from coord.driver.bug_containment import Complaints
 from coord.driver.net.peer_links import NO_FRAME, PeerSocket
 from coord.driver.net.poller import Poller
@@ -247,16 +248,20 @@ class Mesh:
 
     def _allows_plain(self, peer: int) -> bool:
         """Allow the link, but warn: plain links are only meant for the switch to TLS."""
-        key = f'tls_peers = "{self._config.tls_peers}"'
-        self._complain(
-            f"the link with replica {peer} is not encrypted, as {key} allows. Once all replicas use"
-            " TLS, remove tls_peers from their files"
-        )
+        if self._config.file.is_zoo_cfg:
+            why = f"as the zoo.cfg allows. To refuse such links, {TO_SSL_QUORUM}"
+        else:
+            why = (
+                f'as tls_peers = "{self._config.tls_peers}" allows. Once all replicas use TLS,'
+                " remove tls_peers from their files"
+            )
+        self._complain(f"the link with replica {peer} is not encrypted, {why}")
         return True
 
     def _names_replica(self, tls: TlsSocket, peer: int) -> bool:
         hosts = [certified_name(place.host) for place in self._places(peer)]
-        return any(names_host(tls.certificate, host) for host in hosts)
+        common_name = self._config.tls_common_name
+        return any(names_host(tls.certificate, host, common_name=common_name) for host in hosts)
 
     def _refused(self, link: Link, error: PeerMessageError) -> None:
         address = link.transport.address

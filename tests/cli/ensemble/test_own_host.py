@@ -1,6 +1,7 @@
 """`coord status` without hosts finds the replicas of this host."""
 
 import logging
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from coord.cli.connecting import DEFAULT_HOSTS
 from coord.cli.ensemble import own_host
 from coord.cli.ensemble.own_host import _behind_serve, _configurations
+from coord.config import Config, ReplicaConfig
 from coord.wire.address import Address
 from tests.status.rows import report
 
@@ -30,13 +32,17 @@ def test_reading_this_hosts_files_leaves_logging_on(monkeypatch, tmp_path):
     [
         ("10.0.0.1:1", "0.0.0.0:2", "a:3", "10.0.0.1:1"),
         ("0.0.0.0:1", None, "a:3", "127.0.0.1:1"),
-        (None, "0.0.0.0:2", "a:3", "a:3"),
-        (None, "0.0.0.0:2", "0.0.0.0:3", "127.0.0.1:2"),
+        (None, "0.0.0.0:2", "a:2", "a:2"),
+        (None, "0.0.0.0:2", None, "peer:2"),
+        (None, "0.0.0.0:2", "0.0.0.0:2", "127.0.0.1:2"),
     ],
 )
 def test_status_finds_the_address_of_this_hosts_replica(plain, tls, told, reached):
     plain, tls, told = (each and Address.parse(each) for each in (plain, tls, told))
-    config = SimpleNamespace(listen=plain, tls_client_address=tls, own=SimpleNamespace(client=told))
+    own = ReplicaConfig(1, Address("peer", 9), told)
+    config = Config(
+        id=1, data_dir=Path(), replicas=(own,), client_address=plain, tls_client_address=tls
+    )
     assert str(own_host._local_address(config)) == reached
 
 

@@ -285,3 +285,27 @@ def test_a_file_variable_that_cannot_be_applied_is_refused_by_name(image, tmp_pa
     write(tmp_path, files)
     (fault,) = image(**{name: "/value"}).faults()
     assert fault.startswith(name)
+
+
+@pytest.mark.parametrize(
+    ("variables", "plain"),
+    [
+        ({"ZOO_CFG_EXTRA": "secureClientPort=2281"}, None),
+        ({"ZOO_SERVERS": "server.1=a:2888:3888;;2281", "ZOO_PORT": "2181"}, None),
+        ({"ZOO_SERVERS": TWO.replace(";2181", ";;2281"), "ZOO_PORT_NUMBER": "2181"}, None),
+        ({"ZOO_CFG_EXTRA": "secureClientPort=2281", "JVMFLAGS": "-Dzookeeper.clientPort=1"}, None),
+        ({"ZOO_CFG_EXTRA": "secureClientPort=2281 clientPort=2182"}, "[::]:2182"),
+        ({"ZOO_SERVERS": "server.1=a:2888:3888;2182;[::]:2281"}, "[::]:2182"),
+    ],
+)
+def test_beside_a_secure_port_the_image_adds_no_plain_one(image, tmp_path, variables, plain):
+    settings = ZooCfg(image(**variables).text(tmp_path)).settings
+    assert (settings["tls_client_address"], settings.get("client_address")) == ("[::]:2281", plain)
+
+
+@pytest.mark.parametrize(
+    "flag", ["secureClientPort=2281", "sslQuorum=true", "portUnification=true"]
+)
+def test_a_switch_for_tls_among_the_flags_is_refused(image, flag):
+    [fault] = image(JVMFLAGS=f"-Dzookeeper.{flag}").faults()
+    assert "ZooKeeper ignores this setting among Java's flags" in fault

@@ -105,7 +105,7 @@ def say_hello(sock, receiver):
 
 def keys_of(files, step=NEED):
     """What a file says of TLS at a step on the way to it."""
-    given = {f"tls_{name}": str(path) for name, path in attrs.asdict(files).items()}
+    given = {f"tls_{name}": value for name, value in attrs.asdict(files).items()}
     return given | {"tls_peers": step} if step else {}
 
 

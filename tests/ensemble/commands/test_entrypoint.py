@@ -14,9 +14,11 @@ from kazoo.exceptions import NoAuthError
 from kazoo.security import make_digest_acl, make_digest_acl_credential
 
 from tests.ensemble.conftest import require_zookeeper
+from tests.support.certificates import Authority
 from tests.support.commands import COORD, ENVIRONMENT, Background, coord_after, run, start_coord
 from tests.support.pages import DEPLOYMENT
 from tests.support.processes import reserve_ports, wait_for
+from tests.support.secure_servers import key_store
 from tests.support.servers import ZooKeeperEnsemble, kazoo
 
 IMAGE = (DEPLOYMENT / "Containerfile").read_text()
@@ -198,6 +200,25 @@ def test_several_servers_with_empty_volumes_found_one_ensemble(tmp_path):
         zk.create("/a", b"1")
         other.sync("/a")
         assert other.get("/a")[0] == b"1"
+
+
+@pytest.mark.zookeeper
+@pytest.mark.parametrize("client_auth", ["need", "none"])
+def test_a_server_with_only_a_secure_port_takes_over_and_is_healthy(client_auth, written, tmp_path):
+    container = Container(tmp_path, written)
+    authority = Authority(tmp_path)
+    store = key_store(authority, "server", "zoo1")
+    container.variables["ZOO_CFG_EXTRA"] += (
+        f" secureClientPort={container.port} ssl.clientAuth={client_auth}"
+        f" ssl.keyStore.location={store} ssl.trustStore.location={authority.path}"
+    )
+    with container.started():
+        wait_for(container.serves, "it serves")
+        check = (*COORD, "entrypoint", "--health", "none:")
+        assert run(*check, **container.variables).stdout == "Mode: standalone\n"
+        tls = {"ca": str(authority.path), "certfile": str(store), "keyfile": str(store)}
+        with kazoo(container.hosts, use_ssl=True, **tls) as zk:
+            assert zk.get("/app/rate")[0] == b"7"
 
 
 def test_a_mounted_file_and_the_flags_beside_it_count(tmp_path):

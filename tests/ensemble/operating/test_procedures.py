@@ -205,12 +205,13 @@ def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
 
 def test_the_certificates_of_openssl_pass_strict_verification(empty):
     """Python 3.13 and later use strict X.509 verification by default."""
-    made = run("sh", "-ec", block("access", "openssl"), folder=empty.home(1))
+    commands = block("access", "openssl") + block("access", "openssl-client")
+    made = run("sh", "-ec", commands, folder=empty.home(1))
     assert made.returncode == 0, made.stderr
     keys = block("access", "tls-keys")
     empty.run(
         1,
-        "openssl verify -x509_strict -CAfile authority.pem replica.pem",
+        "openssl verify -x509_strict -CAfile authority.pem replica.pem shop.pem",
         "mkdir /etc/coord; cp authority.pem replica.* /etc/coord",
         "coord init --secure 10.0.0.1:2281",
         "cp coord-ensemble/10.0.0.1/coord.service /etc/systemd/system",
@@ -218,7 +219,7 @@ def test_the_certificates_of_openssl_pass_strict_verification(empty):
         prepend(f"echo {quote(keys)}"),
         "systemctl start coord",
         AT_DESK,
-        "export COORD_TLS_{CA=authority.pem,CERTIFICATE=replica.pem,KEY=replica.key}",
+        "export COORD_TLS_{CA=authority.pem,CERTIFICATE=shop.pem,KEY=shop.key}",
         HEALTHY,
         "coord put /hello world",
     )

@@ -1,0 +1,83 @@
+"""Finds the flags with which Java would run ZooKeeper, in the environment and in its scripts."""
+
+import logging
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+LOG = logging.getLogger("coord.config")
+JAAS: Final = "java.security.auth.login.config"
+JAVAS_TLS: Final = (
+    r"com\.sun\.net\.ssl\.checkRevocation|jdk\.tls\.server\.(?:protocols|cipherSuites)"
+)
+"""Java's own switches that narrow whom a TLS server admits."""
+_NAME: Final = r"(?:zookeeper|jute|znode|fsync|readonlymode|java\.security\.auth)\.[\w.-]+"
+_SUBJECT: Final = r"""\\?["'](\w+=(?:\\[^"'\n]|[^"'\\\n])+)\\?["']"""
+"""A certificate's subject in quotes, which may have spaces."""
+_WORD: Final = r"""\\?["']?((?:\$\{[^}\s]*\}|\\[,+=]|[^\s"'\\;}])*)"""
+_FLAG: Final = re.compile(
+    rf"""(?<!\w)-D["']?({_NAME}|{JAVAS_TLS})(?:\\?["']?=(?:{_SUBJECT}|{_WORD}))?"""
+)
+_ASSIGNMENT: Final = re.compile(
+    r"""(?<![^\s;])(\w+)\+?=((?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s;"'\\])*)""", re.DOTALL
+)
+_VARIABLE: Final = re.compile(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}")
+FLAG_VARIABLES: Final = ("KAFKA_OPTS", "SERVER_JVMFLAGS", "JVMFLAGS")
+"""The environment variables with JVM flags in Kafka's and ZooKeeper's start scripts. Later
+variables override earlier ones."""
+_GENERAL_VARIABLES: Final = (
+    # Java itself reads these.
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "_JAVA_OPTIONS",
+    # Kafka's scripts and Confluent's image pass these to Java.
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_JMX_OPTS",
+    "EXTRA_ARGS",
+)
+_SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
+"""The files beside a zoo.cfg from which Debian's service and zkEnv.sh take Java's flags."""
+
+
+def java_flags(folder: Path, environment: Mapping[str, str] = os.environ) -> str:
+    """Return the environment and scripts that hold Java's flags. The scripts are not run."""
+    texts = [environment.get(name, "") for name in FLAG_VARIABLES]
+    variables = dict(environment)
+
+    def value_of(use: re.Match[str]) -> str:
+        return variables.get(use[1] or use[2]) or use[3] or use[0]
+
+    def assigned(assignment: re.Match[str]) -> str:
+        name = assignment[1]
+        value = _VARIABLE.sub(value_of, assignment[2])
+        variables[name] = value.strip("\"'")
+        return "" if name == "CLIENT_JVMFLAGS" else f"{name}={value}"
+
+    for name in _SCRIPTS:
+        try:
+            script = (folder / name).read_text(errors="replace")
+        except OSError as error:
+            if os.path.isfile(folder / name):
+                LOG.warning(
+                    "%s cannot be read (%s), so coord ignores Java's flags in it, even one that"
+                    " demands a login. Let this user read the file",
+                    folder / name,
+                    error.strerror,
+                )
+        else:
+            texts.append(_ASSIGNMENT.sub(assigned, re.sub(r"(?m)(^|\s)#.*", "", script)))
+    return "\n".join(texts)
+
+
+def general_flags(environment: Mapping[str, str] = os.environ) -> str:
+    """Return the variables that reach Java too, but are not meant for ZooKeeper's settings."""
+    return "\n".join(environment.get(name, "") for name in _GENERAL_VARIABLES)
+
+
+def flags_in(text: str) -> list[tuple[str, str]]:
+    """Return the name and the value of each flag that concerns ZooKeeper, in their order."""
+    found = _FLAG.findall(os.path.expandvars(text))
+    return [(name, subject or word) for name, subject, word in found]
