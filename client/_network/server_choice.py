@@ -50,7 +50,8 @@ _DIAL_FAILURES = (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedRe
 
 WINSOCK = 10_000
 """Error numbers from this one on are Winsock's, which `os.strerror` does not know."""
-NO_NAME = "no answer yet; the DNS may not have resolved the name"
+NO_ANSWER = "no answer yet"
+NO_NAME = f"{NO_ANSWER}; the DNS may not have resolved the name"
 NO_SESSION = "no answer to the request for a session"
 """The server has accepted the connection, so its address and the TLS settings are not to blame."""
 
@@ -268,6 +269,8 @@ class ServerList:
         if (taken := dials.take()) is None:
             return None
         self.reached, stream, self.dial_seconds = taken
+        if self._reasons.get(self.reached) in (NO_ANSWER, NO_NAME):
+            self._reasons[self.reached] = NO_SESSION
         self._order = [self.reached, *(each for each in self._order if each != self.reached)]
         return stream
 
@@ -296,7 +299,7 @@ class ServerList:
     def _note_no_answer(self, address: tuple[str, int]) -> None:
         is_unknown = self._caches_names and not dns.is_known(address[0])
         if self._reasons.get(address, NO_NAME) == NO_NAME:
-            self._reasons[address] = NO_NAME if is_unknown else "no answer yet"
+            self._reasons[address] = NO_NAME if is_unknown else NO_ANSWER
 
     async def _try(self, address: tuple[str, int]) -> trio.abc.Stream | None:
         self._note_no_answer(address)

@@ -99,3 +99,10 @@ async def test_names_are_resolved_at_each_attempt(autojump_clock):
     names.found = [(socket.AF_INET6, socket.SOCK_STREAM, 6, "", ("fe80::1", 1, 0, 1))]
     with pytest.raises(OSError, match="fe80::1%"):  # it needs its interface
         await open_any("moving.example", 1)
+
+
+async def test_a_server_that_has_taken_the_connection_is_not_blamed_on_its_address(servers):
+    known = ServerList((("replica", 1),), servers.open_stream)
+    assert "addresses" in known.advice
+    async with await known.reach():
+        assert "addresses" not in known.advice
