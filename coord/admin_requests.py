@@ -196,13 +196,13 @@ async def history_answers(
     """Return each replica's history as parsed JSON, and the addresses of unreachable replicas.
 
     The replicas that were too late are added to `given_up`. A later query with that set asks them
-    only if no other replica answers, so that a command waits for a hung disk only once.
+    last, and skips them once it has an answer, so that a command waits for a hung disk only once.
     """
     routes = sorted(await _replicas(zk), key=lambda each: name_of(each) in given_up)
     answers: list[Any] = []
     unreachable = []
     awaited = set()
-    hedge = Hedge()
+    hedge = Hedge(after_s=0) if asks_all else Hedge()
 
     async def ask(route: Route) -> None:
         name = name_of(route)

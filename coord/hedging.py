@@ -19,7 +19,8 @@ HEDGE_AFTER_S: Final = 5.0
 class Hedge:
     """The attempts to get one answer. Each runs in its own task."""
 
-    def __init__(self) -> None:
+    def __init__(self, after_s: float = HEDGE_AFTER_S) -> None:
+        self._after_s = after_s
         self._running: dict[trio.lowlevel.Task, trio.CancelScope] = {}
         self._head_start = trio.CancelScope()
         self._starting = trio.CancelScope()
@@ -48,7 +49,7 @@ class Hedge:
         async with trio.open_nursery() as nursery:
             with self._starting:
                 for place in places:
-                    with trio.move_on_after(HEDGE_AFTER_S) as self._head_start:
+                    with trio.move_on_after(self._after_s) as self._head_start:
                         nursery.start_soon(run_one, place, self._head_start)
                         await trio.sleep_forever()
         if errors:
@@ -58,7 +59,7 @@ class Hedge:
         """Give the calling attempt its time anew, and put off the next attempt."""
         now = trio.current_time()
         self._running[trio.lowlevel.current_task()].deadline = now + self._patience_s
-        self._head_start.deadline = now + HEDGE_AFTER_S
+        self._head_start.deadline = now + self._after_s
 
     def limit_patience(self, seconds: float) -> None:
         """From now on, cancel each attempt that makes no progress for so long."""

@@ -86,9 +86,10 @@ async def test_a_command_that_asks_all_replicas_waits_for_a_hung_one_only_once(
     async with servers.connect() as zk:
         hung = keep_histories(servers, zk, *histories)[place]
         with trio.fail_after(HEDGE_AFTER_S + MORE_HISTORY_WITHIN_S + 1):
-            for silent in ([hung], []):
-                found = await history_answers(zk, QUERY, given_up, asks_all=asks_all)
-                assert found == ([answer] * 2, silent)
+            found = await history_answers(zk, QUERY, given_up, asks_all=asks_all)
+            assert found == ([answer] * 2, [hung])
+            answers, silent = await history_answers(zk, QUERY, given_up)
+            assert (answers[0], silent) == (answer, [])
     assert given_up == {hung}
 
 
