@@ -10,7 +10,7 @@ from typing import Any, get_args
 import attrs
 
 from coord.config.credentials import CLIENT_AUTH, CredentialError, CredentialFiles, contexts
-from coord.config.java_flags import general_flags, java_flags
+from coord.config.java_flags import debians_flags, general_flags, java_flags
 from coord.config.sasl import NAMES, KeytabError, logins
 from coord.config.zoo_cfg import ZooCfg, is_zoo_cfg
 from coord.config.zoo_tls import with_store_names
@@ -497,7 +497,8 @@ def load(path: Path) -> Config:
     try:
         text = read_text(path)
         if is_zoo_cfg(text):
-            return _translated(ZooCfg(text, java_flags(path.parent), general_flags()))
+            general = f"{general_flags()}\n{debians_flags(path.parent)}"
+            return _translated(ZooCfg(text, java_flags(path.parent), general))
         raw = toml_of(text)
     except OSError as error:
         where = "" if error.filename in (None, str(path)) else f"{error.filename} "

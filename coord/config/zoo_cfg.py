@@ -154,6 +154,13 @@ class ZooCfg:
         )
 
     def _refuse_weaker_security(self) -> None:
+        for key in security_keys(self.unused):
+            if key in _MISSPELLED:
+                self._take(key)
+                self.faults.append(
+                    f"{key}: ZooKeeper ignores this key because of its prefix. Remove the line, or"
+                    f" write {key.removeprefix('zookeeper.')} to make it count"
+                )
         if closing := security_keys(self.unused):
             self._refuse_untranslated(", ".join(closing))
         if self._take(_DIGEST_LOGINS, "true").lower() != "true":
@@ -328,6 +335,8 @@ class ZooCfg:
         host = self._take("clientPortAddress", ANYWHERE)
         port = self._take("clientPort")
         secure = self._secure_address()
+        if secure and port == "0":  # ZooKeeper's value for "not set"
+            port = ""
         # A line server.N may publish the secure port, as `client` does in coord's own file.
         if port and port != secure.rpartition(":")[2]:
             found["client_address"] = f"{_bracketed(host)}:{port}"
@@ -409,7 +418,9 @@ def _flag_keys(text: str) -> list[tuple[str, str]]:
 def _login_flags(flags: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Yield the key and a message for each flag that restricts logins."""
     for key in _LOGIN_SWITCHES:
-        if flags.get(key, "").lower() not in _OFF:
+        value = flags.get(key, "").lower()
+        # Java reads every other word as false. What a script computes may be true.
+        if value == "true" or not re.fullmatch(r"\w*", value):
             message = (
                 f"Java's flag -Dzookeeper.{key} demands a login, but with a zoo.cfg coord serves"
                 f" clients without one. To keep them out, {_TO_DEMAND_LOGINS}. To serve them,"
@@ -446,14 +457,28 @@ def _quorums(groups: dict[int, str], weights: dict[int, str], voters: list[int])
 
 
 def properties(text: str) -> Iterator[tuple[str, str]]:
-    """Yield the keys and values of a file in Java's format."""
+    """Yield the keys and values of a zoo.cfg.
+
+    ZooKeeper ignores a key with the prefix `zookeeper.`. coord drops the prefix, unless the key
+    could then weaken a secure file.
+    """
+    pairs = list(_java_properties(text))
+    written = dict(pairs)
+    is_secure = security_keys(written) or has_secure_port(written)
+    guarded = {X509_SUPER, "clientPort", *written} if is_secure else {X509_SUPER}
+    for key, value in pairs:
+        bare = key.removeprefix("zookeeper.")
+        yield key if key in _MISSPELLED or bare in guarded else bare, value
+
+
+def _java_properties(text: str) -> Iterator[tuple[str, str]]:
     for line in _whole_lines(text):
         found = _PROPERTY.fullmatch(line.strip())
         if found is not None:
             key, value = (re.sub(r"\\(.)", r"\1", part) for part in found.groups())
             if key.endswith(X509_SUPER):  # Java's format needs these escapes beyond Latin-1
                 value = re.sub(r"\\(?:u([0-9a-fA-F]{4})|(.))", _unescaped, found[2])
-            yield key if key in _MISSPELLED else key.removeprefix("zookeeper."), value
+            yield key, value
 
 
 def _unescaped(escape: re.Match[str]) -> str:

@@ -33,14 +33,18 @@ _NEEDLESS: Final = (
 _JAVA_SUFFIXES: Final = (".jks", ".p12", ".pfx", ".pkcs12", ".bcfks")
 _TO_CONVERT: Final = {
     "keyStore": (
-        "`keytool -importkeystore -srckeystore {0} -destkeystore coord-key.p12 -deststoretype"
-        " PKCS12` and `openssl pkcs12 -in coord-key.p12 -noenc -out coord-key.pem`"
+        "`keytool -importkeystore -srckeystore {0} -destkeystore {1}-key.p12 -deststoretype"
+        " PKCS12` and `openssl pkcs12 -in {1}-key.p12 -noenc -out {1}-key.pem`"
     ),
-    "trustStore": "`keytool -list -rfc -keystore {0} > coord-trust.pem`",
+    # keytool also lists the authorities in a key's chain, which Java does not trust.
+    "trustStore": (
+        "`keytool -list -rfc -keystore {0} > {1}-trust.pem` and"
+        r" `sed -i.all '/\[[2-9]\]/,/END CERTIFICATE/d' {1}-trust.pem`"
+    ),
 }
 _TO_DECRYPT: Final = (
-    "`openssl pkey -in {0} -out coord-key.pem` and"
-    " `sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' {0} >> coord-key.pem`"
+    "`openssl pkey -in {0} -out {1}-key.pem` and"
+    " `sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' {0} >> {1}-key.pem`"
 )
 _TO_SHARE: Final = {
     "keyStore": "Name one file in both keys, with a certificate that clients and replicas trust",
@@ -122,16 +126,22 @@ def _shared_store(
         if prefix in prefixes:
             try:
                 paths[key] = _path_of(location, prefix)
-                _require_pem(paths[key], kind, store_type)
+                # Converting a second store must not overwrite the first one's PEM file.
+                stem = "coord-quorum" if _differ(paths) else "coord"
+                _require_pem(paths[key], kind, store_type, stem)
             except ValueError as error:
                 named_by.setdefault(str(error), []).append(key)
     faults += (f"{', '.join(names)}: {fault}" for fault, names in named_by.items())
-    if len({os.path.realpath(path) for path in paths.values()}) > 1:
+    if _differ(paths):
         faults.append(
             f"{' and '.join(paths)} differ, but coord has one {kind} for clients and replicas."
             f" {_TO_SHARE[kind]}"
         )
     return next(iter(paths.values()), None)
+
+
+def _differ(paths: dict[str, Path]) -> bool:
+    return len({os.path.realpath(path) for path in paths.values()}) > 1
 
 
 def _path_of(location: str, prefix: str) -> Path:
@@ -141,11 +151,13 @@ def _path_of(location: str, prefix: str) -> Path:
             f"is missing, but {user} needs it. Write it into this file: coord cannot see the flags"
             " in ZooKeeper's service unit"
         )
+    if re.search(r"\s\S*\.password\b", location):  # later messages would show it with the path
+        raise ValueError("a password follows the path. Write each key on a line of its own")
     return located(location).absolute()
 
 
-def _require_pem(path: Path, kind: str, store_type: str) -> None:
-    """Raise ValueError with the commands that make a store readable for coord."""
+def _require_pem(path: Path, kind: str, store_type: str, stem: str) -> None:
+    """Raise ValueError with the commands that convert a store. New files begin with `stem`."""
     content = b""
     with suppress(OSError):  # `credentials` reports that
         content = read_pem(path)
@@ -153,10 +165,10 @@ def _require_pem(path: Path, kind: str, store_type: str) -> None:
     is_named_java = not is_named_pem and (store_type or path.suffix.lower() in _JAVA_SUFFIXES)
     then = "Then write the whole path of the new PEM file here, and remove its type and password"
     if is_named_java or (content and b"-----BEGIN " not in content):
-        commands = _TO_CONVERT[kind].format(quote(str(path)))
+        commands = _TO_CONVERT[kind].format(quote(str(path)), stem)
         raise ValueError(
             f"coord reads only PEM, not JKS or PKCS12. Convert the store with {commands}. {then}"
         )
     if kind == "keyStore" and re.search(b"BEGIN ENCRYPTED|4,ENCRYPTED", content):
-        commands = _TO_DECRYPT.format(quote(str(path)))
+        commands = _TO_DECRYPT.format(quote(str(path)), stem)
         raise ValueError(f"coord reads no key with a password. Decrypt it with {commands}. {then}")

@@ -210,7 +210,10 @@ SASL = "-Dzookeeper.sessionRequireClientSASLAuth"
         ("JAVA_TOOL_OPTIONS", f"{SASL}=true", 1),
         ("java.env", f"JVMFLAGS={SASL}=$NOT_SET_HERE", 1),
         ("environment", f"JAVA_OPTS=\"{SASL}='true'\"\r\n", 1),
+        ("JAVA_OPTS", f"{SASL}=true", 1),
+        ("java.env", f"JVMFLAGS={SASL}=true\nSERVER_JVMFLAGS={SASL}=false", 1),
         ("JVMFLAGS", f"{SASL}=true {SASL}=false", 0),
+        ("JVMFLAGS", f"{SASL}=off", 0),
         ("JVMFLAGS", "-Dzookeeper.requireClientAuthScheme=sasl", 0),  # ZooKeeper ignores it
         ("java.env", f"CLIENT_JVMFLAGS={SASL}=true\n# JVMFLAGS={SASL}=true", 0),
     ],
@@ -228,6 +231,17 @@ def test_flags_that_restrict_logins_are_found_unless_the_file_overrides_them(
         "DigestAuthenticationProvider.enabled=true"
     )
     assert read(CLASSIC + overrides).file.login_flags == ()
+
+
+def test_a_flag_that_demands_a_login_is_found_in_debians_defaults(tmp_path):
+    files = {
+        "default/zookeeper": f'JAVA_OPTS="-Xmx1g {SASL}=true"',
+        "zookeeper/conf/zoo.cfg": f"dataDir={tmp_path}\nclientPort=2181",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(text)
+    assert load(tmp_path / "zookeeper/conf/zoo.cfg").file.login_flags
 
 
 BUFFER = "-Djute.maxbuffer"

@@ -59,6 +59,10 @@ def test_a_file_with_only_a_secure_port_opens_nothing_else(read, tmp_path, caplo
         ("clientPort=2181", "listen", Address("::", 2181)),
         ("server.1=a:1:2;2181;2281", "listen", Address("::", 2181)),
         ("server.1=a:1:2;2281", "listen", None),
+        ("clientPort=0", "listen", None),
+        ("zookeeper.clientPort=2181", "listen", None),
+        ("zookeeper.sslQuorum=false", "tls_peers", "need"),
+        (f"zookeeper.{SUPER}=CN=a", "super_users", ()),
         ("ssl.clientAuth=WANT", "tls_client_auth", "want"),
         ("ssl.clientAuth=", "tls_client_auth", "need"),
         ("ssl.clientAuth=none\nsslQuorum=false", "tls_authority", None),
@@ -83,6 +87,20 @@ def test_flags_count_as_in_zookeeper_and_the_file_overrides_them(read):
     assert (config.tls_client_auth, config.super_users) == ("want", ("x509:CN=a b",))
     assert (config.tls_peers, config.listen) == ("need", None)
     assert read("ssl.clientAuth=need", flags).tls_client_auth == "need"
+
+
+@pytest.mark.parametrize("flags", ['"{}" -Xmx1g', "{} -Xmx1g", "'{} $MORE'"])
+def test_the_super_users_subject_is_not_cut_at_a_space(read, flags):
+    subject = "CN=admin - two,O=A & B"
+    config = read(flags=flags.format(f"-Dzookeeper.{SUPER}={subject}"))
+    assert config.super_users == (f"x509:{subject}",)
+
+
+@pytest.mark.parametrize("variable", ["JVMFLAGS", "_JAVA_OPTIONS"])
+def test_the_flags_that_java_gets_last_override_a_script(read, tmp_path, monkeypatch, variable):
+    monkeypatch.setenv(variable, "-Dzookeeper.ssl.clientAuth=need")
+    (tmp_path / "java.env").write_text("SERVER_JVMFLAGS=-Dzookeeper.ssl.clientAuth=none")
+    assert read().tls_client_auth == "need"
 
 
 @pytest.mark.parametrize(
@@ -125,7 +143,12 @@ def test_a_restriction_of_java_itself_is_refused(read, flag):
         ("sslQuorum=false\nssl.keyStore.location=no.pem", "^the keyStore .* cannot be read"),
         ("sslQuorum=yes", "sslQuorum: coord has"),
         ("ssl.clientAuth=false", "must be need, want or none"),
-        ("zookeeper.ssl.clientAuth=none", "zookeeper.ssl.clientAuth: coord has"),
+        ("zookeeper.ssl.clientAuth=none", "Remove the line, or write ssl.clientAuth"),
+        ("ssl.keyStore.location=a.pem ssl.keyStore.password=hunter2", "a line of its own"),
+        (
+            "ssl.trustStore.location=a.jks\nssl.quorum.trustStore.location=b.jks",
+            "(?s)a.jks > coord-trust.pem.*b.jks > coord-quorum-trust.pem",
+        ),
         ("secureClientPort=2281 # TLS", "must be a port number"),
         ("secureClientPort=\nserver.2=b:1:2;;2281", "secureClientPort: is missing"),
     ],

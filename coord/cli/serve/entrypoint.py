@@ -21,7 +21,7 @@ from coord.cli.options import option
 from coord.cli.output import WRONG, Ends, explained, give_up, warn
 from coord.cli.serve.other_images import HOME
 from coord.cli.serve.zoo_variables import ZooImage
-from coord.config.java_flags import FLAG_VARIABLES
+from coord.config.java_flags import DEBIANS_VARIABLE, FLAG_VARIABLES
 from coord.host import unix
 
 OWN_FILE: Final = Path("/etc/coord/coord.toml")
@@ -135,7 +135,7 @@ def _replace_zookeeper(image: ZooImage) -> NoReturn:
     home = image.data / HOME
     file = home / "zoo.cfg"
     # `coord serve` looks for Java's flags beside its own file, and in this variable.
-    for name in FLAG_VARIABLES:
+    for name in (*FLAG_VARIABLES, DEBIANS_VARIABLE):
         os.environ.pop(name, None)
     os.environ["JVMFLAGS"] = image.flags
     own: Ends = {ConfigError: (WRONG, lambda error: "; ".join(error.faults))}

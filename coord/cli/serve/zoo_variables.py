@@ -13,7 +13,7 @@ Rules
 6. Another image's variables for ports and addresses override Java's flags. The official image's
    variables, and a zoo.cfg, override both.
 7. Bitnami's NAME_FILE counts as the variable NAME with that file's text.
-8. Beside a secure port, only the zoo.cfg of rule 1 opens a plain client port.
+8. The image adds no plain client port beside a secure one, nor to a mounted zoo.cfg with TLS.
 """
 
 import os
@@ -91,7 +91,7 @@ class ZooImage:
         if dynamic := self._keys.pop("dynamicConfigFile", ""):
             self._keys.update(properties(read_text(Path(dynamic))))
             self._keys.pop("version", "")
-        if has_secure_port(self._keys):  # rule 8
+        if has_secure_port(self._keys) or (self._has_file and security_keys(written)):  # rule 8
             self._keys["clientPort"] = written.get("clientPort", "")
         self.data = Path(self._keys.pop("dataDir", "") or DATA).absolute()
         self.logs = Path(self._keys.pop("dataLogDir", "") or self.data).absolute()

@@ -309,3 +309,9 @@ def test_beside_a_secure_port_the_image_adds_no_plain_one(image, tmp_path, varia
 def test_a_switch_for_tls_among_the_flags_is_refused(image, flag):
     [fault] = image(JVMFLAGS=f"-Dzookeeper.{flag}").faults()
     assert "ZooKeeper ignores this setting among Java's flags" in fault
+
+
+def test_the_image_adds_no_client_port_to_a_file_with_tls_between_servers(image, tmp_path):
+    (tmp_path / "conf").mkdir()
+    (tmp_path / "conf/zoo.cfg").write_text("sslQuorum=true")
+    assert "client_address" not in ZooCfg(image().text(tmp_path)).settings

@@ -199,7 +199,7 @@ def test_the_advice_on_times_to_live_works_after_the_founding(host):
 
 
 STORES = """
-openssl pkcs12 -export -in server.pem -out key.p12 -passout pass:hunter2
+openssl pkcs12 -export -in server.pem -certfile authority.pem -out key.p12 -passout pass:hunter2
 keytool -importkeystore -srckeystore key.p12 -srcstorepass hunter2 \
     -destkeystore key.jks -deststoretype JKS -deststorepass hunter2
 keytool -importcert -noprompt -file authority.pem -storepass hunter2 -keystore trust.p12
@@ -211,7 +211,7 @@ keytool -importcert -noprompt -file authority.pem -storepass hunter2 -keystore t
 
 @pytest.mark.zookeeper
 @pytest.mark.parametrize(
-    ("key", "trust"), [("key.jks", "trust.jks"), ("key.p12", "trust.p12"), ("key.pem", "trust.jks")]
+    ("key", "trust"), [("key.jks", "trust.jks"), ("key.p12", "trust.p12"), ("key.pem", "key.jks")]
 )
 def test_the_commands_in_a_refusal_convert_the_stores(host, key, trust):
     def check(key, trust):
@@ -231,3 +231,5 @@ def test_the_commands_in_a_refusal_convert_the_stores(host, key, trust):
         assert done.returncode == 0, done.stderr
     assert "is valid" in check("coord-key.pem", "coord-trust.pem").stdout
     assert not (host.folder / "coord-key.pem").stat().st_mode & 0o077
+    # Of a key's chain, Java trusts only the first certificate.
+    assert (host.folder / "coord-trust.pem").read_text().count("BEGIN CERTIFICATE") == 1
