@@ -46,8 +46,11 @@ PARKED_BYTES_MAX: Final = 64 << 20
 """The memory for the parked requests of all clients."""
 PARKED_REQUESTS_MAX: Final = 64_000
 """Not even rule 4 lets a client park more: the reply to each ping looks through them."""
+PARKED_BYTES_MIN: Final = 4 << 10
+"""A client may always park this much. The last reads from hundreds of flooders can take all that
+rule 9 has left free."""
 PARKING_DIVISOR: Final = 4
-"""A client may park the free part of that memory, divided by this (rule 9)."""
+"""A client may park the free part of PARKED_BYTES_MAX, divided by this (rule 9)."""
 THROTTLED_DIVISOR: Final = 32
 """The same for a throttled client. Even 50 that flood the replica then leave a third free."""
 UNSENT_BYTES_MAX: Final = 24 << 20
@@ -239,7 +242,7 @@ class BackPressure:
     def _may_park(self, size: int, divisor: int) -> bool:
         if self._parked_bytes < PARKED_BYTES_MAX // 4:
             return True
-        return size <= max(0, PARKED_BYTES_MAX - self._parked_bytes) // divisor
+        return size <= max(PARKED_BYTES_MIN, (PARKED_BYTES_MAX - self._parked_bytes) // divisor)
 
     def check(self, connection: Connection, newly_parked_bytes: int = 0) -> None:
         """Stop reading from a connection that has sent too much."""

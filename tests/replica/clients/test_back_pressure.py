@@ -209,6 +209,16 @@ def test_flooders_are_paused_first_and_leave_room_for_busy_clients(served, count
     assert parked_bytes < back_pressure.PARKED_BYTES_MAX
 
 
+def test_a_few_requests_behind_a_sync_pause_no_client_beside_hundreds_of_flooders(served, client):
+    flooders = [served.attached() for _ in range(500)]
+    while flooders := [each for each in flooders if not each.connection.paused]:
+        for flooder in flooders:
+            flooder.ask([put(1, bytes(30_000))] * 2)
+    client.ask([sync(0), *(get(xid) for xid in range(1, 10))])
+    assert client.connection.parked
+    assert not client.connection.paused
+
+
 def test_a_client_that_was_paused_for_the_sake_of_others_goes_on_when_they_have_left(served):
     *others, last = [served.attached() for _ in range(12)]
     for client in (*others, last):
@@ -441,7 +451,7 @@ def test_when_all_have_parked_too_much_only_clients_that_park_are_paused(served,
     monkeypatch.setattr(back_pressure, "PARKED_BYTES_MAX", 10 * connections.OBJECT_BYTES)
     parks = served.attached()
     writes = served.attached()
-    parks.ask([sync(0), *(get(xid) for xid in range(1, 20))])
+    parks.ask([sync(0), *(get(xid) for xid in range(1, 100))])
     touched_by_tick(served)
     for client in (parks, writes):
         client.ask([put(99, b"")])
