@@ -37,6 +37,10 @@ CHECK_ADDRESSES = (
     "Check the addresses, and that the servers run: `coord status` asks each. Servers with TLS need"
     " COORD_TLS_CA"
 )
+ASK_STATUS = (
+    "Run `coord status` before you restart a server. If that reaches none, check the addresses, and"
+    " COORD_TLS_CA for servers with TLS"
+)
 MAY_STALL = (
     "Run `coord status`, which says why. Until then, keep the servers running: if their disks hang,"
     " only writes and new sessions wait"
@@ -164,7 +168,7 @@ def no_answer(hosts: str, why: object = "") -> str:
 
     if NO_SESSION in str(why):
         return f"no server of {shown(hosts)} opens a session, though one or more run. {MAY_STALL}"
-    advice = CHECK_ADDRESSES if str(why) else MAY_STALL
+    advice = CHECK_ADDRESSES if str(why) else ASK_STATUS
     if is_guessed(hosts):
         advice = "Name your servers, or start local ones with `coord dev`"
     return f"no server of {shown(hosts)} answers. {advice}"

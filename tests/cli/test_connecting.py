@@ -61,3 +61,8 @@ async def test_addresses_are_blamed_only_if_no_server_takes_the_connection(
     assert ["addresses" in said, "TLS" in said, "addresses" in caplog.text] == [
         blames_addresses
     ] * 3
+
+
+def test_without_the_clients_reasons_the_advice_fits_a_stall_and_a_wrong_address():
+    said = no_answer("a:1")
+    assert said.index("before you restart") < said.index("addresses") < said.index("COORD_TLS_CA")
