@@ -76,7 +76,9 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     diagnosis = diagnose(rows)
     up = frozenset(counting(rows))
     pairs = unlinked(rows)
-    is_any_hung = any(row.disk_hangs or row.commits_stall for row in rows)
+    is_any_hung = any(
+        row.commits_stall or (row.disk_hangs and row.replica in membership.voters) for row in rows
+    )
     leader = leader_of(rows)
     if by_id.get(leader, _UNASKED).fault:
         leader = 0  # the leader is gone, but its followers have not noticed yet

@@ -19,7 +19,7 @@ WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
 NOT_SERVING: Final = 1
 """A replica does not answer, is behind, or has no leader that a quorum confirms. Or the replicas
-belong to different ensembles. Or hung logs leave no replication quorum."""
+belong to different ensembles. Or writes stall, as when hung logs leave no replication quorum."""
 DISK_FULL: Final = 3
 """A replica's disk is nearly full, or it refuses writes that need disk space."""
 VOTER_LOST: Final = 4
@@ -102,7 +102,7 @@ class Diagnosis:
     behind: tuple[int, ...] = ()
     """The replicas that are behind their leader."""
     is_only_stalled: bool = False
-    """Whether hung logs are the only reason for NOT_SERVING."""
+    """Whether stalled writes are the only reason for NOT_SERVING."""
 
     def status_for(self, asked: int, *, strict: bool = False) -> int:
         """Return the exit status for a command that has asked this many replicas.
@@ -136,8 +136,8 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
     else:
         absent = set(system.members) - up - voteless
         hung = HungDisks(told, system, up)
-        is_stalled = hung.logs_stop_writes
-        can_be_spared = hung.can_be_spared(up.difference(lags)) and not _is_damaged(told)
+        is_stalled = hung.is_stalled
+        can_be_spared = hung.can_be_spared(up - set(lags), unlinked(rows)) and not _is_damaged(told)
         findings = _abilities(rows, system, up, voteless, hung)
     findings += _without_vote(voteless, told)
     findings += _lagging(lags, told)
@@ -448,10 +448,12 @@ def _abilities(
     pairs = unlinked(rows)
     voters = LiveVoters(system, dependable(system, frozenset(up), rows), pairs)
     treeless = "" if is_led else _without_trees(told, set(system.members))
-    findings = [treeless or missing or _outlook(voters, told, is_served=is_served, is_led=is_led)]
+    stall = hung.unexplained_stall
+    trouble = treeless or stall or missing
+    findings = [trouble or _outlook(voters, told, is_served=is_served, is_led=is_led)]
     if pairs:
         findings.append(f"no link between {named_pairs(pairs)}. {NO_LINK}")
-    if stopped and is_served and not missing:
+    if stopped and is_served and (stall or not missing):
         whom = "it" if len(stopped) == 1 else "them"
         findings.append(f"not running: {named(sorted(stopped))}. Start {whom} again")
     for what, replicas in ((CUT_OFF, cut_off), (UNHEARD, unheard)):

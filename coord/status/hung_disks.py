@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from coord.quorums import QuorumSystem
-from coord.quorums.tolerance import named, remedy
+from coord.quorums.tolerance import Pairs, named, possible_leaders, remedy
 from coord.status.report import Report
 
 KEEP_RUNNING: Final = (
@@ -17,13 +17,11 @@ KEEP_RUNNING: Final = (
 )
 CAN_BE_SPARED: Final = (
     "A replica recovers by itself when its disk returns. The other replicas form the quorums, so"
-    ' you can replace a disk that is lost for good: see "A disk is lost" in'
+    ' keep those running. To replace a disk that is lost for good, see "A disk is lost" in'
     " docs/operating/failures.md"
 )
-CAUSE_UNKNOWN: Final = (
-    "writes stop: none has been committed for 10 s, as when the disks of a quorum hang. Only the"
-    " replicas that are named in --hosts or COORD_HOSTS have reported on their disks"
-)
+NO_COMMITS: Final = "writes stop: none has been committed for 10 s"
+ASK_ALL: Final = "To see whether a disk hangs, name all replicas in --hosts or COORD_HOSTS"
 
 
 class HungDisks:
@@ -41,22 +39,29 @@ class HungDisks:
         self._commits_stall = any(row.commits_stall for row in told)
 
     @property
-    def logs_stop_writes(self) -> bool:
-        """Whether hung logs leave no replication quorum, be it at voters that were not asked."""
+    def unexplained_stall(self) -> str:
+        """Say that commits stall although a replication quorum seems to work; else ""."""
+        if not (self._commits_stall and self._system.is_replication_quorum(self._up)):
+            return ""
+        return NO_COMMITS if self._up <= self._answering else f"{NO_COMMITS}. {ASK_ALL}"
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether writes stop, unless hung checkpoints alone explain that."""
         replicates = self._system.is_replication_quorum
         if self._commits_stall:
-            return not replicates(self._storing & self._answering)
+            return replicates(self._up) or not replicates(self._storing & self._answering)
         return bool(self._logs) and not replicates(self._storing)
 
-    def can_be_spared(self, current: set[int]) -> bool:
+    def can_be_spared(self, current: set[int], unlinked: Pairs) -> bool:
         """Whether those of the `current` voters whose disks are known to work form both quorums."""
-        return not self._commits_stall and self._suffice(current & self._up & self._answering)
+        working = current & self._up & self._answering
+        return not self._commits_stall and bool(possible_leaders(self._system, working, unlinked))
 
     def shortage(self, stopped: set[int], voteless: set[int], *, is_led: bool) -> str:
         """Say what stops and what helps; "" unless a quorum is missing beside a hung disk."""
         if not self._voters or self._suffice(self._up):
-            is_unexplained = self._commits_stall and self._system.is_replication_quorum(self._up)
-            return CAUSE_UNKNOWN if is_unexplained else ""
+            return ""
         disks = "disks" if len(self._voters) > 1 else "disk"
         cure = f"bring back the {disks} of {named(sorted(self._voters))}"
         if self._suffice(self._up | stopped):
@@ -89,7 +94,7 @@ def hung_disk_findings(told: Sequence[Report], *, can_be_spared: bool) -> list[s
         if replicas
     ]
     if not found and any(row.commits_stall for row in told):
-        found.append("writes wait to be committed: check the disks of the voters")
+        found.append("writes wait to be committed: check the voters' disks and links")
     if found:
         found[-1] += f". {CAN_BE_SPARED if can_be_spared else KEEP_RUNNING}"
     return found

@@ -146,3 +146,11 @@ def test_stopping_a_replica_whose_disk_hangs_is_not_called_harmless(three):
     rows = {each: row(three, each) | {"coord_disk_hangs": "1"} for each in three.followers}
     members = shown_at(three, three.leader, rows)["members"]
     assert ["lose their locks" in each["without"] for each in members] == [True] * 3
+
+
+def test_an_observer_whose_disk_hangs_puts_no_voter_in_doubt():
+    ensemble = ServedEnsemble.led(3, observers=1)
+    rows = {each: row(ensemble, each) for each in ensemble.living if each != ensemble.leader}
+    rows[4] |= {"coord_disk_hangs": "1"}
+    members = shown_at(ensemble, ensemble.leader, rows)["members"]
+    assert not any("disk hangs" in each["without"] for each in members)

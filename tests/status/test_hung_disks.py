@@ -84,3 +84,28 @@ def test_a_hung_disk_fails_no_health_check(states):
 
 def test_clients_are_not_blamed_for_the_writes_that_a_stall_holds_back():
     assert "coord top" not in " ".join(diagnosed("log log log", writes_held_back="1").findings)
+
+
+@pytest.mark.parametrize("states", ["well behind down", "well unasked down"])
+def test_a_stall_does_not_hide_the_stopped_replica_that_would_end_it(states):
+    findings = diagnosed(states, commits_stall="1").findings
+    assert "not running: replica 3. Start it again" in findings
+    assert ("--hosts" in findings[0]) == ("unasked" in states)
+
+
+@pytest.mark.parametrize(
+    ("states", "status"),
+    [
+        ("well well well", NOT_SERVING),
+        ("well well unasked", NOT_SERVING),
+        ("well tree tree", VOTER_LOST),
+    ],
+)
+def test_a_status_that_says_writes_stop_does_not_exit_with_0(states, status):
+    verdict = diagnosed(states, commits_stall="1")
+    assert verdict.findings[0].startswith("writes stop")
+    assert verdict.status_for(3) == status
+
+
+def test_a_hung_replica_cannot_be_spared_while_the_others_have_no_link():
+    assert diagnosed("log well well", unlinked="2_3").findings[-1].endswith(KEEP_RUNNING)

@@ -64,7 +64,7 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     path are shown likewise with the fast quorums, each named by the start of its checksum.
 
     Exit status, the first that applies: 0 all is well; 1 a replica does not answer, is behind or
-    does not serve, as without a quorum, or hung logs stop all writes, or the replicas belong to
+    does not serve, as without a quorum, or all writes stall, or the replicas belong to
     different ensembles; 2 wrong usage; 3 a disk is nearly full; 4 all replicas asked serve, but a
     voter is away or has lost its vote, or a replica has met another ensemble. If you ask one
     replica, as a health check does, the status is 0 if it serves or is behind, else 1, unless you
