@@ -90,7 +90,7 @@ def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
 def test_mypy_finds_nothing_for_other_systems(platform):
     cache = ROOT / ".mypy_cache"  # one for each, or they would replace each other's
     options = ["--cache-dir", str(cache / platform if cache.exists() else "/dev/null")]
-    options += ["--exclude", "^benchmarks/(uses|fleet|links|sites)/"]  # these run only on Linux
+    options += ["--exclude", "^benchmarks/(uses|fleet|links|sites|drill)/"]  # only for Linux
     test_a_tool_finds_nothing(["-m", "mypy", "--platform", platform, *options])
 
 

@@ -34,6 +34,10 @@ class SecureCoordEnsemble(CoordEnsemble):
     `spare_ports` are those of the console, the metrics and the health checks.
     """
 
+    program: Sequence[str] = COORD
+    """The command `coord`, for the replicas and for all other commands."""
+    init_options: Sequence[str] = ()
+
     def __init__(self, folder: Path, size: int = 3, *, quorums: str = "majority") -> None:
         self._output = folder.resolve() / "init"
         self.authority = self._output / "authority.pem"
@@ -42,6 +46,11 @@ class SecureCoordEnsemble(CoordEnsemble):
 
     def command(self, replica: int) -> Sequence[str]:
         file, text = self._written_by_init[replica]
+        file.write_text(self.adapted(replica, text))
+        return [*self.program, "serve", str(file)]
+
+    def adapted(self, replica: int, text: str) -> str:
+        """Change the configuration that `coord init` has written, so that it can run here."""
         written = tomllib.loads(text)
         ports = {**self.peer_ports, **self.relay_ports}
         moved = {each["peer"]: ports[each["id"]] for each in written["replicas"]}
@@ -50,8 +59,7 @@ class SecureCoordEnsemble(CoordEnsemble):
             text = text.replace(f'"{address}"', f'"127.0.0.1:{port}"')
         if self.relay_ports:
             text = f'peer_address = "127.0.0.1:{self.peer_ports[replica]}"\n{text}'
-        file.write_text(text)
-        return [*COORD, "serve", str(file)]
+        return text
 
     @cached_property
     def _written_by_init(self) -> dict[int, tuple[Path, str]]:
@@ -61,7 +69,7 @@ class SecureCoordEnsemble(CoordEnsemble):
         # `command` replaces these placeholder ports in the file's text. They are below the range
         # that tests use, so they cannot be mistaken for a real port.
         options += ["--peer-port=2000", "--admin-port=3000", f"--quorums={self.quorums}"]
-        self._run(["init", "--secure", *options, *self.hosts.split(",")], {})
+        self._run(["init", "--secure", *self.init_options, *options, *self.hosts.split(",")], {})
         texts = {file: file.read_text() for file in self._output.glob("*/*.toml")}
         return {tomllib.loads(text)["id"]: (file, text) for file, text in texts.items()}
 
@@ -86,7 +94,7 @@ class SecureCoordEnsemble(CoordEnsemble):
     def _run(self, arguments: Sequence[str], variables: dict[str, str], stdin: str = "") -> str:
         inherited = {key: text for key, text in os.environ.items() if not key.startswith("COORD_")}
         done = subprocess.run(
-            [*COORD, *arguments],
+            [*self.program, *arguments],
             cwd=self.folder,
             env=inherited | self.environment() | variables,
             input=stdin,

@@ -66,8 +66,8 @@ class StallingDisk:
     @contextmanager
     def stalled(self, layer: str) -> Iterator[None]:
         """Freeze one of LAYERS during a block. SIGKILL ends no process that waits for it."""
-        self._order(layer)
         try:
+            self._order(layer)  # Ctrl-C may come after the freeze, but before its reply
             yield
         finally:
             self._order("thaw")

@@ -1,0 +1,27 @@
+"""Puts a busy application through one fault after another, and checks that it survives.
+
+    python -m benchmarks drill
+    python -m benchmarks drill --rows follower-hung all-hung --installation /opt/coord
+
+Each row has three new replicas on the files of `coord init --secure`, each with its own disk and
+network card. Clients of all three flavours use them, beside kazoo, a gateway, `coord elect`, a
+followed backup and an operator's commands. Every kind of client begins at the sick replica.
+
+--installation names a virtual environment with `coord[server]`. Its servers, commands and client
+library then run instead of these. --patience multiplies the time limits, the session timeouts and
+the reservations' time, for a busy machine.
+
+The table shows the longest waits in seconds, and the exit status of `coord status` during the
+fault. The drill needs Linux, root, `ip` and `nft`, and takes about 15 minutes. If a row fails, its
+logs are kept, and the exit status is 1.
+"""
+
+from collections.abc import Sequence
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the drill."""
+    # Another installation imports `programs` through this package, and lacks what the tests need.
+    from benchmarks.drill import table
+
+    return table.main(__doc__, arguments)

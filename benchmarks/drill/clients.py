@@ -1,0 +1,135 @@
+"""Starts the clients that last throughout a row, and waits for their progress."""
+
+import json
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+from benchmarks.drill.notes import Activity, Event, Notebook
+from benchmarks.drill.plan import (
+    FLAVOURS,
+    GATEWAY_PORT,
+    LOCKS,
+    REPLICAS,
+    ROOT,
+    Plan,
+    hosts_from,
+    ip_of,
+)
+from benchmarks.drill.servers import Servers, client_command
+from benchmarks.drill.verdict import idle_since
+from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
+
+POLL_S = 0.25
+
+
+def activities(plan: Plan) -> Iterator[Activity]:
+    """Yield all that must work before the fault and after it."""
+    of_all = Event.TERM, Event.RESERVATION, Event.LOCK, Event.TRY, Event.WRITE, Event.CONFIG
+    for flavour in FLAVOURS:
+        for role in plan.roles(flavour):
+            yield from ((role.name, event) for event in of_all)
+            yield role.name, Event.SHARD if role.has_shards else Event.PERMIT
+    for replica in REPLICAS:
+        yield f"kazoo-{replica}", Event.TERM
+        yield f"kazoo-{replica}", Event.WATCH
+    yield "http", Event.RESERVATION
+    yield "http", Event.WATCH
+    yield "elect", Event.TERM
+    yield "backup", Event.BACKUP
+    yield "publisher", Event.PUBLICATION
+    yield "writer", Event.WRITE
+    if plan.has_bulk_writer:
+        yield "bulk", Event.WRITE
+
+
+class Clients(ExitStack):
+    """The clients' processes. All end with the `with` block."""
+
+    def __init__(self, servers: Servers, plan: Plan) -> None:
+        super().__init__()
+        self.notebook = Notebook(plan.folder, "drill")
+        self.activities = frozenset(activities(plan))
+        self.processes: dict[str, ServerProcess] = {}
+        self._servers = servers
+        self._plan = plan
+        self._login = f"digest:{servers.add_user('shop', ROOT)}"
+
+    def start(self) -> None:
+        """Start all clients, and return when they work. RuntimeError if one is misplaced."""
+        servers = self._servers
+        followed = str(servers.folder / "followed")
+        self._start("backup", self._coord("backup", "--follow", followed), as_super=True)
+        certificate = servers.authority.parent / ip_of(1) / "coord-http.pem"
+        options = f"--listen=127.0.0.1:{GATEWAY_PORT}", f"--certificate={certificate}"
+        self._start("gateway", self._coord("http", *options))
+        self._start("elect", self._coord("elect", f"{LOCKS}/job", "--", *self._program("job")))
+        self._start("writers", self._program("writers"))
+        for flavour in FLAVOURS:
+            self._start(flavour, self._program("application", flavour))
+        # The installation need not have kazoo.
+        self._start("outsiders", self._program("outsiders", python=sys.executable))
+        self.require_progress()
+        self._start("rival", self._program("rival"))
+        wait_for(lambda: "waiting" in self.processes["rival"].output, "the rival is connected")
+        self._await_placement()
+
+    def _coord(self, *arguments: str) -> list[str]:
+        return client_command(self._servers.python, "coord", *arguments)
+
+    def _program(self, name: str, *arguments: str, python: str = "") -> list[str]:
+        module, plan = f"benchmarks.drill.programs.{name}", json.dumps(self._plan)
+        return client_command(python or self._servers.python, module, plan, *arguments)
+
+    def _start(self, name: str, command: list[str], *, as_super: bool = False) -> None:
+        variables = self._servers.super_variables | {
+            "COORD_HOSTS": hosts_from(self._plan.sick),
+            "COORD_SESSION_TIMEOUT": str(self._plan.session_s),
+        }
+        if not as_super:
+            variables["COORD_AUTH"] = self._login
+        self.processes[name] = ServerProcess(command, self._servers.folder / name, variables)
+        self.callback(self.processes[name].kill)
+        self.processes[name].start()
+
+    def _await_placement(self) -> None:
+        """On a busy machine a client may take its first choice for far, and go there only later."""
+        sick = self._plan.sick
+        wanted = dict.fromkeys(("backup", "gateway", "elect", "writers", "outsiders"), 1)
+        for flavour in FLAVOURS:
+            wanted[flavour] = sum(role.replica == sick for role in self._plan.roles(flavour))
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            found = self._servers.network.connections_to(sick)
+            away = [name for name in wanted if found[self.processes[name].pid] < wanted[name]]
+            if not away:
+                return
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"not connected to the sick replica {sick}: {', '.join(away)}")
+            time.sleep(POLL_S)
+
+    @property
+    def exited(self) -> list[str]:
+        return [name for name, process in self.processes.items() if not process.running]
+
+    def await_progress(self, since: float, seconds: float) -> list[str]:
+        """Wait until every activity has worked after `since`; name those that have not in time."""
+        while idle := idle_since(self.notebook.read(), self.activities, since):
+            if time.monotonic() > since + seconds or self.exited:
+                break
+            time.sleep(POLL_S)
+        return idle
+
+    def require_progress(self) -> None:
+        """Wait until every activity has worked once more, or raise RuntimeError."""
+        idle = self.await_progress(time.monotonic(), PATIENCE_S)
+        if self.exited:
+            raise RuntimeError(f"these programs have exited: {', '.join(self.exited)}")
+        if idle:
+            raise RuntimeError(f"no progress in {PATIENCE_S:g} s: {', '.join(idle)}")
+
+    def stop_writers(self) -> None:
+        """End the programs that write anything but locks."""
+        for name in ("writers", *FLAVOURS):
+            self.processes[name].kill()

@@ -1,0 +1,63 @@
+"""An operator's short commands. Each knows all replicas, and begins at the sick one."""
+
+import itertools
+import threading
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+
+from benchmarks.drill.plan import SETTING, Plan, hosts_from
+from benchmarks.drill.servers import Servers, client_command
+from benchmarks.drill.verdict import LIMITS_S, Run
+from tests.support.processes import ServerProcess
+
+COMMANDS = {"backup": ["taken"], "history": [SETTING], "status": [], "locks": []}
+APART_S = 0.5
+"""Four Pythons that start at once would take the processors from the replicas."""
+POLL_S = 0.1
+
+
+class Operator(ExitStack):
+    """Runs commands in the background. The end of the `with` block kills those that still run."""
+
+    def __init__(self, servers: Servers, plan: Plan) -> None:
+        super().__init__()
+        self._servers = servers
+        self._variables = servers.super_variables | {"COORD_HOSTS": hosts_from(plan.sick)}
+        self._limit_s = LIMITS_S["command"] * plan.patience
+        self._numbers = itertools.count(1)
+        self._is_over = threading.Event()
+        self._threads = self.enter_context(ThreadPoolExecutor(2 * len(COMMANDS)))
+        self.callback(self._is_over.set)
+
+    def start_all(self, after_s: float = 0) -> dict[str, Future[Run]]:
+        """Start each command once."""
+        return {
+            name: self._threads.submit(self.run, name, after_s + place * APART_S)
+            for place, name in enumerate(COMMANDS)
+        }
+
+    def run(self, name: str, after_s: float = 0) -> Run:
+        """Run a command, and kill it once it is over its limit."""
+        self._is_over.wait(after_s)
+        command = client_command(self._servers.python, "coord", name, *COMMANDS[name])
+        folder = self._servers.folder / "commands" / f"{next(self._numbers)}-{name}"
+        process = ServerProcess(command, folder, self._variables)
+        began = time.monotonic()
+        try:
+            process.start()
+            while process.running and time.monotonic() - began <= self._limit_s:
+                if self._is_over.wait(POLL_S):
+                    break
+        finally:
+            process.kill()
+        assert process.status is not None
+        up = {replica for replica, since in self._servers.up_since.copy().items() if since < began}
+        return Run(name, began, time.monotonic(), process.status, process.output, up)
+
+    def await_health(self, deadline: float) -> Run:
+        """Repeat `coord status` until it finds nothing wrong; return its last run."""
+        run = self.run("status")
+        while run.status and run.ended < deadline:
+            run = self.run("status", after_s=1)
+        return run

@@ -1,0 +1,130 @@
+"""The faults. Each lasts during a block, and is healed at the block's end."""
+
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import NamedTuple
+
+from benchmarks.drill.clients import Clients
+from benchmarks.drill.plan import CLIENTS_HOST, Plan
+from benchmarks.drill.servers import Servers
+from tests.support.stalling_disks import DEVICE, StallingDisk, stalled
+
+LOSS_PERCENT = 15
+SLOW_FLUSH_S = 1.0
+STARVED_RUNS_S = 0.01
+STARVED_WAITS_S = 0.09
+
+
+class Stage(NamedTuple):
+    """All that runs in a row."""
+
+    plan: Plan
+    servers: Servers
+    disks: Mapping[int, StallingDisk]
+    clients: Clients
+
+
+Fault = Callable[[Stage], AbstractContextManager[None]]
+
+
+@contextmanager
+def _repeating(step: Callable[[], None]) -> Iterator[None]:
+    is_over = threading.Event()
+
+    def repeat() -> None:
+        while not is_over.is_set():
+            step()
+
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            job = thread.submit(repeat)
+            yield
+        finally:
+            is_over.set()
+    job.result()
+
+
+@contextmanager
+def _down(servers: Servers, replica: int) -> Iterator[None]:
+    servers.kill(replica)
+    yield
+    servers.restart(replica, wait=False)
+
+
+def none(_stage: Stage) -> AbstractContextManager[None]:
+    return nullcontext()
+
+
+def killed(stage: Stage) -> AbstractContextManager[None]:
+    return _down(stage.servers, stage.plan.sick)
+
+
+def stopped(stage: Stage) -> AbstractContextManager[None]:
+    return stage.servers.paused(stage.plan.sick)
+
+
+def starved(stage: Stage) -> AbstractContextManager[None]:
+    """Let the replica run for a tenth of the time, as under a processor quota."""
+    process = stage.servers.processes[stage.plan.sick]
+
+    def throttle() -> None:
+        process.signal(signal.SIGSTOP)
+        time.sleep(STARVED_WAITS_S)
+        process.signal(signal.SIGCONT)
+        time.sleep(STARVED_RUNS_S)
+
+    return _repeating(throttle)
+
+
+def cut(stage: Stage) -> AbstractContextManager[None]:
+    """Cut the replica from its peers. Its clients still reach it."""
+    return stage.servers.network.dropping(stage.plan.sick, stage.plan.healthy, 100)
+
+
+def lossy(stage: Stage) -> AbstractContextManager[None]:
+    others = [*stage.plan.healthy, CLIENTS_HOST]
+    return stage.servers.network.dropping(stage.plan.sick, others, LOSS_PERCENT)
+
+
+def slow(stage: Stage) -> AbstractContextManager[None]:
+    """Let the disk work only for the moment between one stall and the next."""
+
+    def stall() -> None:
+        with hung(stage):
+            time.sleep(SLOW_FLUSH_S)
+
+    return _repeating(stall)
+
+
+def hung(stage: Stage) -> AbstractContextManager[None]:
+    return stage.disks[stage.plan.sick].stalled(DEVICE)
+
+
+def all_hung(stage: Stage) -> AbstractContextManager[None]:
+    """Stall the leader's disk last, because a stall during a hand-over may cost locks."""
+    order = [*stage.servers.followers(), stage.servers.leader()]
+    return stalled([stage.disks[replica] for replica in order], DEVICE)
+
+
+@contextmanager
+def down_and_hung(stage: Stage) -> Iterator[None]:
+    other = next(each for each in stage.servers.followers() if each != stage.plan.sick)
+    with _down(stage.servers, other):
+        # Its clients must move first, because resuming a session is a write.
+        stage.clients.require_progress()
+        with hung(stage):
+            yield
+
+
+@contextmanager
+def rolling(stage: Stage) -> Iterator[None]:
+    """Restart one replica after another, before the block begins."""
+    for replica in (stage.plan.sick, *stage.plan.healthy):
+        stage.servers.terminate(replica)
+        stage.servers.restart(replica)
+        stage.clients.require_progress()
+    yield

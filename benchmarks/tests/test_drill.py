@@ -1,0 +1,68 @@
+"""The drill's rows pass, two of them in every CI run, and a stopped drill leaves nothing."""
+
+import signal
+import sys
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from benchmarks.drill.network import network_missing
+from benchmarks.drill.rows import ROWS
+from tests.support.processes import REPOSITORY, ServerProcess, stretched, wait_for
+from tests.support.stalling_disks import disks_missing
+
+ALWAYS = ("leader-killed", "follower-hung")
+ROW_S = 600
+
+pytestmark = pytest.mark.timeout(ROW_S + 60)
+
+
+@pytest.fixture(autouse=True)
+def needs_disks_and_network():
+    if reason := disks_missing() or network_missing():
+        pytest.skip(reason)
+
+
+@contextmanager
+def drill(folder, row):
+    # The load average does not show the drill's own load yet, nor the other worker's next test.
+    options = ["--rows", row, f"--patience={stretched(1.5)}"]
+    variables = {"TMPDIR": str(folder), "PYTHONPATH": str(REPOSITORY)}
+    command = [sys.executable, "-m", "benchmarks", "drill", *options]
+    process = ServerProcess(command, folder, variables)
+    process.start()
+    try:
+        yield process
+    finally:
+        process.terminate()
+
+
+def processes_in(folder):
+    found = []
+    for link in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (link / "cwd").readlink().is_relative_to(folder):
+                found.append(link.name)
+    return found
+
+
+@pytest.mark.parametrize(
+    "row", [pytest.param(row, marks=() if row in ALWAYS else pytest.mark.release) for row in ROWS]
+)
+def test_a_row_passes(tmp_path, row):
+    with drill(tmp_path, row) as process:
+        wait_for(lambda: not process.running, "the drill ends", seconds=ROW_S)
+    assert process.status == 0, process.output
+    assert process.output.splitlines()[-2].split()[:2] == [row, "ok"]
+    assert list(tmp_path.glob("drill-*")) == []
+
+
+@pytest.mark.release
+def test_sigterm_while_the_disks_hang_leaves_no_process_and_no_file(tmp_path):
+    with drill(tmp_path, "all-hung") as process:
+        wait_for(lambda: list(tmp_path.glob("drill-*/commands")), "the fault", seconds=ROW_S)
+        assert len(processes_in(tmp_path)) > 10
+    assert process.status == 128 + signal.SIGTERM, process.output
+    assert list(tmp_path.glob("drill-*")) == []
+    wait_for(lambda: not processes_in(tmp_path), "all processes have ended")
