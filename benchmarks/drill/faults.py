@@ -14,6 +14,7 @@ from benchmarks.drill.servers import Servers
 from tests.support.stalling_disks import DEVICE, StallingDisk, stalled
 
 LOSS_PERCENT = 15
+HEAD_START_S = 1.0
 SLOW_FLUSH_S = 1.0
 STARVED_RUNS_S = 0.01
 STARVED_WAITS_S = 0.09
@@ -104,10 +105,17 @@ def hung(stage: Stage) -> AbstractContextManager[None]:
     return stage.disks[stage.plan.sick].stalled(DEVICE)
 
 
-def all_hung(stage: Stage) -> AbstractContextManager[None]:
-    """Stall the leader's disk last, because a stall during a hand-over may cost locks."""
-    order = [*stage.servers.followers(), stage.servers.leader()]
-    return stalled([stage.disks[replica] for replica in order], DEVICE)
+@contextmanager
+def all_hung(stage: Stage) -> Iterator[None]:
+    """Stall the leader's disk first, so that `sync` reads pass and the writes pile up.
+
+    In `down_and_hung`, a client's first `sync` waits, and holds its later requests back.
+    """
+    followers = [stage.disks[replica] for replica in stage.servers.followers()]
+    with stage.disks[stage.servers.leader()].stalled(DEVICE):
+        time.sleep(HEAD_START_S)
+        with stalled(followers, DEVICE):
+            yield
 
 
 @contextmanager

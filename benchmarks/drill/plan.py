@@ -66,10 +66,8 @@ class Plan(NamedTuple):
     def roles(self, flavour: str) -> list[Role]:
         """Return the clients of one flavour."""
         elsewhere = self.healthy[FLAVOURS.index(flavour) % len(self.healthy)]
-        # While writes stop, the busy clients must fill the write queue of their replica.
-        busy = (1, 2) if self.stops_writes else (1,)
         return [
-            *(Role(f"{flavour}-busy-{n}", self.sick, is_busy=True, has_shards=n > 1) for n in busy),
+            Role(f"{flavour}-busy", self.sick, is_busy=True),
             Role(f"{flavour}-idle", self.sick, has_shards=True),
             Role(f"{flavour}-elsewhere", elsewhere),
         ]

@@ -45,6 +45,6 @@ ROWS = {
     "leader-hung-bulk": Row(faults.hung, BEHIND, hits_leader=True, has_bulk_writer=True),
     "follower-hung-bulk": Row(faults.hung, BEHIND, has_bulk_writer=True),
     "rolling": Row(faults.rolling, WELL, hits_leader=True, has_bulk_writer=True, seconds=5),
-    "all-hung": Row(faults.all_hung, NO_WRITES, seconds=20),
-    "down-and-hung": Row(faults.down_and_hung, NO_WRITES, seconds=20),
+    "all-hung": Row(faults.all_hung, NO_WRITES),
+    "down-and-hung": Row(faults.down_and_hung, NO_WRITES),
 }
