@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.drill.clients import Clients
@@ -16,8 +17,8 @@ from tests.support.stalling_disks import DEVICE, StallingDisk, stalled
 LOSS_PERCENT = 15
 HEAD_START_S = 1.0
 SLOW_FLUSH_S = 1.0
-STARVED_RUNS_S = 0.01
-STARVED_WAITS_S = 0.09
+QUOTA_S = 0.01
+PERIOD_S = 0.1
 
 
 class Stage(NamedTuple):
@@ -72,11 +73,19 @@ def starved(stage: Stage) -> AbstractContextManager[None]:
     """Let the replica run for a tenth of the time, as under a processor quota."""
     process = stage.servers.processes[stage.plan.sick]
 
+    def is_runnable() -> bool:
+        return "State:\tR" in Path(f"/proc/{process.pid}/status").read_text()
+
     def throttle() -> None:
+        period_end = time.monotonic() + PERIOD_S
+        quota_end = process.cpu_seconds() + QUOTA_S
+        time.sleep(QUOTA_S)
+        # On a busy machine, the replica has spent most of that time waiting for a processor.
+        while is_runnable() and (left_s := quota_end - process.cpu_seconds()) > 0:
+            time.sleep(max(left_s, QUOTA_S / 10))
         process.signal(signal.SIGSTOP)
-        time.sleep(STARVED_WAITS_S)
+        time.sleep(max(0, period_end - time.monotonic()))
         process.signal(signal.SIGCONT)
-        time.sleep(STARVED_RUNS_S)
 
     return _repeating(throttle)
 
