@@ -22,6 +22,7 @@ from benchmarks.drill.verdict import idle_since
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 
 POLL_S = 0.25
+RESTARTS_MAX = 3
 
 
 def activities(plan: Plan) -> Iterator[Activity]:
@@ -71,9 +72,11 @@ class Clients(ExitStack):
         # The installation need not have kazoo.
         self._start("outsiders", self._program("outsiders", python=sys.executable))
         self.require_progress()
+        self._restart_misplaced()
         self._start("rival", self._program("rival"))
         wait_for(lambda: "waiting" in self.processes["rival"].output, "the rival is connected")
-        self._await_placement()
+        if names := self._misplaced():
+            raise RuntimeError(f"not connected to the sick replica: {', '.join(names)}")
 
     def _coord(self, *arguments: str) -> list[str]:
         return client_command(self._servers.python, "coord", *arguments)
@@ -93,21 +96,24 @@ class Clients(ExitStack):
         self.callback(self.processes[name].kill)
         self.processes[name].start()
 
-    def _await_placement(self) -> None:
-        """On a busy machine a client may take its first choice for far, and go there only later."""
+    def _misplaced(self) -> list[str]:
+        """Name the programs that have too few connections to the sick replica."""
         sick = self._plan.sick
         wanted = dict.fromkeys(("backup", "gateway", "elect", "writers", "outsiders"), 1)
         for flavour in FLAVOURS:
             wanted[flavour] = sum(role.replica == sick for role in self._plan.roles(flavour))
-        deadline = time.monotonic() + PATIENCE_S
-        while True:
-            found = self._servers.network.connections_to(sick)
-            away = [name for name in wanted if found[self.processes[name].pid] < wanted[name]]
-            if not away:
+        found = self._servers.network.connections_to(sick)
+        return [name for name in wanted if found[self.processes[name].pid] < wanted[name]]
+
+    def _restart_misplaced(self) -> None:
+        """On a busy machine, a client may take its first address for far, and choose another."""
+        for _ in range(RESTARTS_MAX):
+            if not (names := self._misplaced()):
                 return
-            if time.monotonic() > deadline:
-                raise RuntimeError(f"not connected to the sick replica {sick}: {', '.join(away)}")
-            time.sleep(POLL_S)
+            for name in names:
+                self.processes[name].kill()
+                self.processes[name].start()
+            self.require_progress()
 
     @property
     def exited(self) -> list[str]:
