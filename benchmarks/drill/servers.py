@@ -47,8 +47,7 @@ class Servers(SecureCoordEnsemble):
         return text.replace(f'"{self.folder / "data"}"', f'"{self.data_folder(replica)}"')
 
     def command(self, replica: int) -> Sequence[str]:
-        # A real replica does not share its processor with a dozen programs.
-        return self.network.on(replica, "nice", "-n", "-10", *super().command(replica))
+        return self.network.on(replica, *super().command(replica))
 
     def address(self, replica: int) -> tuple[str, int]:
         return ip_of(replica), CLIENT_PORT

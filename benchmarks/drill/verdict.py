@@ -158,7 +158,7 @@ def _surplus_holders(notes: Iterable[Note]) -> Iterator[str]:
 
 
 def _lost_writes(record: Record) -> Iterator[str]:
-    written = [note.subject for note in record.notes if note.event is Event.WRITE]
+    written = sorted({note.subject for note in record.notes if note.event is Event.WRITE})
     for replica, tree in record.trees.items():
         yield from (f"replica {replica} lacks {path}" for path in written if path not in tree)
 
