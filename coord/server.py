@@ -363,6 +363,7 @@ async def run(config: Config, join: Join | None = None) -> None:
     fault = ""
     warn = partial(_warn, config.id)
     with (
+        lifecycle.quick_thread_switches(),
         closing(ServiceManager(os.environ)) as service_manager,
         trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals,
     ):

@@ -20,6 +20,7 @@ from coord.config import structure
 from coord.consensus.configuration import Configuration
 from coord.driver.admin.console_site import AdminSite
 from coord.driver.admin.http_server import only_metrics
+from coord.driver.disk.checkpointer import SLICE_S
 from coord.driver.service_manager import ServiceManager
 from coord.replica.clients.origin import OvertakenError
 from coord.replica.peers.divergence import StateDiffersError
@@ -508,6 +509,20 @@ def test_the_start_is_logged(built, monkeypatch, caplog):
     caplog.set_level("INFO", logger="coord.server")
     built._started()
     assert str(built.config.data_dir) in caplog.text
+
+
+async def test_while_a_replica_runs_its_threads_demand_the_gil_within_a_slice_of_the_loop(
+    starts, tmp_path, monkeypatch
+):
+    async def note_interval(_server):
+        during_s.append(sys.getswitchinterval())
+
+    during_s = []
+    before_s = sys.getswitchinterval()
+    monkeypatch.setattr(Server, "_create_write_ahead_file", note_interval)
+    await starts.run(loopback(tmp_path))
+    assert during_s[0] < SLICE_S / 2
+    assert sys.getswitchinterval() == pytest.approx(before_s, abs=2e-6)
 
 
 async def test_a_running_replica_creates_its_write_ahead_file(starts, tmp_path, monkeypatch):

@@ -2,9 +2,10 @@
 
 import gc
 import os
+import sys
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from importlib import import_module
 from types import FunctionType
 from typing import Final, TypeVar
@@ -32,6 +33,8 @@ WARM_UP_AFTER_S: Final = 0.05
 """`warm_up` waits this long, so that the first clients are served first."""
 GARBAGE_OBJECTS: Final = 50_000
 """The garbage collector's first threshold. It is high because little here is cyclic."""
+SWITCH_S: Final = 0.0002
+"""How long a thread waits for the GIL before it demands it: less than a slice of a long job."""
 LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
 """Python imports these at their first use, when an upgrade may have replaced their files."""
 
@@ -55,6 +58,21 @@ def log_start(
         )
     for doubt in doubts(config.data_dir, os.environ):
         warn(doubt)
+
+
+@contextmanager
+def quick_thread_switches() -> Iterator[None]:
+    """Keep a loop that always has more work from starving the threads that write the log.
+
+    Between two slices of a long job, the loop releases the GIL too briefly for a thread to wake up
+    and take it. Yet each release restarts that thread's wait, so Python's 5 ms would never pass.
+    """
+    before_s = sys.getswitchinterval()
+    sys.setswitchinterval(SWITCH_S)
+    try:
+        yield
+    finally:
+        sys.setswitchinterval(before_s)
 
 
 def finish_loading() -> None:
