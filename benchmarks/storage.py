@@ -24,6 +24,7 @@ from typing import Final
 
 from coord.consensus.effects import Persist
 from coord.consensus.log import HardState, LogPosition, make_entry, position_after
+from coord.driver.lifecycle import SWITCH_S
 from coord.state.store import PATH_KEY, Table
 from coord.storage.checkpoint import CheckpointWriter
 from coord.storage.log import DurableLog
@@ -217,9 +218,9 @@ def measure_flush(path: Path, nodes: int) -> None:
     tree = TreeStore.open(path)
     ways: tuple[tuple[str, Callable[[CheckpointWriter, BusyLoop], float], float], ...] = (
         ("in slices of 1 ms, switch interval 5 ms", in_slices, 0.005),
-        ("in slices of 1 ms, switch interval 0.5 ms", in_slices, 0.0005),
+        ("in slices of 1 ms, switch interval of a replica", in_slices, SWITCH_S),
         ("in the thread, switch interval 5 ms", in_the_thread, 0.005),
-        ("in the thread, switch interval 0.5 ms", in_the_thread, 0.0005),
+        ("in the thread, switch interval of a replica", in_the_thread, SWITCH_S),
     )
     report(f"flush of {BATCH:,} changed nodes", "beside a loop that never rests")
     for seed, (what, way, interval) in enumerate(ways):
@@ -265,7 +266,7 @@ def measure_log(folder: Path, count: int) -> None:
     cost = (time.process_time() - processor) / count * 1e6
     report("log write of 300 B in the loop (µs)", f"{quantiles(pauses)}, {cost:.0f} µs of CPU")
     for what, staged in (("staged by the loop", True), ("all in the thread", False)):
-        for interval in (0.005, 0.0005):
+        for interval in (0.005, SWITCH_S):
             sys.setswitchinterval(interval)
             pauses = beside_a_loop(log, next_persist, trim, count, is_staged=staged)
             report(

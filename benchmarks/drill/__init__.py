@@ -8,8 +8,8 @@ network card. Clients of all three flavours use them, beside kazoo, a gateway, `
 followed backup and an operator's commands. Every kind of client begins at the sick replica.
 
 --installation names a virtual environment with `coord[server]`. Its servers, commands and client
-library then run instead of these. --patience multiplies the time limits, the session timeouts and
-the reservations' time, for a busy machine.
+library then run instead of these. --patience multiplies the time limits, the session timeouts, and
+the times of reservations and faults, for a busy machine.
 
 The table shows the longest waits in seconds, and the exit status of `coord status` during the
 fault. The drill needs Linux, root, `ip` and `nft`, and takes about 15 minutes. If a row fails, its

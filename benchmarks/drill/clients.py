@@ -27,10 +27,11 @@ RESTARTS_MAX = 3
 
 def activities(plan: Plan) -> Iterator[Activity]:
     """Yield all that must work before the fault and after it."""
-    of_all = Event.TERM, Event.RESERVATION, Event.LOCK, Event.TRY, Event.WRITE, Event.CONFIG
+    of_all = Event.TERM, Event.RESERVATION, Event.CONFIG
     for flavour in FLAVOURS:
         for role in plan.roles(flavour):
-            yield from ((role.name, event) for event in of_all)
+            calls = () if role.is_idle else (Event.LOCK, Event.TRY, Event.WRITE)
+            yield from ((role.name, event) for event in (*of_all, *calls))
             yield role.name, Event.SHARD if role.has_shards else Event.PERMIT
     for replica in REPLICAS:
         yield f"kazoo-{replica}", Event.TERM

@@ -51,7 +51,7 @@ def run_row(row: Row, folder: Path, python: Path, patience: float) -> Record:
         began = _mark(stage, f"replica {stage.plan.sick} falls sick")
         early = operator.start_all(after_s=2)
         with row.fault(stage):
-            time.sleep(row.seconds)
+            time.sleep(row.seconds * patience)
             # Healing would rescue whoever is stuck. So the fault goes on until each client and
             # command has got through, or has exceeded its limit.
             late = operator.start_all()

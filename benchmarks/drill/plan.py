@@ -13,7 +13,7 @@ ROOT = "/shop"
 LOCKS = f"{ROOT}/locks"
 PERMITS = f"{LOCKS}/permits"
 SETTING = f"{ROOT}/setting"
-PERMIT_COUNT = 6
+PERMIT_COUNT = 9
 """One for each client that has no shards. The rival therefore gets none."""
 FLAVOURS = ("trio", "asyncio", "threads")
 
@@ -34,6 +34,8 @@ class Role(NamedTuple):
     name: str
     replica: int
     is_busy: bool = False
+    is_idle: bool = False
+    """Whether it only keeps its holds, and follows the setting."""
     has_shards: bool = False
 
 
@@ -68,6 +70,7 @@ class Plan(NamedTuple):
         elsewhere = self.healthy[FLAVOURS.index(flavour) % len(self.healthy)]
         return [
             Role(f"{flavour}-busy", self.sick, is_busy=True),
-            Role(f"{flavour}-idle", self.sick, has_shards=True),
+            Role(f"{flavour}-light", self.sick, has_shards=True),
+            Role(f"{flavour}-idle", self.sick, is_idle=True),
             Role(f"{flavour}-elsewhere", elsewhere),
         ]

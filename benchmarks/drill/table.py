@@ -10,18 +10,14 @@ import traceback
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-import trio
-
 from benchmarks.drill.course import run_row
 from benchmarks.drill.network import network_missing
 from benchmarks.drill.rows import ROWS
 from benchmarks.drill.verdict import LIMITS_S, failures, longest_waits
-from coord.client import ZooKeeperError
 from tests.support.runs import options
 from tests.support.stalling_disks import disks_missing
 
 ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-STEP_ERRORS = (OSError, RuntimeError, subprocess.SubprocessError, ZooKeeperError, trio.TooSlowError)
 
 
 def print_line(title: str, cells: Iterable[object]) -> None:
@@ -33,7 +29,7 @@ def print_row(name: str, folder: Path, python: Path, patience: float) -> list[st
     began = time.monotonic()
     try:
         record = run_row(ROWS[name], folder, python, patience)
-    except STEP_ERRORS as error:
+    except Exception as error:  # noqa: BLE001 - the logs must stay, and the other rows must run
         (folder / "traceback").write_text(traceback.format_exc())
         print_line(name, ["FAILED"])
         return [f"unfinished row: {type(error).__name__}: {error}"]

@@ -10,7 +10,7 @@ from benchmarks.drill.notes import Event, Notebook
 from benchmarks.drill.plan import LOCKS, REPLICAS
 from benchmarks.drill.programs.writers import publish
 from benchmarks.drill.servers import Servers
-from benchmarks.drill.verdict import Tree, idle_since
+from benchmarks.drill.verdict import Tree, Znode, idle_since
 from coord.client import Client, ClientConfig, connect
 from coord.parallel import for_each
 from tests.support.processes import PATIENCE_S, wait_for
@@ -27,11 +27,12 @@ def _connect(variables: dict[str, str]) -> AbstractAsyncContextManager[Client]:
 
 
 async def _read(variables: dict[str, str]) -> Tree:
-    tree: dict[str, object] = {}
+    tree: dict[str, Znode] = {}
 
     async def visit(path: str) -> None:
         data, stat = await zk.get(path)
-        tree[path] = zlib.crc32(data or b""), stat.version, stat.mzxid
+        acl, _stat = await zk.get_acls(path)
+        tree[path] = Znode(zlib.crc32(data or b""), stat.version, stat.mzxid, acl)
         if stat.num_children:
             children = {f"{path.rstrip('/')}/{name}" for name in await zk.get_children(path)}
             await for_each(visit, sorted(children - LEFT_OUT))

@@ -2,7 +2,7 @@
 
 import itertools
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
@@ -11,7 +11,7 @@ from benchmarks.drill.plan import PERMIT_COUNT, PERMITS, REPLICAS
 
 LIMITS_S = {
     "write": 9,
-    "lock": 10,  # from one short lock of a client to its next
+    "lock": 10,  # from one short lock or single try of a client to its next
     "config": 10,  # from a setting's acknowledgement until `zk.config` has it
     "watch": 15,  # the same for kazoo and HTTP
     "backup": 20,  # the same for the followed backup
@@ -24,8 +24,17 @@ ADVICE_TO_START = re.compile(
     r"(?:\bstart|not running:) ((?:replicas?\b|the\b|of\b|and\b|or\b|[\d, ])+)", re.IGNORECASE
 )
 
-Tree = Mapping[str, object]
-"""For each path, what must be equal in two copies of a znode."""
+
+class Znode(NamedTuple):
+    """What must be equal in two copies of a znode."""
+
+    checksum: int
+    version: int
+    mzxid: int
+    acl: object
+
+
+Tree = Mapping[str, Znode]
 
 
 class Expected(NamedTuple):
@@ -73,10 +82,13 @@ class Wait(NamedTuple):
 
 def failures(record: Record, expected: Expected, patience: float = 1) -> list[str]:
     """Return a line for each failed check, with its name and its first finding."""
+    # If writes stop, waits count from the healing, and reservations must last soon after it.
+    timed = record._replace(began=record.healed) if expected.stops_writes else record
+    renewable_from = record.healed + LIMITS_S["write"] * patience if expected.stops_writes else 0
     checks = {
         "two holders": _surplus_holders(record.notes),
         "lost write": _lost_writes(record),
-        "lost hold": _lost_holds(record.notes, expected),
+        "lost hold": _lost_holds(record.notes, renewable_from),
         "failed call": _failed_calls(record.notes, expected),
         "failed command": _failed_commands(record, expected),
         "no recovery": _unrecovered(record),
@@ -84,9 +96,8 @@ def failures(record: Record, expected: Expected, patience: float = 1) -> list[st
         "wrong status": _wrong_status(record.diagnosis, expected),
         "unsafe advice": _unsafe_advice(record.runs),
     }
-    for kind, waits in _waits(record).items():
-        if not (expected.stops_writes and kind in ("write", "lock")):
-            checks[f"long wait ({kind})"] = _too_long(waits, LIMITS_S[kind] * patience)
+    for kind, waits in _waits(timed).items():
+        checks[f"long wait ({kind})"] = _too_long(waits, LIMITS_S[kind] * patience)
     lines = []
     for name, check in checks.items():
         if found := list(check):
@@ -114,12 +125,12 @@ def _waits(record: Record) -> dict[str, list[Wait]]:
         own = [note for note in record.notes if note.who == who and note.event is event]
         recent = [note for note in own if note.at >= record.began]
         if event in (Event.WRITE, Event.PUBLICATION):
-            longest_s = max((note.at - note.since for note in recent), default=0)
+            longest_s = max((note.at - max(note.since, record.began) for note in recent), default=0)
             waits["write"].append(Wait(longest_s, who))
-        elif event is Event.LOCK:
+        elif event in (Event.LOCK, Event.TRY):
             times = sorted([record.began, *(note.at for note in recent), record.ended])
             longest_s = max(later - earlier for earlier, later in itertools.pairwise(times))
-            waits[event].append(Wait(longest_s, who))
+            waits["lock"].append(Wait(longest_s, who))
         elif event in (Event.CONFIG, Event.WATCH, Event.BACKUP):
             waits[event].append(Wait(_staleness_s(published, own, record.ended), who))
     waits["command"] = [Wait(run.ended - run.began, f"`coord {run.name}`") for run in record.runs]
@@ -158,14 +169,18 @@ def _surplus_holders(notes: Iterable[Note]) -> Iterator[str]:
 
 
 def _lost_writes(record: Record) -> Iterator[str]:
-    written = sorted({note.subject for note in record.notes if note.event is Event.WRITE})
+    written = Counter(note.subject for note in record.notes if note.event is Event.WRITE)
     for replica, tree in record.trees.items():
-        yield from (f"replica {replica} lacks {path}" for path in written if path not in tree)
+        for path, count in written.items():
+            if path not in tree:
+                yield f"replica {replica} lacks {path}"
+            elif (kept := tree[path].version + 1) < count:
+                yield f"replica {replica} has {kept} of {count} writes to {path}"
 
 
-def _lost_holds(notes: Iterable[Note], expected: Expected) -> Iterator[str]:
+def _lost_holds(notes: Iterable[Note], renewable_from: float) -> Iterator[str]:
     for note in notes:
-        is_renewable = note.event is Event.LOST_RESERVATION and not expected.stops_writes
+        is_renewable = note.event is Event.LOST_RESERVATION and note.at >= renewable_from
         if note.event is Event.LOST_HOLD or is_renewable:
             yield f"{note.who}: {note.subject}"
 
@@ -179,7 +194,8 @@ def _failed_calls(notes: Iterable[Note], expected: Expected) -> Iterator[str]:
 def _failed_commands(record: Record, expected: Expected) -> Iterator[str]:
     for run in record.runs:
         is_excused = run.name == "status" or (expected.stops_writes and run.status == UNAVAILABLE)
-        if run.status and run.began < record.healed and not is_excused:
+        has_crashed = "Traceback" in run.output  # its exit status of 1 may be the expected one
+        if has_crashed or (run.status and run.began < record.healed and not is_excused):
             yield _ending(run)
 
 

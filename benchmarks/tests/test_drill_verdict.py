@@ -4,11 +4,12 @@ import pytest
 
 from benchmarks.drill.notes import Event, Note
 from benchmarks.drill.plan import PERMIT_COUNT, PERMITS, REPLICAS
-from benchmarks.drill.verdict import Expected, Record, Run, failures
+from benchmarks.drill.verdict import Expected, Record, Run, Znode, failures
 
 BEGAN, HEALED, ENDED = 10, 50, 55
 REPEATED = (Event.LOCK, Event.WRITE, Event.PUBLICATION, Event.CONFIG, Event.WATCH, Event.BACKUP)
-TREE = {"/written": 1}
+ZNODE = Znode(checksum=1, version=ENDED, mzxid=1, acl=())
+TREE = {"/written": ZNODE}
 STATUS = Run("status", began=30, ended=31, status=1, output="", running={1, 2})
 WRITES_GO_ON = Expected({1})
 WRITES_STOP = Expected({1}, stops_writes=True)
@@ -102,7 +103,7 @@ def test_stopped_writes_excuse_only_reservations_and_timeouts(event, check, is_e
 def test_a_wait_just_over_its_limit_fails(kind, record):
     assert failed_checks(record) == [f"long wait ({kind})"]
     assert failed_checks(record, patience=1.2) == []
-    assert (failed_checks(record, WRITES_STOP) == []) == (kind in ("write", "lock"))
+    assert (failed_checks(record, WRITES_STOP) == []) == (kind not in ("command", "recovery"))
 
 
 @pytest.mark.parametrize(
@@ -121,7 +122,9 @@ def test_every_part_must_recover(record):
     assert failed_checks(record) == failed_checks(record, WRITES_STOP) == ["no recovery"]
 
 
-@pytest.mark.parametrize("restored", [{}, {"/written": 2}, {**TREE, "/more": 1}])
+@pytest.mark.parametrize(
+    "restored", [{}, {"/written": ZNODE._replace(mzxid=2)}, {**TREE, "/more": ZNODE}]
+)
 def test_the_restored_tree_must_be_the_same(restored):
     assert failed_checks(SOUND._replace(restored=restored)) == ["differing restore"]
 
@@ -130,6 +133,27 @@ def test_a_command_may_lack_a_session_only_while_writes_stop():
     assert failed_checks(with_run(name="backup", status=69)) == ["failed command"]
     assert failed_checks(with_run(name="backup", status=69), WRITES_STOP) == []
     assert failed_checks(with_run(name="backup", status=1), WRITES_STOP) == ["failed command"]
+
+
+def test_a_later_write_to_the_same_znode_hides_no_lost_one():
+    record = with_notes(*[Note("ann", Event.WRITE, 20, 21, "/written")] * 2)
+    assert failed_checks(record) == ["lost write"]
+
+
+def test_stopped_writes_excuse_nothing_long_after_the_healing():
+    lost = Note("ann", Event.LOST_RESERVATION, HEALED + 10, HEALED + 10)
+    late = Note("ann", Event.WRITE, 20, HEALED + 10, "/written")
+    assert failed_checks(with_notes(lost, late), WRITES_STOP) == ["lost hold", "long wait (write)"]
+
+
+def test_a_single_try_must_not_wait_for_the_healing():
+    record = with_notes(Note("ann", Event.TRY, HEALED, HEALED + 1))
+    record = record._replace(activities={("ann", Event.TRY)})
+    assert failed_checks(record) == ["long wait (lock)"]
+
+
+def test_a_status_that_crashes_fails_despite_its_exit_status():
+    assert failed_checks(with_run(output="Traceback (most recent call last)")) == ["failed command"]
 
 
 def test_the_exit_status_must_fit_the_fault():

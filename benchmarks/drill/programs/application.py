@@ -1,4 +1,4 @@
-"""The application's clients of one flavour. Each does seven things at once on one session."""
+"""The application's clients of one flavour. Each does up to seven things at once on one session."""
 
 import itertools
 import logging
@@ -53,7 +53,8 @@ class Worker:
     def start(self) -> None:
         locks = self._start_locks if self._role.is_busy else self._lock
         share = self._own_shards if self._role.has_shards else self._hold_permit
-        for job in self._lead, self._reserve, share, locks, self._try, self._write, self._follow:
+        calls = () if self._role.is_idle else (locks, self._try, self._write)
+        for job in self._lead, self._reserve, share, self._follow, *calls:
             self._flavour.spawn(partial(self._repeat, job))
 
     async def _repeat(self, job: Job) -> None:

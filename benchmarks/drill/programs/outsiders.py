@@ -47,7 +47,7 @@ def lead_with_kazoo(plan: Plan, replica: int) -> None:
 
     states: list[str] = []
     zk.add_listener(states.append)
-    zk.start()
+    zk.start(2 * plan.session_s)
     zk.DataWatch(SETTING, note_setting)
     while True:
         zk.Lock(path).acquire()
@@ -58,7 +58,7 @@ def lead_with_kazoo(plan: Plan, replica: int) -> None:
                 notebook.note(Event.TERM, path, since=since)
             time.sleep(REST_S)
         notebook.note(Event.LOST_HOLD, f"the session that held {path} has expired")
-        zk.start()
+        zk.start(2 * plan.session_s)
 
 
 class Reply(NamedTuple):
@@ -72,6 +72,7 @@ class Caller:
 
     def __init__(self, plan: Plan) -> None:
         self._ttl_s = plan.reservation_s
+        self._reply_s = REPLY_S * plan.patience
         self._note = Notebook(plan.folder, "http").note
         authority = Path(os.environ["COORD_TLS_CA"]).with_name("http-authority.pem")
         self._tls = ssl.create_default_context(cafile=authority)
@@ -107,7 +108,7 @@ class Caller:
             reply = Reply(HTTPStatus.CONFLICT)
             while reply.status != HTTPStatus.OK:
                 sent = time.monotonic()
-                reply = self._call("PUT", target, REPLY_S)
+                reply = self._call("PUT", target, self._reply_s)
             self._renew(path, f"{target}&token={json.loads(reply.body)['token']}", sent, reply)
             self._note(Event.LOST_RESERVATION, f"{path} was not renewed in time")
 
@@ -122,13 +123,13 @@ class Caller:
             self._note(Event.RESERVATION, path, since=since, at=min(sent, valid_until))
             if sent >= valid_until:
                 return
-            reply = self._call("PUT", target, min(REPLY_S, valid_until - sent))
+            reply = self._call("PUT", target, min(self._reply_s, valid_until - sent))
 
     def follow(self) -> None:
         tag = '"missing"'
         while True:
             target = f"/v1/data{SETTING}?wait={LONG_POLL_S}s"
-            reply = self._call("GET", target, LONG_POLL_S + REPLY_S, tag)
+            reply = self._call("GET", target, LONG_POLL_S + self._reply_s, tag)
             if reply.status == HTTPStatus.OK:
                 tag = reply.tag
                 self._note(Event.WATCH, since=json.loads(reply.body)["published"])
