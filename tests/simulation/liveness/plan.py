@@ -16,7 +16,8 @@ A holder survives an outage of 4.4 s. These combinations take longer, and are le
 - A default holder that writes during a large write. If its replica lags, it needs a `sync`, and
   replies come in order. Such holders use `prove="ping"` here. While a line is narrow, none writes.
 - A default holder in C during large writes. Its replica may still lack one such write when the next
-  begins. The holder then leaves that replica, and its resume waits behind the next write.
+  begins. The holder then leaves that replica, and its resume waits behind the next write. Rarely,
+  that hits a holder in B too, and fails a seed: 440187 is one.
 - A narrow line with packet loss, with several large writes at once between continents, or with a
   restart that leaves only quorums with a replica that lags. Writes are then slow, and so is
   resuming a session.
