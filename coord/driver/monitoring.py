@@ -73,6 +73,8 @@ class Monitoring:
             warnings=(*filter(None, [self.open_files.warning]), *self.reporter.warnings),
             disk_hangs=self.reporter.disk_hangs,
             commits_stall=self.reporter.commits_stall,
+            is_starved=self.reporter.slow_host.starvation.is_there,
+            is_disk_slow=self.reporter.slow_host.slow_disk.is_there,
             files_gone=bool(self.open_files.warning),
             followed_until_s=self._backups.followed_until_s,
             rehearsed_s=self._backups.rehearsed_s,

@@ -13,7 +13,9 @@ import trio
 from coord.driver.chores import Chores
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.driver.disk.writer import Writer
+from coord.driver.lateness import Lateness
 from coord.driver.net.poller import Poller
+from coord.driver.resources import work_and_faults
 from coord.host.clock import BOOT
 from coord.replica.replica import Replica
 from coord.replica.rounds import Rounds
@@ -61,6 +63,10 @@ class ReplicaLoop:
         self._was_ready = False
         self._shared_until_ms = 0
         self._alarm = trio.CancelScope()
+        self._alarm_ms = 0
+        """When the alarm is due; 0 if none was set since the last round."""
+        self._round_ended_ms = clock_ms()
+        self._lateness = Lateness(replica.measurements, work_and_faults)
 
     async def run(self, started: Callable[[], None], chores: Chores) -> None:
         """Run until `stop`. Calls `started` after the first round."""
@@ -107,11 +113,9 @@ class ReplicaLoop:
 
     def hurry(self) -> None:
         """Move the alarm to the replica's next deadline, which another task may have changed."""
-        self._alarm.deadline = trio.current_time() + self._left_ms / 1000
-
-    @property
-    def _left_ms(self) -> int:
-        return max(0, self._replica.due_ms - clock_ms())
+        now_ms = clock_ms()
+        self._alarm_ms = max(now_ms, self._replica.due_ms)
+        self._alarm.deadline = trio.current_time() + (self._alarm_ms - now_ms) / 1000
 
     def stop(self) -> None:
         """End `run`, from another task of the same thread."""
@@ -133,10 +137,19 @@ class ReplicaLoop:
         self._rounds.begin(now_ms)
         self._poller.serve(ready)
         has_more = self._rounds.finish()
-        measurements = self._replica.measurements
-        measurements.last_round_ms = round_ms = clock_ms() - now_ms
-        measurements.rounds.add(round_ms)
+        self._measure_round(now_ms, linger_s)
         return has_more
+
+    def _measure_round(self, began_ms: int, linger_s: float) -> None:
+        ended_ms = clock_ms()
+        measurements = self._replica.measurements
+        measurements.last_round_ms = round_ms = ended_ms - began_ms
+        measurements.rounds.add(round_ms)
+        timeout_ms = max(self._alarm_ms, self._round_ended_ms + int(linger_s * 1000))
+        due_ms = min(began_ms, timeout_ms)
+        self._lateness.add_round(due_ms - self._round_ended_ms, ended_ms - due_ms)
+        self._round_ended_ms = ended_ms
+        self._alarm_ms = 0
 
     @property
     def is_writing(self) -> bool:

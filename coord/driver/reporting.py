@@ -16,6 +16,7 @@ from coord.consensus.configuration import Configuration
 from coord.driver.bug_containment import OWN_FAULTS, Complaints, described
 from coord.driver.chores import IDLE_TIMES
 from coord.driver.service_manager import ServiceManager
+from coord.driver.slow_host import SlowHost
 from coord.host.pem import stamps
 from coord.replica.replica import Replica
 from coord.status.event_log import EventLog, Level, Line
@@ -118,7 +119,7 @@ class FileComparison:
 
 
 class Reporter:
-    """Logs changes in the ensemble, the file, the certificates, the disk and the clock."""
+    """Logs changes in the ensemble, the file, the certificates and the host."""
 
     def __init__(
         self,
@@ -130,6 +131,7 @@ class Reporter:
         tree_commits: Callable[[], tuple[bool, int]] = lambda: (False, 0),
     ) -> None:
         self._replica = replica
+        self.slow_host = SlowHost(replica.measurements)
         self._log_disk = DiskHang(
             f"{DISK_HANGS}a log write does not finish. This replica stores no writes, so it"
             " cannot stand in when another one fails. Check the disk",
@@ -179,16 +181,21 @@ class Reporter:
 
     @property
     def commits_stall(self) -> bool:
-        """Whether entries have waited for LASTING_S without any commit, though there is a leader.
+        """Whether writes have waited for LASTING_S without any commit, though there is a leader.
 
         This is all that a replica notices of the hung disks of others.
         """
         return self._commits.is_there
 
     def _commit_progress(self) -> tuple[bool, int]:
-        node = self._replica.node
-        committed = node.known_commit_index
-        return self._replica.serves and node.last_index > committed, committed
+        replica = self._replica
+        committed = replica.node.known_commit_index
+        in_log = replica.node.last_index > committed
+        # A leader whose unstored entries fill its memory appends no more.
+        in_queue = replica.writes.proposals.operations > 0
+        # At a replica that lags, pending writes may be committed already.
+        at_origin = bool(replica.origin.pending) and replica.applied.index >= committed
+        return replica.serves and (in_log or in_queue or at_origin), committed
 
     def security_warnings(self) -> tuple[str, ...]:
         """Return the present gaps in this replica's security."""
@@ -216,7 +223,14 @@ class Reporter:
         commits = self._commits.look(self._running_s())
         for line in (*self._event_log.due_lines(), *self._file.compare(), *self._host(), *commits):
             self._tell(line)
+        self._log_starvation()
         self._log_security()
+
+    def _log_starvation(self) -> None:
+        replica = self._replica
+        leads = replica.node.leader == replica.id and bool(replica.node.membership.other_voters)
+        for line in self.slow_host.look(replica.now_ms, leads_others=leads):
+            self._tell(line)
 
     def _log_security(self) -> None:
         """Log each gap when it appears: at the start, or with a change of the access mode."""

@@ -144,6 +144,12 @@ STARTED_S = time()
 """Close to the start of the process, because a replica imports this module as it starts."""
 
 
+def work_and_faults() -> tuple[int, int]:
+    """Return the process's processor time in ms, and its page faults that have read the disk."""
+    used = unix.getrusage(unix.RUSAGE_SELF)
+    return round((used.ru_utime + used.ru_stime) * 1000), used.ru_majflt
+
+
 def process_usage() -> ProcessStats:
     """Measure the process. This takes about 50 µs."""
     used = unix.getrusage(unix.RUSAGE_SELF)

@@ -136,6 +136,10 @@ class Measurements:
         self.last_round_ms = 0
         self.rounds = Latency()
         """How long the loop's rounds take, and so how long new input may have to wait."""
+        self.late_ms = 0
+        """The time that the loop has lost because its process did not get to run."""
+        self.observed_ms = 0
+        """The time in which such a loss would have shown. It includes `late_ms`."""
         self.elections = Durations()
         """The times without an established leader."""
         self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_KEPT)

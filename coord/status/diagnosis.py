@@ -14,6 +14,7 @@ from coord.quorums.tolerance import LiveVoters, Pairs, named, possible_leaders, 
 from coord.state.genesis import CLOSED, OPEN, WARN
 from coord.status.hung_disks import HungDisks, hung_disk_findings
 from coord.status.report import Report, grouped
+from coord.status.slow_hosts import slow_host_findings
 
 WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
@@ -128,6 +129,7 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
     up, voteless = _counted_voters(rows)
     lags = behind(rows)
     is_stalled = can_be_spared = False
+    electable: list[int] = []
     try:
         system = needed(newest_of(told))
     except QuorumError:  # not founded yet, or by a newer release: the replicas say what is missing
@@ -138,20 +140,16 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
         hung = HungDisks(told, system, up)
         is_stalled = hung.is_stalled
         can_be_spared = hung.can_be_spared(up - set(lags), unlinked(rows)) and not _is_damaged(told)
+        electable = possible_leaders(system, up - set(lags), unlinked(rows))
         findings = _abilities(rows, system, up, voteless, hung)
     findings += _without_vote(voteless, told)
     findings += _lagging(lags, told)
-    if former := _ids(row for row in told if is_former(row, rows)):
-        findings.append(f"former member, but still running: {named(former)}. {FORMER}")
-    if left_out := _left_out(rows):
-        findings.append(left_out)
+    findings += _mismatched_hosts(rows)
     findings += hung_disk_findings(told, can_be_spared=can_be_spared)
     findings += _disk_troubles(told)
-    holding = _ids(
-        row for row in told if row.holds_writes and not (row.disk_hangs or row.commits_stall)
-    )
-    if holding and not is_stalled:
-        findings.append(f"writes are being held back at {named(holding)}: {TOO_MANY_WRITES}")
+    findings += slow_host_findings(told, leader_of(rows), electable)
+    if not is_stalled:
+        findings += _held_back(told)
     if foreign := {each for row in told for each in row.foreign}:
         findings.append(
             f"in another ensemble: {named(sorted(foreign))}. Run `coord status` with the addresses"
@@ -161,6 +159,20 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
     if is_stalled and status != NOT_SERVING:
         return Diagnosis(NOT_SERVING, tuple(findings), is_only_stalled=True)
     return Diagnosis(status, tuple(findings), tuple(lags))
+
+
+def _held_back(told: Sequence[Report]) -> Iterator[str]:
+    working = [row for row in told if not (row.disk_hangs or row.commits_stall)]
+    if holding := _ids(row for row in working if row.holds_writes):
+        yield f"writes are being held back at {named(holding)}: {TOO_MANY_WRITES}"
+
+
+def _mismatched_hosts(rows: Sequence[Report]) -> Iterator[str]:
+    """Name the differences between the servers that were asked and the ensemble's members."""
+    if former := _ids(row for row in _answers(rows) if is_former(row, rows)):
+        yield f"former member, but still running: {named(former)}. {FORMER}"
+    if left_out := _left_out(rows):
+        yield left_out
 
 
 def _without_vote(voteless: set[int], told: Sequence[Report]) -> Iterator[str]:

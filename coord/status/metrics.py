@@ -319,6 +319,10 @@ def _disk_figures(status: Status) -> Iterator[Metric]:
     yield gauge("coord_disk_hangs", int(server.disk_hangs)).help(
         "1 while a write of the log or a checkpoint's commit has hung for over 10 s."
     )
+    yield gauge("coord_disk_slow", int(server.is_disk_slow)).help(
+        "1 once flushes of the log have averaged 0.2 s for 15 s, until they stay under 0.1 s. A"
+        " starved replica cannot tell, and reports 0."
+    )
     yield gauge("coord_commits_stall", int(server.commits_stall)).help(
         "1 while writes wait, and the leader has committed none for over 10 s."
     )
@@ -343,6 +347,10 @@ def _disk_figures(status: Status) -> Iterator[Metric]:
 def _service_figures(status: Status) -> Iterator[Metric]:
     server = status.server
     machine = status.replica.machine
+    yield gauge("coord_starved", int(server.is_starved)).help(
+        "1 once this replica has lacked processor time for 15 s: pauses of 30 ms or more took half"
+        " of the time in which it had work."
+    )
     yield gauge("coord_writes_held_back", int(status.holds_writes)).help(
         "1 if a client had to wait in the last 2 s because many writes were pending."
     )

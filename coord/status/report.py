@@ -103,6 +103,8 @@ class Report:
 
     disk_hangs: bool = _flag("coord_disk_hangs")
     commits_stall: bool = _flag("coord_commits_stall")
+    is_starved: bool = _flag("coord_starved")
+    is_disk_slow: bool = _flag("coord_disk_slow")
     is_disk_short: bool = _flag("coord_disk_short")
     is_log_disk_short: bool = _flag("coord_log_disk_short")
     has_lost_files: bool = _flag("coord_files_gone")

@@ -43,6 +43,8 @@ class ServerFacts:
     warnings: tuple[str, ...] = ()
     disk_hangs: bool = False
     commits_stall: bool = False
+    is_starved: bool = False
+    is_disk_slow: bool = False
     files_gone: bool = False
     followed_until_s: int = 0
     rehearsed_s: int = 0

@@ -6,13 +6,20 @@ groups:
         expr: up{job="coord"} == 0
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} does not answer: start it again, or look at the last line of its log"
+          summary: "{{ $labels.instance }} does not answer: start it if it is stopped. If it runs, read its log and run `coord status`"
+      - alert: CoordReplicasGone
+        # A pod without an address is no target, so its `up` ends instead of becoming 0.
+        expr: max by (job) (max_over_time(up{job="coord"}[7d])) unless on (job) up{job="coord"}
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus finds no replica any more: look at the pods, and keep their volumes"
       - alert: CoordNoLeader
         expr: max by (job) (coord_serving or up{job="coord"}) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "writes stop: `coord status` says which replicas to start"
+          summary: "writes stop, unless only Prometheus is cut off: no replica that it reaches has a leader. Do what `coord status` says"
       - alert: CoordNotServing
         expr: coord_serving == 0 unless coord_behind == 1
         for: 5m
@@ -28,15 +35,28 @@ groups:
         expr: max by (job) (coord_voters_configured - coord_voters_counting and quorum_size) > 0
         for: 1m
         annotations:
-          summary: "a voter is away, or runs without its disk: one failure less is survived"
+          summary: "a voter is away, or runs without its disk: `coord status` names it, and says what still works"
       - alert: CoordLinkMissing
         # A peer to which another voter has a link is running.
         expr: coord_peer_linked == 0 and on (job, peer) max by (job, peer) (coord_peer_linked) == 1
         for: 2m
         annotations:
           summary: "{{ $labels.instance }} has no link to replica {{ $labels.peer }}, which runs: a fail-over may fail. Check routes and firewalls between their `peer` addresses"
+      - alert: CoordLinkLossy
+        # The verdict on a link wavers, because it rests on few packets.
+        expr: avg_over_time(coord_peer_lossy[3m]) > 0.5
+        for: 3m
+        annotations:
+          summary: "the link between {{ $labels.instance }} and replica {{ $labels.peer }} loses packets: check the network, first at the host that all such links share"
+      - alert: CoordReplicaStarved
+        # The value is 1 at a leader that has other voters, and else 0.
+        expr: (coord_leader == bool coord_replica) * (coord_voters_configured > bool 1) and coord_starved == 1
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} is starved: give it more processor time.{{ if $value }} It leads, and so slows all writes. If `coord status` names an unstarved voter, run `coord leader move` to that one, which pins the leader there{{ end }}"
       - alert: CoordLogSyncsSlow
-        expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(coord_log_sync_seconds_bucket[5m]))) > 0.1
+        # A starved replica is late to notice the end of a flush.
+        expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(coord_log_sync_seconds_bucket[5m]))) > 0.1 unless on (job, instance) max_over_time(coord_starved[5m]) == 1
         for: 1m
         annotations:
           summary: "the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write of the log"
@@ -44,12 +64,12 @@ groups:
         expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(coord_write_seconds_bucket[5m]))) > 1
         for: 1m
         annotations:
-          summary: "clients of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for a write"
+          summary: "clients of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for a write: run `coord status`"
       - alert: CoordDiskHangs
         expr: coord_disk_hangs == 1
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} answers, but stores nothing: one failure less is survived. Look at its disk, and run `coord status` before you stop any replica"
+          summary: "{{ $labels.instance }} answers, but stores nothing: look at its disk, and run `coord status` before you stop any replica"
       - alert: CoordCommitsStall
         expr: max by (job) (coord_commits_stall) == 1
         for: 30s
@@ -117,6 +137,11 @@ groups:
         for: 1m
         annotations:
           summary: "the gateway {{ $labels.instance }} does not answer: read the last line of its log, and restart it"
+      - alert: CoordGatewaysGone
+        expr: max by (job) (max_over_time(up{job="coord-http"}[7d])) unless on (job) up{job="coord-http"}
+        for: 2m
+        annotations:
+          summary: "Prometheus finds no gateway any more: look at the pods"
       - alert: CoordGatewayUnavailable
         # `for` is longer than the range, so that one election raises no alert.
         expr: sum by (job, instance) (rate(coord_http_problems_total{code=~"unavailable|outcome-unknown"}[3m])) > 0

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from coord.driver.chores import Chores
+from coord.driver.lateness import Lateness
 from coord.driver.replica_loop import ReplicaLoop, clock_ms
 from coord.replica.measurements import Measurements
 from coord.replica.rounds_interface import Checkpoints, WritableLog
@@ -147,3 +148,22 @@ def test_the_duration_of_a_round_includes_its_work_but_not_its_wait(monkeypatch)
     loop._poller.wait = lambda _seconds: waits_ms.append(500) or []
     loop.round(0.0)
     assert replica.measurements.rounds.durations().sum_ms == 7000
+
+
+@pytest.mark.parametrize(
+    ("alarm_ms", "linger_s", "woken_ms", "late_ms"),
+    [(0, 0.01, 100, 90), (400, 0, 490, 90), (400, 0, 400, 0), (400, 0, 200, 0)],
+)
+async def test_a_wake_up_is_late_only_after_its_timeout(
+    monkeypatch, alarm_ms, linger_s, woken_ms, late_ms
+):
+    replica = GatheringReplica()
+    times_ms = [0]
+    monkeypatch.setattr("coord.driver.replica_loop.clock_ms", lambda: times_ms[-1])
+    loop = loop_of(replica)
+    loop._lateness = Lateness(replica.measurements, lambda: (0, 0))
+    replica.due_ms = alarm_ms
+    loop.hurry()
+    times_ms.append(woken_ms)
+    loop.round(linger_s)
+    assert replica.measurements.late_ms == late_ms

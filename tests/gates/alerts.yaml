@@ -163,3 +163,53 @@ tests:
           - {labels: '{alertname="CoordGatewayBug", instance="2"}', value: 1}
           - {labels: '{alertname="CoordGatewayLoginsFail", instance="2"}', value: 1}
           - {labels: '{alertname="CoordGatewayCertificate", instance="2"}', value: 1}
+  - name: all pods lose their addresses, once briefly and then for good
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord", instance="1"}', values: 1x3 stale 1x5 stale}
+      - {series: 'up{job="coord-http", instance="1"}', values: 1x3 stale 1x5 stale}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="CoordReplicasGone", severity="critical"}', value: 1}
+          - {labels: '{alertname="CoordGatewaysGone"}', value: 1}
+  - name: the link to replica 2 is lossy most of the time, and that to replica 3 for a moment
+    interval: 1m
+    input_series:
+      - {series: 'coord_peer_lossy{job="coord", instance="1", peer="2"}', values: 1x3 0 1x3 0 1}
+      - {series: 'coord_peer_lossy{job="coord", instance="1", peer="3"}', values: 0x6 1 0x2}
+    promql_expr_test:
+      - expr: count by (alertname, peer) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="CoordLinkLossy", peer="2"}', value: 1}]
+  - name: the leader and a follower are starved, and only the disk of replica 3 is to blame
+    interval: 1m
+    input_series:
+      - {series: 'coord_starved{job="coord", instance="1"}', values: 1x10}
+      - {series: 'coord_starved{job="coord", instance="2"}', values: 1x10}
+      - {series: 'coord_starved{job="coord", instance="3"}', values: 0x10}
+      - {series: 'coord_replica{job="coord", instance="1"}', values: 1x10}
+      - {series: 'coord_replica{job="coord", instance="2"}', values: 2x10}
+      - {series: 'coord_leader{job="coord", instance="1"}', values: 1x10}
+      - {series: 'coord_leader{job="coord", instance="2"}', values: 1x10}
+      - {series: 'coord_voters_configured{job="coord", instance="1"}', values: 3x10}
+      - {series: 'coord_voters_configured{job="coord", instance="2"}', values: 3x10}
+      - {series: 'coord_log_sync_seconds_bucket{job="coord", instance="2", le="1"}', values: 0+9x10}
+      - {series: 'coord_log_sync_seconds_bucket{job="coord", instance="2", le="+Inf"}', values: 0+9x10}
+      - {series: 'coord_log_sync_seconds_bucket{job="coord", instance="3", le="1"}', values: 0+9x10}
+      - {series: 'coord_log_sync_seconds_bucket{job="coord", instance="3", le="+Inf"}', values: 0+9x10}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="CoordLogSyncsSlow"})
+        eval_time: 10m
+        exp_samples: [{labels: '{instance="3"}', value: 1}]
+    alert_rule_test:
+      - alertname: CoordReplicaStarved
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: coord, instance: "1"}
+            exp_annotations:
+              summary: "1 is starved: give it more processor time. It leads, and so slows all writes. If `coord status` names an unstarved voter, run `coord leader move` to that one, which pins the leader there"
+          - exp_labels: {job: coord, instance: "2"}
+            exp_annotations: {summary: "2 is starved: give it more processor time."}

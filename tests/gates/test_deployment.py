@@ -73,6 +73,7 @@ def test_alerts_and_board_ask_for_metrics_that_there_are(name):
     ensemble.run(2000)  # until the round trips are known
     page = metrics(Status(ensemble[ensemble.leader].replica))
     there = {"histogram_quantile", "max_over_time", "clamp_max", "clamp_min", "group_right"}
+    there.add("avg_over_time")
     there |= set(re.findall(r"^(\w+)", page, re.MULTILINE)) | set(METRICS)
     named = set(re.findall(r"(?<![$_\w])[a-z]+(?:_[a-z]+)+", " ".join(expressions(name))))
     assert len(named) > 5

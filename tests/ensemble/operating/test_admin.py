@@ -22,7 +22,7 @@ from tests.support.servers import ZooKeeperEnsemble, kazoo
 LASTS = 28
 """Scrapes for which each stage lasts: seven minutes, so that a window of five forgets the last."""
 SLOW = "CoordLogSyncsSlow"
-OF_BUSY_MACHINES = ("CoordWritesSlow", "CoordElections")
+OF_BUSY_MACHINES = ("CoordWritesSlow", "CoordElections", "CoordReplicaStarved")
 """A busy machine raises these by itself. tests/gates/alerts.yaml shows when they fire."""
 SLOW_DISK = ("--seccomp-bpf", "-e", "inject=fsync,fdatasync:delay_exit=150000")
 

@@ -1,0 +1,58 @@
+"""Names the replicas that are starved of processor time or have very slow disks, with advice."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from coord.quorums.tolerance import named
+from coord.status.report import Report
+
+MORE_PROCESSOR_TIME: Final = (
+    "Give it more processor time: raise its CPU quota or limit, or take other load off its host"
+)
+PINS: Final = "That pins the leader there: automatic hand-overs stop while it leads"
+MOVE_THE_LEADER: Final = (
+    "It leads, and so slows all writes. If `coord status` with all addresses names an unstarved"
+    f" voter, run `coord leader move` to that one. {PINS}"
+)
+
+
+def slow_host_findings(
+    told: Sequence[Report], leader: int, electable: Sequence[int]
+) -> Iterator[str]:
+    """Yield the findings. `electable` are the current voters that have links to both quorums."""
+    if starved := sorted({row.replica for row in told if row.is_starved}):
+        found = f"starved: {named(starved)}. Such a replica keeps waiting to run"
+        move = _move_advice(told, leader, electable) if leader in starved else ""
+        yield ". ".join(filter(None, (found, MORE_PROCESSOR_TIME, move)))
+    if slow := sorted({row.replica for row in told if row.is_disk_slow and not row.disk_hangs}):
+        yield (
+            f"the disk is very slow at {named(slow)}: flushes of the log keep taking over 0.1 s."
+            " Check the disk, its limits, and what else uses it"
+        )
+
+
+def _move_advice(told: Sequence[Report], leader: int, electable: Sequence[int]) -> str:
+    """Say where to move a starved leader; "" if a move would not help, or could cost locks."""
+    if any(row.disk_hangs or row.commits_stall for row in told):
+        return ""
+    fit = [row for row in told if row.replica in electable and _is_fit_to_lead(row)]
+    if not fit:
+        unasked = set(electable).difference(row.replica for row in told)
+        return MOVE_THE_LEADER if unasked else ""
+    best = min(fit, key=lambda row: (_site_rank(row), row.replica)).replica
+    return (
+        f"Replica {leader} leads, and so slows all writes. Meanwhile, run `coord leader move"
+        f" {best}`, because replica {best} is not starved. {PINS}"
+    )
+
+
+def _is_fit_to_lead(row: Report) -> bool:
+    has_lossy_link = any(row.replica in pair and row.leader not in pair for pair in row.lossy or ())
+    is_slow = row.is_starved or row.is_disk_slow or has_lossy_link
+    is_at_risk = row.is_stale or row.has_lost_files or row.is_disk_short
+    return row.serves and not (is_slow or is_at_risk)
+
+
+def _site_rank(row: Report) -> int:
+    preferred, site = row.leader_sites, row.sites.get(row.replica, "")
+    return preferred.index(site) if site in preferred else len(preferred)
