@@ -9,11 +9,12 @@ followed backup and an operator's commands. Every kind of client begins at the s
 
 --installation names a virtual environment with `coord[server]`. Its servers, commands and client
 library then run instead of these. --patience multiplies the time limits, the session timeouts, and
-the times of reservations and faults, for a busy machine.
+the times of reservations and faults, for a busy machine. It also allows the alerts that such a
+machine raises by itself.
 
-The table shows the longest waits in seconds, and the exit status of `coord status` during the
-fault. The drill needs Linux, root, `ip` and `nft`, and takes about 15 minutes. If a row fails, its
-logs are kept, and the exit status is 1.
+The table shows the longest waits in seconds, the exit status of `coord status` during the fault,
+and the alerts that fire if the fault lasts. The drill needs Linux, root, `ip`, `nft` and
+`promtool`, and takes about 15 minutes. If a row fails, its logs are kept, and the exit status is 1.
 """
 
 from collections.abc import Sequence

@@ -30,12 +30,16 @@ class Operator(ExitStack):
         self._threads = self.enter_context(ThreadPoolExecutor(2 * len(COMMANDS)))
         self.callback(self._is_over.set)
 
-    def start_all(self, after_s: float = 0) -> dict[str, Future[Run]]:
+    def start_all(self, after_s: float = 0, without: str = "") -> dict[str, Future[Run]]:
         """Start each command once."""
         return {
-            name: self._threads.submit(self.run, name, after_s + place * APART_S)
+            name: self.start(name, after_s + place * APART_S)
             for place, name in enumerate(COMMANDS)
+            if name != without
         }
+
+    def start(self, name: str, after_s: float = 0) -> Future[Run]:
+        return self._threads.submit(self.run, name, after_s)
 
     def run(self, name: str, after_s: float = 0) -> Run:
         """Run a command, and kill it once it is over its limit."""

@@ -1,17 +1,18 @@
-"""The faults. Each lasts during a block, and is healed at the block's end."""
+"""The faults. Each lasts during a block, to which it names the sick replicas and their causes."""
 
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Set
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.drill.clients import Clients
-from benchmarks.drill.plan import CLIENTS_HOST, Plan
+from benchmarks.drill.plan import CLIENTS_HOST, REPLICAS, Plan
 from benchmarks.drill.servers import Servers
+from benchmarks.drill.signals import CUT_OFF, DOWN, HUNG_DISK, LOSSY, SLOW_DISK, STARVED, Cause
 from tests.support.stalling_disks import DEVICE, StallingDisk, stalled
 
 LOSS_PERCENT = 15
@@ -30,7 +31,14 @@ class Stage(NamedTuple):
     clients: Clients
 
 
-Fault = Callable[[Stage], AbstractContextManager[None]]
+Faults = Set[tuple[int, Cause]]
+Fault = Callable[[Stage], AbstractContextManager[Faults]]
+
+
+@contextmanager
+def _causing(cause: Cause, stage: Stage, block: AbstractContextManager[None]) -> Iterator[Faults]:
+    with block:
+        yield {(stage.plan.sick, cause)}
 
 
 @contextmanager
@@ -57,19 +65,19 @@ def _down(servers: Servers, replica: int) -> Iterator[None]:
     servers.restart(replica, wait=False)
 
 
-def none(_stage: Stage) -> AbstractContextManager[None]:
-    return nullcontext()
+def none(_stage: Stage) -> AbstractContextManager[Faults]:
+    return nullcontext(frozenset())
 
 
-def killed(stage: Stage) -> AbstractContextManager[None]:
-    return _down(stage.servers, stage.plan.sick)
+def killed(stage: Stage) -> AbstractContextManager[Faults]:
+    return _causing(DOWN, stage, _down(stage.servers, stage.plan.sick))
 
 
-def stopped(stage: Stage) -> AbstractContextManager[None]:
-    return stage.servers.paused(stage.plan.sick)
+def stopped(stage: Stage) -> AbstractContextManager[Faults]:
+    return _causing(DOWN, stage, stage.servers.paused(stage.plan.sick))
 
 
-def starved(stage: Stage) -> AbstractContextManager[None]:
+def starved(stage: Stage) -> AbstractContextManager[Faults]:
     """Let the replica run for a tenth of the time, as under a processor quota."""
     process = stage.servers.processes[stage.plan.sick]
 
@@ -87,35 +95,37 @@ def starved(stage: Stage) -> AbstractContextManager[None]:
         time.sleep(max(0, period_end - time.monotonic()))
         process.signal(signal.SIGCONT)
 
-    return _repeating(throttle)
+    return _causing(STARVED, stage, _repeating(throttle))
 
 
-def cut(stage: Stage) -> AbstractContextManager[None]:
+def cut(stage: Stage) -> AbstractContextManager[Faults]:
     """Cut the replica from its peers. Its clients still reach it."""
-    return stage.servers.network.dropping(stage.plan.sick, stage.plan.healthy, 100)
+    dropping = stage.servers.network.dropping(stage.plan.sick, stage.plan.healthy, 100)
+    return _causing(CUT_OFF, stage, dropping)
 
 
-def lossy(stage: Stage) -> AbstractContextManager[None]:
+def lossy(stage: Stage) -> AbstractContextManager[Faults]:
     others = [*stage.plan.healthy, CLIENTS_HOST]
-    return stage.servers.network.dropping(stage.plan.sick, others, LOSS_PERCENT)
+    dropping = stage.servers.network.dropping(stage.plan.sick, others, LOSS_PERCENT)
+    return _causing(LOSSY, stage, dropping)
 
 
-def slow(stage: Stage) -> AbstractContextManager[None]:
+def slow(stage: Stage) -> AbstractContextManager[Faults]:
     """Let the disk work only for the moment between one stall and the next."""
 
     def stall() -> None:
         with hung(stage):
             time.sleep(SLOW_FLUSH_S)
 
-    return _repeating(stall)
+    return _causing(SLOW_DISK, stage, _repeating(stall))
 
 
-def hung(stage: Stage) -> AbstractContextManager[None]:
-    return stage.disks[stage.plan.sick].stalled(DEVICE)
+def hung(stage: Stage) -> AbstractContextManager[Faults]:
+    return _causing(HUNG_DISK, stage, stage.disks[stage.plan.sick].stalled(DEVICE))
 
 
 @contextmanager
-def all_hung(stage: Stage) -> Iterator[None]:
+def all_hung(stage: Stage) -> Iterator[Faults]:
     """Stall the leader's disk first, so that `sync` reads pass and the writes pile up.
 
     In `down_and_hung`, a client's first `sync` waits, and holds its later requests back.
@@ -124,24 +134,24 @@ def all_hung(stage: Stage) -> Iterator[None]:
     with stage.disks[stage.servers.leader()].stalled(DEVICE):
         time.sleep(HEAD_START_S)
         with stalled(followers, DEVICE):
-            yield
+            yield {(replica, HUNG_DISK) for replica in REPLICAS}
 
 
 @contextmanager
-def down_and_hung(stage: Stage) -> Iterator[None]:
+def down_and_hung(stage: Stage) -> Iterator[Faults]:
     other = next(each for each in stage.servers.followers() if each != stage.plan.sick)
     with _down(stage.servers, other):
         # Its clients must move first, because resuming a session is a write.
         stage.clients.require_progress()
-        with hung(stage):
-            yield
+        with hung(stage) as faults:
+            yield {*faults, (other, DOWN)}
 
 
 @contextmanager
-def rolling(stage: Stage) -> Iterator[None]:
+def rolling(stage: Stage) -> Iterator[Faults]:
     """Restart one replica after another, before the block begins."""
     for replica in (stage.plan.sick, *stage.plan.healthy):
         stage.servers.terminate(replica)
         stage.servers.restart(replica)
         stage.clients.require_progress()
-    yield
+    yield frozenset()

@@ -8,6 +8,7 @@ SUBNET = "198.18.0.0/24"
 """From the range that RFC 2544 reserves for benchmarks."""
 CLIENT_PORT = 2181
 GATEWAY_PORT = 4181
+METRICS_PORT = 7000
 
 ROOT = "/shop"
 LOCKS = f"{ROOT}/locks"

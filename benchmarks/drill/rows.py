@@ -7,11 +7,12 @@ from benchmarks.drill.verdict import Expected
 
 WELL = Expected(statuses={0})
 NOT_SERVING = Expected(statuses={1})
-DEGRADED = Expected(statuses={4})
 LIMPING = Expected(statuses={0, 1, 4})
 """Whether such a replica answers in time, and has its lease then, is a matter of chance."""
-BEHIND = Expected(statuses={1, 4})
-"""A replica with a hung disk counts as behind only some time after it has stopped applying."""
+REPLACED = LIMPING._replace(moves_leader=True)
+HUNG = Expected(statuses={1, 4})
+"""A replica with a hung disk falls behind after 4 MiB of writes. Even without the bulk writer, the
+clients write that much if the fault lasts long."""
 NO_WRITES = Expected(statuses={1}, stops_writes=True)
 
 
@@ -23,27 +24,29 @@ class Row(NamedTuple):
     seconds: float = 15
     """The least time of the fault. Within 15 s, a session or a reservation can run out, a replica
     reports its hung disk, and the bulk writer exceeds what a replica applies without a disk."""
+    idle_s: float = 0
+    """How long the servers run without clients at first. They must then raise no alert."""
 
 
 ROWS = {
-    "none": Row(faults.none, WELL, has_bulk_writer=True),
+    "none": Row(faults.none, WELL, has_bulk_writer=True, idle_s=20),
     "leader-killed": Row(faults.killed, NOT_SERVING, hits_leader=True),
     "follower-killed": Row(faults.killed, NOT_SERVING, has_bulk_writer=True),
     "leader-stopped": Row(faults.stopped, NOT_SERVING, hits_leader=True),
     "follower-stopped": Row(faults.stopped, NOT_SERVING, has_bulk_writer=True),
-    "leader-starved": Row(faults.starved, LIMPING, hits_leader=True),
+    "leader-starved": Row(faults.starved, REPLACED, hits_leader=True),
     "follower-starved": Row(faults.starved, LIMPING),
     "leader-cut": Row(faults.cut, NOT_SERVING, hits_leader=True, has_bulk_writer=True),
     "follower-cut": Row(faults.cut, NOT_SERVING),
-    "leader-lossy": Row(faults.lossy, LIMPING, hits_leader=True),
+    "leader-lossy": Row(faults.lossy, REPLACED, hits_leader=True),
     "follower-lossy": Row(faults.lossy, LIMPING),
     "leader-slow": Row(faults.slow, WELL, hits_leader=True),
     "follower-slow": Row(faults.slow, WELL, has_bulk_writer=True),
-    # Without the bulk writer, the replica keeps applying entries, and so keeps its clients.
-    "leader-hung": Row(faults.hung, DEGRADED, hits_leader=True),
-    "follower-hung": Row(faults.hung, DEGRADED),
-    "leader-hung-bulk": Row(faults.hung, BEHIND, hits_leader=True, has_bulk_writer=True),
-    "follower-hung-bulk": Row(faults.hung, BEHIND, has_bulk_writer=True),
+    # Without the bulk writer, the replica applies entries for long, and keeps its clients.
+    "leader-hung": Row(faults.hung, HUNG, hits_leader=True),
+    "follower-hung": Row(faults.hung, HUNG),
+    "leader-hung-bulk": Row(faults.hung, HUNG, hits_leader=True, has_bulk_writer=True),
+    "follower-hung-bulk": Row(faults.hung, HUNG, has_bulk_writer=True),
     "rolling": Row(faults.rolling, WELL, hits_leader=True, has_bulk_writer=True, seconds=5),
     "all-hung": Row(faults.all_hung, NO_WRITES),
     "down-and-hung": Row(faults.down_and_hung, NO_WRITES),

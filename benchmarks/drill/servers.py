@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from benchmarks.drill.network import Network
-from benchmarks.drill.plan import CLIENT_PORT, ip_of
+from benchmarks.drill.plan import CLIENT_PORT, METRICS_PORT, ip_of
 from tests.support.processes import REPOSITORY
 from tests.support.secure_servers import SecureCoordEnsemble
 
@@ -28,7 +28,7 @@ def client_command(python: str | Path, module: str, *arguments: str) -> list[str
 
 
 class Servers(SecureCoordEnsemble):
-    """Three replicas, each on its own host. Only `data_dir` differs from what `init` writes."""
+    """Three replicas, each on its own host. Their files gain only a disk and `metrics_address`."""
 
     init_options: Sequence[str] = ("--http",)
 
@@ -44,7 +44,8 @@ class Servers(SecureCoordEnsemble):
         return self.folder / f"data-{replica}"
 
     def adapted(self, replica: int, text: str) -> str:
-        return text.replace(f'"{self.folder / "data"}"', f'"{self.data_folder(replica)}"')
+        text = text.replace(f'"{self.folder / "data"}"', f'"{self.data_folder(replica)}"')
+        return f'metrics_address = "{ip_of(replica)}:{METRICS_PORT}"\n{text}'
 
     def command(self, replica: int) -> Sequence[str]:
         return self.network.on(replica, *super().command(replica))

@@ -37,6 +37,8 @@ def print_row(name: str, folder: Path, python: Path, patience: float) -> list[st
     waits = [f"{wait.seconds:.1f}" for wait in longest_waits(record).values()]
     took_s = round(time.monotonic() - began)
     print_line(name, ["FAILED" if found else "ok", *waits, record.diagnosis.status, took_s])
+    if alerts := sorted({alert.name for alert in record.signals[-1].alerts}):
+        print(f"    alerts: {', '.join(alerts)}", flush=True)
     return found
 
 
@@ -61,6 +63,13 @@ def _leave(number: int, _frame: object) -> None:
     sys.exit(128 + number)
 
 
+def tools_missing() -> str | None:
+    """Return why the drill cannot run here, or None."""
+    if not shutil.which("promtool"):
+        return "the drill cannot judge alerts: install Prometheus's promtool"
+    return disks_missing() or network_missing()
+
+
 def main(description: str | None, arguments: Sequence[str]) -> int:
     given = options(description, arguments, rows=list(ROWS), installation="", patience=1.0)
     python = Path(sys.executable)
@@ -68,7 +77,7 @@ def main(description: str | None, arguments: Sequence[str]) -> int:
         python = Path(given.installation, "bin", "python").absolute()
         if not python.with_name("coord").exists():
             sys.exit(f"{given.installation} has no bin/coord: name a virtual environment of coord")
-    if missing := disks_missing() or network_missing():
+    if missing := tools_missing():
         sys.exit(missing)
     for each in ENDING_SIGNALS:
         if signal.getsignal(each) != signal.SIG_IGN:  # as under nohup

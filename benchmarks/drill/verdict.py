@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from benchmarks.drill.notes import LASTING_HOLDS, Activity, Event, Note
 from benchmarks.drill.plan import PERMIT_COUNT, PERMITS, REPLICAS
+from benchmarks.drill.signals import Signals, misleading, missing
 
 LIMITS_S = {
     "write": 9,
@@ -43,6 +44,8 @@ class Expected(NamedTuple):
     statuses: Set[int]
     """What `coord status` may exit with once the fault has lasted."""
     stops_writes: bool = False
+    moves_leader: bool = False
+    """Whether a running leader must give way, by itself or by the advice of `coord status`."""
 
 
 class Run(NamedTuple):
@@ -71,6 +74,10 @@ class Record(NamedTuple):
     runs: Sequence[Run]
     diagnosis: Run
     """The last `coord status` during the fault."""
+    signals: Sequence[Signals]
+    """None may mislead. The last, from the end of the fault, must also be complete."""
+    has_sick_leader: bool
+    """Whether the sick replica leads at the end of a fault that should move the leader."""
     trees: Mapping[int, Tree]
     restored: Tree
 
@@ -85,7 +92,7 @@ def failures(record: Record, expected: Expected, patience: float = 1) -> list[st
     # If writes stop, waits count from the healing, and reservations must last soon after it.
     timed = record._replace(began=record.healed) if expected.stops_writes else record
     renewable_from = record.healed + LIMITS_S["write"] * patience if expected.stops_writes else 0
-    checks = {
+    checks: dict[str, Iterable[str]] = {
         "two holders": _surplus_holders(record.notes),
         "lost write": _lost_writes(record),
         "lost hold": _lost_holds(record.notes, renewable_from),
@@ -95,6 +102,13 @@ def failures(record: Record, expected: Expected, patience: float = 1) -> list[st
         "differing restore": _differences(record),
         "wrong status": _wrong_status(record.diagnosis, expected),
         "unsafe advice": _unsafe_advice(record.runs),
+        "missing signal": missing(record.signals[-1]),
+        "misleading signal": (
+            flaw
+            for each in record.signals
+            for flaw in misleading(each, is_machine_busy=patience > 1)
+        ),
+        "no hand-over": ["the sick replica still leads"] if record.has_sick_leader else [],
     }
     for kind, waits in _waits(timed).items():
         checks[f"long wait ({kind})"] = _too_long(waits, LIMITS_S[kind] * patience)

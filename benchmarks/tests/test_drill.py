@@ -7,10 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.drill.network import network_missing
 from benchmarks.drill.rows import ROWS
+from benchmarks.drill.table import tools_missing
 from tests.support.processes import REPOSITORY, ServerProcess, stretched, wait_for
-from tests.support.stalling_disks import disks_missing
 
 ALWAYS = ("leader-killed", "follower-hung")
 ROW_S = 600
@@ -19,8 +18,8 @@ pytestmark = pytest.mark.timeout(ROW_S + 60)
 
 
 @pytest.fixture(autouse=True)
-def needs_disks_and_network():
-    if reason := disks_missing() or network_missing():
+def needs_tools():
+    if reason := tools_missing():
         pytest.skip(reason)
 
 
@@ -54,7 +53,7 @@ def test_a_row_passes(tmp_path, row):
     with drill(tmp_path, row) as process:
         wait_for(lambda: not process.running, "the drill ends", seconds=ROW_S)
     assert process.status == 0, process.output
-    assert process.output.splitlines()[-2].split()[:2] == [row, "ok"]
+    assert [row, "ok"] in [line.split()[:2] for line in process.output.splitlines()]
     assert list(tmp_path.glob("drill-*")) == []
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from benchmarks.drill.notes import Event, Note
 from benchmarks.drill.plan import PERMIT_COUNT, PERMITS, REPLICAS
+from benchmarks.drill.signals import DOWN, Alert, Signals, Truth
 from benchmarks.drill.verdict import Expected, Record, Run, Znode, failures
 
 BEGAN, HEALED, ENDED = 10, 50, 55
@@ -26,6 +27,8 @@ SOUND = Record(
     exited=[],
     runs=[STATUS],
     diagnosis=STATUS,
+    signals=[Signals(Truth(), [], "")],
+    has_sick_leader=False,
     trees=dict.fromkeys(REPLICAS, TREE),
     restored=TREE,
 )
@@ -177,3 +180,15 @@ def test_the_exit_status_must_fit_the_fault():
 )
 def test_nobody_is_told_to_start_a_replica_that_runs(output, is_safe):
     assert failed_checks(with_run(output=output)) == ([] if is_safe else ["unsafe advice"])
+
+
+def test_a_signal_may_come_late_but_may_never_mislead():
+    silent = Signals(Truth({(1, DOWN)}), [], "")
+    false = Signals(Truth(), [Alert(DOWN.alert, {1})], "")
+    assert failed_checks(SOUND._replace(signals=[silent, *SOUND.signals])) == []
+    assert failed_checks(SOUND._replace(signals=[silent])) == ["missing signal"]
+    assert failed_checks(SOUND._replace(signals=[false, *SOUND.signals])) == ["misleading signal"]
+
+
+def test_a_limping_leader_must_give_way():
+    assert failed_checks(SOUND._replace(has_sick_leader=True)) == ["no hand-over"]

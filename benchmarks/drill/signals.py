@@ -1,0 +1,95 @@
+"""Judges what an operator learns of a fault: the alerts, and the findings of `coord status`."""
+
+import re
+from collections.abc import Iterator, Sequence, Set
+from typing import NamedTuple
+
+
+class Alert(NamedTuple):
+    """An alert that fires."""
+
+    name: str
+    replicas: Set[int]
+    """The replica that it names, or both ends of a link."""
+    is_critical: bool = False
+    summary: str = ""
+
+
+class Cause(NamedTuple):
+    """How a kind of fault must show."""
+
+    alert: str
+    finding: str
+    """A pattern for the output of `coord status`, in which `{}` stands for the replica."""
+
+
+_LIST = r"replicas? (\d, |\d and )*{}"
+DOWN = Cause("CoordReplicaDown", r"replica {} at \S+ does not answer")
+CUT_OFF = Cause("CoordNotServing", f"cut off from the leader: {_LIST}")
+STARVED = Cause("CoordReplicaStarved", f"starved: {_LIST}")
+LOSSY = Cause("CoordLinkLossy", r"packets are lost between [^:]*{}")
+SLOW_DISK = Cause("CoordLogSyncsSlow", f"the disk is very slow at {_LIST}")
+HUNG_DISK = Cause("CoordDiskHangs", f"the disk hangs at {_LIST}")
+CAUSES = (DOWN, CUT_OFF, STARVED, LOSSY, SLOW_DISK, HUNG_DISK)
+
+OF_BUSY_MACHINES = (STARVED.alert, SLOW_DISK.alert, "CoordWritesSlow", "CoordElections")
+"""Other programs on the drill's machine can make these true."""
+WRITES_STOP = "writes stop"
+REASSURANCE = re.compile(r"is survived|writes and reads work|writes go on")
+ADVICE_TO_RESTART = re.compile(r"(?<!not )\brestart")
+ADVICE_TO_MOVE = re.compile(r"run `coord leader move ?(\d*)`")
+
+
+class Truth(NamedTuple):
+    """What is really wrong."""
+
+    faults: Set[tuple[int, Cause]] = frozenset()
+    stops_writes: bool = False
+
+
+class Signals(NamedTuple):
+    """One look at the alerts and the status, and the truth at that time."""
+
+    truth: Truth
+    alerts: Sequence[Alert]
+    status: str
+
+
+def missing(signals: Signals) -> Iterator[str]:
+    """Yield what the operator should have been told, and was not."""
+    truth, alerts, status = signals
+    for replica, cause in sorted(truth.faults):
+        if not any(each.name == cause.alert and replica in each.replicas for each in alerts):
+            yield f"{cause.alert} does not name replica {replica}"
+        if not re.search(finding := cause.finding.format(replica), status):
+            yield f"`coord status` says nothing like '{finding}'"
+    if truth.stops_writes:
+        if not any(each.is_critical for each in alerts):
+            yield "writes stop, and no alert is critical"
+        if WRITES_STOP not in status:
+            yield "writes stop, and `coord status` does not say so"
+
+
+def misleading(signals: Signals, *, is_machine_busy: bool = False) -> Iterator[str]:
+    """Yield what the operator is told although it is false, or harmful to follow."""
+    for alert in signals.alerts:
+        is_excused = is_machine_busy and alert.name in OF_BUSY_MACHINES
+        if not is_excused and (flaw := _flaw(alert, signals.truth)):
+            yield f"{alert.name} {flaw}: {alert.summary}"
+    if signals.truth.stops_writes and REASSURANCE.search(signals.status):
+        yield "`coord status` reassures, although writes stop"
+
+
+def _flaw(alert: Alert, truth: Truth) -> str:
+    if not truth.faults:
+        return "fires for a healthy ensemble"
+    if truth.stops_writes and REASSURANCE.search(alert.summary):
+        return "reassures, although writes stop"
+    if not truth.stops_writes and (alert.is_critical or WRITES_STOP in alert.summary):
+        return "reports an outage, although writes go on"
+    causes = {cause for replica, cause in truth.faults if replica in alert.replicas}
+    if alert.name in {cause.alert for cause in set(CAUSES) - causes}:
+        return "blames the wrong replica or cause"
+    restarts = ADVICE_TO_RESTART.search(alert.summary) and DOWN not in causes
+    moves = ADVICE_TO_MOVE.search(alert.summary) and STARVED not in causes
+    return "gives harmful advice" if restarts or moves else ""
