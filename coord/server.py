@@ -34,6 +34,7 @@ from coord.driver.chores import Chore, Chores, OneAtATime
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.driver.disk.folder_chores import AddressFile, LostDisks, OpenFiles
 from coord.driver.disk.live_backups import LiveBackups
+from coord.driver.disk.resident_tree import ResidentTree
 from coord.driver.disk.writer import Writer
 from coord.driver.monitoring import COMMIT as COMMIT
 from coord.driver.monitoring import Monitoring
@@ -117,6 +118,7 @@ class Server:
         self._tree_writer = Writer(self._poller, "tree writer")
         self._chore_writer = Writer(self._poller, "folder chores")
         self._sizes = sizes = resources.FileSizes(config.data_dir)
+        self._resident_tree = ResidentTree(storage, self.tell)
         self._checkpointer = Checkpointer(storage, self._tree_writer, self.complain)
         # No methods of this class: every write calls them, and this module is not compiled.
         self.now_ms = clock_ms
@@ -152,6 +154,7 @@ class Server:
         )
         files = OpenFiles(storage, partial(is_spare, replica), self.tell)
         self._monitoring = Monitoring(config, replica, reporter, files, self.backups, self.complain)
+        self._monitoring.memory_warning = lambda: self._resident_tree.warning
         self.answer_command = self._monitoring.answer_command
 
     # ------------------------------------------------------------------------ Driver of the replica
@@ -237,6 +240,7 @@ class Server:
         chores = (
             disk_space.measure,
             self._sizes.measure,
+            self._resident_tree.look,
             self._monitoring.open_files.log_lost_files,
             LostDisks(self.replica, config.data_dir, is_alone=config.is_alone).update_file,
         )
@@ -345,6 +349,7 @@ class Server:
         writers = (*self._log_writers, self._tree_writer, self._chore_writer)
         self._poller.close_sockets(kept=writers)
         self.backups.end()
+        self._resident_tree.stop()
         self._checkpointer.stop()
         for writer in writers:
             writer.close()

@@ -424,6 +424,15 @@ def test_the_metrics_address_has_only_metrics_and_health_checks_without_warnings
         assert json.loads(private.body).keys() - json.loads(public.body).keys() == {"warnings"}
 
 
+def test_the_status_warns_of_a_tree_that_does_not_fit_in_memory(built):
+    built._storage.tree.file.used_bytes = 1 << 60
+    for chore in built._folder_chores():
+        chore()
+    built._chore_writer.run(lambda: None)
+    built._chore_writer.ready(0)
+    assert any("MiB of memory" in each for each in built._monitoring.status().warnings)
+
+
 def test_each_key_of_the_file_reaches_its_setting(tmp_path):
     limits = {
         "outstanding_max": 11,

@@ -46,6 +46,8 @@ class Monitoring:
         self.replica = replica
         self.reporter = reporter
         self.open_files = open_files
+        self.memory_warning: Callable[[], str] = str
+        """Returns the warning of a tree that does not fit in memory, or "". The server sets it."""
         self._backups = backups
         self.containment = Containment(complain)
         self._started_ms = clock_ms()
@@ -66,11 +68,12 @@ class Monitoring:
 
     def status(self) -> Status:
         """Describe the replica as it is now."""
+        of_storage = filter(None, [self.open_files.warning, self.memory_warning()])
         facts = ServerFacts(
             settings=self._config.shown,
             environment=_environment(),
             started_ms=self._started_ms,
-            warnings=(*filter(None, [self.open_files.warning]), *self.reporter.warnings),
+            warnings=(*of_storage, *self.reporter.warnings),
             disk_hangs=self.reporter.disk_hangs,
             commits_stall=self.reporter.commits_stall,
             is_starved=self.reporter.slow_host.starvation.is_there,

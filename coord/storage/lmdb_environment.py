@@ -374,11 +374,14 @@ class Environment:
 
     def reusable_bytes(self, transaction: Transaction, databases: Iterable[Database]) -> int:
         """Return the bytes of free pages, which LMDB uses before it extends the file."""
-        used = sum(
+        return max(0, self.pages_used * self.page_bytes - self.used_bytes(transaction, databases))
+
+    def used_bytes(self, transaction: Transaction, databases: Iterable[Database]) -> int:
+        """Return the bytes of the pages that these databases use."""
+        return self.page_bytes * sum(
             stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
             for stat in map(transaction.stat, databases)
         )
-        return max(0, self.pages_used - used) * self.page_bytes
 
     @property
     def map_space(self) -> tuple[int, int]:

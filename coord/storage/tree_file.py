@@ -196,14 +196,17 @@ class TreeFile:
         self.state = environment.database(b"state")
         self.reusable_bytes = 0
         """Bytes of free pages in the file, as of the last `count_free_pages`."""
+        self.used_bytes = 0
+        """Bytes of the pages with znodes and rows at that time, without the short-lived journal."""
         self.unused_readers: list[Transaction] = []
         """The read transactions of dropped views, which `end_unused_readers` has yet to end."""
 
     def count_free_pages(self) -> None:
-        """Update `reusable_bytes`. `TreeView` says when that cannot block the loop."""
+        """Update both counts of bytes. `TreeView` says when that cannot block the loop."""
         databases = self.nodes, self.rows, self.journal, self.state
         with reading("tree", DamagedTree), self.environment.read() as transaction:
             self.reusable_bytes = self.environment.reusable_bytes(transaction, databases)
+            self.used_bytes = self.environment.used_bytes(transaction, (self.nodes, self.rows))
 
     def end_unused_readers(self) -> None:
         """Let LMDB reuse their pages. `TreeView` says when that cannot block the loop."""
