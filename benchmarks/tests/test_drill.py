@@ -26,7 +26,7 @@ def needs_tools():
 @contextmanager
 def drill(folder, row):
     # The load average does not show the drill's own load yet, nor the other worker's next test.
-    options = ["--rows", row, f"--patience={stretched(1.5)}"]
+    options = ["--rows", row, f"--patience={max(3, stretched(1.5))}"]
     variables = {"TMPDIR": str(folder), "PYTHONPATH": str(REPOSITORY)}
     command = [sys.executable, "-m", "benchmarks", "drill", *options]
     process = ServerProcess(command, folder, variables)
