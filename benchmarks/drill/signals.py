@@ -2,7 +2,10 @@
 
 import re
 from collections.abc import Iterator, Sequence, Set
+from itertools import product
 from typing import NamedTuple
+
+from benchmarks.drill.plan import REPLICAS
 
 
 class Alert(NamedTuple):
@@ -76,8 +79,17 @@ def misleading(signals: Signals, *, is_machine_busy: bool = False) -> Iterator[s
         is_excused = is_machine_busy and alert.name in OF_BUSY_MACHINES
         if not is_excused and (flaw := _flaw(alert, signals.truth)):
             yield f"{alert.name} {flaw}: {alert.summary}"
-    if signals.truth.stops_writes and REASSURANCE.search(signals.status):
+    truth, _alerts, status = signals
+    if truth.stops_writes and REASSURANCE.search(status):
         yield "`coord status` reassures, although writes stop"
+    if is_machine_busy:
+        return  # it is one moment's view, in which a healthy replica may be slow or silent
+    if not truth.stops_writes and WRITES_STOP in status:
+        yield "`coord status` reports an outage, although writes go on"
+    for replica, cause in product(REPLICAS, (STARVED, SLOW_DISK, HUNG_DISK)):
+        found = re.search(cause.finding.format(replica), status)
+        if found and (replica, cause) not in truth.faults:
+            yield f"`coord status` blames the wrong replica or cause: {found[0]}"
 
 
 def _flaw(alert: Alert, truth: Truth) -> str:

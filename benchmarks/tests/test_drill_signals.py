@@ -21,7 +21,7 @@ ONE_HANGS = Truth({(2, HUNG_DISK)})
 WRITES_STOP = ONE_HANGS._replace(stops_writes=True)
 HANGS = Alert(HUNG_DISK.alert, {2}, summary="do not restart it")
 STALL = Alert("CoordCommitsStall", set(), is_critical=True)
-FINDING = "the disk hangs at replicas 1, 2 and 3"
+FINDING = "the disk hangs at replica 2"
 
 needs_promtool = pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is missing")
 
@@ -67,6 +67,19 @@ def test_the_sick_replica_and_a_stop_of_writes_must_be_reported(signals, lack):
 )
 def test_an_alert_must_be_true_and_harmless(truth, alert, flaw):
     (found,) = misleading(Signals(truth, [alert], ""))
+    assert flaw in found
+
+
+@pytest.mark.parametrize(
+    ("truth", "status", "flaw"),
+    [
+        (ONE_HANGS, "writes stop", "although writes go on"),
+        (ONE_HANGS, "the disk hangs at replicas 2 and 3", "blames"),
+        (WRITES_STOP, "writes and reads work", "reassures"),
+    ],
+)
+def test_the_status_must_be_true(truth, status, flaw):
+    (found,) = misleading(Signals(truth, [], status))
     assert flaw in found
 
 

@@ -16,10 +16,13 @@ LASTING_WINDOWS: Final = 3
 """So many windows in a row change a verdict. One pause, however long, falls into one window."""
 STARVED_SHARE: Final = 0.5
 OBSERVED_MS_MIN: Final = 500
-"""An idle loop observes so little time that one short pause would be a large share of it."""
+"""An idle loop observes less in a window. One short pause would be a large share of that."""
 SLOW_FLUSH_MS: Final = 200
-UNUSED_DISK_MS: Final = 60_000
-"""The verdict on a disk without flushes stays for this long, and then counts as outdated."""
+STARVED_FLUSH_FACTOR: Final = 10
+"""The loop times the flushes, so they include its pauses. While it is starved, only flushes that
+take this much longer show a slow disk."""
+OUTDATED_WINDOWS: Final = 12
+"""After so many windows in a row without a figure, the following ones count as healthy."""
 
 
 class LastingExcess:
@@ -28,10 +31,16 @@ class LastingExcess:
     def __init__(self, limit: float) -> None:
         self._limit = limit
         self._contrary_windows = 0
+        self._empty_windows = 0
         self.is_there = False
 
-    def observe(self, figure: float) -> None:
-        """Take one window's figure."""
+    def observe(self, figure: float | None) -> None:
+        """Take one window's figure; None if the replica had too little work for one."""
+        self._empty_windows = self._empty_windows + 1 if figure is None else 0
+        if figure is None:
+            if self._empty_windows < OUTDATED_WINDOWS:
+                return
+            figure = 0
         is_contrary = figure < self._limit / 2 if self.is_there else figure >= self._limit
         self._contrary_windows = self._contrary_windows + 1 if is_contrary else 0
         if self._contrary_windows == LASTING_WINDOWS:
@@ -55,7 +64,6 @@ class SlowHost:
     def __init__(self, measurements: Measurements) -> None:
         self._measurements = measurements
         self._totals = Totals(0, 0, 0, 0, 0.0)
-        self._flushed_ms = 0
         self.starvation = LastingExcess(STARVED_SHARE)
         self.slow_disk = LastingExcess(SLOW_FLUSH_MS)
 
@@ -69,7 +77,7 @@ class SlowHost:
             text = f"this replica is starved: it keeps waiting to run. {MORE_PROCESSOR_TIME}"
             yield Line(Level.WARNING, f"{text}. {MOVE_THE_LEADER}" if leads_others else text)
         elif was_starved and not self.starvation.is_there:
-            yield Line(Level.INFO, "this replica runs on time again")
+            yield Line(Level.INFO, "this replica no longer waits to run")
 
     def _end_window(self, now_ms: int) -> None:
         measured = self._measurements
@@ -78,13 +86,13 @@ class SlowHost:
         self._totals = now = Totals(
             now_ms, measured.late_ms, measured.observed_ms, flushes.count, flushes.sum_ms
         )
-        observed_ms = max(now.observed_ms - before.observed_ms, OBSERVED_MS_MIN)
-        late_share = (now.late_ms - before.late_ms) / observed_ms
-        self.starvation.observe(late_share)
-        if late_share >= STARVED_SHARE or self.starvation.is_there:
-            self.slow_disk.observe(0)  # the loop times the flushes, so they include its pauses
-        elif count := now.flushes - before.flushes:
-            self.slow_disk.observe((now.flushes_ms - before.flushes_ms) / count)
-            self._flushed_ms = now_ms
-        elif now_ms - self._flushed_ms >= UNUSED_DISK_MS:
-            self.slow_disk.observe(0)
+        observed_ms = now.observed_ms - before.observed_ms
+        late_share = (now.late_ms - before.late_ms) / max(observed_ms, OBSERVED_MS_MIN)
+        is_late = late_share >= STARVED_SHARE
+        self.starvation.observe(late_share if is_late or observed_ms >= OBSERVED_MS_MIN else None)
+
+        count = now.flushes - before.flushes
+        flushes_ms = now.flushes_ms - before.flushes_ms
+        if is_late or self.starvation.is_there:
+            flushes_ms /= STARVED_FLUSH_FACTOR
+        self.slow_disk.observe(flushes_ms / count if count else None)

@@ -320,8 +320,8 @@ def _disk_figures(status: Status) -> Iterator[Metric]:
         "1 while a write of the log or a checkpoint's commit has hung for over 10 s."
     )
     yield gauge("coord_disk_slow", int(server.is_disk_slow)).help(
-        "1 once flushes of the log have averaged 0.2 s for 15 s, until they stay under 0.1 s. A"
-        " starved replica cannot tell, and reports 0."
+        "1 once flushes of the log have averaged 0.2 s for 15 s, until they stay under 0.1 s. At a"
+        " starved replica, both limits are ten times as high."
     )
     yield gauge("coord_commits_stall", int(server.commits_stall)).help(
         "1 while writes wait, and the leader has committed none for over 10 s."

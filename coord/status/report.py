@@ -103,7 +103,7 @@ class Report:
 
     disk_hangs: bool = _flag("coord_disk_hangs")
     commits_stall: bool = _flag("coord_commits_stall")
-    is_starved: bool = _flag("coord_starved")
+    is_starved: bool | None = _key("coord_starved", lambda text: text == "1", None)
     is_disk_slow: bool = _flag("coord_disk_slow")
     is_disk_short: bool = _flag("coord_disk_short")
     is_log_disk_short: bool = _flag("coord_log_disk_short")

@@ -1,5 +1,6 @@
 """Names the replicas that are starved of processor time or have very slow disks, with advice."""
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -39,7 +40,7 @@ def _move_advice(told: Sequence[Report], leader: int, electable: Sequence[int]) 
     if not fit:
         unasked = set(electable).difference(row.replica for row in told)
         return MOVE_THE_LEADER if unasked else ""
-    best = min(fit, key=lambda row: (_site_rank(row), row.replica)).replica
+    best = min(fit, key=_rank_as_leader).replica
     return (
         f"Replica {leader} leads, and so slows all writes. Meanwhile, run `coord leader move"
         f" {best}`, because replica {best} is not starved. {PINS}"
@@ -48,11 +49,15 @@ def _move_advice(told: Sequence[Report], leader: int, electable: Sequence[int]) 
 
 def _is_fit_to_lead(row: Report) -> bool:
     has_lossy_link = any(row.replica in pair and row.leader not in pair for pair in row.lossy or ())
-    is_slow = row.is_starved or row.is_disk_slow or has_lossy_link
+    may_be_starved = row.is_starved is not False  # an older release does not tell
+    is_slow = may_be_starved or row.is_disk_slow or has_lossy_link
     is_at_risk = row.is_stale or row.has_lost_files or row.is_disk_short
     return row.serves and not (is_slow or is_at_risk)
 
 
-def _site_rank(row: Report) -> int:
+def _rank_as_leader(row: Report) -> tuple[bool, int, float, int]:
+    """Prefer a clean link to the present leader, then a preferred site, then nearness."""
+    link = min(row.replica, row.leader), max(row.replica, row.leader)
     preferred, site = row.leader_sites, row.sites.get(row.replica, "")
-    return preferred.index(site) if site in preferred else len(preferred)
+    site_rank = preferred.index(site) if site in preferred else len(preferred)
+    return link in (row.lossy or ()), site_rank, row.round_trips_ms.get(link, math.inf), row.replica

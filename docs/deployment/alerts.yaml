@@ -56,7 +56,7 @@ groups:
           summary: "{{ $labels.instance }} is starved: give it more processor time.{{ if $value }} It leads, and so slows all writes. If `coord status` names an unstarved voter, run `coord leader move` to that one, which pins the leader there{{ end }}"
       - alert: CoordLogSyncsSlow
         # A starved replica is late to notice the end of a flush.
-        expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(coord_log_sync_seconds_bucket[5m]))) > 0.1 unless on (job, instance) max_over_time(coord_starved[5m]) == 1
+        expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(coord_log_sync_seconds_bucket[5m]))) > 0.1 unless on (job, instance) (max_over_time(coord_starved[5m]) == 1 unless coord_disk_slow == 1)
         for: 1m
         annotations:
           summary: "the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write of the log"

@@ -51,6 +51,15 @@ def test_rare_pauses_do_not_starve_an_idle_replica():
 
 def test_the_disk_is_not_blamed_for_starvation():
     assert Host().after(10, late_ms=4600, flush_ms=600) == ["starved"]
+    assert Host().after(10, late_ms=2600, flush_ms=4000) == ["starved", "disk"]
+
+
+def test_idle_times_between_the_work_hide_no_starvation():
+    host = Host()
+    for _ in range(5):
+        host.after(1, late_ms=900, observed_ms=1200)
+        verdict = host.after(5, observed_ms=250)
+    assert (verdict, len(host.lines)) == (["starved"], 1)
 
 
 def test_a_slow_disk_is_named_despite_rare_writes_until_the_verdict_is_outdated():

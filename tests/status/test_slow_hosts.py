@@ -10,8 +10,9 @@ from tests.status.rows import replica, reports
 
 def diagnosed(states, **figures):
     """Replica 1 leads. Each state is the name of a gauge that is 1, or "unasked"."""
+    usual = {"leader": "1", "starved": "0"}
     rows = [
-        replica(i, "leader" if i == 1 else "follower", leader="1", **{state: "1"}, **figures)
+        replica(i, "leader" if i == 1 else "follower", **usual | {state: "1"}, **figures)
         for i, state in enumerate(states.split(), 1)
         if state != "unasked"
     ]
@@ -41,6 +42,8 @@ def test_a_slow_replica_is_named_and_changes_no_exit_status(states, finding):
         ("starved behind serving", {}, ["move 3"]),
         ("starved tree_stale serving", {}, ["move 3"]),
         ("starved serving serving", {"leader_sites": "a", "site_3": "a"}, ["move 3"]),
+        ("starved serving serving", {"lossy": "1_2"}, ["move 3"]),
+        ("starved serving serving", {"round_trip_ms_1_3": "1"}, ["move 3"]),
         ("starved unasked unasked", {}, ["move"]),
         ("starved starved starved serving", {}, []),  # replica 4 has no vote
         ("starved disk_hangs serving", {}, []),
@@ -53,3 +56,8 @@ def test_a_starved_leader_is_to_be_moved_only_where_that_helps(states, figures, 
     said = " ".join(diagnosed(states, **figures).findings)
     assert re.findall(r"`coord leader (move ?\d*)`", said) == advice
     assert ("pins the leader" in said) == bool(advice)
+
+
+def test_a_replica_of_an_older_release_is_not_called_unstarved():
+    rows = [replica(1, "leader", leader="1", starved="1"), replica(2), replica(3)]
+    assert "leader move" not in diagnose(reports(rows)).findings[-1]

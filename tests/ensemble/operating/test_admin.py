@@ -22,7 +22,7 @@ from tests.support.servers import ZooKeeperEnsemble, kazoo
 LASTS = 28
 """Scrapes for which each stage lasts: seven minutes, so that a window of five forgets the last."""
 SLOW = "CoordLogSyncsSlow"
-OF_BUSY_MACHINES = ("CoordWritesSlow", "CoordElections", "CoordReplicaStarved")
+OF_BUSY_MACHINES = ("CoordWritesSlow", "CoordElections")
 """A busy machine raises these by itself. tests/gates/alerts.yaml shows when they fire."""
 SLOW_DISK = ("--seccomp-bpf", "-e", "inject=fsync,fdatasync:delay_exit=150000")
 
@@ -110,6 +110,8 @@ def fired(stages, expected, folder):
     """Compare the alerts in the middle of each stage with those expected; what differs."""
     series = []
     for name, labels in sorted({key for stage in stages for key in stage}):
+        if name == "coord_starved":
+            continue  # a busy machine sets it, and it would excuse the slow disk
         values = [stage.get((name, labels)) for stage in stages]
         gone = f"stale _x{LASTS - 1}"
         held = [gone if value is None else f"{value}x{LASTS - 1}" for value in values]
