@@ -41,6 +41,11 @@ EVICTED_SHARE: Final = 1 / 16
 """A file counts as evicted if a pass had to read more than this share of it."""
 RESTS_S: Final = (30, 30, 120, 480, 900)
 """The time until the next pass, by how many passes in a row have found the file evicted."""
+NO_ROOM: Final = (
+    "evicted pages of the tree are not read back while its file, with its free pages, exceeds the"
+    ' available memory. Free some memory, or compact the file: see "The disk is nearly full" in'
+    " docs/operating/failures.md"
+)
 
 
 def read_step(descriptor: int, sink: int, offset: int) -> tuple[int, float]:
@@ -90,7 +95,8 @@ class ReadBack:
             if missing_bytes >= checked_bytes + CHECK_EVERY_BYTES:
                 checked_bytes = missing_bytes
                 if not self._may_read(descriptor):
-                    break
+                    self._evictions += 1
+                    return
         self._evictions = self._evictions + 1 if missing_bytes > size * EVICTED_SHARE else 0
 
     def _may_read(self, descriptor: int) -> bool:
@@ -148,6 +154,8 @@ class ResidentTree:
             self.stop()
         elif (path := file.environment.path / DATA) != self._kept:
             self._start(path)
+            if (file.used_bytes + file.reusable_bytes) * HEADROOM > memory.available_bytes:
+                self._tell(Line(Level.INFO, NO_ROOM))
 
     def _set_warning(self, warning: str) -> None:
         if warning and not self.warning:

@@ -86,6 +86,16 @@ def test_a_pass_ends_when_memory_becomes_short(kernel):
     assert len(kernel.cached) == 8
 
 
+def test_a_pass_that_ends_early_counts_as_an_eviction(kernel):
+    os.truncate(kernel.path, 400 * MIB)
+    kernel.rests()
+    kernel.cached.clear()
+    rests = kernel.reader.one_pass(kernel.path)
+    next(rests)
+    kernel.memory = Memory(PLENTY.total_bytes, MIB)
+    assert [*rests][-1] == 120
+
+
 def test_a_deleted_file_is_read_no_further(kernel):
     for _ in kernel.reader.one_pass(kernel.path):
         kernel.path.unlink(missing_ok=True)
@@ -180,6 +190,14 @@ def test_deleting_znodes_ends_the_warning_though_the_file_stays_large(host, left
     host.keep_znodes(left)
     assert [line.level for line in host.lines] == [Level.WARNING, Level.INFO]
     assert not host.tree.warning
+
+
+def test_the_log_says_once_that_a_file_of_mostly_free_pages_is_not_read_back(host):
+    host.memory = lambda: Memory(6 * MIB, 3 * MIB)
+    host.keep_znodes(4)
+    host.keep_znodes(2)
+    host.tree.look()
+    assert [line.text for line in host.lines[2:]] == [resident_tree.NO_ROOM]
 
 
 def test_a_failed_measurement_changes_nothing(host):
