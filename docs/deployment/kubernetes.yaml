@@ -234,6 +234,17 @@ spec:
   ports:
     - {name: http, port: 4181}
 ---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: coord-http
+spec:
+  maxUnavailable: 1
+  # All gateways are unready while the quorum is missing, and would then block every drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {app: coord-http}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import time
 from base64 import b64decode
 from pathlib import Path
 
@@ -190,3 +191,59 @@ def test_the_trial_runs_on_one_node_with_an_image_that_the_node_has():
     assert "affinity" not in pod_of(objects["StatefulSet/coord"])
     policies = {container_of(objects[name])["imagePullPolicy"] for name in WORKLOADS[:2]}
     assert policies == {"IfNotPresent"}
+
+
+def test_on_one_node_the_backup_and_its_rehearsal_use_the_nodes_image_too(tmp_path):
+    pod = pod_of(with_components("one-node", tmp_path)["Deployment/coord-backup"])
+    assert [each.get("imagePullPolicy") for each in pod["containers"]] == ["IfNotPresent"] * 2
+
+
+def test_drains_take_one_ready_gateway_at_a_time_and_any_unready_one(plain, secure):
+    for objects in (plain, secure):
+        assert objects["PodDisruptionBudget/coord-http"]["spec"] == {
+            "maxUnavailable": 1,
+            "unhealthyPodEvictionPolicy": "AlwaysAllow",
+            "selector": objects["Deployment/coord-http"]["spec"]["selector"],
+        }
+
+
+def test_a_rehearsal_has_the_backups_and_scratch_space_but_no_login(secure):
+    backup, rehearsal = pod_of(secure["Deployment/coord-backup"])["containers"]
+    assert rehearsal["image"] == backup["image"]
+    assert {each["mountPath"] for each in rehearsal["volumeMounts"]} == {"/backups", SCRATCH}
+    assert "env" not in rehearsal
+
+
+@pytest.mark.parametrize(
+    ("ages_in_hours", "count"),
+    [
+        pytest.param({}, 0, id="no-backup-yet"),
+        pytest.param({"coord/1.backup": 0}, 1, id="first-backup"),
+        pytest.param({"coord/1.backup": 0, "coord/1.rehearsed": 23}, 0, id="rehearsed-today"),
+        pytest.param({"coord/1.backup": 0, "coord/1.rehearsed": 25}, 1, id="rehearsed-yesterday"),
+        pytest.param({"coord/1.backup": 0, "rehearsal-begun": 0.5}, 0, id="just-failed"),
+        pytest.param({"coord/1.backup": 0, "rehearsal-begun": 1.5}, 1, id="failed-earlier"),
+    ],
+)
+def test_a_backup_is_rehearsed_daily_and_an_hour_after_a_failure(
+    secure, ages_in_hours, count, tmp_path
+):
+    """The container's loop runs twice, and only prints its command."""
+    (tmp_path / "coord").mkdir()
+    for name, hours in ages_in_hours.items():
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (0, time.time() - 3600 * hours))
+    *shell, script = pod_of(secure["Deployment/coord-backup"])["containers"][1]["command"]
+    script = script.replace("while true", "for turn in 1 2").replace("sleep", "true")
+    script = script.replace("/backups", ".").replace("coord backup", "echo")
+    done = run(*shell, script, folder=tmp_path)
+    assert (done.stdout, done.stderr) == ("check --rehearse ./coord\n" * count, "")
+
+
+def test_prometheus_looks_for_labels_and_ports_that_the_pods_have(secure):
+    jobs = yaml.safe_load((FOLDER / "prometheus.yaml").read_text())["scrape_configs"]
+    for job, name in zip(jobs, WORKLOADS[:2], strict=True):
+        app, port = job["relabel_configs"][0]["regex"].split(";")
+        assert secure[name]["spec"]["template"]["metadata"]["labels"]["app"] == app
+        assert port in {each["name"] for each in container_of(secure[name])["ports"]}
+        assert f'up{{job="{job["job_name"]}"}}' in (DEPLOYMENT / "alerts.yaml").read_text()

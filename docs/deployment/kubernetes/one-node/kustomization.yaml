@@ -9,3 +9,7 @@ patches:
     patch: |
       - {op: add, path: /spec/template/spec/containers/0/imagePullPolicy, value: IfNotPresent}
       - {op: remove, path: /spec/template/spec/containers/0/resources/requests/cpu}
+  - target: {kind: Deployment, name: coord-backup}
+    patch: |
+      - {op: add, path: /spec/template/spec/containers/1/imagePullPolicy, value: IfNotPresent}
+      - {op: remove, path: /spec/template/spec/containers/1/resources/requests/cpu}

@@ -20,6 +20,7 @@ spec:
   template:
     metadata:
       labels: {app: coord-backup}
+      annotations: {kubectl.kubernetes.io/default-container: coord-backup}
     spec:
       automountServiceAccountToken: false
       securityContext:
@@ -52,7 +53,39 @@ spec:
           volumeMounts:
             - {name: backups, mountPath: /backups}
             - {name: authority, mountPath: /etc/coord-authority, readOnly: true}
-            - {name: scratch, mountPath: /var/tmp} # rehearsals unpack a backup here
+            - {name: scratch, mountPath: /var/tmp} # `history` and rehearsals unpack backups here
+        # Rehearses a restore once a day, and an hour after a failure. A CronJob on another node
+        # could not mount the volume. With its own memory limit, it cannot get the backup killed.
+        - name: rehearsal
+          image: coord:latest
+          command:
+            - sh
+            - -c
+            - |
+              trap 'exit 0' TERM # a shell runs this during `wait`, but not during other commands
+              found() { find "$@" 2>/dev/null | grep -q .; }
+              # The times are on the volume, so a rehearsal that gets killed does not repeat at once.
+              is_due() {
+                found /backups/coord/*.backup &&
+                  ! found /backups/coord/*.rehearsed -mmin -1440 &&
+                  ! found /backups/rehearsal-begun -mmin -60
+              }
+              while true; do
+                if is_due && touch /backups/rehearsal-begun; then
+                  coord backup check --rehearse /backups/coord & wait
+                fi
+                sleep 10 & wait
+              done
+          resources:
+            requests: {cpu: 50m, memory: 128Mi}
+            limits: {memory: 2Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: backups, mountPath: /backups}
+            - {name: scratch, mountPath: /var/tmp}
       volumes:
         - name: backups
           persistentVolumeClaim: {claimName: coord-backups}
