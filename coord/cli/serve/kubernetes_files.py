@@ -4,6 +4,7 @@ The folder has the layout of `coord init --secure`, with one subfolder for all p
 certificates` renews it. A kustomization turns the files into Secrets with cert-manager's names.
 """
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,6 +30,8 @@ KUSTOMIZATION: Final = "kustomization.yaml"
 PASSWORD: Final = "super.password"
 PODS: Final = "coord"
 """The subfolder. `coord certificates` takes it for a host, so it has the name of the Service."""
+_LOOPBACK: Final = ("127.0.0.1", "::1")
+"""The certificates have these addresses and `localhost`, for `kubectl exec` and `port-forward`."""
 
 
 def namespace_in(text: str) -> str:
@@ -42,7 +45,7 @@ def namespace_in(text: str) -> str:
 
 
 def _names(namespace: str) -> list[str]:
-    """Return the names in the certificates.
+    """Return the DNS names in the certificates.
 
     A wildcard covers any number of pods. OpenSSL ignores one with fewer than two labels after it,
     so the pods must be called by names that end in `.svc`.
@@ -50,8 +53,7 @@ def _names(namespace: str) -> list[str]:
     services = [name + end for name in ("coord", "coord-http") for end in ("", f".{namespace}")]
     domains = [f"{namespace}.svc", f"{namespace}.svc.cluster.local"]
     wildcards = [start + domain for start in ("*.", "*.coord-replicas.") for domain in domains]
-    loopback = ["localhost", "127.0.0.1", "::1"]  # for `kubectl exec` and `kubectl port-forward`
-    return [*services, *wildcards, *loopback]
+    return [*services, *wildcards, "localhost"]
 
 
 def _public(certificate: str) -> str:
@@ -59,6 +61,7 @@ def _public(certificate: str) -> str:
 
 
 def _kustomization(namespace: str) -> str:
+    names = "\n".join(f'  #     - "{name}"' for name in _names(namespace))
     return f"""\
 # The Secrets of one coord ensemble. Keep this folder safe, and out of version control.
 namespace: "{namespace}"
@@ -71,8 +74,11 @@ secretGenerator:
     files: [password={PASSWORD}]
   # To let cert-manager make these two, remove them here. Give it two CA issuers: one with
   # {AUTHORITY} and its key for coord-tls, and one with {HTTP_AUTHORITY} for coord-http-tls.
-  # Each Certificate needs the usages `server auth` and `client auth`, and these dnsNames:
-  #   "*.{namespace}.svc", "*.coord-replicas.{namespace}.svc"
+  # Each Certificate needs this in its spec:
+  #   usages: [server auth, client auth]
+  #   ipAddresses: {json.dumps(_LOOPBACK)}
+  #   dnsNames:
+{names}
   - name: coord-tls
     type: kubernetes.io/tls
     files:
@@ -100,7 +106,7 @@ def secret_texts(
         (HTTP_AUTHORITY, HTTP_AUTHORITY_KEY, HTTP_CERTIFICATE, HTTP_SUBJECT),
     ):
         authority = authorities.new()
-        issued = authority.issue(_names(namespace), DAYS, subject)
+        issued = authority.issue([*_names(namespace), *_LOOPBACK], DAYS, subject)
         yield key, authority.key_pem, 0o600
         yield trusted, authority.certificate_pem, 0o644
         yield f"{PODS}/{certificate}", issued, 0o600

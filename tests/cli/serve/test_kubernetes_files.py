@@ -1,12 +1,16 @@
 """What `coord init --kubernetes` writes, and its renewal."""
 
+import re
 import stat
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.certificates.handshakes import verified
 from tests.support.commands import coord_here
+from tests.support.pages import DEPLOYMENT
 
 OUTPUT = Path("coord-ensemble")
 
@@ -47,6 +51,23 @@ def test_a_renewal_keeps_the_names_and_renews_the_copies_without_a_key():
     assert verified("coord", "coord-http.team.svc", OUTPUT, "coord-http.pem", "http-authority.pem")
     with pytest.raises(OSError, match="verify failed"):
         verified("coord", "coord-0.team.svc", OUTPUT, "coord-http.pem")
+
+
+def test_cert_manager_is_advised_to_issue_all_names_of_our_own_certificates():
+    coord_here("init", "--kubernetes", "team")
+    advice = re.findall(r"#   (.*)", (OUTPUT / "kustomization.yaml").read_text())
+    spec = yaml.safe_load("\n".join(advice))
+    issued = verified("coord", "coord.team.svc.cluster.local", OUTPUT)["subjectAltName"]
+    assert set(spec["dnsNames"]) == {name for kind, name in issued if kind == "DNS"}
+    addresses = {ip_address(name) for kind, name in issued if kind != "DNS"}
+    assert set(map(ip_address, spec["ipAddresses"])) == addresses
+
+
+def test_the_shipped_job_for_prometheus_accepts_a_gateways_certificate():
+    coord_here("init", "--kubernetes", "coord")
+    configuration = yaml.safe_load((DEPLOYMENT / "kubernetes/prometheus.yaml").read_text())
+    tls = configuration["scrape_configs"][1]["tls_config"]
+    assert verified("coord", tls["server_name"], OUTPUT, "coord-http.pem", tls["ca_file"])
 
 
 @pytest.mark.parametrize(
