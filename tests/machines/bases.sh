@@ -34,6 +34,7 @@ cluster() {
     conda() { micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$PWD/$1" "${@:2}"; }
     conda kubernetes kubernetes-server=1.34 kubernetes-client=1.34 etcd
     conda dns coredns
+    conda prometheus prometheus # Debian's cannot discover pods
     image
 }
 

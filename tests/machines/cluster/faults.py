@@ -1,8 +1,9 @@
-"""Drains and silent nodes, under the StatefulSet `coord`, while clients hold locks."""
+"""Drains and silent nodes, under replicas and gateways, while clients hold locks."""
 
 import json
 import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.machines.cluster.cluster import Cluster
 from tests.machines.cluster.holders import ADVISED, Access, Holders, holders_in
@@ -30,6 +31,31 @@ def drains(cluster: Cluster, namespace: str, access: Access, rounds: int = 10) -
             lost = holders.settle()
             print(f"round {number}: drained in {seconds:.0f} s; locks lost: {lost}", flush=True)
         return f"in {rounds} rounds of drains, {holders.judge()}"
+
+
+def gateway_drains(cluster: Cluster, namespace: str, access: Access, rounds: int) -> str:
+    """In each round, drain the nodes of all gateways at once, with all other pods on them."""
+    replicas = Replicas(cluster, namespace)
+    with holders_in(cluster, namespace, access) as holders:
+        for number in range(1, rounds + 1):
+            cluster.run(f"kubectl --namespace {namespace} rollout status deployment/coord-http")
+            path = f"namespaces/{namespace}/pods?labelSelector=app=coord-http"
+            nodes = {pod["spec"]["nodeName"] for pod in cluster.api("GET", path)["items"]}
+            said = _drain_at_once(cluster, nodes)
+            assert 'error when evicting pods/"coord-http' in said, f"no gateway has waited:\n{said}"
+            replicas.ready()
+            print(f"round {number}: locks lost: {holders.settle()}", flush=True)
+        return f"in {rounds} rounds of drains, {holders.judge()}"
+
+
+def _drain_at_once(cluster: Cluster, nodes: set[str]) -> str:
+    commands = [f"kubectl drain {node} --delete-emptydir-data --timeout 4m" for node in nodes]
+    cluster.run(f"kubectl cordon {' '.join(nodes)}")
+    try:
+        with ThreadPoolExecutor() as threads:
+            return "".join(threads.map(cluster.run, commands))
+    finally:
+        cluster.run(f"kubectl uncordon {' '.join(nodes)}")
 
 
 def silent_nodes(cluster: Cluster, namespace: str, access: Access, rounds: int = 5) -> str:

@@ -12,7 +12,7 @@ import attrs
 
 from tests.machines.cluster.cluster import CLIENTS_NODE, Cluster
 
-ADVISED = "advised"
+ADVISED, HTTP = "advised", "http"
 ADVISED_COUNT, OTHER_COUNT = 15, 6
 PORT = 8000
 PROGRAM = Path(__file__).with_name("holding.py").read_text()
@@ -40,6 +40,10 @@ class Access:
     """As in COORD_AUTH."""
     path: str = "/held"
     """The locks are below this znode."""
+    gateway: str | None = None
+    """The URL for holders over HTTP. A loss there fails the scenario too."""
+    gateway_authority: str | None = None
+    """For HTTPS: the text of the CA's certificate."""
 
 
 class Holders:
@@ -54,15 +58,16 @@ class Holders:
         return {kind: _losses(self._last[kind]) - _losses(before[kind]) for kind in before}
 
     def judge(self) -> str:
-        """Fail unless each holder at the advised address still has its first token."""
+        """Fail unless each holder at the advised address or a gateway still has its first token."""
         self.settle()
         counts = ", ".join(
             f"{len(states)} holders ({kind}) lost {_losses(states)} locks"
             for kind, states in self._last.items()
         )
-        reasons = [loss for state in self._last[ADVISED] for loss in state["losses"]]
-        assert not reasons, "\n".join([counts, *sorted(reasons)[:5]])
-        assert self._last[ADVISED] == self._first[ADVISED], "a token has changed without a loss"
+        for kind in self._last.keys() & {ADVISED, HTTP}:
+            reasons = [loss for state in self._last[kind] for loss in state["losses"]]
+            assert not reasons, "\n".join([counts, *sorted(reasons)[:5]])
+            assert self._last[kind] == self._first[kind], "a token has changed without a loss"
         return counts
 
     def _confirmed(self) -> dict[str, list[dict]]:
@@ -80,6 +85,8 @@ class Holders:
 def holders_in(cluster: Cluster, namespace: str, access: Access) -> Iterator[Holders]:
     """Begin the block once every holder has its lock."""
     hosts = {ADVISED: access.advised, **access.others}
+    if access.gateway:
+        hosts[HTTP] = access.gateway
     pods = {kind: _pod(kind, hosts[kind], access) for kind in hosts}
     names = {kind: pod["metadata"]["name"] for kind, pod in pods.items()}
     listed = f"--namespace {namespace} pod {' '.join(names.values())}"
@@ -100,7 +107,9 @@ def _pod(kind: str, hosts: str, access: Access) -> dict:
     # A new path each time, because the sessions of earlier holders outlive their pods.
     name = f"holders-{kind}-{uuid.uuid4().hex[:6]}"
     count = ADVISED_COUNT if kind == ADVISED else OTHER_COUNT
-    variables, volumes, mounts = {"COORD_HOSTS": hosts}, [], []
+    variables, volumes, mounts = {"GATEWAY_URL" if kind == HTTP else "COORD_HOSTS": hosts}, [], []
+    if access.gateway_authority:
+        variables["GATEWAY_AUTHORITY"] = access.gateway_authority
     if access.login:
         variables["COORD_AUTH"] = access.login
     if access.authority:

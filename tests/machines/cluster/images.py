@@ -1,7 +1,8 @@
-"""Builds the cluster's two images, and keeps the names under which pods find them."""
+"""Builds the cluster's images, and keeps the names under which pods find them."""
 
 import fcntl
 import json
+import shutil
 from pathlib import Path
 from urllib.parse import quote
 
@@ -41,8 +42,16 @@ def build_images(base: Path, work: Path) -> None:
     tag(work, "released", "coord:released")
 
 
+def build_prometheus(base: Path, work: Path) -> None:
+    """Make the image `prometheus`, by adding that program to a copy of `checkout`."""
+    image = work / "images/prometheus"
+    run("cp", "--archive", "--link", work / "images/checkout", image)
+    shutil.copy(base / "prometheus/bin/prometheus", image / "root/usr/bin")
+    tag(work, "prometheus", "prometheus")
+
+
 def tag(work: Path, image: str, name: str) -> None:
-    """Let containers that start from now on find `checkout` or `released` under this name."""
+    """Let containers that start from now on find an image under this name."""
     link = _link(work, name)
     link.parent.mkdir(exist_ok=True)
     link.unlink(missing_ok=True)

@@ -7,7 +7,7 @@ import sys
 from argparse import Namespace
 from pathlib import Path
 
-from tests.machines.cluster.images import build_images
+from tests.machines.cluster.images import build_images, build_prometheus
 from tests.machines.steps import ALONE
 from tests.support.pages import ROOT
 
@@ -16,6 +16,7 @@ SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 def check(base: Path, work: Path, options: Namespace) -> str:
     build_images(base, work)
+    build_prometheus(base, work)
     (work / "home").mkdir()
     folders = (Path(sys.executable).parent, base / "kubernetes/bin", base / "dns/bin", SYSTEM_PATH)
     # Nothing is inherited: a proxy or a kubeconfig of this host must not reach the cluster.

@@ -7,10 +7,14 @@ import re
 import shutil
 from shlex import quote
 
+import attrs
+import yaml
+
 from tests.machines.cluster.cluster import Cluster
-from tests.machines.cluster.faults import drains, silent_nodes
+from tests.machines.cluster.faults import drains, gateway_drains, silent_nodes
 from tests.machines.cluster.holders import RESTRICTED, Access, holders_in
 from tests.machines.cluster.images import RELEASE
+from tests.machines.cluster.prometheus import Prometheus, prometheus_for
 from tests.support.pages import DEPLOYMENT, ROOT, example, page
 
 PAGE = page("operating/kubernetes")
@@ -19,6 +23,7 @@ SHOP = 'kubectl exec coord-0 -- env COORD_AUTH="digest:shop:$(cat shop.password)
 OPEN = Access(
     "coord.old:2181", {"names": ",".join(f"coord-{n}.coord-replicas.old" for n in range(3))}
 )
+OPEN_WITH_HTTP = attrs.evolve(OPEN, gateway="http://coord-http.old.svc:4181")
 
 
 def typed(cluster: Cluster, *names: str, **placeholders: str) -> str:
@@ -64,6 +69,22 @@ def secure_access(cluster: Cluster) -> Access:
     return Access(hosts, {"names": names}, ("coord-tls", "ca.crt"), login, "/shop/held")
 
 
+def secure_with_http(cluster: Cluster) -> Access:
+    authority = (cluster.home / "coord-ensemble/http-authority.pem").read_text()
+    access = secure_access(cluster)
+    return attrs.evolve(access, gateway=inline("https://"), gateway_authority=authority)
+
+
+def expect_health(cluster: Cluster, namespace: str, prometheus: Prometheus) -> None:
+    """Each pod is scraped once, under its name, and no alert fires or is pending."""
+    for job in ("coord", "coord-http"):
+        pods = cluster.api("GET", f"namespaces/{namespace}/pods?labelSelector=app={job}")["items"]
+        names = [x["metadata"]["name"] for x in pods if "deletionTimestamp" not in x["metadata"]]
+        prometheus.expect(f'sum_over_time(up{{job="{job}"}}[1m]) > 2', "instance", names)
+    # The machine that runs the whole cluster may really be slow.
+    prometheus.expect('ALERTS{alertname!~".*(Slow|Starved)"}', "alertname", [])
+
+
 def trial(cluster: Cluster) -> None:
     copy_manifests(cluster)
     with cluster.one_node():
@@ -95,11 +116,19 @@ def over_a_release(cluster: Cluster) -> str:
 
 
 def open_drains(cluster: Cluster) -> str:
-    return drains(cluster, "old", OPEN, rounds=3)
+    return drains(cluster, "old", OPEN_WITH_HTTP, rounds=3)
+
+
+def open_gateway_drains(cluster: Cluster) -> str:
+    return gateway_drains(cluster, "old", OPEN_WITH_HTTP, rounds=1)
 
 
 def leave_open(cluster: Cluster) -> None:
-    typed(cluster, "leave-open", OLD="old")
+    """Prometheus finds the open ensemble healthy, and then notices that its pods are gone."""
+    with prometheus_for(cluster, "old", is_secure=False) as prometheus:
+        expect_health(cluster, "old", prometheus)
+        typed(cluster, "leave-open", OLD="old")
+        prometheus.expect('ALERTS{alertname="CoordReplicasGone"}', "severity", ["critical"])
     cluster.run("kubectl delete namespace old")
 
 
@@ -146,6 +175,16 @@ def connect(cluster: Cluster) -> None:
     cluster.run("kubectl -n default delete pod program --now")
 
 
+def monitor(cluster: Cluster) -> None:
+    """The first backup gets its rehearsal without anybody's help."""
+    with prometheus_for(cluster, "coord", is_secure=True) as prometheus:
+        prometheus.expect("max by (job) (coord_backup_rehearsed_seconds) > 0", "job", ["coord"])
+        expect_health(cluster, "coord", prometheus)
+    assert cluster.run(inline("kubectl logs")).count("was restored") == 1
+    # A container that ignored SIGTERM would use up the whole grace period.
+    cluster.run("kubectl delete pod --selector app=coord-backup --grace-period 600 --timeout 1m")
+
+
 def renew(cluster: Cluster) -> None:
     shown = (
         "kubectl exec coord-0 -- sh -c"
@@ -166,7 +205,9 @@ def foreign_issuer(cluster: Cluster) -> None:
     All later steps run with these.
     """
     advice = (cluster.home / "coord-ensemble/kustomization.yaml").read_text()
-    names = ",".join(f"DNS:{name}" for name in re.findall(r'"(\*[^"]*)"', advice))
+    spec = yaml.safe_load("\n".join(re.findall(r"#   (.*)", advice)))
+    kinds = {"dnsNames": "DNS", "ipAddresses": "IP"}
+    names = ",".join(f"{kind}:{name}" for key, kind in kinds.items() for name in spec[key])
     for secret, authority in (("coord-tls", "authority"), ("coord-http-tls", "http-authority")):
         cluster.run(f"""
             cp coord-ensemble/{authority}.pem ca.crt
@@ -183,15 +224,20 @@ def foreign_issuer(cluster: Cluster) -> None:
 
 def upgrade(cluster: Cluster) -> str:
     name_image(cluster, "second")
-    with holders_in(cluster, "coord", secure_access(cluster)) as holders:
+    with holders_in(cluster, "coord", secure_with_http(cluster)) as holders:
         assert "no link" not in cluster.run(inline("kubectl exec coord-0 -- coord status"))
         typed(cluster, "upgrade")
         assert cluster.run("kubectl get pods -l app=coord -o yaml").count("coord:first") == 0
+        cluster.run(f"{SHOP} coord get /shop --hosts coord.coord.svc.cluster.local")
         return holders.judge()
 
 
 def secure_drains(cluster: Cluster) -> str:
-    return drains(cluster, "coord", secure_access(cluster), rounds=10)
+    return drains(cluster, "coord", secure_with_http(cluster), rounds=10)
+
+
+def secure_gateway_drains(cluster: Cluster) -> str:
+    return gateway_drains(cluster, "coord", secure_with_http(cluster), rounds=3)
 
 
 def silences(cluster: Cluster) -> str:
@@ -300,9 +346,9 @@ def move_in(cluster: Cluster) -> str:
 STEPS = {
     step.__name__.replace("_", "-"): step
     for step in (
-        *(trial, over_a_release, open_drains, leave_open),
-        *(install, connect, renew, foreign_issuer, upgrade),
-        *(secure_drains, silences, grow_and_shrink),
+        *(trial, over_a_release, open_drains, open_gateway_drains, leave_open),
+        *(install, connect, monitor, renew, foreign_issuer, upgrade),
+        *(secure_drains, secure_gateway_drains, silences, grow_and_shrink),
         *(restore, one_lost_volume, two_lost_volumes, false_alarm, move_in),
     )
 }

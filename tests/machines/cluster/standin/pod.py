@@ -30,8 +30,8 @@ class Pod:
             Container(each, "PodInitializing") for each in self._spec.get("initContainers", [])
         ]
         reason = "PodInitializing" if self._initial else "ContainerCreating"
-        self._main = Container(self._spec["containers"][0], reason)
-        self.containers = {each.spec["name"]: each for each in (*self._initial, self._main)}
+        self._main = [Container(each, reason) for each in self._spec["containers"]]
+        self.containers = {each.spec["name"]: each for each in (*self._initial, *self._main)}
         self._deleted = threading.Event()
         self._grace_s = self._spec["terminationGracePeriodSeconds"]
         self._has_network = self._is_over = False
@@ -43,8 +43,9 @@ class Pod:
 
     def live(self) -> None:
         reporter = spawn(self._keep_reporting)
-        if self._retry(self._main, self._set_up):
-            all(self._run(container) for container in self.containers.values())
+        if self._retry(self._main[0], self._set_up) and all(map(self._run, self._initial)):
+            for thread in [spawn(self._run, container) for container in self._main]:
+                thread.join()
         if self._has_network:
             network.remove_pod(self.node, self._network)
         self._volumes.remove()
@@ -67,9 +68,8 @@ class Pod:
         return False
 
     def _set_up(self) -> None:
-        has_sidecar = any("restartPolicy" in each.spec for each in self._initial)
-        if has_sidecar or len(self._spec["containers"]) > 1:
-            raise NotYetError("Unsupported", "the stand-in runs one container at a time")
+        if any("restartPolicy" in each.spec for each in self._initial):
+            raise NotYetError("Unsupported", "the stand-in runs one init container at a time")
         self._folder.mkdir(parents=True, exist_ok=True)
         self._volumes.prepare()
         domain, names = f"{self.namespace}.svc.cluster.local", self._spec.get("hostname", self.name)
@@ -92,7 +92,7 @@ class Pod:
             container.end(self._attend(container))
             if self._deleted.is_set() or policy == "Never":
                 break
-            if container.exit_status == 0 and (policy != "Always" or container is not self._main):
+            if container.exit_status == 0 and (policy != "Always" or container in self._initial):
                 break
             self._deleted.wait(container.back_off())
         return container.exit_status == 0
@@ -133,19 +133,20 @@ class Pod:
     def _status(self) -> dict:
         """The pod's status, with the conditions still as a dict of truth values."""
         if self._is_over:
-            phase = "Succeeded" if self._main.exit_status == 0 else "Failed"
+            phase = "Succeeded" if all(each.exit_status == 0 for each in self._main) else "Failed"
         else:
-            phase = "Running" if self._main.starts else "Pending"
+            phase = "Running" if all(each.starts for each in self._main) else "Pending"
+        is_ready = all(each.is_ready for each in self._main)
         status = {
             "phase": phase,
             "startTime": self._start_time,
             "conditions": {
                 "Initialized": all(each.exit_status == 0 for each in self._initial),
-                "ContainersReady": self._main.is_ready,
-                "Ready": self._main.is_ready,
+                "ContainersReady": is_ready,
+                "Ready": is_ready,
             },
             "initContainerStatuses": [each.status() for each in self._initial],
-            "containerStatuses": [self._main.status()],
+            "containerStatuses": [each.status() for each in self._main],
         }
         if self._has_network:
             status |= {"podIP": self._address, "podIPs": [{"ip": self._address}]}
@@ -161,5 +162,6 @@ class Pod:
         patch = {"metadata": {"uid": self._uid}, "status": {**status, "conditions": changed}}
         self._world.write("PATCH", f"namespaces/{self.namespace}/pods/{self.name}/status", patch)
         self._reported = status
-        (main,) = status["containerStatuses"]
-        print(now(), self._folder.name, "ready" if main["ready"] else "not ready", main["state"])
+        readiness = "ready" if status["conditions"]["Ready"] else "not ready"
+        states = [each["state"] for each in status["containerStatuses"]]
+        print(now(), self._folder.name, readiness, *states)

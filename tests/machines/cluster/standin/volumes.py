@@ -3,6 +3,7 @@
 import base64
 import os
 import shutil
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -37,6 +38,7 @@ class Volumes:
         self._volumes = {volume["name"]: volume for volume in pod["spec"].get("volumes", [])}
         self._sources: dict[str, Path] = {}
         self._written: dict[str, Files] = {}
+        self._refreshing = threading.Lock()  # each container has a thread
 
     def prepare(self) -> None:
         """Make the volumes that are not there yet, or raise NotYetError."""
@@ -47,7 +49,7 @@ class Volumes:
     def refresh(self) -> None:
         """Follow changed ConfigMaps and Secrets. A deleted one leaves its files as they are."""
         for name in self._written:
-            with suppress(NotYetError):
+            with self._refreshing, suppress(NotYetError):
                 self._project(self._volumes[name])
 
     def mounts(self, container: dict) -> list[tuple[Path, str, bool]]:
