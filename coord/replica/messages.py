@@ -320,7 +320,8 @@ class Probe:
     """For how long from now the receiver holds back its writes (`quiet_probes`); 0: no change."""
     links: jute.Rest = b""
     """Two bytes for each peer that the sender hears: its id, and the link's `Loss`. Older releases
-    send none."""
+    send none. A pair with the link's `Finding` may come first: a release that knows no findings
+    keeps only the last pair of each id."""
 
 
 @record

@@ -23,6 +23,7 @@ GATHER_US = 1000
 HAND_OVERS = {
     "is preferred": "hand-over for a site",
     "links are slow": "hand-over for links",
+    "links lose packets": "hand-over for loss",
     "has not taken over": "hand-over in vain",
 }
 """Maps a phrase in a replica's log messages to the coverage counter that it increments."""

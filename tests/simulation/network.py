@@ -8,6 +8,7 @@ On a congested link, entries, forwarded writes and snapshots wait while control 
 """
 
 from collections import defaultdict
+from itertools import product
 
 from coord.consensus.messages import MESSAGES
 from coord.consensus.propose_and_ack import Propose
@@ -18,6 +19,8 @@ from coord.virtual.timeline import OrderedChannel
 from tests.simulation.invariants import BARRIERS, SAID, require
 
 DIAL_AGAIN_US = 30_000
+RETRANSMIT_US = 20_000
+"""Shorter than TCP's timeout, as the replicas' timeouts are in most runs."""
 NAMES = (
     {tag: cls.__name__ for tag, cls in MESSAGES.items()}
     | {tag: cls.__name__ for tag, cls in peer_messages._BY_TAG.items()}
@@ -44,6 +47,13 @@ class QueuedEnd(LinkEnd):
         self.backlog: list[bytes] = []
         """The bulk messages that wait for the end of a congestion."""
         self.channel = OrderedChannel(life.host.world.timeline)
+        self._sent_packets = self._lost_packets = 0
+
+    def count_packet(self, *, is_lost: bool) -> None:
+        """Count a packet as the kernel does, and let the replica read the counts from now on."""
+        self._sent_packets += 1
+        self._lost_packets += is_lost
+        self.link.count_packets = lambda: (self._sent_packets, self._lost_packets)
 
     def send(self, frame: bytes) -> None:
         if self.is_closing or not self.is_open:
@@ -87,6 +97,9 @@ class SimulatedNetwork:
         """By (sender, receiver): a fixed delay, as between sites."""
         self.slow_us: dict[int, int] = {}
         """For each slow replica, the extra delay of every message that it sends or receives."""
+        self.packet_loss: dict[tuple[int, int], float] = {}
+        """By (sender, receiver): the share of the packets that must be sent again."""
+        self._counts_packets = False
         self._sent = [0] * 256
 
     @property
@@ -216,7 +229,24 @@ class SimulatedNetwork:
         hold_until(end.channel, self.held_until.get((here, there), 0))
         delay_us = int(world.random.expovariate(1 / faults.delay_us))
         delay_us += self._fixed_us(here, there)
+        if self._counts_packets:
+            delay_us += self._retransmissions(end) * RETRANSMIT_US
         end.channel.carry(delay_us, self._arrive, end.other, frames)
+
+    def lose_packets(self, some, others, share: float) -> None:
+        """Set the packet loss between two groups of replicas, in both directions."""
+        self._counts_packets = True
+        for one, other in product(some, others):
+            self.packet_loss[one, other] = self.packet_loss[other, one] = share
+
+    def _retransmissions(self, end: QueuedEnd) -> int:
+        """Send one packet until it arrives, and return how often it was lost."""
+        lost = 0
+        while self._world.chance(self.packet_loss.get((end.process.id, end.peer), 0)):
+            end.count_packet(is_lost=True)
+            lost += 1
+        end.count_packet(is_lost=False)
+        return lost
 
     def _fixed_us(self, here: int, there: int) -> int:
         slow_us = self.slow_us.get(here, 0) + self.slow_us.get(there, 0)

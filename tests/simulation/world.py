@@ -224,6 +224,7 @@ class World:
         self.network.held_until.clear()
         self.network.end_all_congestion()
         self.network.slow_us.clear()
+        self.network.packet_loss.clear()
         for host in self.hosts.values():
             host.disk.is_full = False
             host.slow_until = 0

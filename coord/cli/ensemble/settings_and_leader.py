@@ -58,7 +58,8 @@ from coord.wire.requests import AlterReply
 @option(
     "--leader-by-links/--no-leader-by-links",
     default=None,
-    help="Whether a leader hands over when its links are much slower than another voter's.",
+    help="Whether a leader hands over when its links are much slower than another voter's, or"
+    " lose packets.",
 )
 @json_option()
 @dry_run_option
@@ -175,7 +176,7 @@ def leader() -> None:
 async def move(reconfig: ReconfigClient, replica: int) -> None:
     """Hand the leadership over to REPLICA.
 
-    While REPLICA leads, it does not hand over for a preferred site or for slow links.
+    While REPLICA leads, it does not hand over for a preferred site or for slow or lossy links.
 
     Exit status: 0 REPLICA leads; 1 refused; 2 wrong usage; 69 no server answers; 75 another replica
     became the leader.

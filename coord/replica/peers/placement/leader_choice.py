@@ -5,9 +5,11 @@ comes from the shortest round trips ever measured. The leader hands over:
 
 1. to a voter in a more preferred site;
 2. to a voter with a much shorter commit time. If that voter's site is less preferred, the leader's
-   commit time must also be much longer than usual: a site that was always far keeps the lead.
+   commit time must also be much longer than usual: a site that was always far keeps the lead;
+3. to a voter that reaches a replication quorum over clean links, if the leader reaches none without
+   a faulty link (`loss_evidence`). That voter's site must not be less preferred.
 
-Neither rule chooses a voter that is even halfway to losing the lead to a less preferred site by
+No rule chooses a voter that is even halfway to losing the lead to a less preferred site by
 rule 2. So the rules never undo each other while the round trips stay about the same.
 
 The leader also passes over every voter that `with_lossy_links` names.
@@ -100,15 +102,38 @@ def with_lossy_links(
     return {voter for voter in present if voter in blamed or lossy[voter] - blamed}
 
 
+def with_clean_quorum(
+    system: QuorumSystem, present: AbstractSet[int], is_clean: Callable[[int, int], bool]
+) -> set[int]:
+    """Return the voters that reach a replication quorum over clean links.
+
+    A voter that is a quorum by itself needs one clean link too, or else loss everywhere would move
+    the leader.
+    """
+    clean = {voter: {peer for peer in present if is_clean(voter, peer)} for voter in present}
+    return {
+        voter
+        for voter in present
+        if clean[voter] and system.is_replication_quorum({voter} | clean[voter])
+    }
+
+
 def has_slowed(ms: float, usual_ms: float) -> bool:
     """Return whether a commit time is at least halfway to being much longer than usual."""
     return _is_much_longer(ms, usual_ms, share=0.5)
 
 
 def successors(
-    leader: int, settings: Settings, times: dict[int, float], usual: dict[int, float]
+    leader: int,
+    settings: Settings,
+    times: dict[int, float],
+    usual: dict[int, float],
+    cleaner: AbstractSet[int] = frozenset(),
 ) -> list[Successor]:
-    """Return the better leaders, the best first, given the present and the usual commit times."""
+    """Return the better leaders, the best first, given the present and the usual commit times.
+
+    `cleaner` has the voters whose links qualify them by rule 3.
+    """
     ranks = {voter: site_rank(settings, voter) for voter in times}
     fastest_ms = min(times.values())
     own_ms = times[leader]
@@ -122,7 +147,13 @@ def successors(
             continue
         is_faster = math.isfinite(own_ms) and _is_much_longer(own_ms, ms)
         may_go_there = ranks[voter] == ranks[leader] or has_worsened
-        if ranks[voter] < ranks[leader]:
+        if voter in cleaner and ranks[voter] <= ranks[leader]:
+            reason = (
+                f"this leader's links lose packets, and replica {voter} reaches a replication"
+                " quorum over clean links. Check the network of this host"
+            )
+            found.append(Successor(voter, reason, is_for_links=True, may_be_load=False))
+        elif ranks[voter] < ranks[leader]:
             reason = f"its site {settings.site_of[voter]} is preferred (leader_sites)"
             found.append(Successor(voter, reason, is_for_links=False, may_be_load=may_be_load))
         elif settings.leader_by_links and is_faster and may_go_there:

@@ -4,7 +4,8 @@ A voter that passes a trial (`trickle`) takes over at once. For one that `leader
 
 1. The voter must have been caught up, responsive and the better leader for STEADY_S. If the
    leader's links are slow, the voter must also be better while no writes fill them
-   (`quiet_probes`). So load makes no voter better.
+   (`quiet_probes`). Loss under load does not count (`loss_evidence`). So load makes no voter
+   better.
 2. The leader starts nothing during a change of members, during the back-off (`placement_memory`),
    or if an operator has chosen it. A stopping replica counts as absent. A return to a preferred
    site also waits while a large entry is on its way: the successor would have to send it again.
@@ -43,6 +44,7 @@ from coord.replica.peers.placement.leader_choice import (
     commit_times,
     site_rank,
     successors,
+    with_clean_quorum,
     with_lossy_links,
 )
 from coord.replica.peers.placement.placement_memory import STEADY_S, PlacementMemory
@@ -61,6 +63,10 @@ because writes wait during a transfer until the successor has stored the whole l
 AWAIT_DISKS_S: Final = STEADY_S + 60
 """Counts from when a better leader appears. A disk that hangs for good must not prevent a return,
 because a dead replica would not."""
+LOSS_LAG_MS: Final = 1400
+"""How long TCP holds up a link if it loses the same packet three times."""
+SURVEY_LINGER_MS: Final = 10_000
+"""A survey outlasts its reason by this time, because loss often breaks the link to the leader."""
 LEARN_EVERY_S: Final = 10
 """How often the leader updates the baseline round trips, once every pair of voters is measured."""
 
@@ -85,7 +91,7 @@ class LeaderPlacement:
         )
         self._trickle = TrickleWatch(replica)
         self._trial = Trial(replica, tell)
-        self._due_ms = self._evaluated_ms = self._learn_ms = 0
+        self._due_ms = self._evaluated_ms = self._learn_ms = self._survey_until_ms = 0
         self._committed = 0
         """The commit index at the last evaluation. A voter that has stored it is caught up."""
         self._better_ms: dict[int, int] = {}
@@ -152,6 +158,33 @@ class LeaderPlacement:
         """Measure the links."""
         self._trial.tick(now_ms)
         self.round_trips.tick(now_ms, is_idle=is_idle)
+        if self.round_trips.may_need_survey:
+            self._survey(now_ms)
+
+    def _survey(self, now_ms: int) -> None:
+        """While the leader's links lose packets, find out which links between voters are clean."""
+        voters = self._node.membership.voters
+        if self._own_id in voters and self._is_leader_lossy():
+            self._survey_until_ms = now_ms + SURVEY_LINGER_MS
+        self.round_trips.survey(set(voters) if now_ms < self._survey_until_ms else set())
+
+    def _is_leader_lossy(self) -> bool:
+        """Whether faulty links leave the leader no replication quorum, and that may move it."""
+        leader = self._node.leader
+        if leader is None or not self._replica.machine.settings.leader_by_links:
+            return False
+        links = self.round_trips
+        membership = self._node.membership
+        faulty = {voter for voter in membership.voters if links.is_faulty(leader, voter)}
+        if not faulty:
+            return False
+        reached = {
+            voter
+            for voter in membership.voters
+            if voter == self._own_id or links.hears(voter)
+            if voter not in faulty and not links.is_unlinked(leader, voter)
+        }
+        return not membership.system.is_replication_quorum({leader} | reached)
 
     def tick_as_leader(self, now_ms: int) -> None:
         """Look for a successor."""
@@ -188,11 +221,12 @@ class LeaderPlacement:
             self._committed = self._node.commit_index
 
     def _lag_ms_max(self, better: list[Successor]) -> int:
-        """Return how far a successor may lag. Slow links make it lag, and must not rule it out."""
+        """Return how far a successor may lag. Bad links make it lag, and must not rule it out."""
         slow = [
             self._round_trip(self._own_id, each.id) or 0 for each in better if each.is_for_links
         ]
-        return self._frequent_check_ms + int(3 * max(slow, default=0))
+        loss_ms = LOSS_LAG_MS if self._is_leader_lossy() else 0
+        return self._frequent_check_ms + int(3 * max(slow, default=0)) + loss_ms
 
     def _ask_successor(self, better: list[Successor], now_ms: int) -> None:
         """Ask the best steady voter to take over, once load is ruled out as the reason."""
@@ -278,7 +312,9 @@ class LeaderPlacement:
             (self._round_trip(self._own_id, peer) or 0) > LARGE_MS
             for peer in membership.other_voters
         )
-        if self.memory.is_suspended or not (has_slow_link or site_rank(settings, self._own_id)):
+        is_lossy = self._is_leader_lossy()
+        may_be_worse = has_slow_link or is_lossy or site_rank(settings, self._own_id)
+        if self.memory.is_suspended or not may_be_worse:
             return []
         present = self._present()
         shortest = {frozenset((row.one, row.other)): row.ms for row in self.memory.record.usual}
@@ -296,7 +332,10 @@ class LeaderPlacement:
         times = commit_times(membership.system, present, present_ms)
         usual = commit_times(membership.system, present, usual_ms)
         barred = with_lossy_links(membership.system, present, self.round_trips.is_lossy)
-        better = successors(self._own_id, settings, times, usual)
+        cleaner: set[int] = set()
+        if is_lossy:
+            cleaner = with_clean_quorum(membership.system, present, self.round_trips.is_clean)
+        better = successors(self._own_id, settings, times, usual, cleaner - {self._own_id})
         return [each for each in better if each.id not in barred]
 
     def _present(self) -> set[int]:

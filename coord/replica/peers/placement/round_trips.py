@@ -11,13 +11,17 @@
    has no such count, the prober takes a probe that is suddenly late for a lost packet.
 5. Probes and replies carry what their sender has measured, so every replica knows all pairs.
 6. A round trip is unknown once its link is lost or unheard, or its samples have left the window.
+7. In a survey (`loss_evidence`), a reply is followed by the next probe at once. A lossy link is
+   spared that, because each further packet that it loses would hold up the messages behind it.
 """
 
+from collections.abc import Set as AbstractSet
 from typing import Final
 
 from coord.replica.measurements import Measurements
 from coord.replica.messages import Probe, ProbeReply, RoundTrip, encode
 from coord.replica.peers.links import Link, Links
+from coord.replica.peers.placement.loss_evidence import Finding, LinkLoad, LossEvidence
 from coord.replica.peers.placement.packet_loss import Loss, LossMeter
 from coord.state.genesis import SITES_LEVEL
 
@@ -26,6 +30,8 @@ IDLE_PROBE_MS: Final = 5000
 """The probe interval of an idle replica, and also the timeout of a probe."""
 LOSS_PROBE_MS: Final = 250
 """The probe interval after a loss: an idle link carries too few packets for a timely verdict."""
+SURVEY_PROBE_MS: Final = 40
+"""The least mean interval of the further probes of a survey."""
 UNHEARD_MS: Final = 12_000
 """A link that has been silent for this long has missed two probes, and counts as missing."""
 LINKING_MS: Final = 5000
@@ -46,13 +52,15 @@ LOADED_BYTES_PER_MS: Final = 500
 class ProbedLink:
     """What this replica has learned from the probes on one link."""
 
-    def __init__(self, link: Link, meter: LossMeter, now_ms: int) -> None:
+    def __init__(self, link: Link, meter: LossMeter, evidence: LossEvidence, now_ms: int) -> None:
         self.link = link
         self.meter = meter
+        self.evidence = evidence
+        self.load = LinkLoad(link, now_ms)
         self.since_ms = now_ms
         self.samples: list[tuple[int, int]] = []
         """The time and the round trip of each sample in the window."""
-        self.probed_ms = 0
+        self.probed_ms = self.survey_due_ms = 0
         self.awaits_reply = False
         self.was_queued = False
         """Whether the last probe had to wait behind unsent frames."""
@@ -60,6 +68,7 @@ class ProbedLink:
         """The round trips that the peer has measured, by the replica at their other end."""
         self.reported_links: dict[int, int] = {}
         """The replicas that the peer hears, each with its `Loss`. Empty for an older release."""
+        self.reported_findings: dict[int, int] = {}
         self.heard_ms = now_ms
         self._received_bytes = link.received_bytes
         self._sent_packets = self._lost_packets = 0
@@ -88,36 +97,37 @@ class ProbedLink:
     def hear(self, message: Probe | ProbeReply, now_ms: int) -> None:
         """Store what the peer has measured on its links."""
         self.reported = {each.peer: each.ms for each in message.measured}
-        self.reported_links = dict(zip(message.links[::2], message.links[1::2], strict=False))
+        pairs = list(zip(message.links[::2], message.links[1::2], strict=False))
+        self.reported_links = dict(pairs)
+        self.reported_findings = {peer: said for peer, said in pairs if said > Loss.LOSSY}
         self.heard_ms = now_ms
         self._received_bytes = self.link.received_bytes
 
-    def read_packets(self) -> bool:
-        """Pass the kernel's counts to the loss meter. Return False if there are none."""
+    def read_packets(self) -> tuple[int, int] | None:
+        """Return the packets sent and lost since the last call; None if the kernel counts none."""
         counts = self.link.count_packets()
         if counts is None:
-            return False
-        sent, lost = counts
-        if sent >= self._sent_packets:  # else the counter has wrapped
-            self.meter.add(sent - self._sent_packets, lost - self._lost_packets)
-        self._sent_packets = sent
-        self._lost_packets = lost
-        return True
+            return None
+        sent = counts[0] - self._sent_packets
+        lost = counts[1] - self._lost_packets
+        self._sent_packets, self._lost_packets = counts
+        return (sent, lost) if sent >= 0 else (0, 0)  # the counter may wrap
 
-    def infer_loss(self, now_ms: int, explained_ms: int, *, is_loaded: bool) -> None:
+    def infer_loss(self, now_ms: int, explained_ms: int, *, is_loaded: bool) -> tuple[int, int]:
         """Count the last probe and its reply as two packets, one of them lost if it was late.
 
         The probe is compared with the last two only, so that a longer route soon counts as normal.
         """
         if not self.samples:
-            return
+            return 0, 0
         expected_ms = min([ms for _taken_ms, ms in self.samples[-2:]])
         is_late = now_ms - self.probed_ms - explained_ms >= expected_ms + RETRANSMISSION_MS
-        if not (is_late and is_loaded):
-            self.meter.add(2, int(is_late))
+        return (0, 0) if is_late and is_loaded else (2, int(is_late))
 
     def add_sample(self, now_ms: int, explained_ms: int) -> None:
         """Record the last probe's round trip, without any increase that busy loops can explain."""
+        if self.survey_due_ms and self.samples and now_ms - self.samples[-1][0] < RETRANSMISSION_MS:
+            return  # a survey would put hundreds of samples into the window
         self.samples = [each for each in self.samples if now_ms - each[0] < WINDOW_MS]
         known_ms = self.minimum(now_ms)
         elapsed_ms = now_ms - self.probed_ms
@@ -138,6 +148,10 @@ class RoundTrips:
         self._measurements = measurements
         self._peers: dict[int, ProbedLink] = {}
         self._meters: dict[int, LossMeter] = {}
+        self._evidence: dict[int, LossEvidence] = {}
+        self._surveyed: AbstractSet[int] = frozenset()
+        self.may_need_survey = False
+        """Whether it is time to call `survey`. It never is while no link loses packets."""
         self._now_ms = 0
         self._due_ms = 0
 
@@ -168,6 +182,21 @@ class RoundTrips:
         """Return whether the link between two replicas is known to be lossy in either direction."""
         return self._loses(a, b) or self._loses(b, a)
 
+    def is_faulty(self, a: int, b: int) -> bool:
+        """Return whether a link keeps losing packets without load, in either direction."""
+        return self._finding(a, b) == Finding.FAULTY or self._finding(b, a) == Finding.FAULTY
+
+    def is_clean(self, a: int, b: int) -> bool:
+        """Return whether the present survey has shown that a link is clean in both directions."""
+        return self._finding(a, b) == Finding.CLEAN and self._finding(b, a) == Finding.CLEAN
+
+    def survey(self, peers: AbstractSet[int]) -> None:
+        """Find out whether the links to these peers are clean, and end the survey of all others."""
+        self.may_need_survey = False
+        self._surveyed = peers
+        for peer, evidence in self._evidence.items():
+            evidence.survey(is_on=peer in peers)
+
     def tick(self, now_ms: int, *, is_idle: bool) -> None:
         """Send the probes that are due. In each pair, the replica with the lower id probes."""
         self._now_ms = now_ms
@@ -179,26 +208,35 @@ class RoundTrips:
             peer = self._peer(link.peer, now_ms)
             if link.peer < self._own_id or link.level < SITES_LEVEL:
                 continue
-            has_losses = peer.has_lost_packets(self._own_id)
-            if has_losses:
+            is_in_doubt = peer.has_lost_packets(self._own_id) or link.peer in self._surveyed
+            if is_in_doubt:
                 self._due_ms = now_ms + LOSS_PROBE_MS
             if peer.awaits_reply:
                 is_due = now_ms - peer.probed_ms >= IDLE_PROBE_MS
             else:
-                is_due = has_losses or peer.is_due(now_ms, is_idle=is_idle)
+                is_due = is_in_doubt or peer.is_due(now_ms, is_idle=is_idle)
             if is_due:
-                peer.probed_ms = now_ms
-                peer.awaits_reply = True
-                peer.was_queued = self._links.is_busy(link.peer)
-                frame = frame or encode(Probe(now_ms, self._measured(now_ms), 0, self._described()))
-                link.transport.send(frame)
+                frame = frame or self._probe(now_ms)
+                self._send_probe(peer, frame, now_ms)
+
+    def _probe(self, now_ms: int) -> bytes:
+        return encode(Probe(now_ms, self._measured(now_ms), 0, self._described()))
+
+    def _send_probe(self, peer: ProbedLink, frame: bytes, now_ms: int) -> None:
+        peer.probed_ms = now_ms
+        peer.awaits_reply = True
+        peer.was_queued = self._links.is_busy(peer.link.peer)
+        peer.link.transport.send(frame)
 
     def probed(self, sender: int, probe: Probe, now_ms: int) -> None:
         """Answer a probe."""
         peer = self._peer(sender, now_ms)
         is_loaded = peer.is_loaded(now_ms) or self._links.is_busy(sender)
         peer.hear(probe, now_ms)
-        peer.read_packets()
+        reading = peer.read_packets()
+        if reading is None:
+            reading = 2, 0  # only the prober can tell that a probe or its reply was late
+        self._take_reading(peer, reading, now_ms)
         measured = self._measured(now_ms)
         reply = ProbeReply(probe.sent_ms, self.busy_ms(), is_loaded, measured, self._described())
         peer.link.transport.send(encode(reply))
@@ -209,11 +247,34 @@ class RoundTrips:
         if peer.awaits_reply and reply.sent_ms == peer.probed_ms:
             peer.awaits_reply = False
             explained_ms = reply.busy_ms + self.busy_ms()
-            if not peer.read_packets():
+            reading = peer.read_packets()
+            if reading is None:
                 is_loaded = reply.is_loaded or peer.was_queued or peer.is_loaded(now_ms)
-                peer.infer_loss(now_ms, explained_ms, is_loaded=is_loaded)
+                reading = peer.infer_loss(now_ms, explained_ms, is_loaded=is_loaded)
+            self._take_reading(peer, reading, now_ms)
             peer.add_sample(now_ms, explained_ms)
             peer.hear(reply, now_ms)
+            self._continue_survey(peer, now_ms)
+
+    def _continue_survey(self, peer: ProbedLink, now_ms: int) -> None:
+        """Apply rule 7."""
+        number = peer.link.peer
+        if number not in self._surveyed or self.is_lossy(self._own_id, number):
+            peer.survey_due_ms = 0
+        elif now_ms >= peer.survey_due_ms:
+            peer.survey_due_ms = max(peer.survey_due_ms, now_ms - PROBE_MS) + SURVEY_PROBE_MS
+            self._send_probe(peer, self._probe(now_ms), now_ms)
+
+    def _take_reading(self, peer: ProbedLink, reading: tuple[int, int], now_ms: int) -> None:
+        sent, lost = reading
+        peer.meter.add(sent, lost)
+        if self._surveyed or peer.reported_findings or peer.meter.loss == Loss.LOSSY:
+            self.may_need_survey = True
+        heavy_until_ms = 0
+        for each in self._peers.values():
+            each.load.check(now_ms, len(self._peers))
+            heavy_until_ms = max(heavy_until_ms, each.load.heavy_until_ms)
+        peer.evidence.add(sent, lost, now_ms, max(heavy_until_ms, peer.load.waiting_until_ms))
 
     def peer_lost(self, peer: int) -> None:
         """Discard a lost link's round trips, because the peer may return at another location."""
@@ -226,7 +287,8 @@ class RoundTrips:
     def _peer(self, peer: int, now_ms: int) -> ProbedLink:
         if peer not in self._peers:
             meter = self._meters.setdefault(peer, LossMeter())
-            self._peers[peer] = ProbedLink(self._links.ready[peer], meter, now_ms)
+            evidence = self._evidence.setdefault(peer, LossEvidence())
+            self._peers[peer] = ProbedLink(self._links.ready[peer], meter, evidence, now_ms)
         return self._peers[peer]
 
     def _reporting(self, number: int) -> ProbedLink | None:
@@ -250,6 +312,15 @@ class RoundTrips:
         peer = self._reporting(sender)
         return peer is not None and peer.reported_links.get(receiver, 0) == Loss.LOSSY
 
+    def _finding(self, sender: int, receiver: int) -> int:
+        """Return the `Finding` on one direction of a link; 0 if there is none."""
+        if sender == self._own_id:
+            evidence = self._evidence.get(receiver)
+            finding = None if evidence is None else evidence.finding(self._now_ms)
+            return 0 if finding is None else int(finding)
+        peer = self._reporting(sender)
+        return 0 if peer is None else peer.reported_findings.get(receiver, 0)
+
     def _measured(self, now_ms: int) -> tuple[RoundTrip, ...]:
         found = [(number, peer.minimum(now_ms)) for number, peer in self._peers.items()]
         return tuple([RoundTrip(number, ms) for number, ms in found if ms is not None])
@@ -259,5 +330,7 @@ class RoundTrips:
         described = b""
         for number in self._links.ready:
             if 0 < number <= 0xFF and self.hears(number):  # a Hello can claim any id
+                if finding := self._finding(self._own_id, number):
+                    described += bytes([number, finding])
                 described += bytes([number, self._peer(number, self._now_ms).meter.loss])
         return described

@@ -12,22 +12,23 @@ TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
 
 
 class Sites(ServedEnsemble):
-    """An ensemble with one replica per letter of `sites`. The last replica is the first leader."""
+    """An ensemble with one replica per letter of `sites`. The last voter is the first leader."""
 
     def __init__(self, sites="ABC", preferred="AB", quorums="majority", delays=REGIONS, **plan):
         plan |= {"sites": sites, "leader_sites": preferred, "sleeps": True}
-        super().__init__(len(sites), quorums, **plan)
+        voters = len(sites) - plan.get("observers", 0)
+        super().__init__(voters, quorums, **plan)
         for one, other in permutations(self.replicas, 2):
             pair = "".join(sorted(sites[one - 1] + sites[other - 1]))
             self.network.distance_us[one, other] = 1000 * delays.get(pair, 0)
         self.run(3000)
-        if self.await_leader() != len(sites):
-            self.node(self.leader).resign(len(sites))
-            self.until(lambda: self.leader == len(sites))
+        if self.await_leader() != voters:
+            self.node(self.leader).resign(voters)
+            self.until(lambda: self.leader == voters)
 
     @property
     def moves(self):
-        return self.counts["hand-over for a site"] + self.counts["hand-over for links"]
+        return sum(self.counts[f"hand-over for {why}"] for why in ("a site", "links", "loss"))
 
     @property
     def back_off_s(self):

@@ -46,7 +46,7 @@ class Story(LivenessRun):
 
     @property
     def moves(self):
-        return self.world.counts["hand-over for a site"] + self.world.counts["hand-over for links"]
+        return sum(self.world.counts[f"hand-over for {why}"] for why in ("a site", "links", "loss"))
 
     def replica(self, number):
         return self.world.hosts[number].life.replica
@@ -224,3 +224,31 @@ def test_slight_loss_or_a_lossy_third_site_does_not_keep_the_leader_away(losses)
         assert await run.within(120, lambda: run.leader_site == "A")
 
     Story(story, "ABC", "AB", "regions").to_the_end()
+
+
+@pytest.mark.usefixtures("_losses")
+def test_a_leader_that_loses_15_percent_of_its_packets_hands_over_within_a_minute():
+    async def story(run):
+        site = run.leader_site
+        run.write("ABC".replace(site, "")[0], 100, per_second=2)
+        run.change_lines(site, loss=0.15)
+        assert await run.within(60, lambda: run.leader_site not in (None, site))
+        assert run.moves == run.world.counts["hand-over for loss"] == 1
+
+    Story(story).to_the_end()
+
+
+def test_packets_that_a_queue_full_of_writes_drops_cause_no_hand_over(monkeypatch):
+    monkeypatch.setattr(tcp, "QUEUE_US", 1 * MS)
+    monkeypatch.setattr(tcp, "BURST_SEGMENTS", 2)  # a burst loses only one segment
+
+    async def story(run):
+        leader, site = run.world.leader, run.leader_site
+        run.change_lines(site, mbit=1)
+        run.write(site, 10, per_second=2)
+        run.write(site, 64 << 10, per_second=8, at_once=2)
+        assert not await run.within(40, lambda: run.world.leader != leader)
+        links = run.replica(leader).placement.round_trips
+        assert all(links.is_lossy(leader, peer) for peer in {1, 2, 3} - {leader})
+
+    Story(story).to_the_end()

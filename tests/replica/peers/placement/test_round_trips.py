@@ -7,6 +7,8 @@ import pytest
 from coord.replica.measurements import Measurements
 from coord.replica.messages import Probe, RoundTrip, decode, encode
 from coord.replica.peers.links import BUSY_BYTES, Links
+from coord.replica.peers.placement.loss_evidence import Finding
+from coord.replica.peers.placement.packet_loss import Loss
 from coord.replica.peers.placement.round_trips import WINDOW_MS, RoundTrips
 from coord.state.genesis import SITES_LEVEL
 from tests.replica.ensemble import ServedEnsemble
@@ -187,3 +189,41 @@ def test_probes_are_compatible_with_those_of_a_release_that_describes_no_links()
     probe = Probe(7, (RoundTrip(2, 40),))
     assert decode(encode(probe)[:-8]) == probe
     assert encode(Probe(7, probe.measured, 5, b"\2\0")).startswith(encode(probe)[:-8])
+
+
+def lossy_pair(place):
+    pair = Pair()
+    pair.ends[place].link.count_packets = lambda: (pair.now_ms // 100, pair.now_ms // 700)
+    return pair
+
+
+def faulty(pair):
+    return {end.round_trips.is_faulty(1, 2) for end in pair.ends}
+
+
+def sent_writes(end):
+    end.link.sent_bytes += 125_000
+
+
+def received_writes(end):
+    end.link.bulk_bytes += 125_000
+
+
+@pytest.mark.parametrize("place", [0, 1])
+@pytest.mark.parametrize("load", [backlog, sent_writes, received_writes])
+def test_a_lossy_link_is_faulty_only_if_it_also_loses_packets_without_load(load, place):
+    pair = lossy_pair(place)
+    pair.run(20, 40, lambda: load(pair.ends[place]))
+    assert (lossy(pair), faulty(pair)) == ({True}, {False})
+    pair.ends[place].link.transport.unsent_bytes = 0
+    pair.run(12, 40)
+    assert faulty(pair) == {True}
+
+
+def test_a_release_that_knows_no_findings_reads_the_same_losses_from_a_probe():
+    pair = lossy_pair(0)
+    pair.run(10, 40)
+    pair.ends[0].round_trips.tick(pair.now_ms + 1000, is_idle=False)
+    links = pair.ends[0].sent.pop().links
+    assert Finding.FAULTY in links[1::2]
+    assert dict(zip(links[::2], links[1::2], strict=True)) == {2: Loss.LOSSY}
