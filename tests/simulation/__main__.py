@@ -36,7 +36,7 @@ FAULTS = (
     "a write was done, untold", "unsynced data lost", "bit rot", "bit rot among votes",
     "slow disk", "full disk", "wiped disk", "client cut", "client death",
     "change interrupted", "sync at a deposed leader", "starved replica", "slow links",
-    "congestion", "blackout", "leader deposed at an expiry",
+    "congestion", "blackout", "leader deposed at an expiry", "lossy leader",
 )  # fmt: skip
 OTHERS = (
     "role leader", "role established", "snapshot sent", "snapshot installed",
@@ -48,7 +48,7 @@ OTHERS = (
     "log begun anew at the tree", "log shown up to damage",
     "removed, and ended", "removed while it was away", "Hello overtaken",
     "windows: by_votes", "windows: collisions", "windows: settled",
-    "hand-over for a site", "hand-over for links", "hand-over in vain",
+    "hand-over for a site", "hand-over for links", "hand-over for loss", "hand-over in vain",
     "log waits for a checkpoint",
     "held back: Propose", "held back: Forward", "held back: SnapshotChunk",
 )  # fmt: skip
@@ -118,10 +118,10 @@ EXPECTED = {
     "liveness": (
         *(f"fault {fault.value}" for fault in Fault),
         *("fault lost segment", "planned stop", "drain", "client moved"),
-        *("hand-over for a site", "hand-over for links"),
+        *("hand-over for a site", "hand-over for links", "hand-over for loss"),
         *("far behind", "change during lag", "change during lag: refused"),
         *("fault one replica down", "a doomed holder moves", "a lock outlasts the fault"),
-        *("released on a crash", *(f"premise {number}" for number in (29, *range(90, 98)))),
+        *("released on a crash", *(f"premise {number}" for number in (29, *range(90, 98), 99))),
     ),
 }
 """For each kind of run, the events that many seeds should cover. The summary lists missing ones."""

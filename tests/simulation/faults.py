@@ -25,6 +25,7 @@ class Nemesis:
         self._every(faults.congestion, self._congest)
         self._every(faults.blackout, self._blackout)
         self._every(faults.slow_links, self._slow_links)
+        self._every(faults.lossy_leader, self._lossy_leader)
         self._every(faults.unlink, self._unlink)
         self._every(faults.second_link, self._dial_too)
         self._every(faults.mutiny, self._mutiny)
@@ -162,6 +163,13 @@ class Nemesis:
         self._count("slow links")
         victim = self.world.leader or self._any().id
         self.world.network.slow_us = {victim: self.random.randint(27, 45) * MS}
+
+    def _lossy_leader(self) -> None:
+        world = self.world
+        if world.leader is not None:
+            self._count("lossy leader")
+            world.network.packet_loss.clear()
+            world.network.lose_packets([world.leader], world.replicas, 0.15)
 
     def _unlink(self) -> None:
         one = self._any().id

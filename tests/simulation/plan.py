@@ -129,6 +129,8 @@ class Faults:
     """Mean milliseconds between changes of a user, password, grant or access mode; 0 for none."""
     slow_links: int = 0
     """Mean milliseconds until another replica's links become the slow ones; 0 for never."""
+    lossy_leader: int = 0
+    """The links of the present leader become the ones that lose packets."""
     congestion: int = 0
     """Entries, forwarded writes and snapshots wait, while control messages pass."""
     blackout: int = 0
@@ -363,8 +365,32 @@ def idle_crowd_plan(seed: int) -> Plan:
     )
 
 
+def lossy_leader_plan(seed: int) -> Plan:
+    """Return a plan in which each leader's links soon lose packets.
+
+    Other faults are rare, because it takes about 10 s under one leader to measure the links.
+    """
+    plan = draw_plan(seed, may_place=False)
+    names = (*DISRUPTIONS, "resign", "wipe", "rot", "change", "full_disk", "slow_disk")
+    rarer = {name: 40 * getattr(plan.faults, name) for name in names}
+    faults = attrs.evolve(
+        plan.faults, lossy_leader=1000, loss=plan.faults.loss / 5, crash_in_effects=0.0, **rarer
+    )
+    return attrs.evolve(
+        plan,
+        faults=faults,
+        operations=0,
+        faulty_ms=25_000,
+        think_us=600_000,
+        burst=1,
+        placement_second_ms=10,
+    )
+
+
 def draw_protocol_plan(seed: int) -> Plan:
     """Return the plan of a seed's `protocol` run. Every sixth seed has an idle crowd."""
+    if seed % 25 in (12, 13):
+        return lossy_leader_plan(seed)
     return idle_crowd_plan(seed) if seed % 6 == 5 else with_congestion(draw_plan(seed))
 
 

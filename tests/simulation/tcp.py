@@ -88,6 +88,8 @@ class TcpNetwork:
         self.cuts: set[tuple[Machine, Machine]] = set()
         self.small_mtus: set[tuple[Machine, Machine]] = set()
         """The ways on which long packets vanish."""
+        self.losses: dict[tuple[Machine, Machine], float] = {}
+        """The ways that lose another share of their packets than their line does."""
         self.sockets: dict[int, Socket] = {}
         """The open sockets, by descriptor."""
         self.descriptors = count(1)
@@ -95,6 +97,9 @@ class TcpNetwork:
     def delay_us(self, sender: Machine, receiver: Machine) -> int:
         line = self.lines[sender.site, receiver.site]
         return line.delay_us + sender.extra_us + receiver.extra_us
+
+    def loss(self, sender: Machine, receiver: Machine) -> float:
+        return self.losses.get((sender, receiver), self.lines[sender.site, receiver.site].loss)
 
     def round_trip_us(self, one: Machine, other: Machine) -> int:
         return self.delay_us(one, other) + self.delay_us(other, one)
@@ -158,7 +163,7 @@ class TcpNetwork:
         return here, there
 
     def _passes(self, sender: Machine, receiver: Machine) -> bool:
-        loss = self.lines[sender.site, receiver.site].loss
+        loss = self.loss(sender, receiver)
         return (sender, receiver) not in self.cuts and self.random.random() >= loss
 
     async def shake_hands(self, sock: "Socket") -> None:
@@ -292,7 +297,8 @@ class Sender:
         segments = -(-len(data) // SEGMENT_BYTES)
         overflows = line.free_at - now > QUEUE_US and segments > 1
         line.free_at = max(line.free_at, now) + int(len(data) * 8 / line.mbit)
-        has_loss = overflows or self._network.random.random() >= (1 - line.loss) ** segments
+        loss = self._network.loss(*self._way)
+        has_loss = overflows or self._network.random.random() >= (1 - loss) ** segments
         self._flight.append((line.free_at + round_trip_us, now, segments, has_loss))
         self._flying += segments
         self._segments += segments
@@ -309,7 +315,7 @@ class Sender:
         self._lost += 1
         timeout_us = round_trip_us + RETRANSMIT_US
         stall_us = round_trip_us * 5 // 4 if self.unsent else timeout_us
-        while self._network.random.random() < self._line.loss:
+        while self._network.random.random() < self._network.loss(*self._way):
             self._lost += 1
             stall_us += timeout_us
             timeout_us *= 2

@@ -190,6 +190,13 @@ def test_a_dead_holders_lock_passes_on_in_time_under_a_fault_that_recurs(seed, f
     assert {f"fault {fault.value}", "premise 29", "premise 95", "premise 97", *met} <= counted
 
 
+@pytest.mark.parametrize(("kind", "seed"), [(Run, 460012), (LivenessRun, 7)])
+def test_a_lossy_leader_hands_over_while_clients_work(kind, seed):
+    run = kind.of(seed)
+    run.to_the_end()
+    assert run.world.counts["fault lossy leader"] > 0 < run.world.counts["hand-over for loss"]
+
+
 def test_holders_in_the_farthest_site_need_pings_to_outlast_large_writes_on_lossy_lines():
     """The manual names this limit and its remedy. About one such seed in 15 meets the limit."""
     plan = attrs.evolve(draw_liveness_plan(327), holder_sites=10 * "C")

@@ -27,6 +27,10 @@ only programs are a writer, the doomed holders and their waiter.
 
 Seeds 50 to 59 and 90 to 99 of each hundred have a `DiskStall` instead, with all programs. They have
 no restart, and no packet loss while writes wait: a holder that reconnects needs a write.
+
+The LOSSY_SEEDS of each hundred have a lossy leader instead, and no restart. TCP can stall for any
+time at such loss, so the manual promises nothing to holders. Their sessions last LOSSY_SESSION_S
+here, and none of them dies.
 """
 
 import random
@@ -51,6 +55,10 @@ STALL_S = 7
 STALL_EVERY_S = 20
 SLOW_LINKS_MS = 100
 """The further delay of every packet to or from a machine whose links are slow."""
+LOSSY_SEEDS = (7, 9, 47, 67, 69)
+LEADER_LOSS = 0.15
+LOSSY_SESSION_S = 40
+LOSSY_LEADER_BOUND_S = 180
 SILENT_SERVER_BOUND_S = 10
 """The longest write at a server that falls silent. The client leaves it after 6.7 s."""
 WATCH_BOUND_S = 20
@@ -84,6 +92,8 @@ class Fault(Enum):
     """One follower's links to the other replicas have a wrong MTU."""
     NONE = "none"
     STALLED_DISKS = "stalled disks"
+    LOSSY_LEADER = "lossy leader"
+    """The leader's links to the other replicas lose LEADER_LOSS, in one direction or both."""
 
 
 FAULTS = (*list(Fault)[:7], Fault.LARGE_WRITES, Fault.NARROW_LINE, Fault.SITES_CUT)
@@ -174,6 +184,8 @@ class LivenessPlan(Plan):
             return self.recurrence.lasts_s + RELINK_S
         if self.fault is Fault.LARGE_WRITES:
             return 15
+        if self.fault is Fault.LOSSY_LEADER:
+            return LOSSY_SESSION_S
         if self.fault is Fault.NARROW_LINE:
             return WATCH_BOUND_S
         if self.fault in (Fault.DEATH, Fault.STALLS):
@@ -220,6 +232,8 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
     )
     if seed % 100 // 10 in (5, 9):
         return _with_disk_stall(plan, rng)
+    if seed % 100 in LOSSY_SEEDS:
+        return _with_lossy_leader(plan, rng)
     if fault in RECURRING_FAULTS:
         return _with_recurrence(plan, rng)
     if fault is Fault.NARROW_LINE:
@@ -235,6 +249,17 @@ def draw_liveness_plan(seed: int) -> LivenessPlan:
         return attrs.evolve(plan, loss=0.0, narrowing=burst)
     is_tight = fault is Fault.SITES_CUT and plan.distance == "continents"
     return attrs.evolve(plan, loss=0.0) if is_tight else plan
+
+
+def _with_lossy_leader(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
+    return attrs.evolve(
+        plan,
+        fault=Fault.LOSSY_LEADER,
+        distance=rng.choice(("zones", "regions")),
+        loss=rng.choice((0.0, LOSS_MAX / 10)),
+        # The only voter of the preferred site would keep the lead.
+        leader_sites=plan.leader_sites if plan.voters == 5 else "",
+    )
 
 
 def _with_disk_stall(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:

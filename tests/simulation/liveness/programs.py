@@ -23,6 +23,7 @@ from tests.simulation.liveness.clients import (
 from tests.simulation.liveness.plan import (
     LARGE_BYTES,
     LARGE_EVERY_S,
+    LOSSY_SESSION_S,
     SILENT_SERVER_BOUND_S,
     Fault,
 )
@@ -101,7 +102,9 @@ class Programs:
         self._working += 1
         await trio.sleep(self._random.uniform(0, 1.5))  # spreads their pings
         PROGRAM.set(name)
-        async with program.connect() as zk:
+        is_lossy = self.plan.fault is Fault.LOSSY_LEADER
+        options = {"session_timeout": LOSSY_SESSION_S} if is_lossy else {}
+        async with program.connect(**options) as zk:
             session = zk.session
             self.world.sessions[session.id] = name
             try:

@@ -23,6 +23,10 @@ While disks stall:
 98. Every replica keeps its lease, unless packets are lost or writes still commit and the leader
     hands over.
 
+While the leader's links lose packets:
+
+99. Another replica leads within LOSSY_LEADER_BOUND_S, and no hand-over for loss follows.
+
 The invariants of the replicas, 1 to 5 and 7 to 14, and of sessions, 29 and 33, are checked as well.
 """
 
@@ -44,6 +48,7 @@ from tests.simulation.liveness.clients import (
 )
 from tests.simulation.liveness.deaths import Deaths
 from tests.simulation.liveness.faults import FaultInjector
+from tests.simulation.liveness.lossy_leader import LossyLeader
 from tests.simulation.liveness.narrow_line import NarrowLine
 from tests.simulation.liveness.plan import Fault, draw_liveness_plan
 from tests.simulation.liveness.programs import Programs
@@ -51,6 +56,8 @@ from tests.simulation.liveness.recurring import RecurringFault
 from tests.simulation.liveness.stalled_disks import StalledDisks
 from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.run import Run
+
+INJECTORS = {Fault.NARROW_LINE: NarrowLine, Fault.LOSSY_LEADER: LossyLeader}
 
 
 class LivenessRun(Run):
@@ -65,7 +72,7 @@ class LivenessRun(Run):
         rng = random.Random(f"events {plan.seed}")
         self._programs = Programs(self.world, rng)
         self._deaths = Deaths(self.world)
-        injector = NarrowLine if plan.fault is Fault.NARROW_LINE else FaultInjector
+        injector = INJECTORS.get(plan.fault, FaultInjector)
         self._injector = injector(self.world, self._programs, rng)
 
     def to_the_end(self) -> None:
@@ -105,6 +112,8 @@ class LivenessRun(Run):
         if self.plan.disk_stall is not None:
             await self._deaths.start(nursery, self._programs.has_fault, faulty=set())
             await StalledDisks(self.world, self._programs, self._deaths).inject()
+        elif self.plan.fault is Fault.LOSSY_LEADER:
+            await self._injector.inject(nursery)
         elif self.plan.recurrence is None:
             await self._deaths.start(nursery, self._programs.has_fault, faulty=set())
             await self._injector.inject(nursery)
