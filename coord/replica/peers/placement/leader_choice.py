@@ -129,6 +129,8 @@ def successors(
     times: dict[int, float],
     usual: dict[int, float],
     cleaner: AbstractSet[int] = frozenset(),
+    *,
+    may_load_explain_loss: bool = False,
 ) -> list[Successor]:
     """Return the better leaders, the best first, given the present and the usual commit times.
 
@@ -152,7 +154,9 @@ def successors(
                 f"this leader's links lose packets, and replica {voter} reaches a replication"
                 " quorum over clean links. Check the network of this host"
             )
-            found.append(Successor(voter, reason, is_for_links=True, may_be_load=False))
+            found.append(
+                Successor(voter, reason, is_for_links=True, may_be_load=may_load_explain_loss)
+            )
         elif ranks[voter] < ranks[leader]:
             reason = f"its site {settings.site_of[voter]} is preferred (leader_sites)"
             found.append(Successor(voter, reason, is_for_links=False, may_be_load=may_be_load))

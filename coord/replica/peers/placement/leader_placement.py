@@ -3,9 +3,8 @@
 A voter that passes a trial (`trickle`) takes over at once. For one that `leader_choice` prefers:
 
 1. The voter must have been caught up, responsive and the better leader for STEADY_S. If the
-   leader's links are slow, the voter must also be better while no writes fill them
-   (`quiet_probes`). Loss under load does not count (`loss_evidence`). So load makes no voter
-   better.
+   leader's links are slow, or lose packets under load, the voter must also be better while no
+   writes fill them (`quiet_probes`). So load makes no voter better.
 2. The leader starts nothing during a change of members, during the back-off (`placement_memory`),
    or if an operator has chosen it. A stopping replica counts as absent. A return to a preferred
    site also waits while a large entry is on its way: the successor would have to send it again.
@@ -96,6 +95,8 @@ class LeaderPlacement:
         """The commit index at the last evaluation. A voter that has stored it is caught up."""
         self._better_ms: dict[int, int] = {}
         """For each voter, how long it has continuously been a better leader than this replica."""
+        self._had_successor = False
+        """Whether the last evaluation found a better leader."""
         self._best_until_ms = 0
         """When this replica was last the best leader, or began to lead."""
         self._asked: tuple[int, int] | None = None
@@ -210,15 +211,23 @@ class LeaderPlacement:
         better = self._successors({})
         if not better:
             self._best_until_ms = now_ms
-        self._better_ms = {
-            each.id: self._better_ms[each.id] + passed_ms if each.id in self._better_ms else 0
-            for each in better
-        }
+        self._count_steady_time(better, passed_ms)
         if max(self._better_ms.values(), default=0) >= FREQUENT_CHECKS_AFTER_S * self._second_ms:
             self._due_ms = min(self._due_ms, now_ms + self._lag_ms_max(better))
         self._ask_successor(better, now_ms)
         if self._asked is None:
             self._committed = self._node.commit_index
+
+    def _count_steady_time(self, better: list[Successor], passed_ms: int) -> None:
+        """A lossy leader overlooks a single gap, because its own links make the voters lag."""
+        is_gap = self._had_successor and not better
+        self._had_successor = bool(better)
+        if is_gap and self._is_leader_lossy():
+            return
+        self._better_ms = {
+            each.id: self._better_ms[each.id] + passed_ms if each.id in self._better_ms else 0
+            for each in better
+        }
 
     def _lag_ms_max(self, better: list[Successor]) -> int:
         """Return how far a successor may lag. Bad links make it lag, and must not rule it out."""
@@ -257,12 +266,20 @@ class LeaderPlacement:
         probes = self._quiet_probes
         if now_ms >= probes.wait_until_ms and not is_filled:
             probes.start([each.peer for each in heard], now_ms)
+            if self._is_leader_lossy():
+                self._seek_loss()
             self._tell(
                 f"writes pause for up to {self._patience_ms / 1000:g} s: replica {successor} seems"
                 " to be a better leader, and this one measures its links without load. If it stays"
                 f" the leader, it makes no such pause for {probes.wait_s} s. If this recurs, check"
                 " the delay and the bandwidth of this host's network"
             )
+
+    def _seek_loss(self) -> None:
+        for voter in self._node.membership.other_voters:
+            ms = self._round_trip(self._own_id, voter)
+            if ms is not None and self.round_trips.is_faulty(self._own_id, voter):
+                self._quiet_probes.seek_loss(voter, ms)
 
     def _probed(self, peer: int, probe: Probe) -> None:
         if not probe.pause_ms:
@@ -333,10 +350,22 @@ class LeaderPlacement:
         usual = commit_times(membership.system, present, usual_ms)
         barred = with_lossy_links(membership.system, present, self.round_trips.is_lossy)
         cleaner: set[int] = set()
-        if is_lossy:
+        is_unproven = self._may_load_explain_loss()
+        if is_lossy and not (quiet_ms and is_unproven):
             cleaner = with_clean_quorum(membership.system, present, self.round_trips.is_clean)
-        better = successors(self._own_id, settings, times, usual, cleaner - {self._own_id})
+        better = successors(
+            self._own_id,
+            settings,
+            times,
+            usual,
+            cleaner - {self._own_id},
+            may_load_explain_loss=is_unproven,
+        )
         return [each for each in better if each.id not in barred]
+
+    def _may_load_explain_loss(self) -> bool:
+        now_ms = self._replica.now_ms
+        return self._quiet_probes.lossy_until_ms <= now_ms < self.round_trips.loaded_until_ms
 
     def _present(self) -> set[int]:
         """Return the leader, and the voters that answer, are caught up and are not stopping."""

@@ -14,6 +14,8 @@ does in its ProbeRTT phase.
    by then, there is no result.
 5. Each pause after which the leader stays doubles its wait before the next, up to WAIT_S_MAX. The
    wait is WAIT_S again once the leader has needed no pause for WAIT_S_MAX beyond its end.
+6. A leader whose links lose packets goes on for up to LOSS_ROUNDS quiet rounds. If a reply is late
+   by a retransmission in LATE_ROUNDS of them, the links lose packets without load too.
 
 A replica of an older release does not pause, and calls its link quiet below 4 Mbit/s.
 """
@@ -23,9 +25,14 @@ from typing import Final
 
 from coord.replica.messages import Probe, ProbeReply, encode
 from coord.replica.peers.links import Links
+from coord.replica.peers.placement.round_trips import RETRANSMISSION_MS
 
 QUIET_ROUNDS: Final = 2
 """A single round may be late by chance."""
+LOSS_ROUNDS: Final = 20
+LATE_ROUNDS: Final = 2
+LOSS_SHOWN_MS: Final = 30_000
+"""For this long, a hand-over that the losses have delayed needs no further pause."""
 QUIET_BYTES: Final = 2048
 QUIET_BYTES_PER_MS: Final = 64
 """Writes below this rate fill no queue. They may come from a replica that does not pause."""
@@ -57,6 +64,10 @@ class QuietProbes:
         """The round trips of the present round, as far as the replies are in."""
         self._is_quiet = False
         self._quiet_rounds: list[dict[int, int]] = []
+        self._prompt_ms: dict[int, float] = {}
+        """By peer: the round trip without a loss. Empty unless rule 6 applies."""
+        self.lossy_until_ms = 0
+        """Until when the links count as losing packets without load (rule 6)."""
 
     def start(self, peers: Iterable[int], now_ms: int) -> None:
         """Pause the writes, and begin to measure the round trips to these peers."""
@@ -65,10 +76,15 @@ class QuietProbes:
         self.wait_s = min(2 * self.wait_s or WAIT_S, WAIT_S_MAX)
         self.wait_until_ms = now_ms + self._pause_ms + self.wait_s * self._second_ms
         self._peers = tuple(peers)
+        self._prompt_ms = {}
         self._quiet_rounds = []
         self._links.paused_until_ms = now_ms + self._pause_ms
         self._begin_round(now_ms)
         self._is_quiet = False  # the first probes travel behind the last writes
+
+    def seek_loss(self, peer: int, round_trip_ms: float) -> None:
+        """Apply rule 6 to one link, in the pause that has just started."""
+        self._prompt_ms[peer] = round_trip_ms
 
     def take_result(self, now_ms: int) -> dict[int, int] | None:
         """Return the round trips by peer, once, after the measurement has ended with a result."""
@@ -81,7 +97,7 @@ class QuietProbes:
     def led_by(self) -> None:
         """Forget the last leadership."""
         self._end()
-        self.wait_s = self.wait_until_ms = 0
+        self.wait_s = self.wait_until_ms = self.lossy_until_ms = 0
 
     def _end(self) -> None:
         """Resume the writes, and forget the measurement."""
@@ -109,11 +125,25 @@ class QuietProbes:
             return
         if self._is_quiet:
             self._quiet_rounds.append(self._round)
-        if len(self._quiet_rounds) < QUIET_ROUNDS:
+        shows_loss = self._late_rounds() >= LATE_ROUNDS
+        if shows_loss:
+            self.lossy_until_ms = now_ms + LOSS_SHOWN_MS
+        rounds_max = LOSS_ROUNDS if self._prompt_ms else QUIET_ROUNDS
+        if len(self._quiet_rounds) < rounds_max and not shows_loss:
             self._begin_round(now_ms)
         else:
             self._links.paused_until_ms = now_ms
             self._probe(now_ms, pause_ms=1)  # ends the peers' pauses
+
+    def _late_rounds(self) -> int:
+        """Return in how many quiet rounds a reply was late by a retransmission."""
+        late = {
+            number
+            for number, times in enumerate(self._quiet_rounds)
+            for peer, prompt_ms in self._prompt_ms.items()
+            if times.get(peer, 0) >= prompt_ms + RETRANSMISSION_MS
+        }
+        return len(late)
 
     def _begin_round(self, now_ms: int) -> None:
         self._probed_ms = now_ms

@@ -21,8 +21,13 @@ from typing import Final
 from coord.replica.measurements import Measurements
 from coord.replica.messages import Probe, ProbeReply, RoundTrip, encode
 from coord.replica.peers.links import Link, Links
-from coord.replica.peers.placement.loss_evidence import Finding, LinkLoad, LossEvidence
-from coord.replica.peers.placement.packet_loss import Loss, LossMeter
+from coord.replica.peers.placement.loss_evidence import (
+    AFTER_LOAD_MS,
+    Finding,
+    LinkLoad,
+    LossEvidence,
+)
+from coord.replica.peers.placement.packet_loss import Loss
 from coord.state.genesis import SITES_LEVEL
 
 PROBE_MS: Final = 1000
@@ -52,9 +57,9 @@ LOADED_BYTES_PER_MS: Final = 500
 class ProbedLink:
     """What this replica has learned from the probes on one link."""
 
-    def __init__(self, link: Link, meter: LossMeter, evidence: LossEvidence, now_ms: int) -> None:
+    def __init__(self, link: Link, evidence: LossEvidence, now_ms: int) -> None:
         self.link = link
-        self.meter = meter
+        self.meter = evidence.meter
         self.evidence = evidence
         self.load = LinkLoad(link, now_ms)
         self.since_ms = now_ms
@@ -147,11 +152,12 @@ class RoundTrips:
         self._links = links
         self._measurements = measurements
         self._peers: dict[int, ProbedLink] = {}
-        self._meters: dict[int, LossMeter] = {}
         self._evidence: dict[int, LossEvidence] = {}
         self._surveyed: AbstractSet[int] = frozenset()
         self.may_need_survey = False
         """Whether it is time to call `survey`. It never is while no link loses packets."""
+        self.loaded_until_ms = 0
+        """Until when writes may be the reason why this replica's links are faulty."""
         self._now_ms = 0
         self._due_ms = 0
 
@@ -183,7 +189,7 @@ class RoundTrips:
         return self._loses(a, b) or self._loses(b, a)
 
     def is_faulty(self, a: int, b: int) -> bool:
-        """Return whether a link keeps losing packets without load, in either direction."""
+        """Return whether a link keeps losing packets, in either direction."""
         return self._finding(a, b) == Finding.FAULTY or self._finding(b, a) == Finding.FAULTY
 
     def is_clean(self, a: int, b: int) -> bool:
@@ -267,14 +273,12 @@ class RoundTrips:
 
     def _take_reading(self, peer: ProbedLink, reading: tuple[int, int], now_ms: int) -> None:
         sent, lost = reading
-        peer.meter.add(sent, lost)
+        peer.evidence.add(sent, lost, now_ms)
         if self._surveyed or peer.reported_findings or peer.meter.loss == Loss.LOSSY:
             self.may_need_survey = True
-        heavy_until_ms = 0
         for each in self._peers.values():
-            each.load.check(now_ms, len(self._peers))
-            heavy_until_ms = max(heavy_until_ms, each.load.heavy_until_ms)
-        peer.evidence.add(sent, lost, now_ms, max(heavy_until_ms, peer.load.waiting_until_ms))
+            if each.load.check(now_ms, len(self._peers)):
+                self.loaded_until_ms = now_ms + AFTER_LOAD_MS
 
     def peer_lost(self, peer: int) -> None:
         """Discard a lost link's round trips, because the peer may return at another location."""
@@ -286,9 +290,8 @@ class RoundTrips:
 
     def _peer(self, peer: int, now_ms: int) -> ProbedLink:
         if peer not in self._peers:
-            meter = self._meters.setdefault(peer, LossMeter())
             evidence = self._evidence.setdefault(peer, LossEvidence())
-            self._peers[peer] = ProbedLink(self._links.ready[peer], meter, evidence, now_ms)
+            self._peers[peer] = ProbedLink(self._links.ready[peer], evidence, now_ms)
         return self._peers[peer]
 
     def _reporting(self, number: int) -> ProbedLink | None:
@@ -308,7 +311,7 @@ class RoundTrips:
 
     def _loses(self, sender: int, receiver: int) -> bool:
         if sender == self._own_id:
-            return receiver in self._peers and self._meters[receiver].loss == Loss.LOSSY
+            return receiver in self._peers and self._peers[receiver].meter.loss == Loss.LOSSY
         peer = self._reporting(sender)
         return peer is not None and peer.reported_links.get(receiver, 0) == Loss.LOSSY
 

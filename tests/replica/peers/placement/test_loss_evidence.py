@@ -21,17 +21,17 @@ def test_a_clean_link_loses_far_less_than_a_faulty_one(loss, least, most):
     evidence = surveyed()
     findings = []
     for now_ms in range(50_000):
-        evidence.add(1, int(rng.random() < loss), now_ms, 0)
+        evidence.add(1, int(rng.random() < loss), now_ms)
         findings.append(evidence.finding(now_ms))
     assert least <= findings.count(Finding.CLEAN) / len(findings) <= most
 
 
 def test_packets_from_before_the_survey_do_not_make_a_link_clean():
     evidence = surveyed()
-    evidence.add(1000, 0, 0, 0)
+    evidence.add(1000, 0, 0)
     assert evidence.finding(0) is Finding.CLEAN
     evidence.survey(is_on=False)
-    evidence.add(1000, 0, 0, 0)
+    evidence.add(1000, 0, 0)
     evidence.survey(is_on=True)
     assert evidence.finding(0) is None
 
@@ -39,13 +39,6 @@ def test_packets_from_before_the_survey_do_not_make_a_link_clean():
 def test_an_idle_link_stays_faulty_only_while_it_keeps_losing_packets():
     evidence = LossEvidence()
     for _ in range(10):
-        evidence.add(6, 1, 0, 0)
+        evidence.add(6, 1, 0)
     assert evidence.finding(RECENT_MS - 1) is Finding.FAULTY
     assert evidence.finding(RECENT_MS) is None
-
-
-def test_the_losses_of_bursts_do_not_count_if_they_are_read_after_each_burst():
-    evidence = LossEvidence()
-    for now_ms in range(5000, 60_000, 5000):
-        evidence.add(100, 30, now_ms, loaded_until_ms=now_ms - 1000)
-        assert evidence.finding(now_ms) is None

@@ -238,6 +238,17 @@ def test_a_leader_that_loses_15_percent_of_its_packets_hands_over_within_a_minut
     Story(story).to_the_end()
 
 
+def test_a_lossy_leader_hands_over_under_writes_that_would_fill_a_narrow_line():
+    async def story(run):
+        site = run.leader_site
+        run.write(site, 6000, per_second=10)
+        run.change_lines(site, loss=0.15)
+        assert await run.within(60, lambda: run.leader_site not in (None, site))
+        assert run.moves == run.world.counts["hand-over for loss"] == 1
+
+    Story(story).to_the_end()
+
+
 def test_packets_that_a_queue_full_of_writes_drops_cause_no_hand_over(monkeypatch):
     monkeypatch.setattr(tcp, "QUEUE_US", 1 * MS)
     monkeypatch.setattr(tcp, "BURST_SEGMENTS", 2)  # a burst loses only one segment

@@ -211,12 +211,14 @@ def received_writes(end):
 
 @pytest.mark.parametrize("place", [0, 1])
 @pytest.mark.parametrize("load", [backlog, sent_writes, received_writes])
-def test_a_lossy_link_is_faulty_only_if_it_also_loses_packets_without_load(load, place):
+def test_load_may_explain_a_faulty_link_until_its_losses_are_too_old_to_count(load, place):
     pair = lossy_pair(place)
     pair.run(20, 40, lambda: load(pair.ends[place]))
-    assert (lossy(pair), faulty(pair)) == ({True}, {False})
     pair.ends[place].link.transport.unsent_bytes = 0
     pair.run(12, 40)
+    assert pair.now_ms < pair.ends[place].round_trips.loaded_until_ms
+    pair.run(12, 40)
+    assert pair.now_ms > pair.ends[place].round_trips.loaded_until_ms
     assert faulty(pair) == {True}
 
 
