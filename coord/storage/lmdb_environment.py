@@ -12,8 +12,8 @@ Rules
 4. A truncated file is extended with zeros to its recorded length, because reading a missing page
    would raise SIGBUS. LMDB rejects a page of zeros, and so do the checksums.
 5. Only this process opens the environment: the data folder is locked (`folder.py`).
-6. Files have the format of LMDB 0.9, which `pages.py` reads, whatever the library's default is.
-   That format depends on the host, which must be 64-bit and little-endian.
+6. Files have the format of LMDB 0.9, which `lmdb_pages.py` reads, whatever the library's default
+   is. That format depends on the host, which must be 64-bit and little-endian.
 """
 
 import errno
@@ -102,7 +102,7 @@ def _is_free(size: int) -> bool:
 
 
 def refuse_other_hosts() -> None:
-    """Raise DataFolderError on a host whose files `pages.py` would call damaged (rule 6)."""
+    """Raise DataFolderError on a host whose files `lmdb_pages.py` would call damaged (rule 6)."""
     is_narrow = sys.maxsize < 1 << 32
     if is_narrow or sys.byteorder != "little":
         raise DataFolderError(

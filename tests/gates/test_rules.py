@@ -1,4 +1,4 @@
-"""The rules of the code itself: what the tools and the style page ask for, run as tests."""
+"""The rules of the code itself, the linters' and the project's own, run as tests."""
 
 import ast
 import re
