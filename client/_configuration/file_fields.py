@@ -2,13 +2,15 @@
 
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from datetime import time
+from datetime import date, time
+from functools import partial
 from types import NoneType
 from typing import Any, NamedTuple, get_args
 
 from coord.client import conversion
+from coord.client._configuration.ambiguous_files import AmbiguousFile, with_chosen_forms
 from coord.client._configuration.empty_documents import Meaning, format_of, meaning_of_file
 from coord.client._conversion.field_types import (
     Preprocessed,
@@ -79,12 +81,14 @@ class FileFields:
         root: str,
         *,
         allow_empty: bool = False,
+        ignore_unknown: bool = False,
     ) -> None:
         """files: by path below `root`; None for a znode that this client may not read."""
         self._files = files
         self._codec = codec
         self._is_yaml_codec = format_of(codec) == "yaml"
         self._allow_empty = allow_empty
+        self._structured = partial(conversion.structured, codec, ignore_unknown=ignore_unknown)
         self._root = root.rstrip("/")
         self._names: dict[str, list[str]] = {}
         for path in sorted(files.keys() - {"/"}):
@@ -98,6 +102,9 @@ class FileFields:
         """Whether pydantic validates the current file, instead of the codec's converter."""
         self._is_in_extra = False
         """Whether the current file is an undeclared key of a model with `extra="allow"`."""
+        self._field: tuple[int, str] | None = None
+        """The id of the class and the key of the field to which the current file belongs."""
+        self._ambiguous: list[AmbiguousFile] = []
 
     def _shape(self, cls: Any) -> Shape:
         """Look at each type once, for a folder may have a thousand files of it."""
@@ -130,6 +137,8 @@ class FileFields:
         raw = self._folder("/", cls)
         if self._problems:
             raise BadData(self._problems)
+        if self._ambiguous:
+            return with_chosen_forms(raw, self._ambiguous, partial(self._structured, cls=cls))
         return raw
 
     def plain_value(self, cls: Any) -> Any:
@@ -148,7 +157,7 @@ class FileFields:
 
     def _folder(self, path: str, cls: Any) -> Any:
         cls = self._shape(cls).needed
-        outer = self._is_in_model
+        outer, field = self._is_in_model, self._field
         self._is_in_model = outer or is_model(cls)
         try:
             names = self._names.get(path, [])
@@ -159,7 +168,7 @@ class FileFields:
                 return [self._value(child_of(path, name), next(items)) for name in names]
             return self._keyed(path, names, cls)
         finally:
-            self._is_in_model = outer
+            self._is_in_model, self._field = outer, field
 
     def _keyed(self, path: str, names: list[str], cls: Any) -> dict[str, Any]:
         raw: dict[str, Any] = {}
@@ -168,6 +177,8 @@ class FileFields:
         for name in names:
             child = child_of(path, name)
             key = _key_of(name, fields)
+            if fields is not None:
+                self._field = id(cls), key
             if fields is None or key in fields:
                 kind = item if fields is None else fields[key]
                 value = self._value(child, kind, has_default=key in self._shape(cls).defaulted)
@@ -260,12 +271,12 @@ class FileFields:
             if not (shape.is_named and self._has_own_spelling(data, shape)):
                 return data if self._is_in_model else self._codec.converter.unstructure(data)
         try:
-            if suffix not in FORMATS and self._is_text_for_hook(suffix, data, shape):
-                return self._scalar(decoded(data), shape)
+            if suffix in FORMATS:
+                return self._parsed(FORMATS[suffix], data, cls)
+            if shape.is_nested:
+                return self._nested(path, suffix, data, shape)
             if suffix in YAML_SUFFIXES:
                 return self._maybe_yaml(path, data, shape)
-            if suffix in FORMATS or shape.is_nested:
-                return self._parsed(FORMATS.get(suffix) or self._default_codec(needed), data, cls)
             return self._scalar(decoded(data), shape)
         except (BadData, UnknownEncoding) as error:
             is_secret = self._is_in_model and needed is sys.modules["pydantic"].SecretBytes
@@ -307,6 +318,26 @@ class FileFields:
             # A model's own validators may take a text that the field's type refuses.
             return self._is_in_model or self._accepts_text(decoded(data).strip(), shape.declared)
         return False
+
+    def _or_text(self, value: Any, text: Callable[[], str]) -> Any:
+        """Return the value for a list, dict or class; a model may need `17` as text instead."""
+        if self._is_in_model and isinstance(value, int | float | date):
+            with suppress(BadData):
+                value = AmbiguousFile(self._field, text(), value)
+                self._ambiguous.append(value)
+        return value
+
+    def _nested(self, path: str, suffix: str, data: bytes, shape: Shape) -> Any:
+        """Read the file of a list, dict or class, whose suffix is neither `json` nor `toml`."""
+        if self._is_text_for_hook(suffix, data, shape):
+            return self._or_text(self._scalar(decoded(data), shape), decoded(data).strip)
+        if suffix in YAML_SUFFIXES:
+            value = self._maybe_yaml(path, data, shape)
+        else:
+            value = self._parsed(self._default_codec(shape.needed), data, shape.given)
+        if suffix in YAML_SUFFIXES or self._is_yaml_codec:  # there, `17,42` is a text too
+            return self._or_text(value, partial(self._yaml, data, str))
+        return value
 
     def _document_format(self, path: str, suffix: str, shape: Shape) -> str | None:
         """Return a file's format for `meaning_of_file`; None if its rules do not apply."""
