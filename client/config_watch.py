@@ -193,6 +193,9 @@ class ReleaseSource:
 class ConfigReader:
     """What a `ConfigWatch` knows. Tasks refer only to this, so a dropped watch can stop them."""
 
+    on_refused_login: Callable[[], object] | None = None
+    """Lets a shared client go on with a new reader, because this one can never read again."""
+
     def __init__(
         self, calls: Calls, full: str, cls: Any, codec: Codec, options: ConfigOptions
     ) -> None:
@@ -239,8 +242,15 @@ class ConfigReader:
                 self._calls.loop.check_use()
                 spawn(self._calls.loop.nursery, self._run)
             except (ClientClosed, ForeignUse) as error:
-                self.failure = error
+                self._note_end(error)
                 self.stop()
+
+    def _note_end(self, error: Exception) -> None:
+        """Record why the client has ended. A shared client closes itself after a refused login."""
+        if isinstance(refusal := self._calls.loop._failure, AuthFailed):
+            self._fail(refusal)
+        else:
+            self.failure = error
 
     def stop(self) -> None:
         """Give up the watch and the report."""
@@ -290,7 +300,7 @@ class ConfigReader:
                     tasks.cancel_scope.cancel()
         finally:
             if not self.has_ended:
-                self.failure = self._calls.loop.closed()
+                self._note_end(self._calls.loop.closed())
             self.stop()
 
     async def _follow(self) -> None:
@@ -327,6 +337,8 @@ class ConfigReader:
             self._refusal = Refusal(release_of({}), [problem])
             self.failure = error
             self._announce()
+            if isinstance(error, AuthFailed) and self.on_refused_login is not None:
+                self.on_refused_login()
 
     async def advance(self) -> None:
         """Wait for the next state, and take or refuse it. A cancelled call loses no state."""
@@ -380,8 +392,10 @@ class ConfigReader:
         if "/" not in files:
             raise BadData([f"the configuration's znode {self.path} does not exist"])
         data = files["/"] or b""
-        allow_empty = self._options.allow_empty
-        fields = FileFields(files, self._codec, self.path, allow_empty=allow_empty)
+        allow_empty, ignore_unknown = self._options.allow_empty, self._options.ignore_unknown
+        fields = FileFields(
+            files, self._codec, self.path, allow_empty=allow_empty, ignore_unknown=ignore_unknown
+        )
         if any(each != b"" for path, each in files.items() if path != "/"):
             value = self._made_of(fields.read(self._cls))
         else:
@@ -641,6 +655,8 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         """
         value = self._latest()
         if self._reader.has_ended and not self._has_warned:
+            if isinstance(self._reader.failure, AuthFailed) and not self._is_closed:
+                return value  # the log has the refusal, and a shared client logs in again
             self._has_warned = True
             _log.warning(
                 "config.current for %s was read after its `with` block or its client had ended, so"

@@ -31,7 +31,14 @@ from coord.client.watches import Iteration, TreeWatch
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import frozen
 from coord.lazy import json
-from coord.wire.errors import NodeExists, NoNode, QuotaExceeded, SessionExpired, ZooKeeperError
+from coord.wire.errors import (
+    AuthFailed,
+    NodeExists,
+    NoNode,
+    QuotaExceeded,
+    SessionExpired,
+    ZooKeeperError,
+)
 from coord.wire.numbers import CreateFlag, WatcherType
 
 RETRY_SECONDS = 10.0
@@ -134,7 +141,7 @@ class ReleaseReporter:
                 except (ReplyLost, SessionChanged, SessionExpired):
                     continue
                 except ZooKeeperError as error:
-                    if not is_refused:
+                    if not (is_refused or isinstance(error, AuthFailed)):  # the reader logs that
                         self._tell_of(error)
                     is_refused = True
                 with trio.move_on_after(RETRY_SECONDS if is_refused else math.inf):

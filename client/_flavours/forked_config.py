@@ -1,4 +1,4 @@
-"""Keeps a shared client's `zk.config` working in a forked child, and with the test kit.
+"""Keeps a shared client's `zk.config` working in a fork, with the test kit, and after a refusal.
 
 1. The child makes its own `ConfigWatch`, which begins with the parent's last valid release. Its
    client does not wait for a session, so a worker also starts while the servers are down.
@@ -11,6 +11,8 @@
 6. `zk.config` does not wait for the first session, so that the `timeout` of `ready` counts. With a
    `connect_timeout` it does, to raise Away. A client with `wait=False` never waits, and only such a
    client uses the cache file before that session.
+7. A refused login ends a client. Every RETRY_SECONDS, a watch of a new client then takes over.
+   `ready` without settings tries at once, and so does any use of a watch that has no task.
 """
 
 # ruff: noqa: SLF001  (these members are private to the library, not to their classes)
@@ -33,17 +35,19 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._flavours.bridge import TrioThread
 from coord.client._flavours.proxies import Flavour, Remote
 from coord.client._flavours.thread_calls import seconds_left
-from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
+from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, notice_fork
 from coord.client._process.interception import (
     BEGINNERS,
     Interception,
     current_interception,
 )
+from coord.client._process.worker_threads import run_blocking
 from coord.client._requests.waiting import seconds_to_wait
-from coord.client.config_watch import START_SECONDS
+from coord.client.config_watch import RETRY_SECONDS, START_SECONDS
 from coord.client.conversion import JSON
 from coord.client.errors import ForeignUse
 from coord.client.releases import release_of
+from coord.wire.errors import AuthFailed
 
 DELAY_SECONDS = 0.2
 """The delay before a forked child resumes `on_change`. It may first close files, fork or exec."""
@@ -64,13 +68,18 @@ class ProcessWatch(NamedTuple):
     """Set once the servers have answered after the fork, or the wait for them has timed out."""
     heard: trio.Event
     """The same, for tasks of the Trio thread."""
-    needs_session: bool
-    """Whether the watch counts only once its client has had a session (rule 6)."""
+    client: Any
+    """The shared client."""
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the servers have refused the login of the watch's client (rule 7)."""
+        return isinstance(self.watch._calls.loop._failure, AuthFailed)
 
     @property
     def is_void(self) -> bool:
-        """Whether the session that the watch needs will never come."""
-        if not self.needs_session:
+        """Whether the session that the watch needs will never come (rule 6)."""
+        if not self.client._waits or self.is_refused:
             return False
         loop = self.watch._calls.loop
         return not loop._was_connected and (loop.is_forked or loop._failure is not None)
@@ -106,8 +115,9 @@ class ForkableConfig:
             client._await_session(client._client_in(made_in), seconds)
         self.latest = self._begin(client, made_in)
         """The watch at the real servers; until there is one, the first at a test kit."""
-        self.watches = {made_in: self.latest}
+        self.watches: dict[Interception | None, ProcessWatch] = {}
         """The watch for each open block of `intercept`, and under None that at the real servers."""
+        self._put_in_use(made_in, self.latest)
         if self._on_change is not None:
             _hook_into_uwsgi()
             with _lock:
@@ -131,13 +141,20 @@ class ForkableConfig:
                 found.answered.set()
         return found
 
-    def here_at_once(self) -> ProcessWatch:
-        """Return the watch to use now; create it at the first use in a fork or a test."""
+    def here_at_once(self, *, is_asking: bool = False) -> ProcessWatch:
+        """Return the watch to use now; create it at the first use in a fork or a test.
+
+        is_asking: the caller will wait for the first settings, so an old refusal does not count.
+        """
         interception = current_interception()
         if (found := self._usable(interception)) is None:
             notice_fork()
             with _lock:
                 found = self._usable(interception) or self._renew(interception)
+        if found.is_refused:
+            reader = found.watch._reader
+            if not reader.is_started or (is_asking and reader.valid is None):
+                return self._log_in_again(interception, found)
         return found
 
     def _usable(self, interception: Interception | None) -> ProcessWatch | None:
@@ -152,12 +169,37 @@ class ForkableConfig:
             if self._has_loop and self._flavour.running_loop() is None:
                 self._on_change = None
             new = self._begin(self._client._early(), interception, parent=old.watch)
-        if interception is None or old is self.latest:
+        return self._put_in_use(interception, new)
+
+    def _put_in_use(self, interception: Interception | None, new: ProcessWatch) -> ProcessWatch:
+        if interception is None or self.watches.get(interception) is self.latest:
             self.latest = new
         others = self.watches.items()
         kept = {key: each for key, each in others if key is None or not key.has_ended}
         self.watches = kept | {interception: new}
+        retry = partial(new.thread.spawn, partial(self._retry, interception, new), Context())
+        new.thread.soon(_when_refused, new.watch, retry)
         return new
+
+    async def _retry(self, interception: Interception | None, refused: ProcessWatch) -> None:
+        """Replace a refused watch after a pause. The program may never use the object again."""
+        while True:
+            await trio.sleep(RETRY_SECONDS)
+            if PROCESS.ended_by or (interception is not None and interception.has_ended):
+                return
+            with suppress(Exception):  # as when no thread can start: the next turn tries again
+                await run_blocking(self._log_in_again, interception, refused, is_pooled=False)
+                return
+
+    def _log_in_again(self, interception: Interception | None, old: ProcessWatch) -> ProcessWatch:
+        """Replace a refused watch, unless it is stopped or another thread has replaced it."""
+        with _lock:
+            found = self.watches.get(interception, old)
+            if found is not old or old.watch._is_closed or not old.is_refused:
+                return found
+            target, thread = old.client._client_in(interception), old.client._thread
+            watch = thread.ask(partial(_successor, old.watch, target))
+            return self._put_in_use(interception, old._replace(thread=thread, watch=watch))
 
     def _begin(
         self,
@@ -204,7 +246,7 @@ class ForkableConfig:
         watch = thread.ask(make)
         if not answered.is_set():
             thread.spawn(await_answer, Context())
-        return ProcessWatch(os.getpid(), thread, watch, answered, heard, client._waits)
+        return ProcessWatch(os.getpid(), thread, watch, answered, heard, client)
 
     def intercepted(self) -> None:
         """Call `on_change` for the test kit's releases, even if the test never uses the object."""
@@ -244,6 +286,26 @@ async def _allow_cache_file(watch: ConfigWatch[Any]) -> None:
     with suppress(Exception):  # the client has ended, which the watch reports
         await watch._calls.loop.room()
         watch._reader._may_recall = True
+
+
+def _when_refused(watch: ConfigWatch[Any], function: Callable[[], object]) -> None:
+    """Call a function once a watch has met a refused login, which may be at once."""
+    watch._reader.on_refused_login = function
+    if isinstance(watch._reader.failure, AuthFailed):
+        function()
+
+
+def _successor(refused: ConfigWatch[Any], client: Client) -> ConfigWatch[Any]:
+    """Return a watch of a new client that goes on where a refused one has ended (rule 7)."""
+    old = refused._reader
+    watch = ConfigWatch(client._calls, old._full, old._cls, old._codec, old._options)
+    vars(watch)["_proxy"] = vars(refused)["_proxy"]
+    watch._outlives_references = refused._outlives_references
+    watch._take_over_from(refused)
+    # Another thread may be about to stop the old watch. That must stop the new one, whereas the
+    # garbage collection of the old one must not.
+    refused._leave, refused._outlives_references = watch.stop, True
+    return watch
 
 
 def _imitate(watch: ConfigWatch[Any], other: ConfigWatch[Any]) -> bool:
@@ -286,7 +348,7 @@ def following_config(flavour: Flavour) -> Callable[..., Any]:
 
     @wraps(vars(remote)["ready"])
     def ready(proxy: _ConfigProxy, **options: Any) -> Any:
-        found = proxy._forkable.here_at_once()
+        found = proxy._forkable.here_at_once(is_asking=True)
         holder = Remote(proxy, found.thread)  # a proxy that is dropped would stop the watch
         return flavour._call(holder, partial(ProcessWatch.ready, found, **options))
 
