@@ -953,7 +953,8 @@ class Client(Operations):
         return Reserver(*self._shared(None), self._reservations, self._below_root(path))
 
     def _take_back(self, ticket: Ticket) -> None:
-        self._reserver(ticket.path).cancel(ticket)
+        full = self._chroot + ticket.path  # `_full` would count as a call by the program
+        Reserver(*self._shared(None), self._reservations, full).cancel(ticket)
 
     def _queue(self, path: str, layout: Layout, data: bytes, prove: Prove | None) -> LockQueue:
         refuse_odd_data(data)

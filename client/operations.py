@@ -16,6 +16,7 @@ import attrs
 
 from coord.client._diagnosis.completion import Curated
 from coord.client._inputs.arguments import data_by_path, refuse_odd_flags
+from coord.client._process.interception import OPEN_BLOCKS, notice_call
 from coord.client._requests import puts
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl, until_answered
 from coord.client._requests.lost_replies import LostWrite
@@ -423,6 +424,7 @@ class Operations(Curated):
 
         sync: as for `get`.
         """
+        notice_call(self._calls.loop)
         within = "/" if prefix == "/" and not self._chroot else self._chroot + prefix
         request = GetEphemeralsRequest(within)
         reply = await self._requests.synced(sync).read(OpCode.GET_EPHEMERALS, request)
@@ -471,6 +473,7 @@ class Operations(Curated):
 
         Raises AuthFailed; the client then reconnects.
         """
+        notice_call(self._calls.loop)
         secret = credential.encode() if isinstance(credential, str) else credential
         with waiting_for("a server to answer add_auth", self._calls.loop):
             await self._requests.loop.add_auth(scheme, secret)
@@ -481,6 +484,7 @@ class Operations(Curated):
         for scheme, name in await zk.who_am_i():
             print(scheme, name)
         """
+        notice_call(self._calls.loop)
         reply = await self._requests.read(OpCode.WHO_AM_I, WhoAmIRequest())
         return [(each.auth_scheme or "", each.user or "") for each in reply.clients]
 
@@ -494,6 +498,7 @@ class Operations(Curated):
 
         sync: as for `get`.
         """
+        notice_call(self._calls.loop)
         return await self._requests.synced(sync).get(CONFIG)
 
     async def reconfig(
@@ -515,6 +520,7 @@ class Operations(Curated):
         Raises ReconfigDisabled, NoAuth, BadVersion, NewConfigNoQuorum, ReconfigInProgress and
         BadArguments.
         """
+        notice_call(self._calls.loop)
         request = ReconfigRequest(joining, leaving, new_members, from_config)
         try:
             znode: Znode = await self._requests.write(OpCode.RECONFIG, request, decode=read_znode)
@@ -576,5 +582,7 @@ class Operations(Curated):
     # Paths.
 
     def _full(self, path: str, *, sequence: bool = False) -> str:
+        if OPEN_BLOCKS:  # each call with a path comes here, so spare it a function call
+            notice_call(self._calls.loop)
         refuse_odd_path(path[:-1] if sequence and path.endswith("/") and path != "/" else path)
         return self._chroot + path if path != "/" or sequence else self._chroot or "/"

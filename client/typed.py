@@ -32,6 +32,7 @@ import trio
 from coord.client._conversion.formats import from_json as from_json
 from coord.client._conversion.local_values import Origin
 from coord.client._network.pipeline import Pending
+from coord.client._process.interception import notice_call
 from coord.client._process.worker_threads import run_users_code
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client._requests.lost_replies import LostWrite
@@ -98,6 +99,7 @@ class Typed(Generic[T]):
 
         sync: as for `Client.get`.
         """
+        notice_call(self._calls.loop)
         znode = await self._calls.synced(sync).get(self._full)
         try:
             value, origin = await run_users_code(
@@ -175,6 +177,7 @@ class Typed(Generic[T]):
         znode and deletes them again, so it needs the rights READ, WRITE, CREATE and DELETE there.
         Our watches hide these children, "op-once-…"; other libraries see them.
         """
+        notice_call(self._calls.loop)
         guards = demanded(guard, self._calls)
         operation = exactly_once.Operation(self._calls, self._full, "update")
         with await self._lines.take(f"{self._full} (update)", alone=True, wait=True):
@@ -200,6 +203,7 @@ class Typed(Generic[T]):
         async for state in service.watch():
             if isinstance(state, Service): ...
         """
+        notice_call(self._calls.loop)
         return ConfigWatch(self._calls, self._full, self._cls, self._codec)
 
     async def _replace(

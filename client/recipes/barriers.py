@@ -45,6 +45,7 @@ from functools import partial
 import attrs
 
 from coord.client._diagnosis.scopes import scope
+from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client._requests.watch_set import WatchSet
@@ -88,6 +89,7 @@ class Barrier:
             print("closed now:", await gate.is_closed())
         await gate.open()
         """
+        notice_call(self._calls.loop)
         return await self._close(new_marker())
 
     async def open(self) -> bool:
@@ -96,6 +98,7 @@ class Barrier:
         After a lost reply it returns True, though another client may have opened it. Raises
         NotEmpty if the znode has children.
         """
+        notice_call(self._calls.loop)
         is_first = True
         while True:
             try:
@@ -109,11 +112,13 @@ class Barrier:
 
     async def is_closed(self) -> bool:
         """Return whether the barrier is closed, after a sync with the leader."""
+        notice_call(self._calls.loop)
         await self._calls.sync()
         return await self._calls.exists(self._full) is not None
 
     async def wait(self, *, timeout: float | None = None) -> None:
         """Wait until the barrier is open. See `Client.lock` for `timeout` and TimedOut."""
+        notice_call(self._calls.loop)
         with time_limit(seconds := seconds_to_wait(timeout)):
             await self._pass(wait=seconds > 0)
 
@@ -143,6 +148,7 @@ class Barrier:
 
         However the block ends, the barrier opens: at once, or as soon as there is a connection.
         """
+        notice_call(self._calls.loop)
         session = await self._calls.loop.attached()
         parent = self._full.rpartition("/")[0]
         znode = SharedName(session, parent or "/", new_marker(), self._full, is_owned=False)

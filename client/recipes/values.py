@@ -17,6 +17,7 @@ from collections.abc import Callable
 from inspect import isawaitable
 
 from coord.client._inputs.arguments import refuse_fraction, refuse_odd_data
+from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
 from coord.client.recipes._locking.local_waiters import Lines
@@ -46,6 +47,7 @@ class Value:
 
     async def get(self, *, sync: bool = False) -> bytes:
         """Return the value that this client's server has; with `sync`, the latest."""
+        notice_call(self._calls.loop)
         znode = await self._calls.synced(sync).find(self._path)
         return b"" if znode is None else znode.data
 
@@ -82,6 +84,7 @@ class Value:
         self, name: str, change: Callable[[bytes], bytes | None], guard: Guard | None
     ) -> bytes | None:
         """Apply a change and return the new value; None if the function returned None."""
+        notice_call(self._calls.loop)
         operation = exactly_once.Operation(self._calls, self._path, name)
         guards = demanded(guard, self._calls)
         is_synced = False

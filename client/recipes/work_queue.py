@@ -42,6 +42,7 @@ import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
+from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import (
     TURN_SECONDS,
@@ -527,6 +528,7 @@ class WorkQueue:
         Raises OutcomeUnknown when the queue was deleted while a reply was lost, NoNode when the
         hold of the `guard` has ended, and ValueError if kazoo has entries in the queue.
         """
+        notice_call(self._calls.loop)
         operation = exactly_once.Operation(self._calls, f"{self._root}/marks", "put")
         guards = demanded(guard, self._calls)
         if self._puts % SWEEP_EVERY == 0:
@@ -558,10 +560,12 @@ class WorkQueue:
         raised. After its last attempt the entry is dead. Raises ValueError if kazoo has entries in
         the queue.
         """
+        notice_call(self._calls.loop)
         return with_deadlines(wait, partial(claim, self._claims, self.path), timeout)
 
     async def size(self) -> int:
         """Return the number of entries, claimed or not; dead ones are not counted."""
+        notice_call(self._calls.loop)
         size = 0
         for bucket in await self._calls.names(f"{self._root}/entries"):
             stat = await self._calls.exists(f"{self._root}/entries/{bucket}")
@@ -570,6 +574,7 @@ class WorkQueue:
 
     async def dead(self) -> list[Entry]:
         """Return the entries that were claimed too often without being finished, oldest first."""
+        notice_call(self._calls.loop)
         found = []
         for bucket in await self._calls.names(f"{self._root}/dead"):
             folder = f"{self._root}/dead/{bucket}"

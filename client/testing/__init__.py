@@ -51,7 +51,7 @@ Without pytest: `trio.run(main, clock=trio.testing.MockClock(autojump_threshold=
 run for ever: give every test a `trio.fail_after`, as the fixture does.
 
 The replicas use realistic timeouts: a session lasts 4 to 40 s, and a lost leader is noticed after
-about 1 s. The kit has no disks that lose data, no snapshots, no TLS and no four-letter words.
+about 1 s. The kit has no disks that lose data, and no snapshots, TLS, SASL or four-letter words.
 '''
 
 from coord.client.testing.servers import Ensemble, ensemble

@@ -13,18 +13,19 @@ from coord.virtual.timeline import Timeline
 
 
 class Loop(Timeline):
-    """A timeline, in seconds, whose time is Trio's."""
+    """A timeline, in seconds, that advances with Trio's time."""
 
     def __init__(self) -> None:
         super().__init__(units_per_second=1)
         self._due: dict[int, Callable[[], None]] = {}
         self._input = trio.Event()
         self._waiting = trio.lowlevel.ParkingLot()
+        self._skipped_seconds = 0.0
 
     @property
     def now(self) -> float:
-        """Trio's time, which only Trio advances."""
-        return trio.current_time()
+        """Trio's time, plus the time that `skip_until` has skipped."""
+        return trio.current_time() + self._skipped_seconds
 
     @now.setter
     def now(self, _time: float) -> None:
@@ -63,7 +64,7 @@ class Loop(Timeline):
         while True:
             self.pump()
             self._input = trio.Event()
-            with trio.move_on_at(self.next_time):
+            with trio.move_on_at(self.next_time - self._skipped_seconds):
                 await self._input.wait()
 
     async def until(self, condition: Callable[[], bool]) -> None:
@@ -71,3 +72,15 @@ class Loop(Timeline):
         await trio.lowlevel.checkpoint()
         while not condition():
             await self._waiting.park()
+
+    async def skip_until(self, condition: Callable[[], bool]) -> None:
+        """Run events without the waits between them, until a condition holds.
+
+        Call this only before the first client connects: a client's clock would not jump along.
+        """
+        while not condition():
+            if not self._due:
+                self._skipped_seconds += max(0, self.next_time - self.now)
+            self.pump()
+            await trio.lowlevel.checkpoint()
+        self._input.set()  # the task's deadline is from before the jump

@@ -19,7 +19,7 @@ from coord.client.client import ConnectOptions
 from coord.client.config import Hosts
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import Dialer, Kind, KitConnection, LoopNetwork, Mishap
-from coord.client.testing.interception import KitInterception
+from coord.client.testing.interception import REPLICAS_MAX, KitInterception, open_stream_of
 from coord.client.testing.loop import Loop
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
@@ -31,7 +31,6 @@ from coord.virtual.ensemble import MemoryEnsemble, MemoryProcess
 from coord.virtual.network import Party
 from coord.wire.numbers import OpCode
 
-REPLICAS_MAX = 255
 HEARTBEAT_MS = 400
 """Rarer than in a real ensemble: each heartbeat costs processor time while a test waits."""
 ELECTION_MS = 1200
@@ -128,6 +127,7 @@ class Ensemble:
         Write a plain `with` in every flavour. The block applies to all threads. Clients keep their
         chroot; their hosts, TLS settings and `open_stream` are ignored. The sessions that shared
         clients open here end with the block. Sessions that were opened earlier keep their locks.
+        A client that is still connected to real servers gives one RuntimeWarning if it is called.
 
         In a fork, or in another Trio run than the ensemble's, such a client raises ForeignUse.
         """
@@ -338,9 +338,7 @@ class Ensemble:
     def _intercepted_dialer(self, zk: Client) -> Dialer | None:
         if not isinstance(zk, Client) or zk.state is State.CLOSED:
             return None
-        # `ServerList` binds the client's `open_stream` to a function that may add TLS.
-        [open_stream] = zk._calls.loop.servers.open_stream.args  # noqa: SLF001
-        dialer = getattr(open_stream, "__self__", None)
+        dialer = getattr(open_stream_of(zk._calls.loop), "__self__", None)  # noqa: SLF001
         return dialer if isinstance(dialer, Dialer) and dialer.network is self.network else None
 
     def drop_next_reply(self, zk: Client | None = None, opcode: OpCode | None = None) -> trio.Event:
@@ -396,6 +394,14 @@ class Ensemble:
         self.network.mishaps.append(mishap)
         return mishap.happened
 
+    async def _start_all(self) -> None:
+        """Start the replicas, and wait for a leader. In real time, skip the election's timeouts."""
+        for replica in self.replicas:
+            self.start(replica)
+        if not hasattr(trio.lowlevel.current_clock(), "autojump_threshold"):
+            await self._loop.skip_until(lambda: self._serving_leader is not None)
+        await self.elected()
+
     async def _keep_running(
         self, task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED
     ) -> None:
@@ -442,9 +448,7 @@ async def ensemble(
                 with trio.CancelScope(shield=True):
                     scope = await nursery.start(servers._keep_running)
                 try:
-                    for replica in servers.replicas:
-                        servers.start(replica)
-                    await servers.elected()
+                    await servers._start_all()  # noqa: SLF001
                     yield servers
                 except BaseException as raised:
                     error = raised
