@@ -16,6 +16,8 @@ The form of the test selects the client's flavour:
 
     def test_it(servers):           # without either, as `client.blocking`: in real time
 
+An async method of a `unittest.TestCase`, as in Django, counts as a test for asyncio.
+
 If pytest-trio, pytest-asyncio or anyio is installed, that plugin runs the tests of its kind, and
 async fixtures can use `servers` too. With pytest-trio you can override the fixture, for other
 replicas, latency or quorums:
@@ -36,8 +38,9 @@ import contextlib
 import traceback
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from functools import partial, wraps
-from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature, unwrap
 from typing import Any
+from unittest import TestCase
 
 import pytest
 import trio
@@ -53,6 +56,12 @@ _USERS = pytest.StashKey[set[str]]()
 
 _SURROUNDING = pytest.StashKey[list[str]]()
 """Those of them that may hold a block of `intercept` around the test and its later fixtures."""
+
+_DEFERRED = pytest.StashKey[dict[str, "_NotedFixture"]]()
+"""A test's fixtures that use the kit, and that pytest-trio has deferred, by name."""
+
+_IS_UNITTESTS = pytest.StashKey[bool]()
+"""Whether a test is a method of a `TestCase` that its author has not marked for Trio."""
 
 
 class TookTooLong(TimeoutError, trio.TooSlowError):  # noqa: N818  (it says what happened)
@@ -82,7 +91,13 @@ def pytest_report_header(config: pytest.Config) -> str:
     return f"ensemble seed: {config.getoption('--ensemble-seed')}"
 
 
+def _is_of_test_case(item: pytest.Item) -> bool:
+    return issubclass(getattr(item, "cls", None) or object, TestCase)
+
+
 def _is_for_trio(item: pytest.Item) -> bool:
+    if item.stash.get(_IS_UNITTESTS, default=False):
+        return False  # unittest and Django run their coroutines with asyncio
     is_async = iscoroutinefunction(getattr(item, "obj", None))
     backend = getattr(item, "funcargs", {}).get("anyio_backend", "trio")
     is_trios = backend == "trio" or backend[0] == "trio"  # a name, or a name and options
@@ -99,6 +114,8 @@ def _plugin_for(item: pytest.Item) -> str:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Hand the tests for Trio to pytest-trio, whatever its `trio_mode`."""
+    for item in items:  # before `trio_mode` marks every coroutine
+        item.stash[_IS_UNITTESTS] = _is_of_test_case(item) and not item.get_closest_marker("trio")
     if config.pluginmanager.hasplugin("trio"):
         for item in items:
             if "servers" in getattr(item, "fixturenames", ()) and _plugin_for(item) == "trio":
@@ -123,11 +140,72 @@ def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, objec
         value = yield
     finally:
         fixturedef.func, fixturedef.argnames = function, names
-    if is_user and type(value).__module__.startswith("pytest_trio"):  # it has been deferred
+    if is_user and _is_deferred(value):
         users.add(fixturedef.argname)
         if isgeneratorfunction(function) or not _names(item, fixturedef.argname):
             surrounding.append(fixturedef.argname)
     return value
+
+
+def _is_deferred(value: object) -> bool:
+    return type(value).__module__.startswith("pytest_trio")
+
+
+class _NotedFixture(partial[Any]):
+    """A fixture's function that notes its call. As a `partial`, an async one still looks async."""
+
+    has_run = False
+
+    def __call__(self, /, *arguments: Any, **options: Any) -> Any:
+        self.has_run = True
+        return super().__call__(*arguments, **options)
+
+
+@pytest.hookimpl(wrapper=True, trylast=True, specname="pytest_fixture_setup")
+def pytest_note_deferred(fixturedef: Any, request: Any) -> Generator[None, object, object]:
+    """Observe a fixture that uses the kit, if pytest-trio is about to defer it."""
+    function = fixturedef.func
+    if not _will_be_deferred(fixturedef, request):
+        return (yield)
+    deferred = request.node.stash.setdefault(_DEFERRED, {})
+    code = getattr(unwrap(function), "__code__", None)
+    intercepts = code is not None and "intercept" in code.co_names  # with an ensemble of its own
+    if intercepts or not {"servers", *deferred}.isdisjoint(signature(function).parameters):
+        fixturedef.func = deferred[fixturedef.argname] = _NotedFixture(function)
+    try:
+        return (yield)
+    finally:
+        fixturedef.func = function
+
+
+def _will_be_deferred(fixturedef: Any, request: Any) -> bool:
+    has_plugin = request.config.pluginmanager.hasplugin("trio")
+    if not has_plugin or request.node.get_closest_marker("trio") is None:
+        return False
+    if iscoroutinefunction(fixturedef.func) or isasyncgenfunction(fixturedef.func):
+        return True
+    return any(_is_deferred(request.getfixturevalue(name)) for name in fixturedef.argnames)
+
+
+@pytest.hookimpl(wrapper=True, specname="pytest_runtest_call")
+def pytest_check_deferred(item: pytest.Item) -> Generator[None, object, object]:
+    """Fail a test that would pass although such a fixture never ran."""
+    if _is_of_test_case(item):  # unittest passes no fixtures, so fail before the test does harm
+        _demand_deferred_fixtures(item)
+    result = yield
+    _demand_deferred_fixtures(item)
+    return result
+
+
+def _demand_deferred_fixtures(item: pytest.Item) -> None:
+    for name, fixture in item.stash.get(_DEFERRED, {}).items():
+        if not fixture.has_run:
+            pytest.fail(
+                f"the fixture {name!r} was deferred by pytest-trio and never ran, so this test's"
+                " clients may reach real servers: name the fixture as a parameter of the test. In a"
+                " TestCase, use plain fixtures and no mark `trio`",
+                pytrace=False,
+            )
 
 
 def _names(item: Any, fixture: str) -> bool:
@@ -135,7 +213,11 @@ def _names(item: Any, fixture: str) -> bool:
 
 
 def _ignoring(names: list[str], function: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda **given: function(**{key: given[key] for key in given if key not in names})
+    @wraps(function)
+    def call(**given: object) -> Any:
+        return function(**{key: given[key] for key in given if key not in names})
+
+    return call
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

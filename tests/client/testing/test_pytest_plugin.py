@@ -7,6 +7,7 @@ import trio
 
 from coord.client.testing import pytest_plugin
 from tests.support.commands import run_python
+from tests.support.pages import example, page
 
 TESTS = """
 import asyncio, pytest, trio
@@ -117,9 +118,9 @@ async def test_anyio(anyio_backend):
 """
 
 
-def run_with_autouse(folder, *options):
+def run_with_autouse(folder, *options, tests=AUTOUSE):
     """Return pytest's output, also if tests fail."""
-    (folder / "test_it.py").write_text(AUTOUSE)
+    (folder / "test_it.py").write_text(tests)
     options += ("-p", pytest_plugin.__name__, "-p", "no:asyncio", "-p", "no:xdist", "-q", ".")
     return run_python("-c", f"import pytest; pytest.main({list(options)})", folder=folder)
 
@@ -132,6 +133,86 @@ def test_an_autouse_fixture_of_a_trio_test_asks_for_pytest_trio(tmp_path):
     output = run_with_autouse(tmp_path, "-p", "no:trio", "-k", "bare")
     assert "cannot use servers.intercept without pytest-trio: install" in output
     assert "2 errors" in output
+
+
+FIXTURES = AUTOUSE[: AUTOUSE.index("async def test_bare")]
+
+UNITTEST = """
+import unittest
+
+def add_blocking():
+    with client.blocking.connect("127.0.0.1:1", open_stream=refuse) as zk:
+        return zk.counter("/n").add(1)
+
+class Case(unittest.IsolatedAsyncioTestCase):
+    def setUp(self):
+        add_blocking()
+
+    async def test_it(self):
+        assert add_blocking() == 2
+"""
+
+
+@pytest.mark.parametrize("options", [(), ("-p", "no:trio"), ("-o", "trio_mode=true")])
+def test_an_autouse_fixture_intercepts_a_coroutine_of_unittest(tmp_path, options):
+    assert "1 passed" in run_with_autouse(tmp_path, *options, tests=FIXTURES + UNITTEST)
+
+
+NEVER_RUN = """
+import unittest
+from coord.client import testing
+
+@pytest.fixture
+async def own():
+    async with testing.ensemble() as servers:
+        with servers.intercept():
+            yield
+
+@pytest.fixture
+def late(servers):
+    pass
+
+@pytest.mark.trio
+class Case(unittest.TestCase):
+    async def test_marked(self):
+        await add()
+
+@pytest.mark.usefixtures("own")
+async def test_own():
+    pass
+
+async def test_late(request):
+    request.getfixturevalue("late")
+
+@pytest.mark.usefixtures("app")
+async def test_a_fixture_without_the_kit_is_not_checked():
+    pass
+"""
+
+
+def test_a_test_fails_if_a_deferred_fixture_with_the_kit_never_ran(tmp_path):
+    output = run_with_autouse(tmp_path, tests=FIXTURES + NEVER_RUN)
+    assert "3 failed, 1 passed" in output
+    for name in ("in_memory", "own", "late"):
+        assert f"the fixture {name!r} was deferred by pytest-trio and never ran" in output
+
+
+WIDER = """
+@pytest.fixture(scope="module")
+def zk():
+    with client.blocking.connect("127.0.0.1:1", open_stream=pytest.fail) as connected:
+        yield connected
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("number", [1, 2])
+def test_it(zk, number):
+    assert zk.counter("/n").add(1) == number
+"""
+
+
+def test_the_manuals_fixture_covers_fixtures_of_wider_scope(tmp_path):
+    tests = example(page("guide/testing"), "wider-fixture") + WIDER
+    assert "2 passed" in run_with_autouse(tmp_path, tests=tests)
 
 
 def test_this_suite_runs_where_pytest_asyncio_is_installed(tmp_path):
