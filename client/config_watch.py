@@ -195,6 +195,8 @@ class ConfigReader:
 
     on_refused_login: Callable[[], object] | None = None
     """Lets a shared client go on with a new reader, because this one can never read again."""
+    login_errors: tuple[type[Exception], ...] = (AuthFailed,)
+    """The errors of a client that count as a refused login."""
 
     def __init__(
         self, calls: Calls, full: str, cls: Any, codec: Codec, options: ConfigOptions
@@ -247,7 +249,7 @@ class ConfigReader:
 
     def _note_end(self, error: Exception) -> None:
         """Record why the client has ended. A shared client closes itself after a refused login."""
-        if isinstance(refusal := self._calls.loop._failure, AuthFailed):
+        if isinstance(refusal := self._calls.loop._failure, self.login_errors):
             self._fail(refusal)
         else:
             self.failure = error
@@ -337,7 +339,7 @@ class ConfigReader:
             self._refusal = Refusal(release_of({}), [problem])
             self.failure = error
             self._announce()
-            if isinstance(error, AuthFailed) and self.on_refused_login is not None:
+            if isinstance(error, self.login_errors) and self.on_refused_login is not None:
                 self.on_refused_login()
 
     async def advance(self) -> None:
@@ -655,7 +657,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         """
         value = self._latest()
         if self._reader.has_ended and not self._has_warned:
-            if isinstance(self._reader.failure, AuthFailed) and not self._is_closed:
+            if isinstance(self._reader.failure, self._reader.login_errors) and not self._is_closed:
                 return value  # the log has the refusal, and a shared client logs in again
             self._has_warned = True
             _log.warning(

@@ -12,7 +12,8 @@
    `connect_timeout` it does, to raise Away. A client with `wait=False` never waits, and only such a
    client uses the cache file before that session.
 7. A refused login ends a client. Every RETRY_SECONDS, a watch of a new client then takes over.
-   `ready` without settings tries at once, and so does any use of a watch that has no task.
+   `ready` without settings tries at once, and so does any use of a watch that has no task. The
+   retries also go on if a new client gives up after its `connect_timeout`.
 """
 
 # ruff: noqa: SLF001  (these members are private to the library, not to their classes)
@@ -45,7 +46,7 @@ from coord.client._process.worker_threads import run_blocking
 from coord.client._requests.waiting import seconds_to_wait
 from coord.client.config_watch import RETRY_SECONDS, START_SECONDS
 from coord.client.conversion import JSON
-from coord.client.errors import ForeignUse
+from coord.client.errors import Away, ForeignUse
 from coord.client.releases import release_of
 from coord.wire.errors import AuthFailed
 
@@ -74,12 +75,14 @@ class ProcessWatch(NamedTuple):
     @property
     def is_refused(self) -> bool:
         """Whether the servers have refused the login of the watch's client (rule 7)."""
-        return isinstance(self.watch._calls.loop._failure, AuthFailed)
+        return _is_login_error(self.watch, self.watch._calls.loop._failure)
 
     @property
     def is_void(self) -> bool:
         """Whether the session that the watch needs will never come (rule 6)."""
         if not self.client._waits or self.is_refused:
+            return False
+        if self.watch._reader.valid is not None:  # a fork during a new login keeps the settings
             return False
         loop = self.watch._calls.loop
         return not loop._was_connected and (loop.is_forked or loop._failure is not None)
@@ -288,10 +291,15 @@ async def _allow_cache_file(watch: ConfigWatch[Any]) -> None:
         watch._reader._may_recall = True
 
 
+def _is_login_error(watch: ConfigWatch[Any], error: Exception | None) -> bool:
+    # A program of 0.10, whose readers lack that name, may load this module after an upgrade.
+    return isinstance(error, getattr(watch._reader, "login_errors", ()))
+
+
 def _when_refused(watch: ConfigWatch[Any], function: Callable[[], object]) -> None:
     """Call a function once a watch has met a refused login, which may be at once."""
     watch._reader.on_refused_login = function
-    if isinstance(watch._reader.failure, AuthFailed):
+    if _is_login_error(watch, watch._reader.failure):
         function()
 
 
@@ -301,6 +309,7 @@ def _successor(refused: ConfigWatch[Any], client: Client) -> ConfigWatch[Any]:
     watch = ConfigWatch(client._calls, old._full, old._cls, old._codec, old._options)
     vars(watch)["_proxy"] = vars(refused)["_proxy"]
     watch._outlives_references = refused._outlives_references
+    watch._reader.login_errors = AuthFailed, Away
     watch._take_over_from(refused)
     # Another thread may be about to stop the old watch. That must stop the new one, whereas the
     # garbage collection of the old one must not.

@@ -82,3 +82,25 @@ def test_ready_logs_in_again_at_once_but_current_does_not(servers, monkeypatch):
         with pytest.raises(client.AuthFailed):
             config.ready()
         assert config.ready(timeout=PATIENCE_S) == 7
+
+
+def test_the_settings_and_the_retries_outlast_a_connect_timeout_after_a_refusal(servers, caplog):
+    def begin():
+        with suppress(client.AuthFailed, client.Away):
+            return zk.config("/rate", int, on_change=rates.put)
+
+    zk, rates = blocking.shared(HOSTS, auth=AUTH, connect_timeout=0.5), SimpleQueue()
+    servers.start(1)
+    config = wait_for(begin, "a session")
+    assert rates.get(timeout=PATIENCE_S) == 7
+    with forked_config._lock:  # the next login must find the replica stopped
+        servers._target._plan("refuse", None, OpCode.AUTH, client.AuthFailed.code)
+        servers.disconnect()
+        wait_for(lambda: config._forkable.latest.is_refused, "the refusal")
+        servers.stop(1)
+        caplog.clear()
+    wait_for(lambda: "(connect_timeout)" in caplog.text, "the end of the next client")
+    assert config.current == 7
+    servers.start(1)
+    publish(servers, b"8")
+    assert rates.get(timeout=PATIENCE_S) == 8
