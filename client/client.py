@@ -593,7 +593,9 @@ class Client(Operations):
         """
         refuse_no_function("work", work)
         seconds = seconds_to_wait(timeout)
-        lead = partial(self.lead, path, data, layout=layout, timeout=seconds, prove=prove)
+        # `self.lead` would count as a call by the program at each new candidacy.
+        election = self._queue(path, layout_of(ELECTIONS, layout, "election"), data, prove)
+        lead = partial(hold, Term, path, election, wait=True, timeout=seconds)
         return await run_leader(lead, work, restart)
 
     async def run_shards(  # noqa: PLR0913
@@ -643,12 +645,12 @@ class Client(Operations):
         """
         full = self._below_root(path)
         parent = path.rstrip("/")
-        refuse_odd_data(data)
-        self._shared(prove)  # refuses an invalid `prove` before the worker joins
+        # Only once: a later `_queue` would count as a call by the program.
+        template = self._queue(path, LOCKS["coord"], data, prove)
 
         def lock(shard: str) -> AbstractAsyncContextManager[Shard]:
-            own = f"{parent}/locks/{shard}"
-            return hold(Shard, own, self._queue(own, LOCKS["coord"], data, prove), wait=True)
+            queue = attrs.evolve(template, parent=f"{full}/locks/{shard}")
+            return hold(Shard, f"{parent}/locks/{shard}", queue, wait=True)
 
         block = self._membership(f"{parent}/members", data, name, check, check_seconds)
         join = partial(block, math.inf)

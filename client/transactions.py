@@ -14,6 +14,7 @@ from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import Forgettable
 from coord.client._network.pipeline import Decode, Pending, new_sync
+from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
 from coord.client._requests.versions import explain_version, version_reasons
 from coord.client.connection import PendingRequest, seen
@@ -172,6 +173,7 @@ class Snapshot(Collector[MultiOperation]):
         Raises BadArguments if the results take more than 64 MiB together.
         """
         self._is_used = True
+        notice_call(self._calls.loop)
         request = MultiRequest(tuple(self._items))
         reply: MultiReply = await self._calls.read(OpCode.MULTI_READ, request)
         return [
@@ -291,6 +293,7 @@ class Transaction(Collector[MultiOperation]):
         OutcomeUnknown or a cancellation.
         """
         self._is_used = True
+        notice_call(self._calls.loop)
         if self._is_committing:
             raise RuntimeError(
                 "this transaction is being committed already: wait for that commit, or use one"
@@ -483,6 +486,7 @@ class Batch(Collector[Answer[Any]]):
         be sent fails with Away. Raises ValueError for an invalid argument.
         """
         self._is_used = True
+        notice_call(self._calls.loop)
         answers, self._items = self._items, []
         await self._exchange(answers)
         await self._explain([each for each in answers if each.error == BadVersion.code])

@@ -20,6 +20,7 @@ from attrs.validators import ge, gt
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._inputs.arguments import seconds_in
+from coord.client._process.interception import notice_call
 from coord.client._requests.calls import until_answered
 from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
 from coord.client.recipes._locking.layouts import ELECTIONS, leaves_nothing
@@ -122,6 +123,7 @@ class Term(Held):
         answered.
         """
         self._demand_block()
+        notice_call(self._calls.loop)
 
         def take(reply: Reply) -> None:
             if not reply.error:

@@ -18,6 +18,7 @@ from functools import partial
 import trio
 
 from coord.client._diagnosis.scopes import resting_on, scope
+from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client._requests.puts import put
 from coord.client._runtime.spawning import spawn
@@ -71,6 +72,7 @@ class Kept:
         """
         if self._znode.is_unwanted:
             raise LockLost(self.path, self._znode.mzxid, BLOCK_ENDED)
+        notice_call(self._calls.loop)
         self._znode.data = data
         await self._write()
 

@@ -31,6 +31,7 @@ import trio
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._inputs.callbacks import is_async
+from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import LATE_SECONDS, seconds_to_wait, time_limit, waiting_for
 from coord.client._runtime.spawning import spawn, spawn_unprotected
@@ -196,6 +197,7 @@ class Member:
         has ended, or ends before they are written.
         """
         self._demand_block()
+        notice_call(self._calls.loop)
         self._data = data
         self._wanted += 1
         wanted = self._wanted
