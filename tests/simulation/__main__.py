@@ -98,13 +98,13 @@ EXPECTED = {
     "library": (
         *(f"fault {name}" for name in LIBRARY_FAULTS),
         *LIBRARY_OTHERS,
-        *(f"premise {number}" for number in (29, 40, 41, *range(50, 60), 70, 71)),
+        *(f"premise {number}" for number in (29, 40, 41, *range(50, 62), 70, 71)),
     ),
     "reservations": (
         *("fault clock jump", "fault pause", "snapshot installed", "windows: by_votes"),
         *("fault congestion", "fault blackout", "a holder lingers"),
         *("a second block is refused", "a second block takes over"),
-        *(f"premise {number}" for number in (29, *range(50, 55), 59, *range(80, 86))),
+        *(f"premise {number}" for number in (29, *range(50, 55), 59, 60, 61, *range(80, 86))),
     ),
     "shards": (
         *("fault power cut", "fault pause", "fault silent client", "flavour asyncio"),
@@ -113,7 +113,7 @@ EXPECTED = {
     ),
     "timeouts": (
         *("a caller times out", "a caller is cancelled", "a body begins after its timeout"),
-        *(f"premise {number}" for number in (29, 50, 51, 55, 59, 75, 76, 77, 78)),
+        *(f"premise {number}" for number in (29, 50, 51, 55, 59, 60, 61, 75, 76, 77, 78)),
     ),
     "liveness": (
         *(f"fault {fault.value}" for fault in Fault),

@@ -1,9 +1,9 @@
 """Callers of every recipe that queues, who time out and are cancelled at any step.
 
-Each client has several callers at once. The invariants 50, 51, 55 and 59 of programs.py apply.
-In addition:
+Each client has several callers at once. The invariants 50, 51, 55 and 59 of programs.py apply,
+and so does 60 of refusals.py. In addition:
 
-75. A call enters its block or raises at most 1 s after its timeout.
+75. A call enters its block or raises at most 1 s after its timeout, or a single try's 10 s.
 76. Once the faults have ended, no znode of a caller stays, although its session lives.
 77. Without faults and cancellations, no entry of a queue dies, even with a single attempt.
 78. No caller enters a lock while an exclusive block of its own client runs on, even after a loss.
@@ -17,18 +17,20 @@ from functools import partial
 import attrs
 
 from coord import client
+from coord.client._requests.waiting import TRY_SECONDS
 from tests.simulation.library import LibraryRun, draw_library_plan
 from tests.simulation.plan import Faults, Plan
 from tests.simulation.programs import CONVERGENCE_SECONDS, LEASE_SECONDS, Queueing
+from tests.simulation.refusals import NAME_LETTERS
 
 RECIPES = {
-    "lock": lambda zk, timeout: zk.lock("/a", timeout=timeout),
-    "kazoo's lock": lambda zk, timeout: zk.lock("/a", layout="kazoo", timeout=timeout),
-    "read_lock": lambda zk, timeout: zk.read_lock("/a", timeout=timeout),
-    "lock_all": lambda zk, timeout: zk.lock_all(["/a", "/b"], timeout=timeout),
-    "lead": lambda zk, timeout: zk.lead("/a", timeout=timeout),
-    "semaphore": lambda zk, timeout: zk.semaphore("/permit", 1, timeout=timeout),
-    "lease": lambda zk, timeout: zk.lease("/lease", LEASE_SECONDS, timeout=timeout),
+    "lock": lambda zk, **how: zk.lock("/a", **how),
+    "kazoo's lock": lambda zk, **how: zk.lock("/a", layout="kazoo", **how),
+    "read_lock": lambda zk, **how: zk.read_lock("/a", **how),
+    "lock_all": lambda zk, **how: zk.lock_all(["/a", "/b"], **how),
+    "lead": lambda zk, **how: zk.lead("/a", **how),
+    "semaphore": lambda zk, **how: zk.semaphore("/permit", 1, **how),
+    "lease": lambda zk, **how: zk.lease("/lease", LEASE_SECONDS, **how),
 }
 GROUPS = (
     ("lock", "kazoo's lock", "read_lock", "lock_all", "lead"),
@@ -39,8 +41,6 @@ GROUPS = (
 )
 """The recipes that contend with each other. A seed uses one group."""
 FOLDERS = ("/a", "/b", "/permit/door", "/permit/permits", "/lease", "/queue/taken")
-NAME_LETTERS = 32
-"""The names of waiters and holders are longer than this, and no others in these folders."""
 CALLS_A_STEP = 6
 PATIENT_SECONDS = 6
 """The timeout of some callers, who so outlast a fault or their session."""
@@ -119,37 +119,47 @@ class Impatient(Queueing):
         now = user.line.world.clock.current_time
         is_patient = recipe != "claim" and self.rng.random() < 0.3
         timeout = PATIENT_SECONDS if is_patient else self._moment()
-        deadline = now() + timeout
+        if recipe != "claim" and self.rng.random() < 0.25:
+            await user.flavour.sleep(self._moment())  # a refusal may take no time at all
+            timeout = 0
+        deadline = now() + (timeout or TRY_SECONDS)
 
-        def check_time() -> None:
-            late = now() - deadline
+        def check_time(ended_at: float) -> None:
+            late = ended_at - deadline
             self.require(late <= 1, f"75: {recipe} has outlasted its timeout by {late:.3f} s")
 
         try:
-            async with self._block(zk, caller, recipe, timeout, check_time) as held:
+            async with self._block(user, zk, caller, recipe, timeout) as (held, entered_at):
+                check_time(entered_at)
                 self._counts["a body begins after its timeout"] += now() > deadline
                 if recipe == "claim":
                     await self._finish(held)
                 else:
                     await self._hold(user, recipe, held[0] if recipe == "lock_all" else held)
         except client.TimedOut:
-            check_time()
+            check_time(now())
             self._counts["a caller times out"] += 1
 
     @asynccontextmanager
-    async def _block(self, zk: client.Client, caller, recipe: str, timeout: float, check_time):
-        if recipe == "reserve":
-            self._tickets[caller] = (await zk.reserve("/a", 600, timeout=timeout)).id
-            check_time()
-            async with zk.reservation(
-                "/a", self._tickets[caller], timeout=None, takeover=1
-            ) as held:
-                yield held
-            return
-        take = self._queue(zk).claim if recipe == "claim" else partial(RECIPES[recipe], zk)
-        async with take(timeout=timeout) as held:
-            check_time()
-            yield held
+    async def _block(self, user, zk: client.Client, caller, recipe: str, timeout: float):
+        """Yield the hold, and the time at which the call with the timeout returned."""
+        world = user.line.world
+        now = world.clock.current_time
+        with world.refusals.checking(zk) as call:
+            if recipe == "reserve":
+                ticket = await zk.reserve("/a", 600, call.label, timeout=timeout)
+                self._tickets[caller], reserved_at = ticket.id, now()
+                async with zk.reservation("/a", ticket.id, timeout=None, takeover=1) as held:
+                    yield held, reserved_at
+            elif recipe == "claim":
+                async with self._queue(zk).claim(timeout=timeout) as held:
+                    yield held, now()
+            else:
+                async with RECIPES[recipe](zk, data=call.label, timeout=timeout) as held:
+                    try:
+                        yield held, now()
+                    finally:
+                        world.refusals.note_release(call)
 
     async def _release_ticket(self, zk: client.Client, caller: object) -> None:
         """A block that is lost, or cancelled before it begins, leaves the release to its caller."""

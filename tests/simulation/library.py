@@ -2,6 +2,7 @@
 
 A few clients run one of the `programs`, each in Trio or asyncio. Meanwhile replicas lose power, and
 connections break or fall silent. Then the faults end, and a new client checks what is stored.
+At last, two new workers try to take one job: see `skipping`.
 """
 
 import logging
@@ -57,8 +58,10 @@ from tests.simulation.plan import (
     with_placement,
 )
 from tests.simulation.promises import ConnectionTap, SessionEnds
+from tests.simulation.refusals import Refusals
 from tests.simulation.restless import make_clients_restless
 from tests.simulation.run import RECOVERY_MS, Run
+from tests.simulation.skipping import Skipping
 from tests.simulation.world import World
 
 PROGRAMS = (
@@ -222,11 +225,11 @@ class ClientLine:
                 self.lag(rng.uniform(0.2, 2))
             case 2:
                 self.lag(0.3)
-                self.world.timeline.after(299 * MS, self._break)
+                self.world.timeline.after(299 * MS, self.disconnect)
             case _:
-                self._break()
+                self.disconnect()
 
-    def _break(self) -> None:
+    def disconnect(self) -> None:
         self.world.counts["fault client cut"] += 1
         for each in self._pipes:
             each.drop(is_silent=False)
@@ -251,9 +254,9 @@ class LibraryUser:
         world = self.line.world
         if world.plan.faults.access:
             options.setdefault("auth", [("digest", CREDENTIAL.decode())])
+        options.setdefault("session_timeout", 2 * world.plan.tick_ms / 1000)
         return self.flavour.connect(
             ",".join(f"replica:{number}" for number in world.replicas),
-            session_timeout=2 * world.plan.tick_ms / 1000,
             open_stream=self.line.open_stream,
             clock=world.clock.current_time,
             **options,
@@ -267,6 +270,7 @@ class LibraryWorld(World):
         super().__init__(plan, is_traced=is_traced)
         self.clock = TimelineClock(self.timeline)
         self.session_ends = SessionEnds(self)
+        self.refusals = Refusals(self.counts)
         self.renewed_at = 0.0
         """When a write to the term of a lease was last applied, in seconds."""
 
@@ -276,6 +280,7 @@ class LibraryWorld(World):
 
     def applied_first(self, entry: LogEntry) -> None:
         """The programs check the writes; the history knows only those of simulated clients."""
+        self.refusals.apply(entry)
         if entry.kind == EntryKind.CONFIGURATION:
             super().applied_first(entry)
         elif b"/term-" in entry.payload:
@@ -344,6 +349,8 @@ class LibraryRun(Run):
                 patch.setattr(bridge, "_thread", SameThread(Mailbox(clock.run_sync_soon), errands))
                 await self._use_under_faults()
                 await self._use(LibraryUser(0, ClientLine(world), TrioFlavour()), self._audit)
+                limit.relative_deadline = RECOVERY_MS / 1000
+                await self._skip_if_taken()
         if limit.cancelled_caught:
             raise Violation("59: no progress: a client does not end after the faults")
 
@@ -364,6 +371,15 @@ class LibraryRun(Run):
             self._keep_starting()
             self.program.is_over = True
 
+    async def _skip_if_taken(self) -> None:
+        world = self.world
+        skipping = Skipping(world)
+        flavours = world.random.sample([TrioFlavour(), AsyncioFlavour(world.clock)], 2)
+        async with trio.open_nursery() as users:
+            for number, flavour in enumerate(flavours, 1):
+                user = LibraryUser(number, ClientLine(world), flavour)
+                users.start_soon(flavour.run, partial(self._report, skipping.work, user))
+
     def _cut_power(self) -> None:
         """Every run has one power cut at least: of one host, or of all at once."""
         world = self.world
@@ -377,9 +393,15 @@ class LibraryRun(Run):
         await self.program.audit(zk)
 
     async def _use(self, user: LibraryUser, work: Callable[..., Awaitable[None]]) -> None:
-        try:
+        async def connected(user: LibraryUser) -> None:
             async with user.connect() as zk:
                 await work(user, zk)
+
+        await self._report(connected, user)
+
+    async def _report(self, work: Callable[..., Awaitable[None]], user: LibraryUser) -> None:
+        try:
+            await work(user)
         except Exception as error:  # noqa: BLE001 - the first failure ends the run
             self.world.clock.fail(first_in(error))
 

@@ -102,7 +102,7 @@ class Witness(Audience):
 
     def write_applied(self, replica, start, n, zxid, error, body) -> None:
         request = self._requests.pop((replica, start, n), None)
-        if request is not None and not error:
+        if request is not None and request.path == LOCK and not error:
             self._answered(request, jute.decode_all(ReservationReply, body))
         events = self._events
         self._events = Counter()
@@ -185,7 +185,7 @@ class Reserving(Locking):
         self._callers = 0
 
     async def step(self, user, zk: client.Client) -> None:
-        with suppress(TimeoutError):
+        with suppress(TimeoutError), user.line.world.refusals.checking(zk, LOCK):
             if (draw := self.rng.random()) < 0.15:
                 await self._reserve(zk)
             elif draw < 0.4 and isinstance(zk, client.Client):

@@ -1,0 +1,103 @@
+"""Compares each `Taken` with the znodes that the servers had.
+
+60. `Taken` is true: during the call, the servers had a znode of another client, or one of this
+    client that had not been released or withdrawn.
+
+A caller passes its label as the recipe's data, so the check needs none of the client's own records.
+"""
+
+import math
+import re
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+
+import attrs
+
+from coord import client
+from coord.consensus.log import EntryKind, LogEntry
+from coord.operations.context import Audience
+from coord.operations.machine import StateMachine
+from coord.state.dict_store import DictStore
+from coord.wire.numbers import EventType
+from tests.simulation.invariants import require
+
+NAME_LETTERS = 32
+"""The names of waiters and holders are at least this long, and no others below a recipe's path."""
+
+
+@attrs.define
+class Call:
+    zk: client.Client
+    label: bytes
+    released_at: float = math.inf
+    """When its body ended, or when it gave up."""
+
+
+@attrs.define
+class Contender:
+    """The znode of a holder or waiter."""
+
+    path: str
+    call: Call | None = None
+    """None without a label. The znode then counts as another client's."""
+    deleted_at: float = math.inf
+
+    def blocks_until(self, zk: client.Client) -> float:
+        is_own = self.call is not None and self.call.zk is zk
+        return min(self.deleted_at, self.call.released_at) if is_own else self.deleted_at
+
+
+class Refusals(Audience):
+    """Applies the log to a tree of its own, and notes when each contender was deleted."""
+
+    def __init__(self, counts: Counter[str]) -> None:
+        self._counts = counts
+        self._moments = count()
+        """Orders the events. The clock cannot: a release and the next call may share its time."""
+        self._machine = StateMachine(DictStore())
+        self._calls: dict[bytes, Call] = {}
+        self._contenders: list[Contender] = []
+        self._living: dict[bytes, Contender] = {}
+
+    def apply(self, entry: LogEntry) -> None:
+        known = len(self._contenders)
+        if entry.kind == EntryKind.CONFIGURATION:
+            self._machine.configure(entry.payload, 0)
+        elif entry.kind == EntryKind.OPERATIONS:
+            self._machine.apply(entry.payload, self)
+        for new in self._contenders[known:]:
+            if label := re.search(
+                rb"<call \d+>", self._machine.store.get(new.path.encode()) or b""
+            ):
+                new.call = self._calls[label[0]]
+
+    def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
+        if event == EventType.NODE_CREATED and len(path.rpartition(b"/")[2]) >= NAME_LETTERS:
+            self._living[path] = Contender(path.decode())
+            self._contenders.append(self._living[path])
+        elif event == EventType.NODE_DELETED and path in self._living:
+            self._living.pop(path).deleted_at = next(self._moments)
+
+    @contextmanager
+    def checking(self, zk: client.Client, folder: str = "/") -> Iterator[Call]:
+        """Check a `Taken` from the block, whose recipe keeps its znodes below `folder`."""
+        began = next(self._moments)
+        call = Call(zk, b"<call %d>" % len(self._calls))
+        self._calls[call.label] = call
+        try:
+            yield call
+        except client.WouldBlock as refusal:
+            self.note_release(call)
+            if isinstance(refusal, client.Taken):
+                near = (each for each in self._contenders if each.path.startswith(folder))
+                others = (each for each in near if each.call is not call)
+                is_true = any(each.blocks_until(zk) >= began for each in others)
+                require(is_true, f"60: nobody was ahead, but a caller got Taken: {refusal}")
+                self._counts["premise 60"] += 1
+            raise
+
+    def note_release(self, call: Call) -> None:
+        """Record that the znodes of a call no longer block its own client."""
+        call.released_at = min(call.released_at, next(self._moments))
