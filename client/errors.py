@@ -312,8 +312,11 @@ class Taken(WouldBlock):
     """
 
 
-class TakenAtTimeout(TimedOut, Taken):
-    """`Taken` for a call with `timeout`. Programs catch one of its base classes."""
+class TakenAtTimeout(Taken, TimedOut):
+    """`Taken` for a call with `timeout`. Programs catch one of its base classes.
+
+    `Taken` comes first, because Flask and FastAPI choose a handler by the order of the bases.
+    """
 
 
 class WouldDeadlock(Exception):
