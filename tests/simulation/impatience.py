@@ -21,7 +21,7 @@ from coord.client._requests.waiting import TRY_SECONDS
 from tests.simulation.library import LibraryRun, draw_library_plan
 from tests.simulation.plan import Faults, Plan
 from tests.simulation.programs import CONVERGENCE_SECONDS, LEASE_SECONDS, Queueing
-from tests.simulation.refusals import NAME_LETTERS
+from tests.simulation.refusals import NAME_LETTERS, NESTED
 
 RECIPES = {
     "lock": lambda zk, **how: zk.lock("/a", **how),
@@ -159,7 +159,9 @@ class Impatient(Queueing):
                     try:
                         yield held, now()
                     finally:
-                        world.refusals.note_release(call)
+                        if recipe not in NESTED:
+                            world.refusals.note_release(call)
+                world.refusals.note_release(call)
 
     async def _release_ticket(self, zk: client.Client, caller: object) -> None:
         """A block that is lost, or cancelled before it begins, leaves the release to its caller."""

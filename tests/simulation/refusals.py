@@ -26,13 +26,16 @@ from tests.simulation.invariants import require
 NAME_LETTERS = 32
 """The names of waiters and holders are at least this long, and no others below a recipe's path."""
 
+NESTED = ("lock_all", "upgrade")
+"""These hold two locks. The outer one is still held while the inner one is being released."""
+
 
 @attrs.define
 class Call:
     zk: client.Client
     label: bytes
     released_at: float = math.inf
-    """When its body ended, or when it gave up."""
+    """When its release began, or when it gave up."""
 
 
 @attrs.define

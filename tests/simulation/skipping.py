@@ -15,7 +15,7 @@ from functools import partial
 
 from coord import client
 from tests.simulation.invariants import require
-from tests.simulation.refusals import NAME_LETTERS
+from tests.simulation.refusals import NAME_LETTERS, NESTED
 
 PATH = "/job"
 SESSION_SECONDS = 10
@@ -129,7 +129,9 @@ class Skipping:
         with self._world.refusals.checking(zk, PATH) as call:
             async with RECIPES[recipe](zk, call.label, **limit):
                 await body()
-                self._world.refusals.note_release(call)
+                if recipe not in NESTED:
+                    self._world.refusals.note_release(call)
+            self._world.refusals.note_release(call)
 
     async def _disconnect(self, user, seconds: float = 1.1) -> None:
         user.line.bar(seconds)
