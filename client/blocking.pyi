@@ -204,7 +204,7 @@ def shared(hosts: str | ClientConfig | None=None, *, wait: bool=True, instrument
 
     Use it in request handlers and modules. The client needs no block. It connects at its first use,
     reconnects after a fork, and closes its session when the process ends. A call waits for the
-    first session, but no longer than its `timeout`. You may pass the client to a child of
+    first session, but at most 1 s longer than its `timeout`. You may pass the client to a child of
     `multiprocessing`. Its configurations, queues, counters and similar objects may be module
     globals too: they follow into a fork.
 

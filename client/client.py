@@ -144,7 +144,7 @@ class Client(Operations):
         self._janitor = janitor
         self._lines = Lines(janitor.timers, lambda: calls.loop.state is State.CONNECTED)
         self._queues = Queues(calls, nursery, janitor)
-        self._reservations = Reservations(calls, nursery)
+        self._reservations = Reservations(calls, nursery, janitor)
         self._members: set[str] = set()
 
     @property

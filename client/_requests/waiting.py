@@ -7,7 +7,8 @@ A queue serves its oldest waiter, which under overload is the one whose timeout 
 the timeout cancelled that waiter, nobody would get in. Recipes that queue follow `Deadlines`:
 
 1. The timeout ends the wait for other callers. The recipe then raises WaitOver.
-2. A caller that nobody blocks goes on, and its body may begin after the timeout.
+2. A caller that nobody blocks goes on, and its body may begin after the timeout. So does one
+   that waits for its client's first session.
 3. The client cancels the call TURN_SECONDS after the timeout, in case the server is silent.
 4. The call waits for its znodes to be deleted until LATE_SECONDS after the timeout, and no longer.
 """
@@ -72,6 +73,8 @@ class Deadlines(NamedTuple):
     """When the call is cancelled."""
     cleanup: float = math.inf
     """The end of the wait for deletes. The janitor goes on with them."""
+    began: float = math.inf
+    """When the call began; infinity without a time limit."""
 
     @property
     def waits(self) -> bool:
@@ -212,10 +215,11 @@ def deadlines_of(limit: WaitLimit | None, *, waits: bool) -> Deadlines:
     """Return the deadlines of a call that begins now, for the results of `wait_and_limit`."""
     if limit is None:
         return NO_LIMIT if waits else SINGLE_TRY
-    end = trio.current_time() + limit.seconds
+    now = trio.current_time()
+    end = now + limit.seconds
     if not waits:
-        return Deadlines(-math.inf, end)
-    return Deadlines(end, end + TURN_SECONDS, end + LATE_SECONDS)
+        return Deadlines(-math.inf, end, math.inf, now)
+    return Deadlines(end, end + TURN_SECONDS, end + LATE_SECONDS, now)
 
 
 def with_deadlines(

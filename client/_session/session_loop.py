@@ -176,6 +176,11 @@ class SessionLoop(Sender[SessionConnection]):
         return State.EXPIRED if session is not None and session.ended is not None else State.AWAY
 
     @property
+    def is_starting(self) -> bool:
+        """Whether the client still waits for its first session, which is no sign of an outage."""
+        return self.session is None
+
+    @property
     def has_failed(self) -> bool:
         """Whether the client can never work again, although nobody has closed it."""
         return self.why_aborted is not None or (self._failure is not None and not self.is_ending)

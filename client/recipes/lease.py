@@ -40,13 +40,14 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.steps import Run
+from coord.client._requests.steps import Run, TaskStep
 from coord.client._requests.waiting import Deadlines, WaitOver, as_taken
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import LockLost, MultiFailed, ReplyLost, Taken, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.acquiring import in_line, in_one_step
 from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.inquiries import TryAgain
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.renewing import RenewedHold
@@ -59,6 +60,10 @@ from coord.wire.numbers import WatcherType
 
 PAUSE_SECONDS_MAX = 60.0
 """A waiter checks at least this often: kazoo's lease ends by wall time, which can jump."""
+
+LOOK_SECONDS = 0.05
+"""How long an inquiry waits for the task ahead to get the lease, before it asks the servers again.
+That task may have lost the race to another client, and then waits without telling anybody."""
 
 
 class LeaseTerm(Place):
@@ -121,6 +126,12 @@ class Lease(RenewedHold):
         """
         return self._scope
 
+    def _stop_watching(self) -> TaskStep | None:
+        # The task stays in its line during the release. A single try should wait for that.
+        if (position := self._place.position) is not None:
+            position.seconds_left = None
+        return super()._stop_watching()
+
     async def _write(self) -> bool:
         """Renew the term once; return False if the renewal is not confirmed."""
         term = self._place
@@ -172,16 +183,30 @@ class LeaseContender(Acquirer):
         steps = in_line(self.lines, self._line_name, beginning, alone=True, until=until)
         return cast(LeaseTerm, await Run(steps).finish())
 
-    async def is_taken(self) -> bool:
+    async def is_taken(self, deadlines: Deadlines) -> bool:
         """Whether a term is running, or a contender is in the lock at this path (rule 5)."""
         name = self._line_name
-        return await self.queues.inquiries.confirm(name, self._look, self.lines.find(name))
+        line = self.lines.find(name)
+        return await self.queues.inquiries.confirm(name, self._look, deadlines, line)
 
     @property
     def _line_name(self) -> str:
         return f"{self.parent} (lease)"
 
     async def _look(self) -> bool:
+        if await self._shows_rival():
+            # A task of this client that is just passing the lock may still run out of time. If its
+            # znodes counted, all others would skip a job that nobody runs.
+            at_door = self.lines.find(self.parent)
+            if at_door is None or not at_door.is_joining:
+                return True
+        if (line := self.lines.find(self._line_name)) is not None and line.is_joining:
+            with trio.move_on_after(LOOK_SECONDS):
+                await line.next_outcome().wait()
+        return False
+
+    async def _shows_rival(self) -> bool:
+        await self.janitor.wait_below(self.parent)
         root = await self.calls.synced(sync=True).find(self.parent)
         if root is None:
             return False
@@ -193,6 +218,7 @@ class LeaseContender(Acquirer):
     async def _acquire(self, deadlines: Deadlines) -> LeaseTerm:
         self._ends.clear()  # a decorated function reuses this object for each call
         session = await self.attached(deadlines)
+        await self.janitor.wait_below(self.parent)
         marker = new_marker()
         path = f"{self.parent}/term-{marker}"
         term = LeaseTerm(session, self.parent, marker, path, is_owned=False)
@@ -306,18 +332,25 @@ class LeaseContender(Acquirer):
                 await self.calls.ensure(clock)
 
 
+async def _term_of(source: LeaseContender, path: str, deadlines: Deadlines) -> LeaseTerm:
+    """Begin a term. A refusal becomes a Taken if there is proof of it."""
+    loop = source.calls.loop
+    while True:
+        try:
+            with loop.instruments.waiting(path, "lease", loop.clock):
+                return await source.acquire(deadlines)
+        except WouldBlock as refusal:
+            with suppress(TryAgain):
+                if not isinstance(refusal, Taken) and await source.is_taken(deadlines):
+                    raise as_taken(refusal) from None
+                raise
+
+
 @scope
 async def leased(source: LeaseContender, path: str, deadlines: Deadlines) -> AsyncIterator[Lease]:
     """Take a lease, and hold it while the body runs."""
-    loop = source.calls.loop
     with source.calls.waiting_for("the lease", source.parent):
-        try:
-            with loop.instruments.waiting(path, "lease", loop.clock):
-                place = await source.acquire(deadlines)
-        except WouldBlock as refusal:
-            if not isinstance(refusal, Taken) and await source.is_taken():
-                raise as_taken(refusal) from None
-            raise
+        place = await _term_of(source, path, deadlines)
     lease = Lease(
         path,
         place.token,

@@ -7,7 +7,7 @@ the body and cancels it when the hold is lost.
 
 import math
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from typing import TypeVar
 
 import attrs
@@ -28,6 +28,7 @@ from coord.client.errors import DELETED, ClientClosed, Taken, WouldBlock
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
 from coord.client.recipes._locking.holding import Acquirer, BaseHold, HoldBlock
+from coord.client.recipes._locking.inquiries import TryAgain
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.pinned_client import PinnedCalls
@@ -236,15 +237,18 @@ def _entering(
 ) -> Steps[AnyHeld]:
     loop = source.calls.loop
     try:
-        try:
-            if loop.instruments:
-                place = yield from _acquiring_observed(path, source, deadlines)
-            else:
-                place = yield from source.acquiring(deadlines)
-        except WouldBlock as refusal:
-            if not isinstance(refusal, Taken) and (yield source.inquiry()):
-                raise as_taken(refusal) from None
-            raise
+        while True:
+            try:
+                if loop.instruments:
+                    place = yield from _acquiring_observed(path, source, deadlines)
+                else:
+                    place = yield from source.acquiring(deadlines)
+                break
+            except WouldBlock as refusal:
+                with suppress(TryAgain):
+                    if not isinstance(refusal, Taken) and (yield source.inquiry(deadlines)):
+                        raise as_taken(refusal) from None
+                    raise
     except INTERRUPTIONS as interruption:
         note_wait(interruption, f"its turn to acquire {path}", loop)
         raise

@@ -22,6 +22,7 @@ member name take turns, each for as long as it lives. Every watcher keeps the wh
 import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from inspect import isawaitable
 from typing import Any
 
@@ -33,7 +34,14 @@ from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._inputs.callbacks import is_async
 from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls
-from coord.client._requests.waiting import LATE_SECONDS, seconds_to_wait, time_limit, waiting_for
+from coord.client._requests.waiting import (
+    LATE_SECONDS,
+    NO_LIMIT,
+    TURN_SECONDS,
+    seconds_to_wait,
+    time_limit,
+    waiting_for,
+)
 from coord.client._runtime.spawning import spawn, spawn_unprotected
 from coord.client.errors import (
     BLOCK_ENDED,
@@ -209,12 +217,23 @@ class Member:
 
         See `Client.lock` for `timeout` and TimedOut. Taken means that another session has the name.
         """
+        seconds = seconds_to_wait(timeout)
+        end = trio.current_time() + seconds if seconds > 0 else math.inf
         try:
-            with time_limit(seconds := seconds_to_wait(timeout)):
+            with time_limit(seconds) as limit:
+                if seconds > 0 and self._calls.loop.is_starting:
+                    # As for a lock, the first session and one try may outlast the timeout.
+                    limit.deadline = end + TURN_SECONDS
+                    with suppress(WouldBlock):
+                        await self._until_written(self._wanted, wait=False)
+                        return
+                    limit.deadline = end
                 await self._until_written(self._wanted, wait=seconds > 0)
         except TimedOut as late:
-            if not self._is_out and await Inquiries(self._calls).confirm(self, self._has_rival):
-                raise TakenAtTimeout(*late.args) from None
+            inquiries = Inquiries(self._calls)
+            with trio.move_on_at(end + LATE_SECONDS):
+                if not self._is_out and await inquiries.confirm(self, self._has_rival, NO_LIMIT):
+                    raise TakenAtTimeout(*late.args) from None
             raise
 
     async def _has_rival(self) -> bool:

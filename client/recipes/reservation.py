@@ -81,7 +81,8 @@ class ReservedPlace(Place):
     watch: Waiter | None = None
 
     def __init__(self, session: Session, key: ReservationKey, block: int = 0) -> None:
-        Place.__init__(self, session, key.path, "", is_owned=False)
+        marker = f"{key.owner:016x}"  # as in the names of its znodes
+        Place.__init__(self, session, key.path, marker, is_owned=False)
         self.key = key
         self.block = block
 
@@ -128,6 +129,8 @@ class Reserver(Acquirer):
             with self.calls.waiting_for("its turn to reserve", self.parent):
                 session = await self.attached(deadlines)
                 key = await reservations.key(self.parent, secret)
+                if not deadlines.waits:
+                    await self.janitor.wait_below(self.parent)
                 place = ReservedPlace(session, key)
                 place.remove_by = deadlines.cleanup
                 try:
@@ -138,7 +141,7 @@ class Reserver(Acquirer):
                 except BaseException as error:
                     is_gone = await self.janitor.remove(place)
                     # A look would take our own znode for another contender.
-                    if is_gone and type(error) is WaitOver and await self.is_taken():
+                    if is_gone and type(error) is WaitOver and await self.is_taken(deadlines):
                         raise StillTaken from None
                     raise
             if got is not None:
@@ -148,10 +151,10 @@ class Reserver(Acquirer):
                     f"{path} is held by another client: try later, or pass a longer timeout"
                 )
 
-    async def is_taken(self) -> bool:
+    async def is_taken(self, deadlines: Deadlines) -> bool:
         """Whether the lock has a holder or a waiter."""
         look = partial(self.reservations.has_contenders, self.parent)
-        return await self.queues.inquiries.confirm(f"{self.parent} (reservation)", look)
+        return await self.queues.inquiries.confirm(f"{self.parent} (reservation)", look, deadlines)
 
     def cancel(self, ticket: Ticket) -> None:
         """Release a ticket in the background."""
@@ -173,6 +176,9 @@ class Reserver(Acquirer):
             session = await self.attached(deadlines)
             place = ReservedPlace(session, await self.reservations.key(self.parent, secret), block)
             place.remove_by = deadlines.cleanup
+            # The servers may not know yet that an earlier block of this client has left the ticket.
+            leaving = self.janitor.leaving(self.parent)
+            await self.janitor.wait_for([each for each in leaving if each.marker == place.marker])
             try:
                 held = await self._enter(place, takeover_ms, deadlines)
                 # The renewal had run out by the time its reply arrived.

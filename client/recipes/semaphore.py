@@ -106,11 +106,7 @@ class Semaphore(Acquirer):
 
     async def acquire(self, deadlines: Deadlines) -> Place:
         """Pass the door and take a permit."""
-        at_door = deadlines
-        await self._refuse_early(deadlines)
-        if not deadlines.waits:
-            await self._refuse_if_full()
-            at_door = Deadlines(trio.current_time() + DOOR_SECONDS)
+        at_door = await self._approach(deadlines)
         while True:
             try:
                 entry = await self.door.acquire(at_door)
@@ -137,10 +133,26 @@ class Semaphore(Acquirer):
             finally:
                 await self.door.release(entry)
 
-    async def is_taken(self) -> bool:
+    async def _approach(self, deadlines: Deadlines) -> Deadlines:
+        """Do what comes before the door; return the deadlines for the wait at the door."""
+        at_door = deadlines
+        if deadlines.waits and self.calls.loop.is_starting:
+            # Connecting may use up the timeout. The callers that have waited for the session then
+            # reach the door together, and need time to pass it one by one.
+            await self.attached(deadlines)
+            halfway = (trio.current_time() + deadlines.turn) / 2
+            at_door = deadlines._replace(waiting=max(deadlines.waiting, halfway))
+        await self._refuse_early(deadlines)
+        if not deadlines.waits:
+            await self._refuse_if_full()
+            at_door = Deadlines(trio.current_time() + DOOR_SECONDS)
+        return at_door
+
+    async def is_taken(self, deadlines: Deadlines) -> bool:
         """Whether a new count shows no free permit."""
         with suppress(ValueError):  # it has no limit
-            return await self.queues.inquiries.confirm((self.permits, self.limit), self._is_full)
+            subject = self.permits, self.limit
+            return await self.queues.inquiries.confirm(subject, self._is_full, deadlines)
         return False
 
     async def _refuse_early(self, deadlines: Deadlines) -> None:
@@ -191,6 +203,7 @@ class Semaphore(Acquirer):
                 raise self._would_block()
 
     async def _is_full(self) -> bool:
+        await self.janitor.wait_below(self.permits)
         count = await self._count(await self.calls.loop.attached(), is_synced=True)
         limit = self._limit(count)
         return limit is not None and count.taken >= limit

@@ -19,6 +19,7 @@ round trip, because the listing travels behind the create. These rules keep the 
 6. A waiter watches only the two nearest groups ahead, so a release wakes few clients. A group is
    one writer or a run of readers. When one group ends, the waiter lists while the other holds.
 7. A refusal needs a listing that was sent behind a sync or our create, because a replica may lag.
+   A znode that this client has released is no reason for a refusal: the caller awaits its delete.
 8. At its timeout a waiter *withdraws*: one multi deletes its znodes and checks that a blocker, the
    *witness*, still exists. A waiter therefore never leaves while it is first, and an overloaded
    lock stays in use. If the witness is gone, the waiter enters or withdraws with another witness.
@@ -93,9 +94,7 @@ def in_line(
     position = yield from lines.taking(path, alone=alone, until=until)
     try:
         place = yield from acquiring(position)
-    except BaseException as error:
-        if isinstance(error, Taken):
-            position.line.proofs += 1
+    except BaseException:
         position.give_up()
         raise
     place.position = position
@@ -157,13 +156,14 @@ class Acquisition:
         queues = self._queues
         base = self._base
         self._position = position
+        # A Go program that fails on our twins leaves its znode behind, and we must delete that.
         sweeps = bool(self._layout.twins)
         while True:
             session = base.session if base else self._sender.attached_now
             if session is None:
                 session = yield partial(self._source.attached, self._deadlines)
-            if not (self._waits or self._is_one_of_many(session, sweeps=sweeps)):
-                yield partial(self._refuse_if_held, session)
+            if not self._waits:
+                yield from self._refusing_if_held(session, sweeps=sweeps)
             yield None  # a cancelled task sends nothing
             marker = self._layout.marker()
             place = queues.new_place(session, self._parent, marker, self._kind, sweeps=sweeps)
@@ -227,24 +227,35 @@ class Acquisition:
         line.waste_check = Pending(OpCode.GET_CHILDREN2, request, on_reply)
         connection.post(line.waste_check)
 
-    def _is_one_of_many(self, session: Session, *, sweeps: bool) -> bool:
-        is_reader = self._kind == "read"
-        return is_reader and self._queues.count(session, self._parent, sweeps=sweeps) >= FEW
+    def _refusing_if_held(self, session: Session, *, sweeps: bool) -> Steps[None]:
+        """Raise Taken for a single try that would have to wait, before it writes anything."""
+        queues = self._queues
+        if released := [it for it in queues.janitor.leaving(self._parent) if self._waits_for(it)]:
+            yield partial(queues.janitor.wait_for, released)
+        if self._kind == "read" and queues.count(session, self._parent, sweeps=sweeps) >= FEW:
+            return  # a listing for each of many readers would take quadratic time
+        is_blocked: bool = yield partial(self.is_blocked, session)
+        if is_blocked:
+            raise self._would_block()
 
-    async def _refuse_if_held(self, session: Session) -> None:
+    def _waits_for(self, other: Place) -> bool:
+        return not (self._kind == "read" and isinstance(other, QueuePlace) and other.kind == "read")
+
+    async def is_blocked(self, session: Session) -> bool:
+        """Whether the servers show a contender for which this call would have to wait."""
         calls = self._queues.calls
         parent = self._parent
         with suppress(SessionExpired):  # joining meets the same error, and starts over
             asked = Pending(OpCode.GET_CHILDREN2, GetChildren2Request(parent, watch=False))
             await calls.read_all([Pending(OpCode.SYNC, SyncRequest("/")), asked], session)
             if asked.error:
-                return
+                return False
             listing = Listing(jute.decode(GetChildren2Reply, asked.reply.body)[0].children)
             listing.leave_out(await persistent_among(calls, parent, listing, session))
             if self._layout.twins:
                 listing.leave_out(go_strays.suspects(listing))
-            if self._blockers(listing, Contender(_LAST, "", self._kind)):
-                raise self._would_block()
+            return bool(self._blockers(listing, Contender(_LAST, "", self._kind)))
+        return False
 
     def _blockers(self, listing: Listing, own: Contender) -> list[Contender]:
         return listing.blockers(own, None if self._base is None else self._base.name)
@@ -406,9 +417,15 @@ class Acquisition:
     async def _withdraw(
         self, place: QueuePlace, wait: "_Wait", blockers: list[Contender]
     ) -> Listing:
-        if witness := wait.witness_among(blockers):
+        """Leave the queue while a blocker exists (rule 8), or else return a new listing."""
+        janitor = self._queues.janitor
+        witness = wait.witness_among(blockers)
+        released = [each for each in janitor.leaving(self._parent) if each.marker in witness]
+        if witness and not released:
             return await place.withdraw(self._queues, witness)
-        return await place.view.listing(again=True, is_busy=True)
+        listing = await place.view.listing(again=True, is_busy=True)
+        await janitor.wait_for(released)  # a delete that was sent before the listing has ended
+        return listing
 
     def _proving(self, session: Session) -> Steps[None]:
         if not self._sender.is_proved(session, self._source.prove):

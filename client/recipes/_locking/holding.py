@@ -74,13 +74,13 @@ class Acquirer:
         place: Place = yield partial(self.acquire, deadlines)
         return place
 
-    async def is_taken(self) -> bool:
+    async def is_taken(self, deadlines: Deadlines) -> bool:  # noqa: ARG002
         """Whether a refusal of `acquire` that is no Taken deserves to be one: see `inquiries`."""
         return False
 
-    def inquiry(self) -> Callable[[], Awaitable[bool]]:
+    def inquiry(self, deadlines: Deadlines) -> Callable[[], Awaitable[bool]]:
         """Return `is_taken` for a refusal of this moment. For a thread, it runs a step later."""
-        return self.is_taken
+        return partial(self.is_taken, deadlines)
 
     async def release(self, place: Place) -> bool:
         """Give a place up; return whether its znode is known to be gone. Cannot be cancelled."""
@@ -94,9 +94,9 @@ class Acquirer:
             place.leave_line()
 
     async def attached(self, deadlines: Deadlines) -> Session:
-        """Return the session once it has a connection. Without one, a call does not run late."""
+        """Return the session once it has a connection. In an outage, a call does not run late."""
         loop = self.calls.loop
-        if loop.state is State.CONNECTED or deadlines.cleanup == math.inf:
+        if loop.state is State.CONNECTED or loop.is_starting or deadlines.cleanup == math.inf:
             return await loop.attached()
         return await deadlines.wait(loop.attached)
 

@@ -6,14 +6,16 @@ withdrawal get such a reply anyway. Other callers give up without one: they have
 or behind a task of their own client. Those make an *inquiry*:
 
 1. It begins when the caller has left the queue, so it delays no other contender there.
-2. Without a connection it ends at once, in doubt.
-3. A task of this client whose hold is certain is proof enough, and so is the proof that a task of
-   the same line gets meanwhile.
+2. Without a connection it ends at once, in doubt. It does wait for the client's first session.
+3. A task of this client whose hold is certain is proof enough, and so is a task of the same line
+   that joins the servers' queue or gets its hold meanwhile.
 4. Otherwise the caller *looks*: it syncs and reads what its recipe needs, or awaits a reply that is
    due anyway. It looks up to LOOKS_MAX times, because a lock or permit is free for some round trips
-   while it changes hands.
-5. Callers that give up together share each look.
+   while it changes hands. It goes on while a task of its line awaits the servers' decision.
+5. Callers share a look, unless it is older than their call: its holder may have left before that.
 6. After TURN_SECONDS, or any error, the doubt remains.
+7. A single try that its line has refused has not asked the servers yet. Unless a block of that line
+   is open, it has TRY_SECONDS, also to connect. If it finds nobody ahead, it starts over.
 """
 
 from collections.abc import Awaitable, Callable, Hashable
@@ -23,7 +25,7 @@ from typing import Final
 import trio
 
 from coord.client._requests.calls import Calls
-from coord.client._requests.waiting import TURN_SECONDS
+from coord.client._requests.waiting import TRY_SECONDS, TURN_SECONDS, Deadlines
 from coord.client.errors import ClientClosed
 from coord.client.instruments import State
 from coord.client.recipes._locking.local_waiters import Line
@@ -36,8 +38,13 @@ Look = Callable[[], Awaitable[bool]]
 """Asks the servers; returns whether they show a holder or waiter."""
 
 
+class TryAgain(Exception):  # noqa: N818  (nobody's error)
+    """The tasks that were ahead of a single try have left, and the lock is free (rule 7)."""
+
+
 class _SharedLook:
     def __init__(self) -> None:
+        self.began = trio.current_time()
         self.ended = trio.Event()
         self.is_taken: bool | None = None
         """None if the task that looked was cancelled, or has failed."""
@@ -50,23 +57,40 @@ class Inquiries:
         self._calls = calls
         self._looks: dict[Hashable, _SharedLook] = {}
 
-    async def confirm(self, subject: Hashable, look: Look, line: Line | None = None) -> bool:
+    async def confirm(
+        self, subject: Hashable, look: Look, deadlines: Deadlines, line: Line | None = None
+    ) -> bool:
         """Return whether something is taken. Callers with the same `subject` share their looks."""
-        if self._calls.loop.state is not State.CONNECTED:
-            return False
-        if line is not None and line.has_certain_holder:
-            return True
-        proofs = 0 if line is None else line.proofs
-        with trio.move_on_after(TURN_SECONDS), suppress(ZooKeeperError, ClientClosed):
-            for _ in range(LOOKS_MAX):
-                if await self._shared(subject, look) or (line is not None and line.proofs > proofs):
+        loop = self._calls.loop
+        began = min(deadlines.began, trio.current_time())
+        if line is not None and not deadlines.waits and not line.has_open_block:
+            with trio.move_on_after(TRY_SECONDS):
+                if await self._find_proof(subject, look, began, line):
                     return True
+                raise TryAgain
+        elif loop.state is State.CONNECTED or loop.is_starting:
+            if line is not None and line.has_certain_holder:
+                return True
+            with trio.move_on_after(TURN_SECONDS), suppress(ZooKeeperError, ClientClosed):
+                return await self._find_proof(subject, look, began, line)
         return False
 
-    async def _shared(self, subject: Hashable, look: Look) -> bool:
+    async def _find_proof(
+        self, subject: Hashable, look: Look, began: float, line: Line | None
+    ) -> bool:
+        proofs = 0 if line is None else line.proofs
+        looks = 0
+        while looks < LOOKS_MAX or (line is not None and line.is_joining):
+            looks += 1
+            is_shown = await self._shared(subject, look, began)
+            if is_shown or (line is not None and line.proofs > proofs):
+                return True
+        return False
+
+    async def _shared(self, subject: Hashable, look: Look, began: float) -> bool:
         while (other := self._looks.get(subject)) is not None:
             await other.ended.wait()
-            if other.is_taken is not None:
+            if other.is_taken is not None and other.began >= began:
                 return other.is_taken
         own = self._looks[subject] = _SharedLook()
         try:

@@ -117,7 +117,8 @@ class Place:
         if self.is_done:
             await trio.lowlevel.checkpoint()
         else:
-            self._done = self._done or trio.Event()
+            if self._done is None:
+                self._done = trio.Event()
             await self._done.wait()
 
     def usual_delete(self) -> Pending | None:
@@ -193,6 +194,25 @@ class Janitor:
     def is_idle(self) -> bool:
         """Whether no znode is being deleted."""
         return not self._leaving
+
+    def leaving(self, parent: str) -> list[Place]:
+        """Return the places below a znode that are released, but may still exist at the servers.
+
+        A read can overtake their deletes, as after a reconnect, and would take them for holders.
+        """
+        return [each for each in self._leaving if each.parent == parent]
+
+    async def wait_for(self, places: list[Place]) -> None:
+        """Wait for the deletes of places that are `leaving`."""
+        for place in places:
+            while not place.is_done:
+                self._sender.check_use()  # a client that has ended deletes nothing more
+                with trio.move_on_after(PATIENCE_SECONDS):
+                    await place.done()
+
+    async def wait_below(self, parent: str) -> None:
+        """Wait for the deletes that are now under way below a znode."""
+        await self.wait_for(self.leaving(parent))
 
     async def remove(self, place: Place) -> bool:
         """Have a znode deleted; return whether it is gone already. Cannot be cancelled."""

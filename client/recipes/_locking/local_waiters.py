@@ -99,9 +99,9 @@ class Line:
         self.exclusive_blocks = 0
         """How many exclusive blocks are open."""
         self.proofs = 0
-        """How often the servers have queued a task of the line, let it hold, or refused it."""
+        """How often the servers have queued a task of the line, or have let it hold."""
         self.join_ended: trio.Event | None = None
-        """Wakes an inquiry when a task has joined or has left instead; None if nobody waits."""
+        """The event of `next_outcome`; None if nobody waits."""
         self.has_lost_holder = False
         """Whether an exclusive block is known to run on without the lock (rule 4)."""
         self.is_unsorted = False
@@ -138,12 +138,25 @@ class Line:
         return any(each.seconds_left and each.seconds_left() > 0 for each in self.positions)
 
     @property
+    def has_open_block(self) -> bool:
+        """Whether one of its tasks is in its block, even if it has lost its hold."""
+        return self.count["entered"] > 0 and any(each.seconds_left for each in self.positions)
+
+    @property
     def is_joining(self) -> bool:
-        """Whether one of its tasks is about to get the servers' reply to its try or its create."""
-        return self.count["admitted"] + self.count["joining"] > 0
+        """Whether one of its tasks waits for the servers to queue it, let it hold, or refuse it."""
+        # A task that wants a lease has entered the line long before it has the lease.
+        is_acquiring = self.count["entered"] > 0 and not self.has_open_block
+        return is_acquiring or self.count["admitted"] + self.count["joining"] > 0
+
+    def next_outcome(self) -> trio.Event:
+        """Return an event that is set when a task has joined, has got its hold, or has left."""
+        if self.join_ended is None:
+            self.join_ended = trio.Event()
+        return self.join_ended
 
     def end_join(self) -> None:
-        """Wake the inquiry that waits for a task to join, if any."""
+        """Wake the inquiries that wait for `next_outcome`, if any."""
         if self.join_ended is not None:
             self.join_ended.set()
             self.join_ended = None
@@ -283,7 +296,7 @@ class Position:
         self.news: Flag | None = None
         """The flag that the task waits for. An admission and a recall set it."""
         self.seconds_left: Callable[[], float] | None = None
-        """How long the task's hold is certain; None before its block."""
+        """How long the task's hold is certain; None outside its block."""
         self.is_named = False
         """Whether the log has said that another task waits for it."""
         self.parents = PARENTS.get()
@@ -381,6 +394,7 @@ class Position:
         """Record that the servers have granted the task its hold."""
         self.seconds_left = seconds_left
         self.line.proofs += 1
+        self.line.end_join()
 
     def end_turn(self, *, is_cancelled: bool) -> None:
         """Record how a writer's body has ended. In a jam, recall all (rule 6 of `line_bound`)."""

@@ -3,10 +3,8 @@
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-import trio
-
 from coord.client._requests.steps import Run, Steps
-from coord.client._requests.waiting import Deadlines
+from coord.client._requests.waiting import SINGLE_TRY, Deadlines
 from coord.client.recipes._locking.acquiring import Acquisition
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.layouts import Layout
@@ -34,10 +32,7 @@ class LockQueue(Acquirer):
     """What the user has asked for: "a lock", "a lease", or "" for the door of a semaphore."""
 
     async def acquire(self, deadlines: Deadlines) -> Place:
-        """Join and wait for the lock. A single try lists first, so its refusal costs no write.
-
-        One of many readers joins at once even so: a listing for each would take quadratic time.
-        """
+        """Join and wait for the lock. A single try lists first, so its refusal costs no write."""
         return await Run(self.acquiring(deadlines)).finish()
 
     def acquiring(self, deadlines: Deadlines) -> Steps[Place]:
@@ -46,27 +41,32 @@ class LockQueue(Acquirer):
             self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose, deadlines
         ).steps()
 
-    def inquiry(self) -> Callable[[], Awaitable[bool]]:
+    def inquiry(self, deadlines: Deadlines) -> Callable[[], Awaitable[bool]]:
         """Remember the line now: its tasks may get their proof and leave before the inquiry."""
         line = self.lines.find(self.parent)
         if line is None or self.base is not None:  # an upgrade has not waited in the line
-            return self.is_taken
-        return partial(self._is_taken_in, line, line.proofs)
+            return partial(self.is_taken, deadlines)
+        return partial(self._is_taken_in, line, line.proofs, deadlines)
 
-    async def _is_taken_in(self, line: Line, proofs: int) -> bool:
-        """Whether the tasks of this client that were ahead hold the lock, or are in its queue."""
+    async def _is_taken_in(self, line: Line, proofs: int, deadlines: Deadlines) -> bool:
+        """Whether the tasks of this client that were ahead, or other clients, are in the queue."""
         if line.proofs > proofs:
             return True
+        look = partial(self._look, line)
+        return await self.queues.inquiries.confirm((line, self.kind), look, deadlines, line)
 
-        async def look() -> bool:
-            if line.is_joining:  # the inquiry will see the line's new proof, without a request
-                line.join_ended = ended = trio.Event()
-                await ended.wait()
-                return False
+    async def _look(self, line: Line) -> bool:
+        proofs = line.proofs
+        if line.is_joining:  # that task's reply may spare us a request
+            await line.next_outcome().wait()
+        if line.proofs > proofs:
+            return True
+        await self.janitor.wait_below(self.parent)
+        if line.count["queued"]:  # a sync costs less than the listing of a long queue
             await self.calls.sync()  # a task whose znode has gone hears of that before the reply
             return line.count["queued"] > 0
-
-        return await self.queues.inquiries.confirm(line, look, line)
+        trial = Acquisition(self, self.parent, self.layout, b"", self.kind, None, "", SINGLE_TRY)
+        return await trial.is_blocked(await self.calls.loop.attached())
 
     def releasing(self, place: Place) -> Steps[bool]:
         """Give a place up. The create of this client's next task travels behind the delete."""

@@ -54,8 +54,9 @@ FEW: Final = 8
 """With more contenders than this a listing is long: a client avoids asking for one each time."""
 
 WITHDRAWAL_BYTES_MAX: Final = 256 * 1024
-"""A client's withdrawals take listings along until so many bytes are under way, over all its paths.
-More would delay its proofs. Further withdrawals share a listing afterwards, and so stay longer."""
+"""A waiter that times out asks for a listing together with its delete, in case it has to stay. This
+limits the bytes of such listings that a client awaits: more would delay the replies that keep its
+locks valid. Beyond the limit, waiters that have to stay share one listing afterwards."""
 
 KNOWN_SECONDS: Final = 1.0
 """For this long after a join, the client assumes that the servers have not reaped the parent."""
@@ -194,6 +195,8 @@ class QueuePlace(Place):
         verify that it still exists. Also returns whether to prepare for doing it ourselves.
         """
         view = self.view
+        # A stray would block the lock after we have left. This release need not care if our layout
+        # causes no strays, if another contender of this client stays, or if it has looked already.
         if not view.sweeps or view.will_stay or self._has_checked_strays:
             return None, False
         if self._has_asked_sweeper:  # the contender that should have cleaned up has left

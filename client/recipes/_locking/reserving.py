@@ -29,7 +29,7 @@ from coord.client.errors import ClientClosed, Taken
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.contender_requests import deletes, is_applied
 from coord.client.recipes._locking.departures import Departed, Departures, OpenTake, Refused
-from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.transactions import Guard
@@ -175,8 +175,9 @@ async def read_reservation(calls: Calls, path: str, owner: int) -> ReservationRe
 class Reservations:
     """The reservations of one client. Paths include the chroot."""
 
-    def __init__(self, calls: Calls, nursery: trio.Nursery) -> None:
+    def __init__(self, calls: Calls, nursery: trio.Nursery, janitor: Janitor) -> None:
         self._calls = calls
+        self._janitor = janitor
         self._nursery = nursery
         self._departures: dict[str, Departures] = {}
         self._asking: dict[trio.Event, int] = {}
@@ -245,6 +246,9 @@ class Reservations:
         """Delete a waiter's znodes and raise WaitOver, or return once no contender is ahead."""
         tried = ""
         while key.reply.stage == Stage.WAITING and (witness := await self._blocker(key)):
+            if released := [it for it in self._janitor.leaving(key.path) if it.marker in witness]:
+                await self._janitor.wait_for(released)
+                continue
             if witness == tried:  # it is still there, so the servers refused for another reason
                 raise StillTaken
             tried = witness
@@ -256,6 +260,7 @@ class Reservations:
 
     async def has_contenders(self, path: str) -> bool:
         """Whether somebody holds the lock or waits for it, by a listing behind a sync."""
+        await self._janitor.wait_below(path)
         await self._calls.sync()
         return _has_contenders(await self._listing(path))
 

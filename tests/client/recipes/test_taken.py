@@ -11,11 +11,13 @@ import trio.testing
 
 from coord import client
 from coord.client import testing
-from coord.client._requests.waiting import TRY_SECONDS
+from coord.client._requests.waiting import SINGLE_TRY, TRY_SECONDS
 from coord.client.recipes._locking.inquiries import LOOKS_MAX
 from coord.client.recipes._locking.layouts import LOCKS
+from coord.wire.errors import ThrottledOp
 from coord.wire.numbers import OpCode
 from tests.client.flavours.clients import in_asyncio
+from tests.client.slow import SlowLine, far_away
 from tests.client.waiting import enter, leave, until_quiet
 
 
@@ -237,6 +239,109 @@ async def test_a_task_of_the_same_client_that_waits_for_a_server_proves_nothing(
             assert trio.current_time() - began <= (timeout or TRY_SECONDS) + 1.01
 
 
+def connect_slowly(servers, seconds, **options):
+    """Return the block of a client that needs so long for each new connection."""
+
+    async def dial(host, port):
+        await trio.sleep(seconds)
+        return await servers.open_stream(host, port)
+
+    here = {"open_stream": dial, "clock": trio.current_time, "session_timeout": 30}
+    return client.connect(servers.hosts, **here, **options)
+
+
+@exclusive
+@pytest.mark.parametrize("timeout", [0, 0.1])
+async def test_one_of_a_new_clients_tasks_enters_and_the_others_get_taken(servers, take, timeout):
+    async with connect_slowly(servers, 0.2, wait=False) as zk:
+        assert taken(await refusals_of(3, take, zk, timeout)) == [True] * 2
+
+
+@pytest.mark.parametrize("take", [block("semaphore", "/a", 3), block("member", "/a")])
+async def test_all_of_a_new_clients_tasks_enter_where_there_is_room(servers, take):
+    async with connect_slowly(servers, 0.2, wait=False) as zk:
+        assert await refusals_of(3, take, zk, 0.1) == []
+
+
+@pytest.mark.parametrize("recipe", ["lock", "semaphore", "lease", "reserve", "member"])
+async def test_the_first_session_makes_a_call_at_most_one_second_late(servers, recipe):
+    async with connect_slowly(servers, 5, wait=False) as zk:
+        with trio.fail_after(1.1):
+            assert taken([await refusal_of(CONFLICTS[recipe][1](zk, timeout=0.1))]) == [False]
+
+
+@exclusive
+async def test_all_single_tries_wait_for_a_reconnect(servers, take):
+    async with connect_slowly(servers, 2) as zk:
+        servers.disconnect()
+        await trio.sleep(0.1)
+        assert taken(await refusals_of(3, take, zk, 0)) == [True] * 2
+
+
+@pytest.mark.parametrize("recipe", ["lock", "lease"])
+async def test_a_single_try_enters_if_the_task_ahead_of_it_is_cancelled(servers, recipe):
+    async with connect_slowly(servers, 2, wait=False) as zk, trio.open_nursery() as nursery:
+        async with in_background(EXCLUSIVE[recipe](zk)):
+            nursery.start_soon(enter, EXCLUSIVE[recipe](zk, wait=False))
+            await until_quiet()
+
+
+async def test_a_lease_is_taken_only_if_the_task_ahead_gets_it_in_time(servers):
+    async with far_away(servers, 0.08) as connect, connect() as zk:
+        assert taken(await refusals_of(3, EXCLUSIVE["lease"], zk, 0.05)) == [False] * 3
+        assert taken(await refusals_of(3, EXCLUSIVE["lease"], zk, 0)) == [True] * 2
+
+
+@conflicts
+async def test_a_clients_own_unsent_release_is_no_holder(servers, hold, take):
+    async with connect_slowly(servers, 3) as zk:
+        async with hold(zk):
+            servers.disconnect()
+            await trio.sleep(0.1)
+        await enter(take(zk, timeout=0))
+
+
+@pytest.mark.parametrize("recipe", ["lock", "reserve"])
+@pytest.mark.parametrize("timeout", [0, 0.001])
+async def test_a_clients_own_throttled_release_is_no_holder(servers, pair, recipe, timeout):
+    zk = pair[0]
+    ticket = await zk.reserve("/a", 600)
+    refused = servers.refuse_next(ThrottledOp.code, zk)
+    zk._take_back(ticket)
+    await refused.wait()
+    await enter(EXCLUSIVE[recipe](zk, timeout=timeout))
+
+
+async def test_a_ticket_is_not_taken_by_an_own_block_that_has_ended(servers, pair):
+    zk = pair[0]
+    ticket = await zk.reserve("/a", 600)
+
+    async def retry(refused):
+        await refused.wait()
+        await enter(zk.reservation("/a", ticket.id))
+
+    async with trio.open_nursery() as nursery, zk.reservation("/a", ticket.id) as held:
+        held.keep()
+        await trio.sleep(0.1)
+        nursery.start_soon(retry, servers.refuse_next(ThrottledOp.code, zk))
+
+
+async def test_a_reply_from_before_the_call_is_no_proof(servers, pair):
+    line = SlowLine(servers)
+    async with line.connect() as zk, trio.open_nursery() as nursery:
+        async with pair[0].lock("/a"):
+            line.delay = 0.2
+            nursery.start_soon(refusal_of, zk.lock("/a", timeout=0))
+            await trio.sleep(0.1)
+        await enter(zk.lock("/a", timeout=0))
+
+
+async def test_a_web_framework_finds_the_handler_for_taken_before_that_for_timed_out(zk):
+    async with zk.lock("/a"):
+        classes = type(await refusal_of(zk.lock("/a", timeout=0))).__mro__
+    assert classes.index(client.Taken) < classes.index(client.TimedOut)
+
+
 async def test_a_holder_of_the_same_client_is_proof_without_a_request(fake, zk):
     async with zk.lock("/a"):
         before = fake.requests.total()
@@ -244,7 +349,8 @@ async def test_a_holder_of_the_same_client_is_proof_without_a_request(fake, zk):
         assert fake.requests.total() == before
         leave(fake)
         await until_quiet()
-        assert taken([await refusal_of(zk.lock("/a", timeout=0))]) == [False]
+        with trio.fail_after(0.01):
+            assert taken([await refusal_of(zk.lock("/a", timeout=0))]) == [False]
         fake.down = set()
 
 
@@ -256,13 +362,13 @@ async def test_a_holder_of_the_same_client_is_proof_at_the_moment_of_the_refusal
             await zk._lines.take(line, alone=True, wait=False)
 
 
-async def test_an_inquiry_counts_the_refusal_of_a_sibling_that_has_left_before_it_began(pair):
+async def test_an_inquiry_finds_the_holder_although_its_line_has_ended_before_it_began(pair):
     zk, other = pair
     async with other.lock("/a"):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(refusal_of, zk.lock("/a", timeout=0))
             await trio.testing.wait_all_tasks_blocked()
-            inquiry = zk._queue("/a", LOCKS["coord"], b"", None).inquiry()
+            inquiry = zk._queue("/a", LOCKS["coord"], b"", None).inquiry(SINGLE_TRY)
         assert await inquiry()
 
 

@@ -13,6 +13,8 @@ from coord.client._network.release_on_crash import Lifeline, Lifelines
 from coord.client._runtime.proofs import Proofs
 from coord.client.changes import ChangeReader
 from coord.client.recipes._locking import acquiring
+from coord.client.recipes._locking.inquiries import Inquiries
+from coord.client.recipes._locking.leftovers import Janitor
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._locking.renewing import RenewedHold
 from coord.client.recipes._writes import exactly_once
@@ -79,6 +81,20 @@ def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
             return super().questions(watches, ())
 
     patch.setattr(acquiring._Wait, "for_all", for_all)
+
+
+def an_unsent_release_counts_as_a_holder(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Janitor, "leaving", lambda _janitor, _parent: [])
+
+
+def a_second_try_does_not_wait_for_the_connection(patch: pytest.MonkeyPatch) -> None:
+    kept = Inquiries.confirm
+
+    async def confirm(inquiries: Inquiries, *arguments) -> bool:
+        is_connected = inquiries._calls.loop.state is client.State.CONNECTED
+        return is_connected and await kept(inquiries, *arguments)
+
+    patch.setattr(Inquiries, "confirm", confirm)
 
 
 def a_fence_forgets_its_token(patch: pytest.MonkeyPatch) -> None:

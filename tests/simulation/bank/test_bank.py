@@ -77,6 +77,8 @@ FIRST_SEED = {
     client.an_export_leaves_the_lifeline_armed: 148,
     client.a_lease_counts_from_the_reply: 21,
     client.a_waiter_does_not_watch_its_own_znodes: 103,
+    client.an_unsent_release_counts_as_a_holder: 2,
+    client.a_second_try_does_not_wait_for_the_connection: 2,
     client.a_cache_misses_a_gap: 16,
     client.a_guard_guards_nothing: 300,
     client.the_close_of_a_proxy_is_trusted: 48,
