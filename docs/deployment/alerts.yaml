@@ -113,7 +113,7 @@ groups:
         expr: max by (job) (max_over_time(coord_backup_rehearsed_seconds[1h])) == 0 and max by (job) (max_over_time(coord_backup_until_seconds[1h])) > 0
         for: 2d
         annotations:
-          summary: "no restore of the followed backup was ever rehearsed: run `coord backup check --rehearse` on its folder every day, as coord-rehearsal.timer does"
+          summary: "no restore of the followed backup was ever rehearsed: run `coord backup check --rehearse` on its folder every day, as coord-rehearsal.timer does. In Kubernetes, read the log of the container `rehearsal`"
       - alert: CoordAccessOpened
         # A replica that does not serve may not know the present mode.
         expr: max by (job) (coord_access_closed unless coord_serving == 0) == 0 and max by (job) (max_over_time(coord_access_closed[7d])) == 1

@@ -2,7 +2,7 @@
 # Prometheus must run in the namespace `monitoring`, which the NetworkPolicy `coord` admits,
 # and needs the right to list and watch the ensemble's pods.
 # If the ensemble's namespace is not `coord`, change it in both `namespaces` and in `server_name`.
-rule_files: [alerts.yaml]
+rule_files: [alerts.yaml] # a copy of docs/deployment/alerts.yaml
 scrape_configs:
   # The replicas also report on the backups and their rehearsals.
   - job_name: coord
