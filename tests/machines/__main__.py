@@ -1,6 +1,6 @@
 """Tries coord on real systems, before a release. Run it as root, on Debian for x86-64.
 
-guest    systemd, and power cuts on ext4   needs qemu-system-x86 mmdebstrap openssh-client
+guest    systemd, limits and power cuts    needs qemu-system-x86 mmdebstrap openssh-client
 image    docs/deployment/Containerfile     needs buildah mmdebstrap
 cluster  docs/operating/kubernetes.md      needs buildah mmdebstrap iptables, and micromamba
 wine     Windows' CPython                  needs wine wine64, and micromamba

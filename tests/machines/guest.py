@@ -1,4 +1,4 @@
-"""Tests power cuts and the install guide in a Debian virtual machine with systemd."""
+"""Tests power cuts, the install guide and limits in a Debian virtual machine with systemd."""
 
 import re
 import shutil
@@ -34,6 +34,7 @@ def make_disks(root: Path, work: Path, wheel: Path | None) -> None:
     home = root / "root"
     collect_wheels(home / "wheels", wheel, "--python-version=3.11")
     shutil.copy(HERE / "guest.sh", home)
+    shutil.copy(HERE / "guest_load.py", home)
     shutil.copytree(DEPLOYMENT, emptied(home / "manual"), dirs_exist_ok=True)
     for name, commands in manual().items():
         (home / "manual" / name).write_text(commands)
@@ -62,5 +63,7 @@ def check(base: Path, work: Path, options: Namespace) -> str:
         qemu.wait(BOOT_S)  # an emulated reset may hang, so a new QEMU boots the same disks
     with guest.powered(*late):
         guest.step("after_reboot")
+        for step in ("starved", "memory_pressure", "repeated_eviction", "tree_too_large"):
+            guest.step(step)
         met = ", ".join(guest.ask(". ./guest.sh; versions").splitlines())
-    return f"{met}; first hour, HTTP unit, reboot, late disk; {cuts}"
+    return f"{met}; first hour, HTTP unit, reboot, late disk, CPUQuota, MemoryMax; {cuts}"

@@ -90,3 +90,97 @@ serve_from_drive() {
     done
     for start in "${starts[@]}"; do wait "$start"; done
 }
+
+# Real limits on the replica's processor time and memory.
+cgroup=/sys/fs/cgroup/system.slice/coord.service
+
+limit() { systemctl set-property --runtime coord "$@"; }
+admin() { curl -fsS "http://127.0.0.1:8181/$1"; }
+gauge_is() { admin metrics | grep -x "$1 $2"; }
+mark_log() { rm -f mark; journalctl --quiet --unit coord --lines 1 --cursor-file mark >/dev/null; }
+
+logged_once() {
+    journalctl --unit coord --after-cursor "$(<mark)" --output cat | grep "$1" | tee lines
+    says '^1 ' wc -l lines
+}
+
+# reported PATTERN: the log and the status say it, but the replica still counts as well.
+reported() {
+    eventually says "$1" coord status --strict
+    logged_once "$1"
+    eventually admin ready
+}
+
+starved() {
+    systemctl stop 'coord-*'
+    as_team
+    eventually gauge_is coord_starved 0
+    /opt/coord/bin/python guest_load.py locks >locking &
+    trap "kill $!" EXIT
+    eventually test -s locking
+    mark_log
+    limit CPUQuota=25% # with less, an emulated processor finishes no TLS handshake in time
+    eventually gauge_is coord_starved 1
+    reported 'processor time'
+    limit CPUQuota=
+    eventually gauge_is coord_starved 0
+}
+
+tree_file() { echo /var/lib/coord/tree.*/data.mdb; }
+cached_percent() { echo $((100 * $(fincore -bno RES "$(tree_file)") / $(stat -c %s "$(tree_file)"))); }
+is_cached() { (($(cached_percent) >= 99)); }
+read_mib() { awk '/^read_bytes/ { print int($2 / 2^20) }' "/proc/$(<$cgroup/cgroup.procs)/io"; }
+
+# For the time of two passes, the replica reads little more than its own evicted code.
+stays_evicted() {
+    local before=$(read_mib) cached=$(cached_percent)
+    sleep 70
+    echo "read $(($(read_mib) - before)) MiB in 70 s; cached: $cached %, then $(cached_percent) %"
+    (($(read_mib) - before < 40 && cached < 75 && $(cached_percent) < cached + 10))
+}
+
+# The kernel reports a failure because it finds less to reclaim than this.
+evict() {
+    echo 1G 2>/dev/null >$cgroup/memory.reclaim || true
+    (($(cached_percent) < 50))
+}
+
+comes_back() {
+    local began=$SECONDS
+    eventually is_cached
+    echo "the tree is cached again after $((SECONDS - began)) s"
+}
+
+memory_pressure() {
+    as_team
+    limit MemoryMax=600M
+    /opt/coord/bin/python guest_load.py tree
+    comes_back
+    # A file in memory, charged to the replica's cgroup, leaves room for half of the tree.
+    local taken=$(((520 << 20) - $(awk '/^anon / { print $2 }' $cgroup/memory.stat)))
+    (echo $BASHPID >$cgroup/cgroup.procs; fallocate --length $taken /dev/shm/pressure)
+    stays_evicted
+    gauge_is coord_warnings 0
+    rm /dev/shm/pressure
+    comes_back
+}
+
+# Follows `memory_pressure`. After a second eviction in a row, the replica backs off.
+repeated_eviction() {
+    evict
+    comes_back
+    evict
+    stays_evicted
+}
+
+tree_too_large() {
+    as_team
+    eventually gauge_is coord_warnings 0
+    mark_log
+    limit MemoryMax=240M
+    eventually gauge_is coord_warnings 1
+    reported 'needs 2[0-9][0-9] MiB of memory.* only 240 MiB'
+    coord rm --recursive /shop/second-half
+    eventually gauge_is coord_warnings 0
+    unit_has coord NRestarts 0
+}

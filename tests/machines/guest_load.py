@@ -1,0 +1,39 @@
+"""Runs in the guest, and gives its replica work: `locks` until it is killed, or a large `tree`."""
+
+import sys
+
+import trio
+
+from coord import client
+
+PATIENCE_S = 40
+"""An emulated guest on a busy host stands still for seconds."""
+
+
+async def take_locks(zk: client.Client, path: str) -> None:
+    while True:
+        async with zk.lock(path) as held:
+            print(held.token, flush=True)
+
+
+async def locks(zk: client.Client) -> None:
+    async with trio.open_nursery() as nursery:
+        for number in range(4):
+            nursery.start_soon(take_locks, zk, f"/shop/busy-{number}")
+
+
+async def tree(zk: client.Client) -> None:
+    """Store 150 MB."""
+    for folder in ("/shop/first-half", "/shop/second-half"):
+        await zk.create(folder)
+        for number in range(150):
+            await zk.create(f"{folder}/{number}", bytes(500_000))
+
+
+async def main(work: str) -> None:
+    async with client.connect(session_timeout=PATIENCE_S, connect_timeout=PATIENCE_S) as zk:
+        await {"locks": locks, "tree": tree}[work](zk)
+
+
+if __name__ == "__main__":
+    trio.run(main, sys.argv[1])
