@@ -129,7 +129,7 @@ class ResidentTree:
         """Follow changes of the tree and of the limits. Return the seconds until the next call."""
         if self._storage.tree.file.used_bytes > SMALL_BYTES:
             submit(self._measure, self._compare)
-        else:
+        elif self._kept is not None or self.warning:
             self.stop()
             self._set_warning("")
         return LOOK_EVERY_S
