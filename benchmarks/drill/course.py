@@ -21,7 +21,8 @@ from tests.support.stalling_disks import disk_at
 
 NOTICE_S = 30
 """A fault may go on for this much longer until its signals are complete."""
-HAND_OVER_S = 60
+HAND_OVER_S = 120
+"""A busy leader confirms its losses in a pause of the writes, and may need several."""
 
 
 @contextmanager

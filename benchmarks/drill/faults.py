@@ -10,9 +10,18 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.drill.clients import Clients
-from benchmarks.drill.plan import CLIENTS_HOST, REPLICAS, Plan
+from benchmarks.drill.plan import CLIENTS_HOST, Plan
 from benchmarks.drill.servers import Servers
-from benchmarks.drill.signals import CUT_OFF, DOWN, HUNG_DISK, LOSSY, SLOW_DISK, STARVED, Cause
+from benchmarks.drill.signals import (
+    CUT_OFF,
+    DOWN,
+    HUNG_DISK,
+    LOSSY,
+    SLOW_DISK,
+    STARVED,
+    UNUSED_HUNG_DISK,
+    Cause,
+)
 from tests.support.stalling_disks import DEVICE, StallingDisk, stalled
 
 LOSS_PERCENT = 15
@@ -130,11 +139,11 @@ def all_hung(stage: Stage) -> Iterator[Faults]:
 
     In `down_and_hung`, a client's first `sync` waits, and holds its later requests back.
     """
-    followers = [stage.disks[replica] for replica in stage.servers.followers()]
-    with stage.disks[stage.servers.leader()].stalled(DEVICE):
+    leader, followers = stage.servers.leader(), stage.servers.followers()
+    with stage.disks[leader].stalled(DEVICE):
         time.sleep(HEAD_START_S)
-        with stalled(followers, DEVICE):
-            yield {(replica, HUNG_DISK) for replica in REPLICAS}
+        with stalled([stage.disks[each] for each in followers], DEVICE):
+            yield {(leader, HUNG_DISK), *((each, UNUSED_HUNG_DISK) for each in followers)}
 
 
 @contextmanager

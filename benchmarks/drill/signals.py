@@ -24,6 +24,7 @@ class Cause(NamedTuple):
     alert: str
     finding: str
     """A pattern for the output of `coord status`, in which `{}` stands for the replica."""
+    must_show: bool = True
 
 
 _LIST = r"replicas? (\d, |\d and )*{}"
@@ -34,6 +35,8 @@ LOSSY = Cause("CoordLinkLossy", r"packets are lost between [^:]*{}")
 SLOW_DISK = Cause("CoordLogSyncsSlow", f"the disk is very slow at {_LIST}")
 HUNG_DISK = Cause("CoordDiskHangs", f"the disk hangs at {_LIST}")
 CAUSES = (DOWN, CUT_OFF, STARVED, LOSSY, SLOW_DISK, HUNG_DISK)
+UNUSED_HUNG_DISK = HUNG_DISK._replace(must_show=False)
+"""A disk that may have stored the last entry. Only a probe write could then show that it hangs."""
 
 OF_BUSY_MACHINES = (STARVED.alert, SLOW_DISK.alert, "CoordWritesSlow", "CoordElections")
 """Other programs on the drill's machine can make these true."""
@@ -49,6 +52,10 @@ class Truth(NamedTuple):
     faults: Set[tuple[int, Cause]] = frozenset()
     stops_writes: bool = False
 
+    def has(self, cause: Cause, replicas: Set[int]) -> bool:
+        """Whether one of these replicas has this kind of fault."""
+        return any(sick in replicas and own.alert == cause.alert for sick, own in self.faults)
+
 
 class Signals(NamedTuple):
     """One look at the alerts and the status, and the truth at that time."""
@@ -62,6 +69,8 @@ def missing(signals: Signals) -> Iterator[str]:
     """Yield what the operator should have been told, and was not."""
     truth, alerts, status = signals
     for replica, cause in sorted(truth.faults):
+        if not cause.must_show:
+            continue
         if not any(each.name == cause.alert and replica in each.replicas for each in alerts):
             yield f"{cause.alert} does not name replica {replica}"
         if not re.search(finding := cause.finding.format(replica), status):
@@ -88,7 +97,7 @@ def misleading(signals: Signals, *, is_machine_busy: bool = False) -> Iterator[s
         yield "`coord status` reports an outage, although writes go on"
     for replica, cause in product(REPLICAS, (STARVED, SLOW_DISK, HUNG_DISK)):
         found = re.search(cause.finding.format(replica), status)
-        if found and (replica, cause) not in truth.faults:
+        if found and not truth.has(cause, {replica}):
             yield f"`coord status` blames the wrong replica or cause: {found[0]}"
 
 
@@ -99,7 +108,7 @@ def _flaw(alert: Alert, truth: Truth) -> str:
         return "reassures, although writes stop"
     if not truth.stops_writes and (alert.is_critical or WRITES_STOP in alert.summary):
         return "reports an outage, although writes go on"
-    causes = {cause for replica, cause in truth.faults if replica in alert.replicas}
+    causes = {cause for cause in CAUSES if truth.has(cause, alert.replicas)}
     if alert.name in {cause.alert for cause in set(CAUSES) - causes}:
         return "blames the wrong replica or cause"
     restarts = ADVICE_TO_RESTART.search(alert.summary) and DOWN not in causes

@@ -10,6 +10,7 @@ from benchmarks.drill.signals import (
     LOSSY,
     SLOW_DISK,
     STARVED,
+    UNUSED_HUNG_DISK,
     Alert,
     Signals,
     Truth,
@@ -31,6 +32,7 @@ needs_promtool = pytest.mark.skipif(not shutil.which("promtool"), reason="promto
     [
         Signals(ONE_HANGS, [HANGS, Alert("CoordWarning", {2})], FINDING),
         Signals(WRITES_STOP, [HANGS, STALL], f"writes stop. {FINDING}"),
+        Signals(Truth({(1, UNUSED_HUNG_DISK), (2, UNUSED_HUNG_DISK)}), [HANGS], FINDING),
         Signals(Truth({(2, LOSSY)}), [Alert(LOSSY.alert, {1, 2})], "packets are lost between 1, 2"),
     ],
 )
