@@ -176,11 +176,13 @@ repeated_eviction() {
 tree_too_large() {
     as_team
     eventually gauge_is coord_warnings 0
+    limit MemoryMax=2G
+    /opt/coord/bin/python guest_load.py tree >folders
     mark_log
-    limit MemoryMax=240M
+    limit MemoryMax=512M # with much less, the large delete below would exhaust it
     eventually gauge_is coord_warnings 1
-    reported 'needs 2[0-9][0-9] MiB of memory.* only 240 MiB'
-    coord rm --recursive /shop/second-half
+    reported 'needs 5[0-9][0-9] MiB of memory.* only 512 MiB'
+    coord rm --recursive "$(head -n 1 folders)"
     eventually gauge_is coord_warnings 0
     unit_has coord NRestarts 0
 }

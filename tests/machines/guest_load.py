@@ -23,9 +23,10 @@ async def locks(zk: client.Client) -> None:
 
 
 async def tree(zk: client.Client) -> None:
-    """Store 150 MB."""
-    for folder in ("/shop/first-half", "/shop/second-half"):
-        await zk.create(folder)
+    """Store 150 MB more, in two new folders."""
+    for _ in range(2):
+        folder = await zk.create("/shop/part-", sequence=True)
+        print(folder)
         for number in range(150):
             await zk.create(f"{folder}/{number}", bytes(500_000))
 
