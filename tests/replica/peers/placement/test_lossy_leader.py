@@ -50,6 +50,18 @@ def test_a_leader_whose_links_lose_packets_hands_over_once(sites, quorums):
     assert ensemble.stays(30)
 
 
+@pytest.mark.parametrize(("lag_s", "is_overlooked"), [(4, True), (8, False)])
+def test_a_lossy_leader_overlooks_only_a_short_lag_of_its_successors(lag_s, is_overlooked):
+    ensemble = Lossy()
+    ensemble.lose([3])
+    placement = ensemble[3].replica.placement
+    ensemble.until(lambda: placement._better_ms.get(1, 0) >= 4000, 40_000)
+    with ensemble.stuck_disk(1):
+        ensemble.propose(3)
+        ensemble.run(1000 * lag_s + 500)
+    assert ensemble.stays(14) != is_overlooked
+
+
 @pytest.mark.parametrize("ways", [[(3, 1), (3, 2)], [(1, 3), (2, 3)]], ids=["sent", "received"])
 def test_loss_in_one_direction_suffices(ways):
     ensemble = Lossy()
