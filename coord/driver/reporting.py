@@ -15,6 +15,7 @@ from coord.config.zoo_tls import with_store_names
 from coord.consensus.configuration import Configuration
 from coord.driver.bug_containment import OWN_FAULTS, Complaints, described
 from coord.driver.chores import IDLE_TIMES
+from coord.driver.commit_stall import CommitStall
 from coord.driver.service_manager import ServiceManager
 from coord.driver.slow_host import SlowHost
 from coord.host.pem import stamps
@@ -144,12 +145,7 @@ class Reporter:
             "the disk no longer hangs: checkpoints finish again",
             tree_commits,
         )
-        self._commits = DiskHang(
-            "writes wait: the leader commits none, as when the disks of a quorum hang. Keep all"
-            " replicas running, and run `coord status`",
-            "the stall of commits has ended",
-            self._commit_progress,
-        )
+        self._commits = CommitStall(replica)
         self._clock = LastingTrouble(
             "this host's clock and the leader's differ by more than 5 s: correct the clock that"
             " is wrong, for example with NTP",
@@ -181,21 +177,8 @@ class Reporter:
 
     @property
     def commits_stall(self) -> bool:
-        """Whether writes have waited for LASTING_S without any commit, though there is a leader.
-
-        This is all that a replica notices of the hung disks of others.
-        """
+        """Whether writes keep waiting without any commit, though there is a leader."""
         return self._commits.is_there
-
-    def _commit_progress(self) -> tuple[bool, int]:
-        replica = self._replica
-        committed = replica.node.known_commit_index
-        in_log = replica.node.last_index > committed
-        # A leader whose unstored entries fill its memory appends no more.
-        in_queue = replica.writes.proposals.operations > 0
-        # At a replica that lags, pending writes may be committed already.
-        at_origin = bool(replica.origin.pending) and replica.applied.index >= committed
-        return replica.serves and (in_log or in_queue or at_origin), committed
 
     def security_warnings(self) -> tuple[str, ...]:
         """Return the present gaps in this replica's security."""

@@ -55,6 +55,10 @@ AWAITS_QUORUM: Final = (
     "there is a leader, but no replica that was asked serves: writes work only if a replication"
     " quorum has caught up with it"
 )
+NOT_CAUGHT_UP: Final = (
+    "writes stop: there is a leader, but no replication quorum has caught up with it. If this"
+    " lasts, check the bandwidth and the MTU of its links"
+)
 FORMER: Final = "Stop its process. To add it again, give it an empty data folder and a new id"
 BACKUP_FIRST: Final = (
     "do not stop any replica yet. Take a backup (`coord backup FILE`), then do what that"
@@ -546,7 +550,8 @@ def _leaderless(told: Sequence[Report], explained: set[int]) -> Iterator[str]:
 def _outlook(voters: LiveVoters, told: Sequence[Report], *, is_served: bool, is_led: bool) -> str:
     """Say whether writes work, given that enough voters run."""
     if is_led and not is_served:
-        return AWAITS_QUORUM
+        has_all_voters = set(_ids(told)).issuperset(voters.system.members)
+        return NOT_CAUGHT_UP if has_all_voters else AWAITS_QUORUM
     if not is_served:
         can_elect = possible_leaders(voters.system, voters.up, voters.unlinked)
         return ELECTING if can_elect else NO_POSSIBLE_LEADER

@@ -94,7 +94,7 @@ def hung_disk_findings(told: Sequence[Report], *, can_be_spared: bool) -> list[s
         if replicas
     ]
     if not found and any(row.commits_stall for row in told):
-        found.append("writes wait to be committed: check the voters' disks and links")
+        found.append("writes wait to be committed: check the voters' disks, links and MTU")
     if found:
         found[-1] += f". {CAN_BE_SPARED if can_be_spared else KEEP_RUNNING}"
     return found

@@ -2,7 +2,6 @@
 
 import os
 import time
-from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from types import SimpleNamespace
@@ -221,45 +220,3 @@ async def test_certificates_count_as_changed_once_all_files_have_stopped_changin
     monkeypatch.setattr(reporting, "stamps", lambda _paths: next(looks))
     assert await reporting._changed(SimpleNamespace(paths=()), "old") == "new"
     assert trio.current_time() == 4 * reporting.CHANGES_EVERY_S
-
-
-@pytest.mark.parametrize("hung", [0, 1, 2])
-@pytest.mark.parametrize("at", ["leader", "follower"])
-def test_a_replica_notices_when_hung_disks_stop_the_commits(monkeypatch, at, hung):
-    ensemble = ServedEnsemble.led(3)
-    replica = ensemble[ensemble.leader if at == "leader" else ensemble.followers[0]].replica
-    reporter = Reporter(replica, config("majority"), ServiceManager({}), lambda _line: None)
-    monkeypatch.setattr(time, "monotonic", lambda: replica.now_ms / 1000)
-    client = ensemble.client(ensemble.leader)
-
-    def stalls_after(seconds):
-        for _ in range(seconds):
-            ensemble.run(1000)
-            reporter.log_changes()
-        return reporter.commits_stall
-
-    with ExitStack() as stack:
-        for follower in ensemble.followers[:hung]:
-            stack.enter_context(ensemble.stuck_disk(follower))
-        client.create("/a")
-        assert not stalls_after(9)
-        assert stalls_after(4) == (hung == 2)
-    assert not stalls_after(1)
-
-
-@pytest.mark.parametrize("at", ["leader", "follower"])
-def test_writes_that_the_leader_cannot_append_count_as_stalled(monkeypatch, at):
-    """The followers commit all that the hung leader holds, but cannot elect without it."""
-    ensemble = ServedEnsemble.led(3, "simple L=3 R=1")
-    follower = ensemble.followers[0]
-    replica = ensemble[ensemble.leader if at == "leader" else follower].replica
-    reporter = Reporter(replica, config("majority"), ServiceManager({}), lambda _line: None)
-    monkeypatch.setattr(time, "monotonic", lambda: replica.now_ms / 1000)
-    client = ensemble.client(follower)
-    with ensemble.stuck_disk(ensemble.leader):
-        for second in range(18):
-            client.create(f"/{second}", bytes(ensemble.plan.limits.uncommitted // 2))
-            ensemble.run(1000)
-            reporter.log_changes()
-        assert replica.node.last_index == replica.node.known_commit_index
-        assert reporter.commits_stall

@@ -109,3 +109,9 @@ def test_a_status_that_says_writes_stop_does_not_exit_with_0(states, status):
 
 def test_a_hung_replica_cannot_be_spared_while_the_others_have_no_link():
     assert diagnosed("log well well", unlinked="2_3").findings[-1].endswith(KEEP_RUNNING)
+
+
+@pytest.mark.parametrize(("asked", "is_certain"), [((1, 2, 3), True), ((2, 3), False)])
+def test_writes_stop_if_there_is_a_leader_but_no_voter_serves(asked, is_certain):
+    rows = [replica(i, serving="0", behind=str(int(i != 1))) for i in asked]
+    assert diagnose(reports(rows)).findings[0].startswith("writes stop") == is_certain

@@ -1,0 +1,94 @@
+"""When a replica reports that writes wait and none is committed."""
+
+from contextlib import ExitStack
+
+import pytest
+import trio
+
+from coord.driver.commit_stall import CommitStall
+from tests.replica.ensemble import ServedEnsemble
+from tests.simulation.liveness.story import Story
+
+
+class Watched:
+    def __init__(self, ensemble, at):
+        self.ensemble = ensemble
+        number = ensemble.leader if at == "leader" else ensemble.followers[0]
+        self.replica = ensemble[number].replica
+        self.stall = CommitStall(self.replica)
+        self.lines = []
+
+    def stalls_after(self, seconds):
+        for _ in range(seconds):
+            self.ensemble.run(1000)
+            self.lines += self.stall.look(self.replica.now_ms / 1000)
+        return self.stall.is_there
+
+
+@pytest.mark.parametrize("hung", [0, 1, 2])
+@pytest.mark.parametrize("at", ["leader", "follower"])
+def test_a_replica_notices_when_hung_disks_stop_the_commits(at, hung):
+    ensemble = ServedEnsemble.led(3)
+    watched = Watched(ensemble, at)
+    client = ensemble.client(ensemble.leader)
+    with ExitStack() as stack:
+        for follower in ensemble.followers[:hung]:
+            stack.enter_context(ensemble.stuck_disk(follower))
+        client.create("/a")
+        assert not watched.stalls_after(9)
+        assert watched.stalls_after(4) == (hung == 2)
+    assert not watched.stalls_after(1)
+    assert len(watched.lines) == (2 if hung == 2 else 0)
+
+
+@pytest.mark.parametrize("at", ["leader", "follower"])
+def test_writes_that_the_leader_cannot_append_count_as_stalled(at):
+    """The followers commit all that the hung leader holds, but cannot elect without it."""
+    ensemble = ServedEnsemble.led(3, "simple L=3 R=1")
+    watched = Watched(ensemble, at)
+    client = ensemble.client(ensemble.followers[0])
+    with ensemble.stuck_disk(ensemble.leader):
+        for second in range(18):
+            client.create(f"/{second}", bytes(ensemble.plan.limits.uncommitted // 2))
+            watched.stalls_after(1)
+        assert watched.replica.node.last_index == watched.replica.node.known_commit_index
+        assert watched.stall.is_there
+
+
+def test_a_replica_that_loses_the_others_soon_reports_no_stall_any_more():
+    """They may have gone on without it."""
+    ensemble = ServedEnsemble.led(3)
+    watched = Watched(ensemble, "leader")
+    client = ensemble.client(ensemble.leader)
+    one, other = ensemble.followers
+    with ensemble.stuck_disk(one), ensemble.stuck_disk(other):
+        client.create("/a")
+        assert watched.stalls_after(13)
+        ensemble.stop(one)
+        ensemble.stop(other)
+        assert not watched.stalls_after(14)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("wrong_mtu", ["everywhere", "at one follower"])
+def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(wrong_mtu):
+    verdicts = []
+
+    async def story(run):
+        world = run.world
+        world.elections.are_excused = True
+        stalls = [CommitStall(run.replica(number)) for number in world.machines]
+        for site in "ABC":
+            run.write(site, 5000, per_second=1, at_once=1)
+        await trio.sleep(2.5)
+        for number in world.machines if wrong_mtu == "everywhere" else [world.leader % 3 + 1]:
+            world.tcp.drop_long_packets(world.machines[number], world.machines.values())
+        for _ in range(4 * 70):
+            await trio.sleep(0.25)
+            for stall in stalls:
+                [*stall.look(trio.current_time())]
+            verdicts.append(any(stall.is_there for stall in stalls))
+        world.tcp.pass_long_packets()
+
+    Story(story, has_tls=False).to_the_end()  # with TLS, no handshake ends and nobody serves
+    assert all(verdicts[-4 * 30 :]) if wrong_mtu == "everywhere" else not any(verdicts)
