@@ -14,7 +14,7 @@ from coord.quorums.tolerance import LiveVoters, Pairs, named, possible_leaders, 
 from coord.state.genesis import CLOSED, OPEN, WARN
 from coord.status.hung_disks import HungDisks, hung_disk_findings
 from coord.status.report import Report, grouped
-from coord.status.slow_hosts import slow_host_findings
+from coord.status.slow_hosts import helpful_successors, slow_host_findings
 
 WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
@@ -133,7 +133,7 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
     up, voteless = _counted_voters(rows)
     lags = behind(rows)
     is_stalled = can_be_spared = False
-    electable: list[int] = []
+    successors: list[int] = []
     try:
         system = needed(newest_of(told))
     except QuorumError:  # not founded yet, or by a newer release: the replicas say what is missing
@@ -144,14 +144,14 @@ def diagnose(rows: Sequence[Report]) -> Diagnosis:
         hung = HungDisks(told, system, up)
         is_stalled = hung.is_stalled
         can_be_spared = hung.can_be_spared(up - set(lags), unlinked(rows)) and not _is_damaged(told)
-        electable = possible_leaders(system, up - set(lags), unlinked(rows))
+        successors = helpful_successors(system, up - set(lags), unlinked(rows), leader_of(rows))
         findings = _abilities(rows, system, up, voteless, hung)
     findings += _without_vote(voteless, told)
     findings += _lagging(lags, told)
     findings += _mismatched_hosts(rows)
     findings += hung_disk_findings(told, can_be_spared=can_be_spared)
     findings += _disk_troubles(told)
-    findings += slow_host_findings(told, leader_of(rows), electable)
+    findings += slow_host_findings(told, leader_of(rows), successors)
     if not is_stalled:
         findings += _held_back(told)
     if foreign := {each for row in told for each in row.foreign}:

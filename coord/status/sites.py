@@ -84,7 +84,7 @@ def leader_notes(rows: Sequence[Report]) -> Iterator[str]:
     if system is not None and (lossy := pairs_in(rows, lambda row: row.lossy)):
         yield (
             f"more than about 5 % of the packets are lost between {named_pairs(lossy)}: check the"
-            " network. The leader does not hand over across such links"
+            " network"
         )
     is_pinned = any(row.is_pinned for row in rows)
     round_trips = round_trips_of(rows)

@@ -4,7 +4,8 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from coord.quorums.tolerance import named
+from coord.quorums import QuorumSystem
+from coord.quorums.tolerance import Pairs, named, possible_leaders
 from coord.status.report import Report
 
 MORE_PROCESSOR_TIME: Final = (
@@ -17,13 +18,22 @@ MOVE_THE_LEADER: Final = (
 )
 
 
+def helpful_successors(
+    system: QuorumSystem, current: set[int], unlinked: Pairs, leader: int
+) -> list[int]:
+    """Return the `current` voters that could lead, unless commits would still need this leader."""
+    if not system.is_replication_quorum(current - {leader}):
+        return []
+    return possible_leaders(system, current, unlinked)
+
+
 def slow_host_findings(
-    told: Sequence[Report], leader: int, electable: Sequence[int]
+    told: Sequence[Report], leader: int, successors: Sequence[int]
 ) -> Iterator[str]:
-    """Yield the findings. `electable` are the current voters that have links to both quorums."""
+    """Yield the findings. `successors` is the result of `helpful_successors`."""
     if starved := sorted({row.replica for row in told if row.is_starved}):
         found = f"starved: {named(starved)}. Such a replica keeps waiting to run"
-        move = _move_advice(told, leader, electable) if leader in starved else ""
+        move = _move_advice(told, leader, successors) if leader in starved else ""
         yield ". ".join(filter(None, (found, MORE_PROCESSOR_TIME, move)))
     if slow := sorted({row.replica for row in told if row.is_disk_slow and not row.disk_hangs}):
         yield (
@@ -32,18 +42,18 @@ def slow_host_findings(
         )
 
 
-def _move_advice(told: Sequence[Report], leader: int, electable: Sequence[int]) -> str:
+def _move_advice(told: Sequence[Report], leader: int, successors: Sequence[int]) -> str:
     """Say where to move a starved leader; "" if a move would not help, or could cost locks."""
     if any(row.disk_hangs or row.commits_stall for row in told):
         return ""
-    fit = [row for row in told if row.replica in electable and _is_fit_to_lead(row)]
+    fit = [row for row in told if row.replica in successors and _is_fit_to_lead(row)]
     if not fit:
-        unasked = set(electable).difference(row.replica for row in told)
+        unasked = set(successors).difference(row.replica for row in told)
         return MOVE_THE_LEADER if unasked else ""
     best = min(fit, key=_rank_as_leader).replica
     return (
         f"Replica {leader} leads, and so slows all writes. Meanwhile, run `coord leader move"
-        f" {best}`, because replica {best} is not starved. {PINS}"
+        f" {best}`, because replica {best} reports no starvation. {PINS}"
     )
 
 

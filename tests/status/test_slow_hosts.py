@@ -39,7 +39,7 @@ def test_a_slow_replica_is_named_and_changes_no_exit_status(states, finding):
         ("starved serving serving", {}, ["move 2"]),
         ("starved starved serving", {}, ["move 3"]),
         ("starved disk_slow serving", {}, ["move 3"]),
-        ("starved behind serving", {}, ["move 3"]),
+        ("starved behind serving", {}, []),
         ("starved tree_stale serving", {}, ["move 3"]),
         ("starved serving serving", {"leader_sites": "a", "site_3": "a"}, ["move 3"]),
         ("starved serving serving", {"lossy": "1_2"}, ["move 3"]),
@@ -49,6 +49,8 @@ def test_a_slow_replica_is_named_and_changes_no_exit_status(states, finding):
         ("starved disk_hangs serving", {}, []),
         ("starved serving serving", {"lossy": "2_3"}, []),
         ("starved serving", {"counting": "1 2", "quorums": "simple L=3 R=1"}, []),
+        ("starved serving", {"counting": "1 2"}, []),
+        ("starved serving serving", {"quorums": "simple L=1 R=3"}, []),
         ("serving starved serving", {}, []),
     ],
 )
