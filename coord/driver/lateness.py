@@ -41,6 +41,7 @@ class Lateness:
         pause_ms = self._wanted_ms - (worked_ms - self._worked_ms)
         if pause_ms >= PAUSE_MS and faults == self._faults:
             self._totals.late_ms += pause_ms
+            self._totals.last_pause_ms = pause_ms
         self._worked_ms = worked_ms
         self._faults = faults
         self._wanted_ms = 0

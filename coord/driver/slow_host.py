@@ -17,6 +17,8 @@ LASTING_WINDOWS: Final = 3
 STARVED_SHARE: Final = 0.5
 OBSERVED_MS_MIN: Final = 500
 """An idle loop observes less in a window. One short pause would be a large share of that."""
+LONG_PAUSE_MS: Final = 500
+"""Even an idle loop notices such pauses, so a window without one shows that they are rare."""
 SLOW_FLUSH_MS: Final = 200
 STARVED_FLUSH_FACTOR: Final = 10
 """The loop times the flushes, so they include its pauses. While it is starved, only flushes that
@@ -89,7 +91,8 @@ class SlowHost:
         observed_ms = now.observed_ms - before.observed_ms
         late_share = (now.late_ms - before.late_ms) / max(observed_ms, OBSERVED_MS_MIN)
         is_late = late_share >= STARVED_SHARE
-        self.starvation.observe(late_share if is_late or observed_ms >= OBSERVED_MS_MIN else None)
+        would_notice = observed_ms >= OBSERVED_MS_MIN or measured.last_pause_ms >= LONG_PAUSE_MS
+        self.starvation.observe(late_share if is_late or would_notice else None)
 
         count = now.flushes - before.flushes
         flushes_ms = now.flushes_ms - before.flushes_ms

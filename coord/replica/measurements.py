@@ -138,6 +138,8 @@ class Measurements:
         """How long the loop's rounds take, and so how long new input may have to wait."""
         self.late_ms = 0
         """The time that the loop has lost because its process did not get to run."""
+        self.last_pause_ms = 0
+        """The latest of the pauses that make up `late_ms`."""
         self.observed_ms = 0
         """The time in which such a loss would have shown. It includes `late_ms`."""
         self.elections = Durations()

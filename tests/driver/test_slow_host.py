@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.driver.lateness import Lateness
 from coord.driver.slow_host import WINDOW_MS, SlowHost
 from coord.replica.measurements import Measurements
 
@@ -47,6 +48,14 @@ def test_one_long_pause_is_neither_starvation_nor_a_slow_disk():
 
 def test_rare_pauses_do_not_starve_an_idle_replica():
     assert Host().after(10, late_ms=150, observed_ms=250) == []
+
+
+def test_a_pause_of_a_second_in_every_twenty_does_not_starve_an_idle_replica():
+    host = Host()
+    lateness = Lateness(host.measured, lambda: (0, 0))
+    for _ in range(5):
+        lateness.add_round(waited_ms=100, wanted_ms=1000)
+        assert host.after(4, observed_ms=250) == []
 
 
 def test_the_disk_is_not_blamed_for_starvation():
