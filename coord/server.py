@@ -153,8 +153,15 @@ class Server:
             tree_commits=lambda: (self._checkpointer.is_committing, self._checkpointer.commits),
         )
         files = OpenFiles(storage, partial(is_spare, replica), self.tell)
-        self._monitoring = Monitoring(config, replica, reporter, files, self.backups, self.complain)
-        self._monitoring.memory_warning = lambda: self._resident_tree.warning
+        self._monitoring = Monitoring(
+            config,
+            replica,
+            reporter,
+            files,
+            self.backups,
+            resident_tree=self._resident_tree,
+            complain=self.complain,
+        )
         self.answer_command = self._monitoring.answer_command
 
     # ------------------------------------------------------------------------ Driver of the replica

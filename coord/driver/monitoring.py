@@ -11,6 +11,7 @@ from coord.config import Config
 from coord.driver.bug_containment import FAILED_ANSWER, Containment
 from coord.driver.disk.folder_chores import OpenFiles
 from coord.driver.disk.live_backups import LiveBackups
+from coord.driver.disk.resident_tree import ResidentTree
 from coord.driver.replica_loop import clock_ms
 from coord.driver.reporting import Reporter
 from coord.operations.slices import Slices
@@ -33,21 +34,22 @@ NOT_COMPILED: Final = _of_build("not_compiled.txt")
 class Monitoring:
     """Combines a replica's figures with its warnings and the progress of its backups."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         config: Config,
         replica: Replica,
         reporter: Reporter,
         open_files: OpenFiles,
         backups: LiveBackups,
+        *,
+        resident_tree: ResidentTree,
         complain: Callable[[str], None],
     ) -> None:
         self._config = config
         self.replica = replica
         self.reporter = reporter
         self.open_files = open_files
-        self.memory_warning: Callable[[], str] = str
-        """Returns the warning of a tree that does not fit in memory, or "". The server sets it."""
+        self._resident_tree = resident_tree
         self._backups = backups
         self.containment = Containment(complain)
         self._started_ms = clock_ms()
@@ -68,7 +70,7 @@ class Monitoring:
 
     def status(self) -> Status:
         """Describe the replica as it is now."""
-        of_storage = filter(None, [self.open_files.warning, self.memory_warning()])
+        of_storage = filter(None, [self.open_files.warning, self._resident_tree.warning])
         facts = ServerFacts(
             settings=self._config.shown,
             environment=_environment(),
@@ -78,6 +80,7 @@ class Monitoring:
             commits_stall=self.reporter.commits_stall,
             is_starved=self.reporter.slow_host.starvation.is_there,
             is_disk_slow=self.reporter.slow_host.slow_disk.is_there,
+            tree_used_bytes=self._resident_tree.used_bytes,
             files_gone=bool(self.open_files.warning),
             followed_until_s=self._backups.followed_until_s,
             rehearsed_s=self._backups.rehearsed_s,

@@ -313,6 +313,9 @@ def _disk_figures(status: Status) -> Iterator[Metric]:
     yield gauge("coord_files_gone", int(server.files_gone)).help(
         "1 while files of the data folder are gone or replaced."
     )
+    yield gauge("coord_tree_used_bytes", server.tree_used_bytes).help(
+        "Bytes of the tree's pages in use, up to a minute ago. A replica needs twice that memory."
+    )
     yield gauge("coord_tree_stale", int(is_stale(status.replica))).help(
         "1 if the records of the tree do not add up to its digest."
     )

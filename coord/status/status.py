@@ -45,6 +45,7 @@ class ServerFacts:
     commits_stall: bool = False
     is_starved: bool = False
     is_disk_slow: bool = False
+    tree_used_bytes: int = 0
     files_gone: bool = False
     followed_until_s: int = 0
     rehearsed_s: int = 0

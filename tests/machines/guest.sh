@@ -156,10 +156,12 @@ memory_pressure() {
     limit MemoryMax=600M
     /opt/coord/bin/python guest_load.py tree
     comes_back
+    mark_log
     # A file in memory, charged to the replica's cgroup, leaves room for half of the tree.
     local taken=$(((520 << 20) - $(awk '/^anon / { print $2 }' $cgroup/memory.stat)))
     (echo $BASHPID >$cgroup/cgroup.procs; fallocate --length $taken /dev/shm/pressure)
     stays_evicted
+    logged_once 'not read back'
     gauge_is coord_warnings 0
     rm /dev/shm/pressure
     comes_back
@@ -182,6 +184,7 @@ tree_too_large() {
     limit MemoryMax=512M # with much less, the large delete below would exhaust it
     eventually gauge_is coord_warnings 1
     reported 'needs 5[0-9][0-9] MiB of memory.* only 512 MiB'
+    gauge_is coord_tree_used_bytes '[23][0-9]\{8\}'
     coord rm --recursive "$(head -n 1 folders)"
     eventually gauge_is coord_warnings 0
     unit_has coord NRestarts 0

@@ -35,6 +35,8 @@ CACHED_STEP_S: Final = 0.002
 """A slower step may have read from a file system that does not count its reads."""
 HEADROOM: Final = 1.1
 """A pass needs this multiple of the file's size available, since other files need the cache too."""
+AMPLE_ROOM: Final = 1.3
+"""Only this multiple ends a lack of room, so that memory which wavers does not fill the log."""
 CHECK_EVERY_BYTES: Final = 8 * MIB
 """A pass measures the memory again after reading this much. That takes about 1 ms."""
 EVICTED_SHARE: Final = 1 / 16
@@ -123,11 +125,17 @@ class ResidentTree:
         self._memory = memory
         self._kept: Path | None = None
         self._stopped = Event()
+        self._lacks_room = False
         self.warning = ""
+
+    @property
+    def used_bytes(self) -> int:
+        """The size of the tree's pages in use, as of the last checkpoint."""
+        return self._storage.tree.file.used_bytes
 
     def look(self, submit: Submit = run_now) -> float:
         """Follow changes of the tree and of the limits. Return the seconds until the next call."""
-        if self._storage.tree.file.used_bytes > SMALL_BYTES:
+        if self.used_bytes > SMALL_BYTES:
             submit(self._measure, self._compare)
         elif self._kept is not None or self.warning:
             self.stop()
@@ -152,10 +160,17 @@ class ResidentTree:
         self._set_warning(_shortage(file.used_bytes, memory))
         if self.warning:
             self.stop()
-        elif (path := file.environment.path / DATA) != self._kept:
+            return
+        if (path := file.environment.path / DATA) != self._kept:
             self._start(path)
-            if (file.used_bytes + file.reusable_bytes) * HEADROOM > memory.available_bytes:
-                self._tell(Line(Level.INFO, NO_ROOM))
+        self._log_lack_of_room(file.used_bytes + file.reusable_bytes, memory)
+
+    def _log_lack_of_room(self, file_bytes: int, memory: Memory) -> None:
+        if memory.available_bytes >= file_bytes * AMPLE_ROOM:
+            self._lacks_room = False
+        elif memory.available_bytes < file_bytes * HEADROOM and not self._lacks_room:
+            self._lacks_room = True
+            self._tell(Line(Level.INFO, NO_ROOM))
 
     def _set_warning(self, warning: str) -> None:
         if warning and not self.warning:
@@ -190,5 +205,5 @@ def _shortage(tree_bytes: int, memory: Memory) -> str:
     return (
         f"the tree of {tree_mib} MiB needs {2 * tree_mib} MiB of memory, but {bound} only"
         f" {memory.total_bytes // MIB} MiB. Requests for many znodes may wait for the disk long"
-        f" enough to cost clients their locks. {remedy}, or delete znodes"
+        f" enough to cost clients their locks. {remedy}, or delete znodes, a few at a time"
     )

@@ -5,6 +5,7 @@ import os
 import sys
 import threading
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -198,6 +199,14 @@ def test_the_log_says_once_that_a_file_of_mostly_free_pages_is_not_read_back(hos
     host.keep_znodes(2)
     host.tree.look()
     assert [line.text for line in host.lines[2:]] == [resident_tree.NO_ROOM]
+
+
+def test_the_log_says_once_for_each_shortage_of_memory_that_the_tree_is_not_read_back(host):
+    host.keep_znodes(4)
+    for available_mib, lines in ((3, 1), (4, 1), (3, 1), (100, 1), (3, 2)):
+        host.memory = partial(Memory, PLENTY.total_bytes, available_mib * MIB)
+        host.tree.look()
+        assert [line.text for line in host.lines] == [resident_tree.NO_ROOM] * lines
 
 
 def test_a_failed_measurement_changes_nothing(host):
