@@ -9,6 +9,8 @@ Over such links, one leader after another is elected, and fails at the first lon
    nothing of the commits.
 3. While a replica does not serve or lags, as around an election, its count stands still. It starts
    over if that lasts for STALL_S.
+4. It also starts over if the replica serves again under the same leader. That leader has kept its
+   quorum, so the fault is probably this replica's alone.
 """
 
 from collections.abc import Iterator
@@ -30,9 +32,9 @@ class CommitStall:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._zxid = self._committed = 0
+        self._zxid = self._committed = self._served_epoch = 0
         self._looked = self._seen_waiting = self._waited_s = 0.0
-        self._were_waiting = False
+        self._were_waiting = self._was_serving = False
         self.is_there = False
 
     def look(self, now: float) -> Iterator[Line]:
@@ -42,7 +44,9 @@ class CommitStall:
         if are_waiting:
             self._seen_waiting = now
         is_idle = replica.serves and not (are_waiting or self._lags())
-        if self._take_progress() or is_idle or now - self._seen_waiting > STALL_S:
+        has_progress = self._take_progress()
+        has_rejoined = self._take_rejoin()
+        if has_progress or has_rejoined or is_idle or now - self._seen_waiting > STALL_S:
             self._waited_s = 0.0
         elif are_waiting and self._were_waiting:
             self._waited_s += now - self._looked
@@ -73,3 +77,11 @@ class CommitStall:
         self._zxid = replica.machine.zxid
         self._committed = committed
         return has_applied_writes or has_unapplied_commits
+
+    def _take_rejoin(self) -> bool:
+        """Return whether rule 4 has applied since the last call."""
+        was_serving, self._was_serving = self._was_serving, self._replica.serves
+        if not self._was_serving:
+            return False
+        epoch, self._served_epoch = self._served_epoch, self._replica.node.epoch
+        return not was_serving and epoch == self._served_epoch

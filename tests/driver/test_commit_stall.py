@@ -92,3 +92,31 @@ def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(w
 
     Story(story, has_tls=False).to_the_end()  # with TLS, no handshake ends and nobody serves
     assert all(verdicts[-4 * 30 :]) if wrong_mtu == "everywhere" else not any(verdicts)
+
+
+@pytest.mark.costly
+def test_a_write_that_waits_at_a_follower_whose_link_comes_and_goes_is_no_stall():
+    async def story(run):
+        world = run.world
+        number = world.leader % 3 + 1
+        flapping = world.machines[number]
+        others = [each for each in world.machines.values() if each is not flapping]
+        stall = CommitStall(run.replica(number))
+
+        async def watch_for_5_s():
+            for _ in range(20):
+                await trio.sleep(0.25)
+                assert not [*stall.look(trio.current_time())]
+
+        run.change_lines("ABC"[number - 1], mbit=1)
+        run.write("ABC"[number - 1], 900_000, per_second=1, at_once=1)
+        for _ in range(6):
+            await watch_for_5_s()
+            world.tcp.cut([flapping], others)
+            world.tcp.cut(others, [flapping])
+            world.tcp.reset(flapping, others)
+            await watch_for_5_s()
+            world.tcp.cuts.clear()
+        assert run.replica(number).origin.pending
+
+    Story(story).to_the_end()
