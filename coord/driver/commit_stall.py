@@ -7,8 +7,8 @@ Over such links, one leader after another is elected, and fails at the first lon
    A replica that lags by more than that one entry takes every commit for a write.
 2. Only the time in which this replica serves counts, because a replica that is cut off knows
    nothing of the commits.
-3. While a replica does not serve or lags, as around an election, its count stands still. It starts
-   over if that lasts for STALL_S.
+3. While a replica cannot tell whether writes wait, as around an election, its count stands still.
+   The count starts over if that lasts for STALL_S.
 4. It also starts over if the replica serves again under the same leader. That leader has kept its
    quorum, so the fault is probably this replica's alone.
 """
