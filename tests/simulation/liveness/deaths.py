@@ -117,7 +117,8 @@ class Deaths:
             return
         if recipe == "reservation":
             ticket = await zk.reserve(path, self._plan.timeout_s)
-            block = zk.reservation(path, ticket.id)
+            # A single try ends after 10 s, and some faults allow a write more: seed 490040 does.
+            block = zk.reservation(path, ticket.id, timeout=None)
         else:
             block = zk.lead(path, b"") if recipe == "election" else zk.lock(path)
         async with block as held:
