@@ -91,7 +91,10 @@ def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(w
         world.tcp.pass_long_packets()
 
     Story(story, has_tls=False).to_the_end()  # with TLS, no handshake ends and nobody serves
-    assert all(verdicts[-4 * 30 :]) if wrong_mtu == "everywhere" else not any(verdicts)
+    if wrong_mtu == "everywhere":
+        assert all(verdicts[-4 * 30 :]), "the alert needs 30 s without a gap"
+    else:
+        assert not any(verdicts)
 
 
 @pytest.mark.costly

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from coord.config import credentials, structure
-from coord.driver import reporting
+from coord.driver import commit_stall, reporting
 from coord.driver.chores import IDLE_TIMES
 from coord.driver.reporting import LASTING_S, LOOK_EVERY_S, FileComparison, LastingTrouble, Reporter
 from coord.driver.service_manager import ServiceManager
@@ -220,3 +220,21 @@ async def test_certificates_count_as_changed_once_all_files_have_stopped_changin
     monkeypatch.setattr(reporting, "stamps", lambda _paths: next(looks))
     assert await reporting._changed(SimpleNamespace(paths=()), "old") == "new"
     assert trio.current_time() == 4 * reporting.CHANGES_EVERY_S
+
+
+def test_a_stall_of_commits_is_reported_and_logged(monkeypatch):
+    ensemble = ServedEnsemble.led(3)
+    replica = ensemble[ensemble.leader].replica
+    lines = []
+    reporter = Reporter(replica, config("majority"), ServiceManager({}), lines.append)
+    monkeypatch.setattr(time, "monotonic", lambda: replica.now_ms / 1000)
+    client = ensemble.client(ensemble.leader)
+    one, other = ensemble.followers
+    with ensemble.stuck_disk(one), ensemble.stuck_disk(other):
+        client.create("/a")
+        assert not reporter.commits_stall
+        for _ in range(13):
+            ensemble.run(1000)
+            reporter.log_changes()
+        assert reporter.commits_stall
+    assert lines.count(Line(Level.WARNING, commit_stall.BEGINS)) == 1

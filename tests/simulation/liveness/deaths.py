@@ -117,7 +117,7 @@ class Deaths:
             return
         if recipe == "reservation":
             ticket = await zk.reserve(path, self._plan.timeout_s)
-            # A single try ends after 10 s, and some faults allow a write more: seed 490040 does.
+            # A single try ends after 10 s, but under some faults a write may take longer.
             block = zk.reservation(path, ticket.id, timeout=None)
         else:
             block = zk.lead(path, b"") if recipe == "election" else zk.lock(path)
