@@ -3,9 +3,8 @@
 import sys
 
 import pytest
-from wheels import free_port
 
-from tests.support.commands import run, run_coord
+from tests.support.commands import dev_port, run, run_coord
 
 PROGRAM = """
 import asyncio, os, sys
@@ -54,5 +53,5 @@ def test_a_frozen_program_takes_a_lock_in_each_flavour_and_has_the_lazy_imports(
     assert made.returncode == 0, made.stderr
     assert "cattrs.preconf.json" in lazy_imports()
     program = (str(tmp_path / "dist/program/program"), *lazy_imports())
-    done = run_coord("dev", "--replicas", "1", "--port", str(free_port()), "--", *program)
+    done = run_coord("dev", "--replicas", "1", "--port", str(dev_port(1)), "--", *program)
     assert "frozen: True Limits(rate=5)" in done.stdout, done.stderr

@@ -24,6 +24,12 @@ from tests.support.servers import JVM_BENCHMARK, ZOOKEEPER_JAR, CoordEnsemble, Z
 COORD = (sys.executable, "-m", "coord")
 TICK_MS = 2000
 """The default tick length of both coord and ZooKeeper."""
+PLACEHOLDER_PORTS = ("--peer-port=2000", "--admin-port=3000")
+"""Options of `coord init`, for ports that a test then replaces in the files.
+
+They lie below the ports that tests reserve. The defaults do not, because they follow from the
+client ports: one could be another replica's port, or the replacement of another placeholder.
+"""
 NETTY_PARTS = ("codec", "resolver", "transport-native-unix-common")
 """Netty jars that ZooKeeper needs for TLS, but that are missing from Debian's class path."""
 
@@ -66,9 +72,7 @@ class SecureCoordEnsemble(CoordEnsemble):
         """Each replica's configuration file, and its original text."""
         self.folder.mkdir(parents=True, exist_ok=True)
         options = [f"--output={self._output}", f"--data-dir={self.folder / 'data'}"]
-        # `command` replaces these placeholder ports in the file's text. They are below the range
-        # that tests use, so they cannot be mistaken for a real port.
-        options += ["--peer-port=2000", "--admin-port=3000", f"--quorums={self.quorums}"]
+        options += [*PLACEHOLDER_PORTS, f"--quorums={self.quorums}"]
         self._run(["init", "--secure", *self.init_options, *options, *self.hosts.split(",")], {})
         texts = {file: file.read_text() for file in self._output.glob("*/*.toml")}
         return {tomllib.loads(text)["id"]: (file, text) for file, text in texts.items()}

@@ -11,10 +11,10 @@ from pathlib import Path
 import attrs
 import pytest
 
-from coord.config import load
+from tests.ensemble.security.secure_ensemble import configure, succeeds
 from tests.gateway.callers import PATIENT, Answer, Caller
 from tests.support.certificates import Authority
-from tests.support.commands import ROOT, coord_after, coord_here
+from tests.support.commands import ROOT, coord_after
 from tests.support.gateways import COORD
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 
@@ -50,14 +50,12 @@ class Site:
 def secure_site(tmp_path_factory):
     root = tmp_path_factory.mktemp("site")
     folder = root / "coord-ensemble"
-    hosts = f"127.0.0.1:{reserve_ports(1)[0]}"
+    [client_port] = reserve_ports(1)
+    hosts = f"127.0.0.1:{client_port}"
     with chdir(root):
-        coord_here("init", "--secure", "--http", hosts, f"--data-dir={root}/data")
-        assert coord_here("certificates", "127.0.0.1", "--also", "coord-http").returncode == 0
+        configure([client_port])
+        succeeds("certificates", "127.0.0.1", "--also", "coord-http")
     [file] = folder.glob("localhost/*.toml")
-    for place in (load(file).own.peer, load(file).admin_address):
-        free = f'"127.0.0.1:{reserve_ports(1)[0]}"'
-        file.write_text(file.read_text().replace(f'"{place}"', free))
     replica = ServerProcess([*COORD, "serve", str(file)], root / "replica")
     certificate = folder / "localhost/coord-http.pem"
     command = [*coord_after(PATIENT), "http", f"--hosts={hosts}", f"--certificate={certificate}"]

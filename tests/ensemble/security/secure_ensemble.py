@@ -8,24 +8,29 @@ import pytest
 from coord.config import load
 from tests.support.commands import coord_here
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
+from tests.support.secure_servers import PLACEHOLDER_PORTS
 
 HOST = Path("coord-ensemble/localhost")
+
+
+def configure(client_ports):
+    """Run `coord init` in the working directory, and give the replicas free other ports."""
+    hosts = [f"127.0.0.1:{port}" for port in client_ports]
+    data_dir = Path.cwd() / "data"
+    succeeds("init", "--secure", "--http", *hosts, *PLACEHOLDER_PORTS, f"--data-dir={data_dir}")
+    files = sorted(HOST.glob("*.toml"))
+    for config in [load(file) for file in files]:
+        for place in (config.own.peer, config.admin_address):
+            free = f'"127.0.0.1:{reserve_ports(1)[0]}"'
+            for file in files:
+                file.write_text(file.read_text().replace(f'"{place}"', free))
 
 
 @pytest.fixture
 def serve(tmp_path, monkeypatch):
     """Generate three replicas' configuration, and put the super user's login in the environment."""
     monkeypatch.chdir(tmp_path)
-    hosts = [f"127.0.0.1:{port}" for port in reserve_ports(3)]
-    assert (
-        coord_here("init", "--secure", "--http", *hosts, f"--data-dir={tmp_path}/data").returncode
-        == 0
-    )
-    for number in (1, 2, 3):
-        for place in (load(file_of(number)).own.peer, load(file_of(number)).admin_address):
-            free = f'"127.0.0.1:{reserve_ports(1)[0]}"'
-            for file in HOST.glob("*.toml"):
-                file.write_text(file.read_text().replace(f'"{place}"', free))
+    configure(reserve_ports(3))
     for line in Path("coord-ensemble/super.env").read_text().splitlines():
         monkeypatch.setenv(*line.split("=", 1))
     processes = []

@@ -18,6 +18,7 @@ from coord.config.config import CONFIG_DIR_PREFIX
 from tests.ensemble.security.secure_ensemble import (
     HOST,
     await_health,
+    configure,
     file_of,
     serve,
     succeeds,
@@ -26,6 +27,7 @@ from tests.ensemble.upgrade import has, unpack
 from tests.support.commands import coord_here
 from tests.support.descriptors import readable
 from tests.support.processes import PATIENCE_S, reserve_ports, wait_for
+from tests.support.secure_servers import PLACEHOLDER_PORTS
 
 __all__ = ["serve"]
 
@@ -51,6 +53,14 @@ def page_at(number, path):
     request = Request(f"http://{load(file_of(number)).admin_address}{path}", headers=headers)
     with urlopen(request, timeout=PATIENCE_S) as page:
         return page.read()
+
+
+def test_the_set_up_works_with_client_ports_that_are_default_ports_of_others(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    configure([2181, 2888, 8181])
+    configs = [load(file_of(number)) for number in (1, 2, 3)]
+    assert [each.own.client.port for each in configs] == [2181, 2888, 8181]
+    assert len({place.port for each in configs for place in each.places.values()}) == 9
 
 
 def test_certificates_are_renewed_and_a_member_is_added_without_a_restart(serve, monkeypatch):
@@ -88,7 +98,7 @@ def test_the_ensemble_serves_after_each_step_of_replacing_its_certificate_author
 
     replicas = serve(1, 2, 3)
     await_health()
-    succeeds("init", "--secure", *os.environ["COORD_HOSTS"].split(","), "--output=new")
+    succeeds("init", "--secure", os.environ["COORD_HOSTS"], *PLACEHOLDER_PORTS, "--output=new")
     new = Path("new/authority.pem").read_text()
     trust((HOST / "coord-authority.pem").read_text() + new)
     (HOST / "stolen.pem").write_text((HOST / "coord.pem").read_text())
