@@ -39,6 +39,9 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("suite")
 
+# An assertion in a shared fixture shows its values, too: a rare failure may not come again.
+pytest.register_assert_rewrite("tests.ensemble")
+
 pytest_plugins = [
     "coord.client.testing.pytest_plugin",
     "tests.support.plugins.selection",
