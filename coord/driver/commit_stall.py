@@ -8,9 +8,10 @@ Over such links, one leader after another is elected, and fails at the first lon
 2. Only the time in which this replica serves counts, because a replica that is cut off knows
    nothing of the commits.
 3. While a replica cannot tell whether writes wait, as around an election, its count stands still.
-   The count starts over if that lasts for STALL_S.
-4. It also starts over if the replica serves again under the same leader. That leader has kept its
-   quorum, so the fault is probably this replica's alone.
+   The count starts over if that lasts for STALL_S within one epoch. While leaders keep failing,
+   a replica may have to wait longer for its turn to serve.
+4. It also starts over if a follower serves again under the same leader. That leader has kept its
+   quorum, so the fault is probably this follower's alone. If it is not, the leader's count goes on.
 """
 
 from collections.abc import Iterator
@@ -32,8 +33,8 @@ class CommitStall:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._zxid = self._committed = self._served_epoch = 0
-        self._looked = self._seen_waiting = self._waited_s = 0.0
+        self._zxid = self._committed = self._epoch = self._served_epoch = 0
+        self._looked = self._seen_trouble = self._waited_s = 0.0
         self._were_waiting = self._was_serving = False
         self.is_there = False
 
@@ -41,12 +42,13 @@ class CommitStall:
         """Yield a line if the stall has begun or ended. `now` excludes pauses of this process."""
         replica = self._replica
         are_waiting = replica.serves and self._are_writes_waiting()
-        if are_waiting:
-            self._seen_waiting = now
+        if are_waiting or replica.node.epoch != self._epoch:
+            self._seen_trouble = now
+        self._epoch = replica.node.epoch
         is_idle = replica.serves and not (are_waiting or self._lags())
         has_progress = self._take_progress()
         has_rejoined = self._take_rejoin()
-        if has_progress or has_rejoined or is_idle or now - self._seen_waiting > STALL_S:
+        if has_progress or has_rejoined or is_idle or now - self._seen_trouble > STALL_S:
             self._waited_s = 0.0
         elif are_waiting and self._were_waiting:
             self._waited_s += now - self._looked
@@ -84,4 +86,5 @@ class CommitStall:
         if not self._was_serving:
             return False
         epoch, self._served_epoch = self._served_epoch, self._replica.node.epoch
-        return not was_serving and epoch == self._served_epoch
+        follows = self._replica.node.leader != self._replica.id
+        return follows and not was_serving and epoch == self._served_epoch

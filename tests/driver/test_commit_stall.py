@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 import trio
 
-from coord.driver.commit_stall import CommitStall
+from coord.driver.commit_stall import BEGINS, CommitStall
 from tests.replica.ensemble import ServedEnsemble
 from tests.simulation.liveness.story import Story
 
@@ -70,8 +70,35 @@ def test_a_replica_that_loses_the_others_soon_reports_no_stall_any_more():
 
 
 @pytest.mark.costly
+def test_short_pauses_of_the_leader_do_not_hide_a_stall():
+    """Each pause ends all leases, but is too short for an election."""
+
+    async def story(run):
+        world = run.world
+        leader = run.replica(world.leader)
+        stall = CommitStall(leader)
+        run.write(run.leader_site, 10, per_second=1, at_once=1)
+        await trio.sleep(2.5)
+        for number in world.machines.keys() - {leader.id}:
+            world.hosts[number].stall_disk(40_000_000)
+        lines = []
+        for _ in range(5):
+            world.hosts[leader.id].pause(1_500_000)
+            await trio.sleep(1.5)
+            for _ in range(100):
+                await trio.sleep(0.05)
+                lines += stall.look(trio.current_time() - leader.paused_ms / 1000)
+        assert [line.text for line in lines] == [BEGINS]
+
+    Story(story, distance="regions", election_ms=3000).to_the_end()
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("election_ms", [1000, 5000])
 @pytest.mark.parametrize("wrong_mtu", ["everywhere", "at one follower"])
-def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(wrong_mtu):
+def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(
+    wrong_mtu, election_ms
+):
     verdicts = []
 
     async def story(run):
@@ -83,14 +110,15 @@ def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(w
         await trio.sleep(2.5)
         for number in world.machines if wrong_mtu == "everywhere" else [world.leader % 3 + 1]:
             world.tcp.drop_long_packets(world.machines[number], world.machines.values())
-        for _ in range(4 * 70):
+        for _ in range(4 * 130):
             await trio.sleep(0.25)
             for stall in stalls:
                 [*stall.look(trio.current_time())]
             verdicts.append(any(stall.is_there for stall in stalls))
         world.tcp.pass_long_packets()
 
-    Story(story, has_tls=False).to_the_end()  # with TLS, no handshake ends and nobody serves
+    # With TLS, no handshake ends and nobody serves.
+    Story(story, has_tls=False, election_ms=election_ms).to_the_end()
     if wrong_mtu == "everywhere":
         assert all(verdicts[-4 * 30 :]), "the alert needs 30 s without a gap"
     else:
