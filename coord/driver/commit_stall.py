@@ -8,8 +8,8 @@ Over such links, one leader after another is elected, and fails at the first lon
 2. Only the time in which this replica serves counts, because a replica that is cut off knows
    nothing of the commits.
 3. While a replica cannot tell whether writes wait, as around an election, its count stands still.
-   The count starts over if that lasts for STALL_S within one epoch. While leaders keep failing,
-   a replica may have to wait longer for its turn to serve.
+   The count starts over if that lasts for STALL_S, and no new leader is heard. While leaders keep
+   failing, a replica may have to wait longer for its turn to serve.
 4. It also starts over if a follower serves again under the same leader. That leader has kept its
    quorum, so the fault is probably this follower's alone. If it is not, the leader's count goes on.
 """
@@ -33,7 +33,7 @@ class CommitStall:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._zxid = self._committed = self._epoch = self._served_epoch = 0
+        self._zxid = self._committed = self._led_epoch = self._served_epoch = 0
         self._looked = self._seen_trouble = self._waited_s = 0.0
         self._were_waiting = self._was_serving = False
         self.is_there = False
@@ -42,9 +42,9 @@ class CommitStall:
         """Yield a line if the stall has begun or ended. `now` excludes pauses of this process."""
         replica = self._replica
         are_waiting = replica.serves and self._are_writes_waiting()
-        if are_waiting or replica.node.epoch != self._epoch:
+        has_new_leader = self._take_new_leader()
+        if are_waiting or has_new_leader:
             self._seen_trouble = now
-        self._epoch = replica.node.epoch
         is_idle = replica.serves and not (are_waiting or self._lags())
         has_progress = self._take_progress()
         has_rejoined = self._take_rejoin()
@@ -79,6 +79,14 @@ class CommitStall:
         self._zxid = replica.machine.zxid
         self._committed = committed
         return has_applied_writes or has_unapplied_commits
+
+    def _take_new_leader(self) -> bool:
+        """Return whether the leader of a new epoch has been heard since the last call."""
+        node = self._replica.node
+        if node.leader is None:  # a candidate raises the epoch too, but tells of no commits
+            return False
+        epoch, self._led_epoch = self._led_epoch, node.epoch
+        return epoch != self._led_epoch
 
     def _take_rejoin(self) -> bool:
         """Return whether rule 4 has applied since the last call."""

@@ -70,6 +70,40 @@ def test_a_replica_that_loses_the_others_soon_reports_no_stall_any_more():
 
 
 @pytest.mark.costly
+def test_a_replica_that_hears_only_a_failing_candidate_soon_reports_no_stall_any_more():
+    async def story(run):
+        world = run.world
+        world.elections.are_excused = True
+        followers = [number for number in world.machines if number != world.leader]
+        *healthy, candidate, cut_off = (world.machines[each] for each in (world.leader, *followers))
+        stall = CommitStall(run.replica(followers[-1]))
+
+        async def stalls_after(seconds):
+            for _ in range(4 * seconds):
+                await trio.sleep(0.25)
+                [*stall.look(trio.current_time())]
+            return stall.is_there
+
+        run.write(run.leader_site, 5000, per_second=1, at_once=1)
+        await trio.sleep(2.5)
+        for number in followers:
+            world.hosts[number].stall_disk(15_000_000)
+        assert await stalls_after(14)
+        world.tcp.cut([cut_off], healthy)
+        world.tcp.cut(healthy, [cut_off])
+        world.tcp.drop_long_packets(candidate, world.machines.values())
+        verdicts = []
+        for _ in range(5):
+            world.hosts[world.leader].pause(3_000_000)
+            verdicts.append(await stalls_after(6))
+        assert not any(verdicts[2:])
+        world.tcp.cuts.clear()
+        world.tcp.pass_long_packets()
+
+    Story(story, sites="ABCAB", has_tls=False).to_the_end()
+
+
+@pytest.mark.costly
 def test_short_pauses_of_the_leader_do_not_hide_a_stall():
     """Each pause ends all leases, but is too short for an election."""
 
