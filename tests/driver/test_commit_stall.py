@@ -154,7 +154,8 @@ def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(
     # With TLS, no handshake ends and nobody serves.
     Story(story, has_tls=False, election_ms=election_ms).to_the_end()
     if wrong_mtu == "everywhere":
-        assert all(verdicts[-4 * 30 :]), "the alert needs 30 s without a gap"
+        noticed_within_s = 40 if election_ms == 1000 else 100
+        assert all(verdicts[4 * noticed_within_s :]), "the alert needs 30 s without a gap"
     else:
         assert not any(verdicts)
 
