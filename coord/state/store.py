@@ -123,6 +123,10 @@ class Store(ABC):
     def put(self, path: bytes, record: bytes) -> None:
         """Create a znode as `add` does, or replace its record."""
 
+    def restore(self, path: bytes, record: bytes) -> None:
+        """Put back the record that a znode had before a change that is rolled back."""
+        self.put(path, record)
+
     @abstractmethod
     def delete(self, path: bytes) -> None:
         """Remove a znode that exists and has no children."""
@@ -170,6 +174,13 @@ class Store(ABC):
     @abstractmethod
     def delete_row(self, table: Table, key: bytes) -> None:
         """Remove a row that exists."""
+
+    def restore_row(self, table: Table, key: bytes, value: bytes | None) -> None:
+        """Like `restore`, for a row. None means that the row did not exist."""
+        if value is None:
+            self.delete_row(table, key)
+        else:
+            self.put_row(table, key, value)
 
     @abstractmethod
     def rows(

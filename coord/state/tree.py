@@ -414,12 +414,9 @@ class DataTree:
             if record is None:
                 self.store.delete(path)
             else:
-                self.store.put(path, record)
+                self.store.restore(path, record)
         for table, key, value in reversed(undo.rows):
-            if value is None:
-                self.store.delete_row(table, key)
-            else:
-                self.store.put_row(table, key, value)
+            self.store.restore_row(table, key, value)
         for path in undo.limits:
             self.limit(path, is_limited=path not in self.quotas)
         self._deeper_changes = undo.deeper_changes

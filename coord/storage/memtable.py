@@ -25,7 +25,7 @@ UNSORTED_MAX: Final = 4000
 ITEM_BYTES: Final = 220
 """The memory of one record beside its key and bytes: two object headers and a dictionary slot."""
 _TRACE_BYTES: Final = 50
-"""The most memory that `forget_node` leaves in use, beside the path."""
+"""The most memory that a forgotten or reverted znode leaves in use, beside the path."""
 
 
 class Missing(Enum):
@@ -63,6 +63,17 @@ class SortedKeys:
             del piece[half:]
             self._lasts.insert(at, piece[-1])
         self._lasts[-1] = self._pieces[-1][-1]
+
+    def remove(self, key: bytes) -> None:
+        """Remove a key that is there."""
+        at = bisect_left(self._lasts, key)
+        piece = self._pieces[at]
+        del piece[bisect_left(piece, key)]
+        if piece:
+            self._lasts[at] = piece[-1]
+        else:
+            del self._pieces[at]
+            del self._lasts[at]
 
     def onward(self, least: bytes) -> Iterator[bytes]:
         """Yield the keys from `least` on. No key may be added meanwhile."""
@@ -126,6 +137,13 @@ class Memtable:
         self.size -= ITEM_BYTES + len(record) - _TRACE_BYTES
         return True
 
+    def revert_node(self, path: bytes) -> None:
+        """Drop a znode's change, if any, so that its older record counts again."""
+        if path in self.records:
+            self.size -= ITEM_BYTES + len(self.records.pop(path) or b"") - _TRACE_BYTES
+            self._known_below.discard(path)
+            self._note(path)
+
     def add_row(self, table: Table, row: bytes, value: bytes) -> None:
         """Put a row that does not exist, though it may have been deleted here."""
         if row in self.records:
@@ -146,6 +164,12 @@ class Memtable:
         del unsorted[row]
         self.size -= ITEM_BYTES + len(row) + len(self.records.pop(row) or b"")
         return True
+
+    def revert_row(self, table: Table, row: bytes) -> None:
+        """Like `revert_node`, for a row."""
+        if row in self.records and not self.forget_row(table, row):
+            self.size -= ITEM_BYTES + len(row) + len(self.records.pop(row) or b"")
+            self._rows[table].remove(row)
 
     def change_row(self, table: Table, row: bytes, value: bytes | None) -> bool:
         """Like `change_node`, for a row. `row` includes the table's prefix."""

@@ -17,6 +17,8 @@ Rules
 5. No page is used before it is checked (`lmdb_pages`).
 6. A tree whose records do not add up to its digest is *stale*, and stays in use: it may be the last
    one. `sum_check` tells the replica, which raises an alert.
+7. A rollback adds nothing to the next checkpoint. A nearly full disk accepts a multi of deletes,
+   and has no room to write their records again.
 """
 
 from collections.abc import Generator, Iterator
@@ -164,8 +166,7 @@ class TreeStore(Store):
     def _finish_sum(self, scrubbed: RecordSum) -> Iterator[None]:
         """Judge the scrub's sum, in steps. A crash may have left any part of a journal unmerged."""
         for name, new in self._frozen_records.items():
-            old = self._view.record(name) if name.startswith(b"/") else self._stored_row(name)
-            scrubbed.replace(name, old, new)
+            scrubbed.replace(name, self._stored(name), new)
             yield
         self.file.excess = scrubbed.excess()
 
@@ -218,6 +219,13 @@ class TreeStore(Store):
         """Create a znode or replace its record."""
         if not self._active.change_node(path, record):
             self._cache.forget(path)
+
+    def restore(self, path: bytes, record: bytes) -> None:
+        """Roll a znode back (rule 7)."""
+        if record == self._before_active(path):
+            self._active.revert_node(path)
+        else:
+            self.put(path, record)
 
     def delete(self, path: bytes) -> None:
         """Remove a znode that exists and has no children."""
@@ -316,6 +324,14 @@ class TreeStore(Store):
         row, active = TABLE_PREFIXES[table] + key, self._active
         if not active.forget_row(table, row) and not active.change_row(table, row, None):
             self._cache.forget(row)
+
+    def restore_row(self, table: Table, key: bytes, value: bytes | None) -> None:
+        """Roll a row back (rule 7)."""
+        row = TABLE_PREFIXES[table] + key
+        if value == self._before_active(row):
+            self._active.revert_row(table, row)
+        else:
+            super().restore_row(table, key, value)
 
     def rows(
         self, table: Table, prefix: bytes = b"", least: bytes = b""
@@ -443,6 +459,14 @@ class TreeStore(Store):
             value = self._stored_row(row)
             self._cache.add(row, value)
         return value
+
+    def _before_active(self, name: bytes) -> bytes | None:
+        """Return a znode or a row as it was when the active memtable began."""
+        value = self._frozen_records.get(name, MISSING)
+        return self._stored(name) if value is MISSING else value
+
+    def _stored(self, name: bytes) -> bytes | None:
+        return self._view.record(name) if name.startswith(b"/") else self._stored_row(name)
 
     def _stored_row(self, row: bytes) -> bytes | None:
         if self.file.scrub is not None:
