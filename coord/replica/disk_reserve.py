@@ -34,8 +34,8 @@ from typing import Final
 from coord.frozen import frozen
 
 RESERVE_BYTES: Final = 512 << 20
-"""A checkpoint of the largest memtable, with each record on its own page, needs most of this before
-it frees any page."""
+"""While a backup or a snapshot keeps the tree's old pages in use, a checkpoint of the largest
+memtable, with each record on its own page, needs most of this."""
 RESERVE_SHARE: Final = 8
 """On a small volume, the reserve is one eighth of it."""
 UNDER_WAY_SHARE: Final = 8

@@ -18,6 +18,11 @@ first go unsorted into a journal (6 MB), whose last commit makes the checkpoint 
 then merged into the tree in bounded transactions, and the last one drops the journal. A start that
 finds a complete journal merges it again. An incomplete journal is ignored, and the next checkpoint
 drops it.
+
+LMDB copies each page that it changes, and reuses the old page only when no reader can see it. The
+tree usually reads the last checkpoint until this one is done, so that snapshots can begin at any
+time. Each scattered delete then takes a new page. If the disk may lack room for that, the tree
+reads the partly merged file instead, as it does after a start: see `save_room`.
 """
 
 from collections.abc import Iterable, Iterator
@@ -28,6 +33,7 @@ from struct import Struct
 from time import perf_counter
 from typing import Any, Final, TypeVar
 
+import attrs
 import lmdb
 
 from coord.frozen import frozen
@@ -58,6 +64,10 @@ _PAGE_SHARE: Final = 2000
 """A 4 KiB page holds at least about this many bytes: it is half full after a split."""
 _NODE_BYTES: Final = 40
 """What a record takes in a page beside its bytes and name: key prefix, checksum and headers."""
+_COPIED_PAGES: Final = 2
+"""A change copies its leaf, and may split that leaf or merge it with another."""
+_PINNED_TRANSACTIONS: Final = 4
+"""The pages of so many transactions are taken before LMDB reuses those that the first has freed."""
 
 
 class SortedChanges:
@@ -228,6 +238,9 @@ class CheckpointWriter:
         self.checkpoint = checkpoint
         self.view: TreeView | None = None
         """The tree at this checkpoint, once that is completely written."""
+        self.partly_merged: TreeView | None = None
+        """After `save_room`, each commit of the merge leaves a view for `TreeStore.advance`."""
+        self._saves_room = False
         self._file = file
         self._changes = changes
         self._transaction: Transaction | None = None
@@ -241,6 +254,21 @@ class CheckpointWriter:
         """Whether the checkpoint is completely written."""
         return self.view is not None
 
+    @property
+    def copied_bytes_max(self) -> int:
+        """About the most that copies of old pages add to the file, without `save_room`."""
+        return len(self._changes.records) * _COPIED_PAGES * self._file.environment.page_bytes
+
+    def save_room(self, copied_bytes_max: int) -> None:
+        """From now on, keep the copies of old pages within about this size."""
+        limits = self._limits
+        pages = copied_bytes_max // self._file.environment.page_bytes
+        records = pages // (_COPIED_PAGES * _PINNED_TRANSACTIONS)
+        self._limits = attrs.evolve(
+            limits, pages=min(limits.pages, pages), records=min(limits.records, max(1, records))
+        )
+        self._saves_room = True
+
     def commit(self) -> None:
         """Commit the filled transaction and begin the next one; blocks on the disk."""
         environment = self._file.environment
@@ -253,6 +281,8 @@ class CheckpointWriter:
         else:
             self._transaction = environment.write()
             self._file.end_unused_readers()  # not before `write`: see `TreeView`
+            if self._saves_room and self._has_journal:
+                self.partly_merged = TreeView(self._file)
 
     def fill(self, seconds: float) -> bool:
         """Do puts for about so many seconds; return True when a commit is due."""
@@ -318,6 +348,7 @@ class CheckpointWriter:
         self._put_piece(pieces, rest)
         file.put_state(self._open, b"journal", _COUNT.pack(pieces + 1))
         file.put_state(self._open, b"point", self.checkpoint.encode())
+        self._has_journal = True
         yield True
 
     def _put_piece(self, number: int, piece: bytes) -> None:
@@ -329,12 +360,11 @@ class CheckpointWriter:
             )
 
     def _merge(self) -> Iterator[bool]:
-        limits = self._limits
         step_bytes = step_records = 0
         for count, size in self._put_in_order():
             step_records += count
             step_bytes += size
-            if step_records >= limits.records or step_bytes >= limits.step_bytes:
+            if step_records >= self._limits.records or step_bytes >= self._limits.step_bytes:
                 step_bytes = step_records = 0
                 yield True
             else:

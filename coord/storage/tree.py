@@ -338,7 +338,7 @@ class TreeStore(Store):
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows with this prefix, in key order.
 
-        The tree must not change, and no checkpoint may finish, while the iterator is in use.
+        The tree must not change, and no checkpoint may go on, while the iterator is in use.
         """
         start = TABLE_PREFIXES[table] + prefix
         first = TABLE_PREFIXES[table] + max(prefix, least)
@@ -372,6 +372,19 @@ class TreeStore(Store):
         """Return the checkpoint that the last process left unfinished. Run it before `freeze`."""
         return self._flush
 
+    def advance(self, writer: CheckpointWriter) -> None:
+        """Read the partly merged file if the writer saves room, so that LMDB reuses old pages.
+
+        The frozen memtable hides each record that the merge changes, so readers see no difference,
+        and the known bounds of names still hold for all other records.
+        """
+        view, writer.partly_merged = writer.partly_merged, None
+        if view is not None:
+            self._bounds.transaction = view.transaction
+            self._view.drop()
+            self._view = view
+            self._reach(writer.checkpoint)
+
     def finish(self, writer: CheckpointWriter) -> None:
         """Finish a written checkpoint: its changes are read from LMDB from now on."""
         assert writer is self._flush, (
@@ -391,7 +404,7 @@ class TreeStore(Store):
     def share(self, least_index: int = 0) -> tuple[TreeView, Checkpoint] | None:
         """Return a view of the last checkpoint, if that has reached `least_index`.
 
-        Returns None until `scrub` and `unfinished` are done.
+        Returns None until `scrub` is done, and while the tree reads a partly merged file.
         """
         is_partly_merged = self._flush is not None and self._flush.checkpoint is self._flushed
         if is_partly_merged or self.file.scrub is not None or self.point.index < least_index:

@@ -361,7 +361,7 @@ class NameBounds:
     """
 
     def __init__(self, transaction: Transaction, database: Database) -> None:
-        self._transaction = transaction
+        self.transaction = transaction
         self._database = database
         # By parent: no unhashed child has this name or a greater one.
         self._names: dict[bytes, bytes] = {}
@@ -385,7 +385,7 @@ class NameBounds:
 
     def _find(self, parent: bytes, keys: PathKeys) -> bytes:
         plain, hashed = keys.prefixes_below(parent)
-        with self._transaction.cursor(db=self._database) as cursor:
+        with self.transaction.cursor(db=self._database) as cursor:
             is_any = cursor.prev() if cursor.set_range(hashed) else cursor.last()
             last: bytes = cursor.key() if is_any else b""
         return last[len(plain) :] + b"\0" if last.startswith(plain) else b""

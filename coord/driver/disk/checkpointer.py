@@ -187,6 +187,9 @@ class Checkpointer(Checkpoints):
         )
 
     def _commit(self, checkpoint: CheckpointWriter) -> None:
+        volume = self.disk_reserve.data
+        if not volume.fits_file(checkpoint.copied_bytes_max, reserves=2):
+            checkpoint.save_room(2 * volume.under_way_bytes_max)  # a quarter of the reserve
         self._writer.submit(checkpoint.commit, lambda _none: self._committed(checkpoint))
 
     def _committed(self, checkpoint: CheckpointWriter) -> None:
@@ -198,6 +201,7 @@ class Checkpointer(Checkpoints):
             self._checkpoint = None
             self._is_started = False
         else:
+            self._storage.tree.advance(checkpoint)
             self._is_filling = True
 
     def stop(self) -> None:
