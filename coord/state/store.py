@@ -123,9 +123,12 @@ class Store(ABC):
     def put(self, path: bytes, record: bytes) -> None:
         """Create a znode as `add` does, or replace its record."""
 
-    def restore(self, path: bytes, record: bytes) -> None:
-        """Put back the record that a znode had before a change that is rolled back."""
-        self.put(path, record)
+    def restore(self, path: bytes, record: bytes | None) -> None:
+        """Roll a znode back to its earlier record. None means that it did not exist."""
+        if record is None:
+            self.delete(path)
+        else:
+            self.put(path, record)
 
     @abstractmethod
     def delete(self, path: bytes) -> None:
@@ -176,7 +179,7 @@ class Store(ABC):
         """Remove a row that exists."""
 
     def restore_row(self, table: Table, key: bytes, value: bytes | None) -> None:
-        """Like `restore`, for a row. None means that the row did not exist."""
+        """Like `restore`, for a row."""
         if value is None:
             self.delete_row(table, key)
         else:

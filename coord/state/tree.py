@@ -411,10 +411,7 @@ class DataTree:
         """Undo the changes since `begin`, the last one first."""
         self._undo = None
         for path, record in reversed(undo.nodes):
-            if record is None:
-                self.store.delete(path)
-            else:
-                self.store.restore(path, record)
+            self.store.restore(path, record)
         for table, key, value in reversed(undo.rows):
             self.store.restore_row(table, key, value)
         for path in undo.limits:

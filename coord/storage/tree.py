@@ -220,12 +220,12 @@ class TreeStore(Store):
         if not self._active.change_node(path, record):
             self._cache.forget(path)
 
-    def restore(self, path: bytes, record: bytes) -> None:
+    def restore(self, path: bytes, record: bytes | None) -> None:
         """Roll a znode back (rule 7)."""
         if record == self._before_active(path):
             self._active.revert_node(path)
         else:
-            self.put(path, record)
+            super().restore(path, record)
 
     def delete(self, path: bytes) -> None:
         """Remove a znode that exists and has no children."""
