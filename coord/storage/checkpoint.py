@@ -426,28 +426,39 @@ def read_journal(file: TreeFile, transaction: Transaction) -> Memtable | None:
     count = file.get_state(transaction, b"journal")
     if count is None:
         return None
-    pieces = []
-    for number in range(_COUNT.unpack(count)[0]):
-        key = _PIECE.pack(number)
-        stored = transaction.get(key, db=file.journal)
-        piece = None if stored is None else verified(key, stored)
-        if piece is None:
-            raise DamagedTree(f"piece {number} of the tree's journal is damaged; check the disk")
-        pieces.append(piece)
-    data = b"".join(pieces)
     memtable = Memtable()
-    at = 0
-    while at < len(data):
-        name_length, record_length = _ITEM.unpack_from(data, at)
-        at += _ITEM.size
-        name = data[at : at + name_length]
-        at += name_length
-        record = None
-        if record_length != _NONE:
-            record = data[at : at + record_length]
-            at += record_length
+    for name, record in _decoded(_pieces(file, transaction, _COUNT.unpack(count)[0])):
         if name[0] == _SLASH:
             memtable.change_node(name, record)
         else:
             memtable.change_row(Table(name[0]), name, record)
     return memtable
+
+
+def _pieces(file: TreeFile, transaction: Transaction, count: int) -> Iterator[bytes]:
+    for number in range(count):
+        key = _PIECE.pack(number)
+        stored = transaction.get(key, db=file.journal)
+        piece = None if stored is None else verified(key, stored)
+        if piece is None:
+            raise DamagedTree(f"piece {number} of the tree's journal is damaged; check the disk")
+        yield piece
+
+
+def _decoded(pieces: Iterator[bytes]) -> Iterator[Change]:
+    """Yield each change once it is whole, so that a start holds the journal in memory only once."""
+    unread = bytearray()
+    for piece in pieces:
+        unread.extend(piece)
+        while len(unread) >= _ITEM.size:
+            name_length, record_length = _ITEM.unpack_from(unread)
+            is_deleted = record_length == _NONE
+            record_at = _ITEM.size + name_length
+            end = record_at if is_deleted else record_at + record_length
+            if end > len(unread):
+                break
+            name = bytes(unread[_ITEM.size : record_at])
+            yield name, None if is_deleted else bytes(unread[record_at:end])
+            del unread[:end]
+    if unread:
+        raise DamagedTree("the tree's journal ends in the middle of a change; check the disk")

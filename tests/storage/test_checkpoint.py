@@ -1,6 +1,7 @@
 """Flushes, and power cuts at each of their steps."""
 
 import shutil
+import tracemalloc
 
 import pytest
 
@@ -185,3 +186,19 @@ def test_a_journal_is_committed_alone_merged_in_bounded_bytes_and_dropped(open_t
             pieces = transaction.stat(tree.file.journal)["entries"]
     assert (stored[0], stored[-1], pieces) == (0, 31, 0)
     assert len(stored) > 5
+
+
+def test_a_start_holds_an_unmerged_journal_in_memory_only_once(open_tree):
+    tree = open_tree(limits=CheckpointLimits(pages=0))
+    fill(tree, 40, value=bytes(100_000))
+    before, running_bytes = everything(tree), tree.unflushed_bytes
+    begin_flush(tree, 1).abort()
+    tracemalloc.start()
+    try:
+        tree = open_tree()
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 1.25 * running_bytes
+    assert tree.unfinished() is not None
+    assert everything(tree) == before
