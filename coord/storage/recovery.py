@@ -36,7 +36,7 @@ from coord.storage.lmdb_environment import (
 )
 from coord.storage.lmdb_pages import Broken, MetaPage
 from coord.storage.log import DurableLog
-from coord.storage.log_file import FlushMark, LogFile, read_mark, writing_to
+from coord.storage.log_file import FLUSHED, FlushMark, LogFile, read_mark, writing_to
 from coord.storage.tree import TreeStore
 from coord.storage.write_ahead import AHEAD, Cycle, Frame
 
@@ -89,6 +89,8 @@ def open_log(path: Path, *, may_create: bool = True) -> DurableLog:
                 file.unlink(missing_ok=True)
             if not _is_empty(file):
                 ahead = write_ahead.read_file(path)
+                if marked == _ALL_FLUSHED:
+                    _refuse_cut_frames(path, ahead)
                 with closing(LogFile(file)) as found:
                     number = _choose_transaction(found, max(marked, write_ahead.proven_in(ahead)))
                     if number:
@@ -112,6 +114,21 @@ def open_log(path: Path, *, may_create: bool = True) -> DurableLog:
         log = DurableLog(environment, mark, chosen, damaged)
         closed_on_failure.pop_all()
     return log
+
+
+def _refuse_cut_frames(path: Path, ahead: bytes) -> None:
+    """Without a mark, nothing tells how many frames a short write-ahead file has lost.
+
+    No power cut leaves this state: every release flushes the mark before it creates that file. A
+    missing file proves nothing, because the first release and a rescue's kept folder have neither.
+    This check precedes all writes, since a new mark would hide the loss from the next start.
+    """
+    if len(ahead) < write_ahead.FILE_BYTES and (path / AHEAD).exists():
+        raise DamagedLog(
+            f"the write-ahead file {path / AHEAD} is cut short, and {path / FLUSHED} is damaged or"
+            " gone: the newest writes may be missing from this replica's disk; check what has"
+            " changed these files"
+        )
 
 
 def _choose_transaction(file: LogFile, flushed: int) -> int:

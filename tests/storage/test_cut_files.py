@@ -1,0 +1,105 @@
+"""After files of its folder were cut, a replica has all that it stored, or knows that it may not."""
+
+import os
+import shutil
+from contextlib import closing
+from itertools import combinations, product
+
+import pytest
+
+from coord.backups.catch_up import write_checkpoint
+from coord.backups.offline import stopped_backup
+from coord.backups.restore import Rescue
+from coord.consensus.log import position_after
+from coord.operations.machine import StateMachine
+from coord.storage.errors import Damaged, DamagedLog, DataFolderError
+from coord.storage.storage import Storage
+from tests.operations.server import TIME_MS, configuration
+from tests.storage.power_cuts import ending_with
+from tests.storage.samples import everything, history
+
+ENTRIES = history(24, size=40_000)
+"""The frames of the last twenty reach into the second half of the write-ahead file."""
+CHECKPOINT = position_after(ENTRIES[2])
+CONFIGURATION = configuration()
+FILES = (
+    "identity.json", "lock", "log/ahead", "log/data.mdb", "log/flushed", "tree.1/data.mdb",
+    "tree.1/lock.mdb",
+)  # fmt: skip
+EMPTIED, HALVED = 0, 0.5
+
+
+@pytest.fixture(scope="module", params=[None, CHECKPOINT.index], ids=["whole log", "trimmed log"])
+def served(request, tmp_path_factory):
+    """A folder with a current flush mark, its hard state, and all that its tree holds."""
+    folder = tmp_path_factory.mktemp("served")
+    with closing(Storage.open(folder, 1)) as storage:
+        storage.log.write([ending_with(*ENTRIES[:3])])
+        StateMachine(storage.tree).configure(CONFIGURATION, TIME_MS)
+        write_checkpoint(storage.tree, CHECKPOINT, CONFIGURATION)
+        storage.log.write([ending_with(ENTRIES[3])], request.param, CONFIGURATION)
+        storage.write_ahead()
+        for entry in ENTRIES[4:]:
+            storage.log.write([ending_with(entry, promised=entry.index)])
+        assert {*filter(os.path.isfile, folder.rglob("*"))} == {folder / name for name in FILES}
+        return folder, storage.log.hard, everything(storage.tree)
+
+
+def cut_copy(folder, copy, shares):
+    shutil.rmtree(copy, ignore_errors=True)
+    shutil.copytree(folder, copy)
+    for name, share in shares.items():
+        os.truncate(copy / name, int((copy / name).stat().st_size * share))
+    return copy
+
+
+@pytest.mark.parametrize("names", [*combinations(FILES, 1), *combinations(FILES, 2)], ids=" ".join)
+def test_no_file_or_pair_of_files_is_cut_unnoticed(served, tmp_path, names):
+    folder, hard, tree = served
+    for shares in product((EMPTIED, HALVED), repeat=len(names)):
+        copy = cut_copy(folder, tmp_path / "data", dict(zip(names, shares, strict=True)))
+        for _start in range(2):
+            try:
+                storage = Storage.open(copy, 1, may_lack_tree=True)
+            except (Damaged, DataFolderError):
+                assert not all("lock" in name for name in names)
+                continue
+            with closing(storage):
+                applied = storage.applied_index()
+                assert storage.log.hard == hard
+                assert storage.log.read(applied + 1, len(ENTRIES), 1 << 30) == ENTRIES[applied:]
+                assert storage.lacks_tree or not applied or everything(storage.tree) == tree
+
+
+@pytest.mark.parametrize("mark_is_gone", [False, True])
+def test_no_command_hides_a_cut_log_from_the_next_start(served, tmp_path, mark_is_gone):
+    copy = cut_copy(served[0], tmp_path / "data", {"log/ahead": EMPTIED, "log/flushed": EMPTIED})
+    if mark_is_gone:
+        (copy / "log/flushed").unlink()
+    told = []
+    with stopped_backup(copy, told.append):
+        pass
+    assert "The backup lacks all writes after entry 3" in told[0]
+    for command in (Rescue, lambda path: Storage.open(path, 1, may_lack_tree=True)):
+        with pytest.raises(DamagedLog, match="ahead is cut short"):
+            command(copy)
+
+
+@pytest.mark.parametrize("share", [EMPTIED, HALVED])
+def test_a_power_cut_while_the_write_ahead_file_is_created_is_no_damage(start, tmp_path, share):
+    storage = start()
+    storage.log.write([ending_with(ENTRIES[0])])
+    storage.write_ahead()
+    copy = cut_copy(storage.folder.path, tmp_path / "copy", {"log/ahead": share})
+    with closing(Storage.open(copy, 1)) as started:
+        assert started.log.last_index == 1
+
+
+@pytest.mark.parametrize("gone", [["ahead", "flushed"], ["ahead"]])
+def test_a_folder_without_the_write_ahead_file_needs_no_mark(served, tmp_path, gone):
+    """A rescue keeps a folder with neither file. A power cut may then leave its new mark empty."""
+    copy = cut_copy(served[0], tmp_path / "data", {"log/flushed": EMPTIED})
+    for name in gone:
+        (copy / "log" / name).unlink()
+    with closing(Storage.open(copy, 1)) as storage:
+        assert storage.log.last_index == 4
