@@ -33,6 +33,7 @@ from coord.driver.bug_containment import Complaints
 from coord.driver.chores import Chore, Chores, OneAtATime
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.driver.disk.folder_chores import AddressFile, LostDisks, OpenFiles
+from coord.driver.disk.full_volume import await_room
 from coord.driver.disk.live_backups import LiveBackups
 from coord.driver.disk.resident_tree import ResidentTree
 from coord.driver.disk.writer import Writer
@@ -71,6 +72,7 @@ from coord.storage.errors import (
     DamagedLog,
     DamagedTree,
     DataFolderError,
+    DiskFull,
     StorageError,
 )
 from coord.storage.folder import HISTORY, TO_EMPTY, give_to_owner, lost_disks
@@ -100,6 +102,14 @@ class StartError(Exception):
 
 class StopError(Exception):
     """The replica had to stop."""
+
+
+class NoRoomError(StopError):
+    """The replica had to stop, or cannot start, because the volume of `path` is full."""
+
+    def __init__(self, text: str, path: Path) -> None:
+        super().__init__(text)
+        self.path = path
 
 
 class Server:
@@ -386,7 +396,14 @@ async def run(config: Config, join: Join | None = None) -> None:
         if not await lifecycle.can_begin(config, warn, service_manager, signals):
             return
         for _ in range(RELOADS_MAX + 1):
-            fault = await _serve(config, join, service_manager, signals, suspects=bool(fault))
+            try:
+                fault = await _serve(config, join, service_manager, signals, suspects=bool(fault))
+            except NoRoomError as error:
+                wait = partial(await_room, error.path, str(error), partial(_tell, config.id))
+                status = f"waiting for room in {error.path}"
+                if await lifecycle.before_a_signal(wait, status, service_manager, signals) is None:
+                    return
+                raise
             if not fault:
                 return
             gc.unfreeze()  # let the collector free the old replica
@@ -437,7 +454,8 @@ async def _serve(
 async def _run_server(
     config: Config, storage: Storage, service_manager: ServiceManager, signals: AsyncIterator[int]
 ) -> str:
-    fault = stop = ""
+    fault = ""
+    stop: StopError | None = None
     try:
         await _server(config, storage, service_manager).run(signals)
     except* RemovedError as group:
@@ -446,14 +464,14 @@ async def _run_server(
         fault = _explained(_first(group), config.data_dir)
         needs_others = isinstance(_first(group), DamagedTree | StateDiffersError)
         if needs_others and not config.has_other_voters:
-            stop = _without_tree(fault, config)
+            stop = StopError(_without_tree(fault, config))
     except* (StorageError, ForeignEnsembleError, NewerReleaseError) as group:
-        stop = _explained(_first(group), config.data_dir)
+        stop = _stop_for(_first(group), config.data_dir)
     finally:
         if stop and sys.exception():  # another exception is propagating, so log the reason
-            _warn(config.id, stop)
+            _warn(config.id, str(stop))
     if stop:  # inside `except*`, Python 3.11.2 would wrap the error in an ExceptionGroup
-        raise StopError(stop)
+        raise stop
     return fault
 
 
@@ -470,6 +488,8 @@ def _open_folder(config: Config, *, suspects: bool) -> Storage:
             closed_on_failure.callback(storage.close)
             _end_quarantine(config)
             closed_on_failure.pop_all()
+    except DiskFull as error:
+        raise _stop_for(error, config.data_dir) from None
     except DataFolderError as error:
         raise StartError(str(error)) from None
     except DamagedEntry as error:
@@ -480,7 +500,7 @@ def _open_folder(config: Config, *, suspects: bool) -> Storage:
     except DamagedTree as error:
         raise StopError(_without_tree(str(error), config)) from None
     except StorageError as error:
-        raise StopError(_explained(error, config.data_dir)) from None
+        raise _stop_for(error, config.data_dir) from None
     return storage
 
 
@@ -559,6 +579,12 @@ def _server(config: Config, storage: Storage, service_manager: ServiceManager) -
 def _first(group: BaseExceptionGroup[E]) -> E:
     first = group.exceptions[0]
     return _first(first) if isinstance(first, BaseExceptionGroup) else first
+
+
+def _stop_for(fault: Exception, data_dir: Path) -> StopError:
+    if isinstance(fault, DiskFull) and fault.path is not None:
+        return NoRoomError(str(fault), fault.path)
+    return StopError(_explained(fault, data_dir))
 
 
 def _explained(fault: Exception, data_dir: Path) -> str:

@@ -9,11 +9,13 @@ import sys
 import threading
 from contextlib import closing, nullcontext
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
 import attrs
 import pytest
 import trio
+import trio.testing
 
 from coord import jute, server
 from coord.config import structure
@@ -31,7 +33,7 @@ from coord.replica.peers.exits import (
     Witness,
 )
 from coord.replica.peers.links import RemovedError
-from coord.server import RELOADS_MAX, STARTS_SKIPPED, Server, StartError, StopError
+from coord.server import RELOADS_MAX, STARTS_SKIPPED, NoRoomError, Server, StartError, StopError
 from coord.state.genesis import WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
 from coord.status import admin_pages
 from coord.status.admin_pages import AdminRequest
@@ -190,6 +192,22 @@ async def test_an_error_that_no_rebuild_repairs_stops_the_replica(starts, tmp_pa
     assert_released(file)
     await starts.run(file)
     assert starts.lacked_tree == [False, False]
+
+
+async def test_a_full_volume_stops_the_replica_with_an_error_of_its_own(starts, tmp_path, caplog):
+    file = loopback(tmp_path, 3)
+    with pytest.raises(NoRoomError, match="no room"):
+        await starts.run(file, DiskFull("no room", file.data_dir))
+    assert "waits up to 30 s for room" in caplog.text
+    assert_released(file)
+
+
+async def test_a_signal_ends_the_wait_for_room(starts, tmp_path, caplog):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(starts.run, loopback(tmp_path, 3), DiskFull("no room", Path("/proc")))
+        while "for room" not in caplog.text:
+            await trio.testing.wait_all_tasks_blocked()
+        starts.signal.send_nowait(signal.SIGTERM)
 
 
 async def last_line(starts, file, *faults):

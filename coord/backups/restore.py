@@ -53,7 +53,7 @@ from coord.state.sites import Sites, keeping_sites_of
 from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.flushes import flush_file
 from coord.storage.folder import IDENTITY, TO_EMPTY, Disks, lost_disks
-from coord.storage.lmdb_environment import DATA, FOLDER_MODE, LOG, sync_folder
+from coord.storage.lmdb_environment import DATA, FOLDER_MODE, LOG, raise_if_full, sync_folder
 from coord.storage.quarantine import records_in, remove_records
 from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
@@ -248,6 +248,7 @@ class Rescue:
         except OSError as error:
             shutil.rmtree(kept, ignore_errors=True)
             folder.remove_tree(name)
+            raise_if_full(error, folder.path)
             raise StorageFailed(
                 f"cannot copy the data in {folder.path}: {error.strerror}; check the disk and its"
                 " free space"

@@ -66,6 +66,11 @@ SHORT_ENSEMBLE: Final = (
 ROOMY_ENSEMBLE: Final = "a replication quorum has room again: clients' writes are accepted"
 
 
+def reserve_of(total_bytes: int) -> int:
+    """Return the reserve of a volume of this size."""
+    return min(RESERVE_BYTES, total_bytes // RESERVE_SHARE)
+
+
 @frozen
 class Space:
     """One measurement of a volume."""
@@ -80,7 +85,7 @@ class Space:
     @property
     def reserve_bytes(self) -> int:
         """The room that is kept for deletes."""
-        return min(RESERVE_BYTES, self.total_bytes // RESERVE_SHARE)
+        return reserve_of(self.total_bytes)
 
     def leaves(self, bytes_needed: int) -> bool:
         """Whether this much room is left, half of it on the volume itself."""

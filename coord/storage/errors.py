@@ -1,5 +1,7 @@
 """The errors of storage. None of them is ever retried."""
 
+from pathlib import Path
+
 
 class StorageError(Exception):
     """Something is wrong with the data folder, and the replica cannot ignore it."""
@@ -22,6 +24,15 @@ class StorageFailed(StorageError):  # noqa: N818 - says what happened
 
 class DiskFull(StorageFailed):
     """There was no room for a write: the disk, a quota, a file size limit or the map is full."""
+
+    def __init__(self, text: str = "", path: Path | None = None) -> None:
+        super().__init__(text)
+        self.path = path
+        """A path on the full volume. None for a limit of the process, which no free space lifts."""
+
+
+class FullFolder(DataFolderError, DiskFull):  # noqa: N818 - says what happened
+    """There was no room to create the data folder, or its first files."""
 
 
 class Damaged(StorageError):  # noqa: N818 - says what happened

@@ -16,11 +16,12 @@ from pathlib import Path
 from typing import Final
 
 from coord.host import unix
-from coord.storage.errors import DataFolderError, StorageError, StorageFailed
+from coord.storage.errors import DataFolderError, FullFolder, StorageError, StorageFailed
 from coord.storage.lmdb_environment import (
     DATA,
     FOLDER_MODE,
     LOG,
+    raise_if_full,
     refuse_other_hosts,
     sync_folder,
     whole_file,
@@ -110,6 +111,7 @@ class DataFolder:
         except FileNotFoundError:
             return
         except OSError as error:
+            raise_if_full(error, self.path)  # with copy-on-write, even deleting takes room
             raise StorageFailed(
                 f"cannot remove the unused tree {self.path / name}: {error.strerror}; check the"
                 " disk and the permissions"
@@ -204,6 +206,7 @@ def _usable(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
+        raise_if_full(error, path, FullFolder)
         is_denied = isinstance(error, PermissionError)
         who = f" for user {unix.geteuid()}, who should own all of it" if is_denied else ""
         place = "" if error.filename in (None, str(path)) else f" ({error.filename})"
@@ -287,6 +290,7 @@ def _write_identity(path: Path, layout: int, replica_id: int) -> None:
         with whole_file(path / IDENTITY) as file:
             file.write(json.dumps({"format": layout, "replica": replica_id}).encode())
     except OSError as error:
+        raise_if_full(error, path, FullFolder)
         raise DataFolderError(
             f"The data folder {path} cannot be written: {error.strerror}. Check its permissions"
             " and the disk."

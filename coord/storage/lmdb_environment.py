@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import lmdb
 
 from coord.host import unix
+from coord.replica.disk_reserve import reserve_of
 from coord.storage.errors import Damaged, DataFolderError, DiskFull, StorageError, StorageFailed
 from coord.storage.flushes import flush_file
 from coord.storage.lmdb_pages import MAGIC
@@ -53,7 +54,7 @@ SHARE: Final = 4
 MAP_BYTES_MIN: Final = 128 << 20
 """The smallest usable map: the log keeps 16 MiB, plus all entries since the last checkpoint."""
 
-_NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+_NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 _NO_ROOM_TEXTS: Final = tuple(os.strerror(code) for code in _NO_ROOM)
 _ROOM_BYTES_MIN: Final = 4 << 20
 """With less than this free, any failed write counts as a full disk."""
@@ -150,6 +151,7 @@ def sync_folder(path: Path) -> None:
     except OSError as error:
         if error.errno == errno.EINVAL:  # not supported, as on some shares
             return
+        raise_if_full(error, path)
         raise StorageFailed(
             f"cannot flush the folder {path} to disk: {error.strerror}; check the disk"
         ) from error
@@ -219,13 +221,31 @@ def new_folder(path: Path) -> Iterator[Path]:
 def failure(error: lmdb.Error | OSError, path: Path) -> StorageFailed:
     """Translate a failed write into DiskFull or StorageFailed."""
     text = str(error)
-    is_full = isinstance(error, lmdb.DiskError | lmdb.MapFullError) or any(
-        known in text for known in _NO_ROOM_TEXTS
-    )
-    # LMDB reports a short write on a full disk as an I/O error.
+    if isinstance(error, lmdb.MapFullError) or os.strerror(errno.EFBIG) in text:
+        return DiskFull(f"no room for a write in {path}: {text}; raise `ulimit -f` or `ulimit -v`")
+    is_full = isinstance(error, lmdb.DiskError) or any(known in text for known in _NO_ROOM_TEXTS)
     if is_full or free_bytes(path) < _ROOM_BYTES_MIN:
-        return DiskFull(f"no room for a write in {path}: {text}; free some space on that disk")
+        return _no_room(text, path)
     return StorageFailed(f"a write in {path} failed: {text}; check the disk")
+
+
+def _no_room(reason: object, path: Path, kind: type[DiskFull] = DiskFull) -> DiskFull:
+    return kind(f"no room for a write in {path}: {reason}; free some space on that disk", path)
+
+
+def raise_if_full(error: OSError, path: Path, kind: type[DiskFull] = DiskFull) -> None:
+    """Raise DiskFull if a write to `path` has failed because its volume or its quota is full."""
+    if error.errno in _NO_ROOM:
+        raise _no_room(error.strerror, path, kind) from error
+
+
+def create_folder(path: Path) -> None:
+    """Create the folder of a new environment; raises DiskFull or OSError."""
+    try:
+        path.mkdir(FOLDER_MODE)
+    except OSError as error:
+        raise_if_full(error, path)
+        raise
 
 
 @contextmanager
@@ -253,6 +273,23 @@ def free_bytes(path: Path) -> int:
         return _ROOM_BYTES_MIN  # unknown: do not claim that the disk is full
 
 
+def is_below_reserve(path: Path) -> bool:
+    """Tell whether less than a replica's reserve is free on a volume; False if that is unknown."""
+    try:
+        total, free = volume_bytes(path)
+    except OSError:
+        return False
+    return free < reserve_of(total)
+
+
+def _allocate_lock_file(folder: Path) -> None:
+    """LMDB would create it without blocks, and write through a map: SIGBUS on a full volume."""
+    file = folder / "lock.mdb"
+    if not file.exists() or not file.stat().st_size:
+        file.touch(0o600)
+        file.write_bytes(bytes(mmap.PAGESIZE))
+
+
 class Environment:
     """One LMDB environment and its named databases."""
 
@@ -271,6 +308,8 @@ class Environment:
         try:
             path.mkdir(FOLDER_MODE, exist_ok=True)
             map_bytes = map_bytes_for(path / DATA, map_bytes)
+            if locked:
+                _allocate_lock_file(path)
             self._lmdb: lmdb.Environment = lmdb.open(
                 str(path),
                 map_size=map_bytes,
@@ -288,6 +327,7 @@ class Environment:
         except lmdb.Error as error:
             raise self.failure(error) from error
         except OSError as error:
+            raise_if_full(error, path)
             raise StorageFailed(
                 f"cannot open {path}: {error.strerror}; check the disk and the permissions"
             ) from error
@@ -310,6 +350,7 @@ class Environment:
             if file.stat().st_size < length:
                 os.truncate(file, length)
         except OSError as error:
+            raise_if_full(error, self.path)
             raise StorageFailed(
                 f"cannot extend {file}: {error.strerror}; check the disk and its free space"
             ) from error
@@ -334,10 +375,17 @@ class Environment:
             raise self.failure(error) from error
 
     def commit(self, transaction: Transaction) -> None:
-        """End the write transaction."""
+        """End the write transaction.
+
+        LMDB reports a short write as an I/O error. The free space afterwards may not show that the
+        volume was full, because the program that filled it may have deleted its file by then.
+        """
+        was_short = is_below_reserve(self.path)
         try:
             transaction.commit()
         except lmdb.Error as error:
+            if os.strerror(errno.EIO) in str(error) and (was_short or is_below_reserve(self.path)):
+                raise _no_room(f"{error}, on a nearly full volume", self.path) from error
             raise self.failure(error) from error
 
     @contextmanager

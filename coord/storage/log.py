@@ -43,7 +43,7 @@ from coord.consensus.log import HardState, LogEntry, LogPosition, follows, posit
 from coord.replica.rounds_interface import WritableLog
 from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
-from coord.storage.errors import DamagedEntry, DamagedLog, StorageError, StorageFailed
+from coord.storage.errors import DamagedEntry, DamagedLog, DiskFull, StorageError, StorageFailed
 from coord.storage.lmdb_environment import Database, Environment, Transaction, reading, sync_folder
 from coord.storage.log_file import LARGE_BYTES, FlushMark, undo_commit
 from coord.storage.write_ahead import SECRET_BYTES, Cycle, Frame, WriteAhead
@@ -125,6 +125,8 @@ class DurableLog(WritableLog):
         it."""
         self._is_committed = False
         """The committing thread sets this, and `finish` clears it."""
+        self._lack_of_room: DiskFull | None = None
+        """Why a commit has failed, in case the loop writes again before its thread has told it."""
 
         self.writes_ahead = False
         cycle = Cycle(self._reader.id(), os.urandom(SECRET_BYTES))
@@ -222,6 +224,13 @@ class DurableLog(WritableLog):
 
     def commit(self) -> None:
         """Make one staged write durable; blocks on the disk."""
+        try:
+            self._commit()
+        except DiskFull as error:
+            self._lack_of_room = error
+            raise
+
+    def _commit(self) -> None:
         transaction = self._transaction
         if transaction is None:
             self._ahead.flush()
@@ -404,7 +413,7 @@ class DurableLog(WritableLog):
     def _finish_all(self) -> None:
         self.finish()
         if self.under_way:
-            raise StorageFailed(
+            raise self._lack_of_room or StorageFailed(
                 f"the log cannot continue, because its last write in {self._environment.path} has"
                 " failed; check the disk, then restart the replica"
             )

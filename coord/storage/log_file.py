@@ -19,7 +19,7 @@ from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
 from coord.storage.errors import StorageFailed
 from coord.storage.flushes import drop_cached, flush_data, flush_file
-from coord.storage.lmdb_environment import DATA
+from coord.storage.lmdb_environment import DATA, raise_if_full
 from coord.storage.lmdb_pages import (
     HEAD_BYTES,
     NUMBER_AT,
@@ -46,10 +46,11 @@ _NUMBER_BITS: Final = 48
 
 @contextmanager
 def writing_to(path: Path) -> Iterator[None]:
-    """Turn an OSError into StorageFailed."""
+    """Turn an OSError into DiskFull or StorageFailed."""
     try:
         yield
     except OSError as error:
+        raise_if_full(error, path)
         raise StorageFailed(
             f"a write in {path} failed: {error.strerror}; check the disk"
         ) from error

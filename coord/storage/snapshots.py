@@ -27,10 +27,10 @@ import lmdb
 from coord.storage.checksum import verified
 from coord.storage.errors import DamagedTree, SnapshotError, TransferExpired
 from coord.storage.lmdb_environment import (
-    FOLDER_MODE,
     LOG,
     Database,
     Environment,
+    create_folder,
     free_bytes,
     reading,
 )
@@ -282,7 +282,7 @@ class SnapshotWriter(ChunkReader):
     def __init__(self, path: Path) -> None:
         """Create the folder, which must not exist."""
         super().__init__()
-        path.mkdir(FOLDER_MODE)
+        create_folder(path)
         # Nothing needs to be durable before `finish`: a start deletes an unfinished tree.
         self._environment = Environment(
             path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedTree

@@ -41,7 +41,7 @@ from coord.storage.checkpoint import (
     read_journal,
 )
 from coord.storage.errors import DamagedTree
-from coord.storage.lmdb_environment import DATA, FOLDER_MODE, Environment, reading
+from coord.storage.lmdb_environment import DATA, Environment, create_folder, reading
 from coord.storage.lmdb_pages import Scrub
 from coord.storage.memtable import MISSING, TABLE_PREFIXES, Memtable, RecordCache
 from coord.storage.tree_file import (
@@ -103,7 +103,7 @@ class TreeStore(Store):
         map_bytes: int = MAP_BYTES,
     ) -> "TreeStore":
         """Create an empty tree, durably, in a new folder."""
-        path.mkdir(FOLDER_MODE)
+        create_folder(path)
         tree = cls.open(path, cache_bytes=cache_bytes, limits=limits, map_bytes=map_bytes)
         tree.file.environment.sync()
         return tree

@@ -63,7 +63,9 @@ def check(base: Path, work: Path, options: Namespace) -> str:
         qemu.wait(BOOT_S)  # an emulated reset may hang, so a new QEMU boots the same disks
     with guest.powered(*late):
         guest.step("after_reboot")
-        for step in ("starved", "memory_pressure", "repeated_eviction", "tree_too_large"):
+        guest.step("starved")
+        guest.step("full_disk")
+        for step in ("memory_pressure", "repeated_eviction", "tree_too_large"):
             guest.step(step)
         met = ", ".join(guest.ask(". ./guest.sh; versions").splitlines())
-    return f"{met}; first hour, HTTP unit, reboot, late disk, CPUQuota, MemoryMax; {cuts}"
+    return f"{met}; first hour, HTTP unit, reboot, late and full disk, CPUQuota, MemoryMax; {cuts}"

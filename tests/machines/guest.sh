@@ -126,6 +126,29 @@ starved() {
     eventually gauge_is coord_starved 0
 }
 
+# Another program fills the replica's volume for a minute. The unit alone must bring it back.
+full_disk() {
+    as_team
+    /opt/coord/bin/python guest_load.py writes >acknowledged 2>writer.log &
+    trap "kill $!" EXIT
+    eventually test -s acknowledged
+    mark_log
+    exits 1 fallocate --length 4G /var/lib/coord/.filler
+    eventually unit_has coord StatusText 'waiting for room.*'
+    exits 7 admin health
+    sleep 60
+    says status=75/TEMPFAIL journalctl --unit coord --after-cursor "$(<mark)"
+    local before=$(wc -l <acknowledged) began=$SECONDS
+    rm /var/lib/coord/.filler
+    eventually awk "END { exit NR <= $before }" acknowledged
+    echo "writes go on $((SECONDS - began)) s after the space is back"
+    sort acknowledged >wanted
+    coord ls /shop | sort >found
+    says '^$' comm -23 wanted found
+    echo "all $(wc -l <wanted) acknowledged writes are there"
+    systemctl reset-failed coord # later steps count restarts
+}
+
 tree_file() { echo /var/lib/coord/tree.*/data.mdb; }
 cached_percent() { echo $((100 * $(fincore -bno RES "$(tree_file)") / $(stat -c %s "$(tree_file)"))); }
 is_cached() { (($(cached_percent) >= 99)); }

@@ -1,6 +1,7 @@
-"""Runs in the guest, and gives its replica work: `locks` until it is killed, or a large `tree`."""
+"""Runs in the guest, and gives its replica work: its argument names one of the functions."""
 
 import sys
+from contextlib import suppress
 
 import trio
 
@@ -31,9 +32,21 @@ async def tree(zk: client.Client) -> None:
             await zk.create(f"{folder}/{number}", bytes(500_000))
 
 
+async def writes(zk: client.Client) -> None:
+    """Print the name of each acknowledged znode, until this program is killed."""
+    while True:
+        with suppress(client.ZooKeeperError):
+            try:
+                path = await zk.create("/shop/write-", sequence=True)
+                print(path.removeprefix("/shop/"), flush=True)
+            except client.QuotaExceeded:
+                await zk.delete("/shop/" + "x" * 200_000)  # a delete still takes room in the log
+        await trio.sleep(0.1)
+
+
 async def main(work: str) -> None:
     async with client.connect(session_timeout=PATIENCE_S, connect_timeout=PATIENCE_S) as zk:
-        await {"locks": locks, "tree": tree}[work](zk)
+        await {"locks": locks, "tree": tree, "writes": writes}[work](zk)
 
 
 if __name__ == "__main__":

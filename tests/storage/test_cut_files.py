@@ -1,4 +1,4 @@
-"""After files of its folder were cut, a replica has all that it stored, or knows that it may not."""
+"""After its files were cut, a replica has all that it stored, or knows that it may not."""
 
 import os
 import shutil

@@ -2,14 +2,15 @@
 
 import errno
 import os
+import resource
 
 import lmdb
 import pytest
 
-from coord.storage import log_file
+from coord.storage import lmdb_environment, log_file
 from coord.storage.errors import DamagedLog, DamagedTree, DataFolderError, DiskFull, StorageFailed
 from coord.storage.folder import IDENTITY, DataFolder
-from coord.storage.lmdb_environment import DATA, Environment
+from coord.storage.lmdb_environment import DATA, Environment, failure
 from coord.storage.log_file import FlushMark
 from coord.storage.snapshots import SnapshotWriter
 from tests.storage.samples import history, persist
@@ -80,8 +81,8 @@ def test_a_library_without_lmdb_0_9_is_refused(tmp_path, monkeypatch, version):
 
 def test_an_identity_that_cannot_be_read_or_written_is_a_storage_error(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("coord.storage.lmdb_environment.flush_file", failing_with(errno.ENOSPC))
-        with pytest.raises(DataFolderError, match="cannot be written: No space"):
+        patch.setattr("coord.storage.lmdb_environment.flush_file", failing_with(errno.EROFS))
+        with pytest.raises(DataFolderError, match="cannot be written: Read-only"):
             DataFolder(tmp_path, 1)
     (tmp_path / IDENTITY).mkdir()
     with pytest.raises(DataFolderError, match="cannot be read"):
@@ -164,3 +165,47 @@ def test_a_log_whose_flush_fails_is_unmapped_before_its_cached_pages_are_dropped
         file.flush()
     file.close()
     assert was_unmapped == [True]
+
+
+@pytest.mark.parametrize(
+    ("free_mib", "wanted"),
+    [([100, 900], DiskFull), ([900, 100], DiskFull), ([900, 900], StorageFailed)],
+    ids=["short before", "short afterwards", "never short"],
+)
+def test_a_short_write_of_lmdb_is_a_full_disk_below_the_reserve(
+    tmp_path, monkeypatch, free_mib, wanted
+):
+    def volume_bytes(_path):
+        has_written = (tmp_path / DATA).stat().st_size == limit
+        return 1 << 30, free_mib[has_written] << 20
+
+    environment, limit = opened(tmp_path), 100_000
+    transaction = environment.write()
+    transaction.put(b"key", bytes(2 * limit))
+    monkeypatch.setattr(lmdb_environment, "volume_bytes", volume_bytes)
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limits[1]))
+    try:
+        with pytest.raises(StorageFailed, match=os.strerror(errno.EIO)) as raised:
+            environment.commit(transaction)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+        environment.close()
+    assert raised.type is wanted
+
+
+def test_a_limit_of_the_process_names_no_volume_to_wait_for(tmp_path):
+    assert failure(lmdb.Error(os.strerror(errno.EDQUOT)), tmp_path).path == tmp_path
+    assert failure(lmdb.Error(os.strerror(errno.EFBIG)), tmp_path).path is None
+    assert failure(lmdb.MapFullError("full"), tmp_path).path is None
+
+
+def test_a_write_after_one_without_room_names_the_same_cause(open_log, monkeypatch):
+    log = open_log()
+    log.write_ahead()
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "pwrite", failing_with(errno.ENOSPC))
+        with pytest.raises(DiskFull):
+            log.write([persist(*ENTRIES)])
+    with pytest.raises(DiskFull):
+        log.name_tree("tree.2")

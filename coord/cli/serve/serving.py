@@ -13,13 +13,15 @@ from coord.cli.connecting import shown
 from coord.cli.version import outdated
 from coord.config import Config, ConfigError, load
 from coord.driver.bug_containment import described
-from coord.server import StartError, StopError, run
+from coord.server import NoRoomError, StartError, StopError, run
 
 LOG = logging.getLogger("coord.cli.serving")
 STDERR: Final = 2
 STOPPED: Final = 1
 UNUSABLE: Final = 2
 """The exit statuses of a replica that had to stop, and of one that could not start."""
+NO_ROOM: Final = 75
+"""EX_TEMPFAIL. The installed systemd units restart a replica after any status above 2."""
 
 
 def run_replica(path: Path, join: str) -> int:
@@ -78,6 +80,8 @@ def reasons(error: Exception) -> tuple[int, list[str]]:
         str(each) if isinstance(each, StartError | StopError) else f"stopped by {described(each)}"
         for each in faults
     ]
+    if all(isinstance(each, NoRoomError) for each in faults):
+        return NO_ROOM, lines
     cannot_start = any(isinstance(each, StartError) for each in faults)
     return UNUSABLE if cannot_start else STOPPED, list(dict.fromkeys(lines))
 

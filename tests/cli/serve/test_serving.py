@@ -1,9 +1,11 @@
 """How `coord serve` reports why a replica stopped."""
 
+from pathlib import Path
+
 import pytest
 
 from coord.cli.serve.serving import STOPPED, UNUSABLE, reasons
-from coord.server import StartError, StopError
+from coord.server import NoRoomError, StartError, StopError
 
 
 @pytest.mark.parametrize(
@@ -12,6 +14,8 @@ from coord.server import StartError, StopError
         (StartError("no folder"), UNUSABLE, ["no folder"]),
         (ExceptionGroup("", [ExceptionGroup("", [StopError("bad disk")])]), STOPPED, ["bad disk"]),
         (ExceptionGroup("", [StopError("twice"), StopError("twice")]), STOPPED, ["twice"]),
+        (NoRoomError("full", Path()), 75, ["full"]),
+        (ExceptionGroup("", [NoRoomError("a", Path()), StopError("b")]), STOPPED, ["a", "b"]),
     ],
 )
 def test_an_expected_failure_is_reported_in_one_sentence(error, status, lines):

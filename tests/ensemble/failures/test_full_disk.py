@@ -2,16 +2,21 @@
 
 import contextlib
 import shutil
+import socket
 import subprocess
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from kazoo.exceptions import QuotaExceededError
 
 from coord.client import QuotaExceeded, blocking
+from coord.storage.errors import DiskFull
+from coord.storage.storage import Storage
 from tests.support import frames
 from tests.support.commands import coord_here, run_coord
-from tests.support.probe import Probe
+from tests.support.probe import ClosedError, Probe
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble, kazoo
 
@@ -22,19 +27,23 @@ VALUE = b"x" * 900_000
 
 @contextlib.contextmanager
 def small_disk(folder, mib):
-    """Mount it at a folder; skip the test where that is not permitted."""
-    folder.mkdir()
-    command = ["mount", "-t", "tmpfs", "-o", f"size={mib}m", "coord-test", str(folder)]
-    try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
-    except OSError as error:
-        pytest.skip(f"no small disk to fill: mount cannot be run ({error.strerror})")
-    if done.returncode:
-        pytest.skip(f"no small disk to fill: mounting is not permitted ({done.stderr.strip()})")
-    try:
-        yield folder
-    finally:
-        subprocess.run(["umount", "--lazy", str(folder)], timeout=20, check=True)
+    """Link a folder to it; skip the test where mounting is not permitted.
+
+    The mount point is outside the test's folder, which pytest deletes even after a crash.
+    """
+    place = Path(tempfile.mkdtemp(prefix="coord-disk-"))
+    command = ["mount", "-t", "tmpfs", "-o", f"size={mib}m", "coord-test", str(place)]
+    with contextlib.ExitStack() as stack:
+        stack.callback(place.rmdir)
+        try:
+            done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
+        except OSError as error:
+            pytest.skip(f"no small disk to fill: mount cannot be run ({error.strerror})")
+        if done.returncode:
+            pytest.skip(f"no small disk to fill: mounting is not permitted ({done.stderr.strip()})")
+        stack.callback(subprocess.run, ["umount", "--lazy", str(place)], timeout=20, check=True)
+        folder.symlink_to(place)
+        yield place
 
 
 def refusals(ensemble):
@@ -163,3 +172,49 @@ def test_large_concurrent_writes_stop_before_the_disk_reserve_and_resume_after_d
             for path in (path for path, error in zip(paths, errors, strict=True) if not error):
                 client.delete(path)
         wait_for(lambda: create_long(ensemble, "/again") == 0, "room for a long write")
+
+
+def leave(disk, free_bytes):
+    """Take the rest of a disk, as another program does; return its file."""
+    ballast = disk / ".ballast"
+    with ballast.open("wb", buffering=0) as file:
+        file.write(bytes(shutil.disk_usage(disk).free - free_bytes))
+    return ballast
+
+
+def test_a_replica_that_a_full_disk_has_stopped_waits_for_room_and_exits_with_75(tmp_path):
+    takes_room = frames.text("/" + "x" * 500_000) + frames.int32(-1)
+    with small_disk(tmp_path / "1", 32) as disk, CoordEnsemble(tmp_path, 1) as ensemble:
+        replica = ensemble.processes[1]
+        with contextlib.suppress(ClosedError, ConnectionError), Probe(ensemble.address(1)) as probe:
+            probe.create("/kept", b"acknowledged")
+            ballast = leave(disk, 0)
+            for _ in range(100):
+                probe.call(frames.DELETE, takes_room)
+        wait_for(lambda: f"The volume {disk} has 0 MiB free" in replica.output, "it says so")
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(ensemble.address(1))
+        assert replica.running
+        ballast.unlink()
+        wait_for(lambda: not replica.running, "it exits")
+        assert replica.status == 75
+        assert replica.output.splitlines()[-1].startswith("coord: no room for a write in")
+        ensemble.start()
+        with Probe(ensemble.address(1)) as probe:
+            assert probe.get("/kept")[0] == b"acknowledged"
+
+
+def test_a_first_start_that_runs_out_of_room_at_any_step_says_so_and_can_be_repeated(tmp_path):
+    full_paths = []
+    with small_disk(tmp_path / "disk", 1) as disk:
+        for pages in range(40):
+            ballast = leave(disk, pages * 4096)
+            try:
+                Storage.open(disk / "data", 1).close()
+            except DiskFull as error:
+                full_paths.append(error.path.relative_to(disk).as_posix())
+            ballast.unlink()
+            Storage.open(disk / "data", 1).close()
+            shutil.rmtree(disk / "data")
+    assert set(full_paths) == {"data", "data/log", "data/log/flushed", "data/tree.1"}
+    assert len(full_paths) < 40

@@ -1,0 +1,52 @@
+"""Delays the exit of a replica that a full volume has stopped, until the volume has room.
+
+Its supervisor starts it again at once. Without room, each start would attract clients, and might
+fetch a large snapshot in vain. The wait is limited, because a start may need less room than it
+asks for, and frees what an unfinished snapshot has taken.
+"""
+
+import os
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from coord.replica.disk_reserve import MIB
+from coord.status.event_log import Level, Line
+from coord.storage.lmdb_environment import free_bytes, is_below_reserve
+
+WAIT_S: Final = 30
+LOOK_EVERY_S: Final = 0.5
+
+
+async def await_room(path: Path, fault: str, tell: Callable[[Line], None]) -> bool:
+    """Log the fault of a write to `path`, and wait. Return whether its volume has room."""
+    # A first start may have failed to create its folder.
+    path = Path(os.path.realpath(path))  # noqa: ASYNC240 - nothing else runs any more
+    folder = next(filter(os.path.isdir, (path, *path.parents)))
+    volume = next(filter(os.path.ismount, (folder, *folder.parents)), folder)
+    text = (
+        f"{fault}. The volume {volume} has {free_bytes(folder) // MIB} MiB free. Delete nothing in"
+        f" the data folder. This replica has stopped; it waits up to {WAIT_S} s for room, and then"
+        " exits so that it can be started again"
+    )
+    tell(Line(Level.ERROR, text))
+    with trio.move_on_after(WAIT_S):
+        while not _has_room(folder):  # noqa: ASYNC110 - a volume has no event to wait for
+            await trio.sleep(LOOK_EVERY_S)
+        return True
+    return False
+
+
+def _has_room(folder: Path) -> bool:
+    """Free space is not enough: only a write shows that a quota and the inodes are not used up."""
+    if is_below_reserve(folder):
+        return False
+    try:
+        with tempfile.TemporaryFile(prefix=".", dir=folder) as probe:
+            probe.write(os.urandom(MIB))
+    except OSError:
+        return False
+    return True
