@@ -26,6 +26,7 @@ from typing import Any, Final
 from coord.consensus.configuration import Configuration
 from coord.consensus.effects import NOTHING, Effects, InstalledSnapshot, Persist
 from coord.consensus.log import EntryKind, LogEntry, LogPosition, position_after
+from coord.consensus.messages import Heartbeat, PreVote
 from coord.consensus.node import Node
 from coord.consensus.propose_and_ack import decode_steady
 from coord.consensus.settings import NodeSettings, Recovered
@@ -87,6 +88,8 @@ TICK_MS_MIN: Final = 5
 """More frequent ticks cost more than they find."""
 _OPERATIONS: Final = int(EntryKind.OPERATIONS)
 _CONFIGURATION: Final = int(EntryKind.CONFIGURATION)
+_SEEKS_CONTACT: Final[frozenset[int]] = frozenset({PreVote.TAG, Ping.TAG, Heartbeat.TAG})
+"""What a follower, an observer and a leader keep sending if they have missed their removal."""
 
 
 class Replica:
@@ -486,6 +489,9 @@ class Replica:
                 f"a peer sent a {type(message).__name__} message, which is not allowed after the"
                 " greeting; check that it runs a compatible release"
             )
+        # This comes last, because the message may have made its sender this replica's leader.
+        if frame[0] in _SEEKS_CONTACT and self.links.is_to_former_member(link) and self.serves:
+            link.transport.close()  # the refusal of its next Hello tells it of its removal
 
     def _piece_arrived(self, peer: int, piece: Piece) -> None:
         link = self.links.ready[peer]

@@ -180,7 +180,11 @@ def add(
 @_quorums
 @changing
 async def remove(reconfig: ReconfigClient, replicas: tuple[int, ...], quorums: str) -> None:
-    """Remove REPLICAS, which then stop by themselves. Never reuse their ids."""
+    """Remove REPLICAS, which then stop by themselves. Never reuse their ids.
+
+    A replica that misses its removal stops only once it has reached all members that it knows. If
+    one of those is down or gone, stop the replica by hand.
+    """
     await reconfig.show_and_change(_line_of(quorums), ",".join(map(str, replicas)))
     print(f"removed: {named(replicas)}")
 

@@ -11,6 +11,9 @@ A replica with an empty log has no ensemble yet and is accepted everywhere; cons
 disk id whether its vote counts. An unknown replica of the same ensemble is accepted if its log goes
 further: it has joined while this replica was away.
 
+A replica that has missed its own removal exits once all members have refused its Hello. An open link
+would prevent that, so a serving member closes it when the former member seeks contact.
+
 A restore from a backup, or a rescue from a surviving replica, founds a new ensemble, while some
 hosts may still have folders of the old one. Neither ensemble may lose acknowledged writes, in
 whatever order the replicas start:
@@ -135,6 +138,8 @@ class Link:
         """The peer's replica id; 0 until its Hello."""
         self.dialed = peer != 0
         self.ready = False
+        self.hello: Hello | None = None
+        """The peer's Hello, once it is accepted."""
         self.disk_id = 0
         self.belongs = False
         """Whether the peer has the data of an ensemble."""
@@ -316,6 +321,7 @@ class Links:
         if not link.dialed:
             link.peer = message.sender
             self._greet(link)
+        link.hello = message
         link.disk_id = message.disk_id
         link.belongs = message.ensemble != 0
         link.level = max(1, message.level)
@@ -367,6 +373,16 @@ class Links:
             )
         if self._node.has_joined:
             raise RemovedError(self._own_id)
+
+    def is_to_former_member(self, link: Link) -> bool:
+        """Whether a finished change has removed the link's peer, and that peer does not lead.
+
+        An unknown peer whose Hello is still ahead of this replica's log may be the next leader.
+        """
+        node = self._node
+        if link.peer in node.others or link.peer == node.leader or link.hello is None:
+            return False
+        return node.has_stable_members and not self._may_have_joined(link.hello)
 
     def tick(self, now_ms: int, level: int) -> None:
         """Take the format level in force, and forget old refusals: their senders may be gone."""

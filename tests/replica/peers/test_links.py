@@ -99,6 +99,22 @@ def test_a_stranger_whose_log_goes_further_joined_while_this_replica_was_away():
 
 
 @pytest.mark.parametrize(
+    "doubt",
+    [{"others": (2, 9)}, {"leader": 9}, {"has_stable_members": False}, {"progress": lambda: HERE}],
+    ids=["member", "leader", "changing", "behind"],
+)
+def test_a_peer_is_a_former_member_only_beyond_doubt(doubt):
+    node = known(1)
+    links = Links(node, pytest.fail)
+    link = links.accepted(FakeTransport(shown={9}))
+    assert links.greeted(link, hello(9, 1, progress=FURTHER))
+    node.progress = lambda: FURTHER
+    assert links.is_to_former_member(link)
+    vars(node).update(doubt)
+    assert not links.is_to_former_member(link)
+
+
+@pytest.mark.parametrize(
     ("message", "words"),
     [
         (hello(2, 1, ensemble=5), "belongs to ensemble"),

@@ -6,10 +6,6 @@ lag, while the others commit quickly. The operator does one of two things:
 * restarts a replica that lags and then any other, and waits before the second restart until no
   replica is behind, as the manual says;
 * asks to remove a follower, or to make it an observer. The leader may refuse.
-
-A known fault fails a rare seed, such as 500068. If the leader changes before a removed replica has
-caught up, nobody tells that replica of its removal until its links are opened again. Meanwhile it
-serves nobody, but does not exit.
 """
 
 import trio
