@@ -18,9 +18,11 @@ class Memory(NamedTuple):
 
     total_bytes: int
     available_bytes: int
-    """What is free or only caches files; 0 if the system does not tell."""
+    """What is free, or holds caches that the kernel can reclaim; 0 if the system does not tell."""
     is_cgroup: bool = False
     """Whether `total_bytes` is the limit of a cgroup."""
+    tells_available: bool = True
+    """Whether the system tells `available_bytes`. A full cgroup has 0 available too."""
 
 
 def measure_memory(proc: Path = PROC) -> Memory:
@@ -28,21 +30,23 @@ def measure_memory(proc: Path = PROC) -> Memory:
 
     Raises OSError for a passing failure, as when no descriptor is left.
     """
-    found = [_of_host(proc), *map(_of_cgroup, _cgroups(proc))]
+    host = _of_host(proc)
+    found = [host, *map(_of_cgroup, _cgroups(proc))]
     smallest = min(found, key=lambda each: each.total_bytes)
     available = min(each.available_bytes for each in found)
-    return Memory(smallest.total_bytes, available, smallest.is_cgroup)
+    return Memory(smallest.total_bytes, available, smallest.is_cgroup, host.tells_available)
 
 
 def _of_host(proc: Path) -> Memory:
     kib = _figures(proc / "meminfo")
     if "MemTotal" in kib:
-        return Memory(kib["MemTotal"] << 10, kib.get("MemAvailable", 0) << 10)
+        available = kib.get("MemAvailable", 0) << 10
+        return Memory(kib["MemTotal"] << 10, available, tells_available="MemAvailable" in kib)
     try:
         pages = os.sysconf("SC_PHYS_PAGES")  # type: ignore[attr-defined,unused-ignore]
     except (OSError, ValueError):
         pages = 0
-    return Memory(pages * mmap.PAGESIZE if pages > 0 else sys.maxsize, 0)
+    return Memory(pages * mmap.PAGESIZE if pages > 0 else sys.maxsize, 0, tells_available=False)
 
 
 def _of_cgroup(folder: Path) -> Memory:
@@ -54,6 +58,7 @@ def _of_cgroup(folder: Path) -> Memory:
     # In v1, only the figures with this prefix include the descendants.
     prefix = "total_" if "total_active_file" in stat else ""
     cached = stat.get(f"{prefix}active_file", 0) + stat.get(f"{prefix}inactive_file", 0)
+    cached += stat.get("slab_reclaimable", 0)  # v1 does not tell which slabs are reclaimable
     return Memory(limit, max(0, limit - used + cached), is_cgroup=True)
 
 

@@ -45,6 +45,19 @@ def test_cached_files_are_available_but_shared_memory_is_not(measured):
     assert measured("0::/", files).available_bytes == 100
 
 
+def test_only_reclaimable_slabs_are_available(measured):
+    stat = "slab_reclaimable 300\nslab_unreclaimable 100\nslab 400"
+    files = {"memory.max": 500, "memory.current": 450, "memory.stat": stat}
+    assert measured("0::/", files).available_bytes == 350
+
+
+@pytest.mark.parametrize("meminfo", ["", "MemTotal: 8 kB"])
+def test_a_cgroup_alone_does_not_tell_the_available_memory(measured, tmp_path, meminfo):
+    assert measured("0::/", {"memory.max": 500}).tells_available
+    (tmp_path / "meminfo").write_text(meminfo)
+    assert measure_memory(tmp_path) == Memory(500, 0, is_cgroup=True, tells_available=False)
+
+
 def test_a_full_ancestor_leaves_little_available_below_the_own_limit(measured):
     files = {"a/b/memory.max": 500, "a/memory.max": 900, "a/memory.current": 890}
     assert measured("0::/a/b", files) == Memory(500, 10, is_cgroup=True)

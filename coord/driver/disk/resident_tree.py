@@ -158,7 +158,7 @@ class ResidentTree:
             return
         file = self._storage.tree.file
         self._set_warning(_shortage(file.used_bytes, memory))
-        if self.warning:
+        if self.warning or not memory.tells_available:
             self.stop()
             return
         if (path := file.environment.path / DATA) != self._kept:

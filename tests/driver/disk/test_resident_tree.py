@@ -203,10 +203,16 @@ def test_the_log_says_once_that_a_file_of_mostly_free_pages_is_not_read_back(hos
 
 def test_the_log_says_once_for_each_shortage_of_memory_that_the_tree_is_not_read_back(host):
     host.keep_znodes(4)
-    for available_mib, lines in ((3, 1), (4, 1), (3, 1), (100, 1), (3, 2)):
+    for available_mib, lines in ((3, 1), (4, 1), (3, 1), (100, 1), (0, 2)):
         host.memory = partial(Memory, PLENTY.total_bytes, available_mib * MIB)
         host.tree.look()
         assert [line.text for line in host.lines] == [resident_tree.NO_ROOM] * lines
+
+
+def test_unknown_available_memory_causes_no_reading_and_no_advice(host):
+    host.memory = lambda: Memory(PLENTY.total_bytes, 0, tells_available=False)
+    host.keep_znodes(4)
+    assert (host.lines, readers()) == ([], [])
 
 
 def test_a_failed_measurement_changes_nothing(host):
