@@ -41,7 +41,7 @@ MAY_DIFFER = {
     "LeaderPlacement.<number>*4": "three times and an index",
     "configuration": "it has the index of its entry",
     "Link.disk_id": "a lost disk is replaced",
-    "Link.belongs": "it tells of the peer at the handshake",
+    "hello": "it tells of the peer at the handshake",
     "reports": "the newest of each replica",
     "SessionExpiry.<dict>": "the newest report of each replica",
 }

@@ -206,7 +206,7 @@ def test_a_refused_replica_or_one_with_a_new_disk_advises_starting_no_peer():
     ensemble.start(2)
     ensemble.run(1000)
     links.refusals.clear()
-    links.ready[2].belongs = True
+    links.ready[2].hello = attrs.evolve(links.ready[2].hello, ensemble=77)
     assert missing(ensemble[1].replica) == EMPTY
 
 

@@ -11,8 +11,8 @@ A replica with an empty log has no ensemble yet and is accepted everywhere; cons
 disk id whether its vote counts. An unknown replica of the same ensemble is accepted if its log goes
 further: it has joined while this replica was away.
 
-A replica that has missed its own removal exits once all members have refused its Hello. An open link
-would prevent that, so a serving member closes it when the former member seeks contact.
+A replica that has missed its own removal exits once all members have refused its Hello. An open
+link would prevent that, so a serving member closes it when the former member seeks contact.
 
 A restore from a backup, or a rescue from a surviving replica, founds a new ensemble, while some
 hosts may still have folders of the old one. Neither ensemble may lose acknowledged writes, in
@@ -141,8 +141,6 @@ class Link:
         self.hello: Hello | None = None
         """The peer's Hello, once it is accepted."""
         self.disk_id = 0
-        self.belongs = False
-        """Whether the peer has the data of an ensemble."""
         self.heard_ms = 0
         self.received_bytes = 0
         self.bulk_bytes = 0
@@ -161,6 +159,11 @@ class Link:
         self.is_asked = False
         self.is_silent = False
         """The peer has not answered a ping in time."""
+
+    @property
+    def belongs(self) -> bool:
+        """Whether the peer had the data of an ensemble when it greeted."""
+        return self.hello is not None and self.hello.ensemble != 0
 
     @property
     def unsent_bytes(self) -> int:
@@ -323,7 +326,6 @@ class Links:
             self._greet(link)
         link.hello = message
         link.disk_id = message.disk_id
-        link.belongs = message.ensemble != 0
         link.level = max(1, message.level)
         link.takes_pieces = message.takes_pieces
         link.ready = True
