@@ -146,7 +146,8 @@ class SessionConnection(Pipeline):
             ended += ": check that it has a quorum, and whether it needs TLS"
         offer = b"" if self.lifeline is None else OFFER + self.lifeline.ends
         appendix = offer or (b"" if config.tls is None else SHARED_RECORDS)
-        response = await self._exchange_first(self._wire.connect_frame(request, appendix), ended)
+        await self.stream.send_all(self._wire.connect_frame(request, appendix))
+        response = await self._next_early(ended)
         assert isinstance(response, ConnectResponse)
         if not session_id:  # a new ensemble may have lower zxids, so a new session starts at 0
             self.zxid = self._last_ordered_zxid = 0
@@ -159,21 +160,28 @@ class SessionConnection(Pipeline):
 
     async def ask_first(self, opcode: OpCode, request: object) -> Reply:
         """Send a request of the handshake and return its reply, before `run` starts the reader."""
+        await self.send_first(opcode, request)
+        return await self.receive_first()
+
+    async def send_first(self, opcode: OpCode, request: object) -> None:
+        """Send a request as `ask_first` does, without waiting for its reply."""
         self._xid += 1
+        await self.stream.send_all(self._wire.encode_request(self._xid, opcode, request))
+
+    async def receive_first(self) -> Reply:
+        """Return the next reply to a request of `send_first`."""
         ended = (
             "the server closed the connection before it answered the first request: if this"
             " repeats, see the server's log"
         )
-        frame = self._wire.encode_request(self._xid, opcode, request)
-        reply = await self._exchange_first(frame, ended)
+        reply = await self._next_early(ended)
         assert isinstance(reply, Reply), (
             "the server sent a watch event before any watch was set: report this as a bug of the"
             " server"
         )
         return reply
 
-    async def _exchange_first(self, frame: bytes, ended: str) -> object:
-        await self.stream.send_all(frame)
+    async def _next_early(self, ended: str) -> object:
         while not self._early:
             if not (data := await self.stream.receive_some(RECEIVE_BYTES)):
                 raise ConnectionBroken(ended)

@@ -54,7 +54,7 @@ def _zxid_in(reply: Reply) -> int:
 
 @frozen
 class ServerVisit:
-    """A short session at one chosen server. Its requests go one at a time, and set no watch."""
+    """A short session at one chosen server. It serves one task at a time, and sets no watch."""
 
     _loop: SessionLoop
     _connection: SessionConnection
@@ -67,6 +67,14 @@ class ServerVisit:
         if pending.error == NoAuth.code:
             self._loop.user_path.learn(await self._reply(OpCode.GET_DATA, ASK_ABILITIES))
         return pending.decoded(None, self._loop.user_path)
+
+    async def exchange_all(self, requests: list[Pending]) -> None:
+        """Settle a few small requests in one round trip. Raises one of VISIT_FAILURES."""
+        for each in requests:
+            await self._connection.send_first(each.opcode, each.request)
+        for each in requests:
+            with trio.fail_after(self._loop.config.session_timeout):
+                each.settle(await self._connection.receive_first())
 
     async def can(self, ability: str) -> bool:
         """Return whether the server has an ability."""
