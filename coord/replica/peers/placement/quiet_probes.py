@@ -15,7 +15,8 @@ does in its ProbeRTT phase.
 5. Each pause after which the leader stays doubles its wait before the next, up to WAIT_S_MAX. The
    wait is WAIT_S again once the leader has needed no pause for WAIT_S_MAX beyond its end.
 6. A leader whose links lose packets goes on for up to LOSS_ROUNDS quiet rounds. If a reply is late
-   by a retransmission in LATE_ROUNDS of them, the links lose packets without load too.
+   by a retransmission in LATE_ROUNDS of them, the links lose packets without load too. If none
+   of the first TRIAL_ROUNDS is late, the pause ends there, with the result of rule 3.
 
 A replica of an older release does not pause, and calls its link quiet below 4 Mbit/s.
 """
@@ -30,6 +31,7 @@ from coord.replica.peers.placement.round_trips import RETRANSMISSION_MS
 QUIET_ROUNDS: Final = 2
 """A single round may be late by chance."""
 LOSS_ROUNDS: Final = 20
+TRIAL_ROUNDS: Final = 6
 LATE_ROUNDS: Final = 2
 LOSS_SHOWN_MS: Final = 30_000
 """For this long, a hand-over that the losses have delayed needs no further pause."""
@@ -128,7 +130,8 @@ class QuietProbes:
         shows_loss = self._late_rounds() >= LATE_ROUNDS
         if shows_loss:
             self.lossy_until_ms = now_ms + LOSS_SHOWN_MS
-        rounds_max = LOSS_ROUNDS if self._prompt_ms else QUIET_ROUNDS
+        loss_rounds = LOSS_ROUNDS if self._late_rounds() else TRIAL_ROUNDS
+        rounds_max = loss_rounds if self._prompt_ms else QUIET_ROUNDS
         if len(self._quiet_rounds) < rounds_max and not shows_loss:
             self._begin_round(now_ms)
         else:
