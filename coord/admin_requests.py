@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from itertools import takewhile
 from typing import Any, Final
@@ -25,7 +25,7 @@ from coord.client.operations import Operations
 from coord.client.znodes import parent_of
 from coord.hedging import Hedge
 from coord.parallel import for_each
-from coord.wire.errors import BadArguments, Unimplemented
+from coord.wire.errors import BadArguments, NoAuth, Unimplemented
 from coord.wire.numbers import OpCode
 from coord.wire.requests import (
     ASKS_FOR_SITES,
@@ -314,32 +314,27 @@ ASK_AGAIN_S: Final = 0.1
 """The pause while the server writes a checkpoint or serves another backup."""
 
 
-async def backup_pieces(zk: Operations, number: int) -> list[bytes]:
+async def backup_pieces(source: Operations | ServerVisit, number: int) -> list[bytes]:
     """Return piece `number` of a running backup and some after it. Raises as `backup_piece`."""
     asked = [Pending(OpCode.BACKUP, BackupRequest(number + more)) for more in range(BACKUP_PIECES)]
-    await zk._requests.exchange_all(asked)  # noqa: SLF001 - not in the public API
+    sender = source if isinstance(source, ServerVisit) else source._requests  # noqa: SLF001
+    await sender.exchange_all(asked)
+    if any(each.error == NoAuth.code for each in asked):
+        raise NoAuth  # the server has ended the backup, so asking again would give BadArguments
     # Requests past the last piece fail, and so do lost ones. The caller asks again for the rest.
     answered = takewhile(lambda each: each.error == 0, asked)
-    pieces = [each.decoded(None, str).piece for each in answered]
-    return pieces or [await backup_piece(zk, number)]
+    # A reply has no piece if another client's backup has begun meanwhile.
+    pieces = [*takewhile(bool, (each.decoded(None, str).piece for each in answered))]
+    return pieces or [await backup_piece(source, number)]
 
 
-async def backup_piece(zk: Operations, number: int) -> bytes:
+async def backup_piece(source: Operations | ServerVisit, number: int) -> bytes:
     """Return one piece of a backup. Ask in order; piece 0 starts the backup.
 
     Raises NoAuth, and Unimplemented from ZooKeeper or an older coord. BadArguments means that the
-    server has changed or the backup took too long: start again.
+    server has changed or the backup took too long: start again. A visit also raises VISIT_FAILURES.
     """
-    requests = zk._requests  # noqa: SLF001 - admin requests are not in the public API
-    return await _awaited_piece(requests.read, number)
-
-
-async def backup_piece_at(server: ServerVisit, number: int) -> bytes:
-    """Like `backup_piece`, at a visited replica. Also raises one of VISIT_FAILURES."""
-    return await _awaited_piece(server.ask, number)
-
-
-async def _awaited_piece(ask: Callable[[OpCode, object], Awaitable[Any]], number: int) -> bytes:
+    ask = source.ask if isinstance(source, ServerVisit) else source._requests.read  # noqa: SLF001
     while True:
         reply: BackupReply = await ask(OpCode.BACKUP, BackupRequest(number))
         if reply.piece is not None:

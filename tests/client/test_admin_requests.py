@@ -25,11 +25,16 @@ from coord.wire.requests import BackupReply, HistoryRequest, ReconfigRequest
 from tests.driver.disk.live_backups import offer
 
 
-async def test_a_backup_takes_no_piece_from_behind_a_missing_one():
+@pytest.mark.parametrize(
+    "missing",
+    [ReplyLost(0, None), Reply(1, 0, 0, jute.encode(BackupReply(None)))],
+    ids=["lost", "busy"],
+)
+async def test_a_backup_takes_no_piece_from_behind_a_missing_one(missing):
     async def exchange_all(asked):
         for number, each in enumerate(asked, 1):
             piece = Reply(1, 0, 0, jute.encode(BackupReply(b"%d" % number)))
-            each.settle(ReplyLost(0, None) if number == 3 else piece)
+            each.settle(missing if number == 3 else piece)
 
     zk = SimpleNamespace(_requests=SimpleNamespace(exchange_all=exchange_all))
     assert await backup_pieces(zk, 1) == [b"1", b"2"]

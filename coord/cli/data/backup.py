@@ -102,8 +102,8 @@ def _ends(file: str, hosts: str) -> Ends:
     )
     no_super = (
         "the backup is refused: take it as the super user, with COORD_AUTH=digest:super:PASSWORD;"
-        " `coord settings` says whether there is one. If the password is lost, see"
-        ' "A forgotten super password" in docs/operating/access.md'
+        " `coord settings` says whether there is one. If there is none, or the password is lost,"
+        ' see "Super users" in docs/operating/access.md'
     )
     stuck = (
         "the server has no data to back up yet: see `coord status`, or retry to reach another"
@@ -152,7 +152,9 @@ def follow(folder: Path, hosts: str, **options: Any) -> None:
     ensemble has lost; 2 an argument or FOLDER cannot be used; 69 no server answers.
     """
     with explained(_ends(str(folder), hosts)), closing(FollowedWriter(folder)) as writer:
-        run_connected(client_config(hosts), lambda zk: Following(zk, writer, **options).run())
+        # A read-only replica would refuse `sync`, and has no new writes to record.
+        config = attrs.evolve(client_config(hosts), read_only=False)
+        run_connected(config, lambda zk: Following(zk, writer, **options).run())
 
 
 @backup.command()

@@ -12,14 +12,7 @@ from typing import Generic, TypeVar
 
 import trio
 
-from coord.admin_requests import (
-    backup_piece,
-    backup_piece_at,
-    backup_pieces,
-    last_zxid,
-    other_replicas,
-    visit_at,
-)
+from coord.admin_requests import backup_piece, backup_pieces, last_zxid, other_replicas, visit_at
 from coord.backups.backup_file import BackupReader
 from coord.client import Client
 from coord.client._network.distances import Route
@@ -68,7 +61,7 @@ class _Search(Generic[Result]):
                 try:
                     server = await stack.enter_async_context(visit_at(self._zk, route))
                     await server.zxid()  # fails at a server whose ensemble a visit cannot check
-                    first = await backup_piece_at(server, 0)
+                    first = await backup_piece(server, 0)
                 except (*VISIT_FAILURES, ZooKeeperError):
                     if self._has_own_timed_out:
                         return
@@ -100,6 +93,6 @@ async def _fresh_first_piece(zk: Client) -> bytes:
 
 async def _pieces_at(server: ServerVisit, number: int) -> list[bytes]:
     try:
-        return [await backup_piece_at(server, number)]
+        return await backup_pieces(server, number)
     except VISIT_FAILURES as error:
         raise BadArguments from error

@@ -76,6 +76,17 @@ def test_a_failed_download_says_why(tmp_path, monkeypatch, error, status, words)
     assert (done.exit_code, words in done.stderr) == (status, True), done.stderr
 
 
+@pytest.mark.parametrize(
+    "variables",
+    [{"COORD_HOSTS": "zk://a:1?read_only=true"}, {"COORD_HOSTS": "a:1", "COORD_READ_ONLY": "true"}],
+)
+def test_a_followed_backup_accepts_no_read_only_replica(tmp_path, monkeypatch, variables):
+    used = []
+    monkeypatch.setattr("coord.cli.data.backup.run_connected", lambda first, _: used.append(first))
+    CliRunner().invoke(backup, ["--follow", str(tmp_path / "new")], env=variables)
+    assert [config.read_only for config in used] == [False]
+
+
 def test_a_rehearsal_needs_room_to_restore_but_none_in_the_folder(kept, tmp_path, monkeypatch):
     def refuse(*_):
         raise PermissionError(13, "denied")

@@ -11,8 +11,10 @@ from coord.cli.data.backup_file import copy
 from coord.cli.data.backup_source import with_backup
 from coord.driver.disk.live_backups import DATA_WITHIN_S, LiveBackups
 from coord.hedging import HEDGE_AFTER_S
-from coord.wire.errors import OperationTimeout
+from coord.storage.snapshots import CHUNK_BYTES
+from coord.wire.errors import NoAuth, OperationTimeout
 from coord.wire.numbers import OpCode
+from coord.wire.requests import BACKUP_PIECES
 from tests.driver.disk.live_backups import (
     ManualCheckpointer,
     NearClient,
@@ -75,6 +77,41 @@ async def test_no_other_replica_is_asked_during_a_slow_copy(servers, disks):
         servers.requests.clear()
         assert await with_backup(zk, read_slowly)
         assert servers.requests[OpCode.CREATE_SESSION] == 0
+
+
+@pytest.fixture(params=["own", "visited"])
+def sender(request, disks):
+    """The disk that is to work, for a client whose session is at replica 1."""
+    return disks[1 if request.param == "own" else 2]
+
+
+@pytest.fixture
+async def at_first(servers, disks):
+    """A client that knows all replicas, and has its session at replica 1."""
+    async with servers.connect() as zk:
+        while replica_of(zk) != 1:
+            servers.disconnect(zk)
+            await zk.sync()
+        yield zk
+
+
+async def test_any_replica_sends_several_pieces_in_one_round_trip(servers, sender, at_first):
+    async def fetch_from_afar(_first, fetch):
+        servers.network.delay = lambda *_: 0.3
+        with trio.fail_after(1.1):  # less than two round trips
+            return await fetch(1)
+
+    for number in range(BACKUP_PIECES):
+        sender.run(f"create /large-{number} {'x' * CHUNK_BYTES}")
+    sender.flush()
+    assert len(await with_backup(at_first, fetch_from_afar)) == BACKUP_PIECES
+
+
+async def test_an_unreadable_znode_is_a_refusal_and_no_reason_to_try_again(sender, at_first):
+    sender.run("create /secret x digest:ann:hash:31")
+    sender.flush()
+    with pytest.raises(NoAuth):
+        await sender_of_backup(at_first)
 
 
 async def test_a_copy_starts_again_if_the_visited_replica_is_lost(servers, disks):
