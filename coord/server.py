@@ -399,6 +399,8 @@ async def run(config: Config, join: Join | None = None) -> None:
             try:
                 fault = await _serve(config, join, service_manager, signals, suspects=bool(fault))
             except NoRoomError as error:
+                if service_manager.is_ending:  # a signal has come, so nobody wants a new start
+                    raise
                 wait = partial(await_room, error.path, str(error), partial(_tell, config.id))
                 status = f"waiting for room in {error.path}"
                 if await lifecycle.before_a_signal(wait, status, service_manager, signals) is None:

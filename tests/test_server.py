@@ -210,6 +210,18 @@ async def test_a_signal_ends_the_wait_for_room(starts, tmp_path, caplog):
         starts.signal.send_nowait(signal.SIGTERM)
 
 
+async def test_a_replica_that_was_told_to_end_waits_for_no_room(
+    starts, tmp_path, monkeypatch, caplog
+):
+    async def fills_up(*_arguments):
+        raise DiskFull("no room", tmp_path)
+
+    monkeypatch.setattr(server.lifecycle, "prepare_stop", fills_up)
+    with pytest.raises(NoRoomError):
+        await starts.run(loopback(tmp_path, 3))
+    assert "for room" not in caplog.text
+
+
 async def last_line(starts, file, *faults):
     with pytest.raises(StopError) as stopped:
         await starts.run(file, *faults)

@@ -28,6 +28,7 @@ class ServiceManager:
         limit_us = environment.get("WATCHDOG_USEC", "")
         self.beat_s = int(limit_us) / 2_000_000 if is_watched and limit_us.isdecimal() else 0.0
         """The interval of the watchdog's keep-alive; 0: there is no watchdog."""
+        self.is_ending = False
         self._is_ready = False
         self._status = ""
         self._beat_at = self._extend_at = 0.0
@@ -52,6 +53,7 @@ class ServiceManager:
 
     def ending(self) -> None:
         """Report that the replica is stopping."""
+        self.is_ending = True
         self._send(["STOPPING=1"])
 
     def close(self) -> None:

@@ -30,7 +30,7 @@ def serve(config: Path, join: str, log_level: str, log_format: str, *, check: bo
 
     Exit status: 0 clean shutdown, or --check finds no fault; 1 the replica had to stop (a failed
     disk, or damage that it cannot repair); 2 the configuration or the data folder cannot be used;
-    75 a disk was full, so start the replica again. It has waited up to 30 s for room.
+    75 a disk was full, and the replica has waited up to 30 s for room: start it again.
     """
     if check:
         from coord.cli.serve import checking

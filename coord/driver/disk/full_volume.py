@@ -13,9 +13,9 @@ from typing import Final
 
 import trio
 
-from coord.replica.disk_reserve import MIB
+from coord.replica.disk_reserve import MIB, reserve_of
 from coord.status.event_log import Level, Line
-from coord.storage.lmdb_environment import free_bytes, is_below_reserve
+from coord.storage.lmdb_environment import is_below_reserve, volume_bytes
 
 WAIT_S: Final = 30
 LOOK_EVERY_S: Final = 0.5
@@ -24,13 +24,11 @@ LOOK_EVERY_S: Final = 0.5
 async def await_room(path: Path, fault: str, tell: Callable[[Line], None]) -> bool:
     """Log the fault of a write to `path`, and wait. Return whether its volume has room."""
     # A first start may have failed to create its folder.
-    path = Path(os.path.realpath(path))  # noqa: ASYNC240 - nothing else runs any more
-    folder = next(filter(os.path.isdir, (path, *path.parents)))
-    volume = next(filter(os.path.ismount, (folder, *folder.parents)), folder)
+    folder = next(filter(os.path.isdir, (path, *path.parents)), path)
     text = (
-        f"{fault}. The volume {volume} has {free_bytes(folder) // MIB} MiB free. Delete nothing in"
-        f" the data folder. This replica has stopped; it waits up to {WAIT_S} s for room, and then"
-        " exits so that it can be started again"
+        f"{fault}. {_described(folder)}. Do not delete files in log/ or tree.*/. This replica has"
+        f" stopped; it waits up to {WAIT_S} s for room, and then exits so that it can be started"
+        " again"
     )
     tell(Line(Level.ERROR, text))
     with trio.move_on_after(WAIT_S):
@@ -38,6 +36,17 @@ async def await_room(path: Path, fault: str, tell: Callable[[Line], None]) -> bo
             await trio.sleep(LOOK_EVERY_S)
         return True
     return False
+
+
+def _described(folder: Path) -> str:
+    folder = folder.resolve()
+    volume = next(filter(os.path.ismount, (folder, *folder.parents)), folder)
+    try:
+        total, free = volume_bytes(folder)
+    except OSError:
+        return f"The volume is {volume}"
+    reserve_mib = reserve_of(total) // MIB
+    return f"The volume {volume} has {free // MIB} MiB free, and its reserve is {reserve_mib} MiB"
 
 
 def _has_room(folder: Path) -> bool:
