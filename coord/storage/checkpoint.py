@@ -111,6 +111,11 @@ class SortedChanges:
                 self.pages_max += 3 if is_behind else 2 * len(family)
             yield
 
+    @property
+    def copied_pages_max(self) -> int:
+        """The part of `pages_max` that the records' own bytes do not account for."""
+        return self.pages_max - self._bytes // _PAGE_SHARE
+
     def in_order(self, turn: int) -> Iterator[tuple[list[Change], list[Change]]]:
         """Yield rows and znodes as LMDB stores them, about `turn` at a time."""
         for rows in _in_order(self._rows, self._run, turn):
@@ -240,7 +245,8 @@ class CheckpointWriter:
         """The tree at this checkpoint, once that is completely written."""
         self.partly_merged: TreeView | None = None
         """After `save_room`, each commit of the merge leaves a view for `TreeStore.advance`."""
-        self._saves_room = False
+        self._copied_pages_max = 0
+        """The limit that `save_room` has set; 0 for none."""
         self._file = file
         self._changes = changes
         self._transaction: Transaction | None = None
@@ -261,13 +267,10 @@ class CheckpointWriter:
 
     def save_room(self, copied_bytes_max: int) -> None:
         """From now on, keep the copies of old pages within about this size."""
-        limits = self._limits
-        pages = copied_bytes_max // self._file.environment.page_bytes
-        records = pages // (_COPIED_PAGES * _PINNED_TRANSACTIONS)
-        self._limits = attrs.evolve(
-            limits, pages=min(limits.pages, pages), records=min(limits.records, max(1, records))
-        )
-        self._saves_room = True
+        pages = max(1, copied_bytes_max // self._file.environment.page_bytes)
+        records = max(1, pages // (_COPIED_PAGES * _PINNED_TRANSACTIONS))
+        self._limits = attrs.evolve(self._limits, records=min(self._limits.records, records))
+        self._copied_pages_max = pages
 
     def commit(self) -> None:
         """Commit the filled transaction and begin the next one; blocks on the disk."""
@@ -281,7 +284,7 @@ class CheckpointWriter:
         else:
             self._transaction = environment.write()
             self._file.end_unused_readers()  # not before `write`: see `TreeView`
-            if self._saves_room and self._has_journal:
+            if self._copied_pages_max and self._has_journal:
                 self.partly_merged = TreeView(self._file)
 
     def fill(self, seconds: float) -> bool:
@@ -316,7 +319,7 @@ class CheckpointWriter:
             yield False
         if self._has_journal:
             yield from self._merge()
-        elif self._changes.pages_max > self._limits.pages:
+        elif self._changes.pages_max > self._limits.pages or self._copies_too_much():
             yield from self._write_journal()
             yield from self._merge()
         else:
@@ -324,6 +327,10 @@ class CheckpointWriter:
             for _ in self._put_in_order():
                 yield False
             self._file.put_state(self._open, b"point", self.checkpoint.encode())
+
+    def _copies_too_much(self) -> bool:
+        """Only copies count here: a journal saves none of the records' room, but doubles it."""
+        return 0 < self._copied_pages_max < self._changes.copied_pages_max
 
     def _write_journal(self) -> Iterator[bool]:
         file = self._file

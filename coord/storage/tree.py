@@ -77,6 +77,7 @@ class TreeStore(Store):
         """Use `open` or `create`. The file's scrub adds its records to `scrubbed`."""
         self.file = file
         self._view = TreeView(file)
+        self._older_views: list[TreeView] = []
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
         self._cache = RecordCache(cache_bytes)
         self._active = Memtable()
@@ -381,8 +382,7 @@ class TreeStore(Store):
         view, writer.partly_merged = writer.partly_merged, None
         if view is not None:
             self._bounds.transaction = view.transaction
-            self._view.drop()
-            self._view = view
+            self._replace_view(view)
             self._reach(writer.checkpoint)
 
     def finish(self, writer: CheckpointWriter) -> None:
@@ -393,13 +393,21 @@ class TreeStore(Store):
         assert writer.view is not None, (
             "a bug in coord: a checkpoint must be completely written before it is finished"
         )
-        self._view.drop()
-        self._view = writer.view
+        self._replace_view(writer.view)
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
         self._reach(writer.checkpoint)
         self._frozen = None
         self._frozen_records = _NOTHING
         self._flush = None
+
+    def _replace_view(self, view: TreeView) -> None:
+        self._view.drop()
+        self._older_views = [each for each in (*self._older_views, self._view) if each.is_held]
+        self._view = view
+
+    def pinning_view(self) -> TreeView | None:
+        """Return the oldest replaced view that a reader holds. It keeps LMDB from reusing pages."""
+        return next((each for each in self._older_views if each.is_held), None)
 
     def share(self, least_index: int = 0) -> tuple[TreeView, Checkpoint] | None:
         """Return a view of the last checkpoint, if that has reached `least_index`.
@@ -409,6 +417,7 @@ class TreeStore(Store):
         is_partly_merged = self._flush is not None and self._flush.checkpoint is self._flushed
         if is_partly_merged or self.file.scrub is not None or self.point.index < least_index:
             return None
+        self._view.is_exported = True
         return self._view.hold(), self._flushed
 
     def close(self) -> None:

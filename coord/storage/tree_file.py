@@ -243,6 +243,13 @@ class TreeView:
         self.file = file
         self._transaction: Transaction | None = file.environment.read()
         self._holders = 1
+        self.is_exported = False
+        """Whether a snapshot or a backup has taken it, which may hold it for hours."""
+
+    @property
+    def is_held(self) -> bool:
+        """Whether anybody still reads this view."""
+        return self._holders > 0
 
     @property
     def transaction(self) -> Transaction:

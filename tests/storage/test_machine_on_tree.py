@@ -17,7 +17,7 @@ from coord.storage.snapshots import SnapshotReader, SnapshotWriter
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import STATE_ROW
 from tests.storage.samples import everything
-from tests.storage.twins import Twins, create, delete, multi, set_data
+from tests.storage.twins import STEP_MS, Twins, create, delete, multi, set_data
 from tests.support import frames
 
 SEEDS = int(os.environ.get("TREE_SEEDS", "4"))
@@ -177,7 +177,39 @@ def test_scattered_deletes_fit_into_half_of_the_reserve(tmp_path, chance):
         if chance.random() < 0.5:
             real.close()
             real.start()
-        real.checkpoint()
-        assert real.tree.unflushed_bytes == 0
+        while real.tree.unflushed_bytes:
+            with closing(real.tree.listing(b"/")):  # as a queue's consumers keep asking
+                real.checkpoint(90)
         assert real.file_bytes - before < NEARLY_FULL.free_bytes
         twins.compare()
+
+
+def test_saving_room_does_not_write_a_few_large_records_twice(tmp_path):
+    with closing(Twins(tmp_path / "tree.1")) as twins:
+        twins.real.disk_reserve.measured(NEARLY_FULL)
+        for name in "abc":
+            twins.ask(create(f"/{name}", bytes(500_000)))
+        twins.real.checkpoint()
+        assert twins.real.file_bytes < NEARLY_FULL.free_bytes
+
+
+@pytest.mark.parametrize(
+    ("space", "open_reader", "waits"),
+    [
+        (NEARLY_FULL, TreeStore.moment, True),
+        (NEARLY_FULL, SnapshotReader.begin, False),
+        (ROOMY, TreeStore.moment, False),
+    ],
+)
+def test_only_a_nearly_full_disk_waits_for_listings_and_for_at_most_10_s(
+    tmp_path, space, open_reader, waits
+):
+    with closing(Twins(tmp_path / "tree.1")) as twins, closing(open_reader(twins.real.tree)):
+        real = twins.real
+        real.disk_reserve.measured(space)
+        real.checkpoint()
+        twins.ask(create("/a"))
+        real.checkpoint(9000 // STEP_MS)
+        assert bool(real.tree.unflushed_bytes) == waits
+        real.checkpoint(4000 // STEP_MS)
+        assert not real.tree.unflushed_bytes

@@ -19,6 +19,7 @@ from tests.storage.samples import everything
 from tests.support import frames
 
 ANY_VERSION = frames.int32(-1)
+STEP_MS = 100
 
 
 def create(path, data=b"", flags=frames.PERSISTENT):
@@ -75,8 +76,10 @@ class StoredReplica(LoneReplica):
 
     def checkpoint(self, steps=10**9):
         """Begin or continue a checkpoint, and stop at its end or after so many steps."""
-        self._now_ms += CHECKPOINT_AFTER_MS + 1
+        if self.tree.unfinished() is None:
+            self._now_ms += CHECKPOINT_AFTER_MS
         for _ in range(steps):
+            self._now_ms += STEP_MS
             if self._jobs:
                 self._jobs.run()
             else:

@@ -20,6 +20,7 @@ from coord.storage.checkpoint import CheckpointWriter
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
+from coord.storage.tree_file import TreeView
 
 CHECKPOINT_BYTES: Final = 8 << 20
 """A checkpoint begins when the memtable, or the entries since the last one, reach this size. A
@@ -33,6 +34,9 @@ SHORT_DISK_AFTER_MS: Final = 1000
 HISTORY_WAIT_MS: Final = 5000
 """The longest that a checkpoint waits for the znode history to be written. The wait is bounded
 because it also delays backups and snapshots."""
+LISTING_WAIT_MS: Final = 10_000
+"""The longest that a checkpoint waits for the listings of one older view, because writes may be
+waiting for the checkpoint."""
 SLICE_S: Final = 0.001
 
 
@@ -77,6 +81,8 @@ class Checkpointer(Checkpoints):
         waits, because after a crash the history can recover only the entries that are replayed from
         the log."""
         self._frozen_index = 0
+        self._pinning_view: TreeView | None = None
+        self._pinned_since_ms = 0
         self.log_tail: Callable[[], Sequence[LogEntry]] = tuple
         """Returns the entries that the replica has in memory. The server sets it."""
         self.disk_reserve = DiskReserve()
@@ -164,6 +170,8 @@ class Checkpointer(Checkpoints):
             if self._durable_number >= self._awaited_number and not self._awaits_history(now_ms):
                 self._is_started = True
                 self._commit(checkpoint)
+        elif self._awaits_listings(tree.pinning_view(), now_ms):
+            return False
         elif self._is_filling and checkpoint.fill(self._slice_s):
             self._is_filling = False
             self._commit(checkpoint)
@@ -172,6 +180,14 @@ class Checkpointer(Checkpoints):
     def _awaits_history(self, now_ms: int) -> bool:
         is_late = now_ms - self._begun_ms > HISTORY_WAIT_MS
         return self.history_index < self._frozen_index and not (is_late or self._is_memtable_full())
+
+    def _awaits_listings(self, view: TreeView | None, now_ms: int) -> bool:
+        """While they read an older view, each copied page would come out of the reserve."""
+        if view is None or view.is_exported or self.disk_reserve.data.fits_file(0, reserves=1):
+            return False
+        if view is not self._pinning_view:
+            self._pinning_view, self._pinned_since_ms = view, now_ms
+        return now_ms - self._pinned_since_ms < LISTING_WAIT_MS
 
     def _is_due(self, tree: TreeStore, now_ms: int, applied: LogPosition) -> bool:
         if applied.index == tree.point.index:
