@@ -317,8 +317,11 @@ ASK_AGAIN_S: Final = 0.1
 async def backup_pieces(source: Operations | ServerVisit, number: int) -> list[bytes]:
     """Return piece `number` of a running backup and some after it. Raises as `backup_piece`."""
     asked = [Pending(OpCode.BACKUP, BackupRequest(number + more)) for more in range(BACKUP_PIECES)]
-    sender = source if isinstance(source, ServerVisit) else source._requests  # noqa: SLF001
-    await sender.exchange_all(asked)
+    if isinstance(source, ServerVisit):
+        # There is no piece -1. Unlike a ping, the request keeps the backup open too.
+        await source.exchange_all(asked, reminder=Pending(OpCode.BACKUP, BackupRequest(-1)))
+    else:
+        await source._requests.exchange_all(asked)  # noqa: SLF001 - not in the public API
     if any(each.error == NoAuth.code for each in asked):
         raise NoAuth  # the server has ended the backup, so asking again would give BadArguments
     # Requests past the last piece fail, and so do lost ones. The caller asks again for the rest.

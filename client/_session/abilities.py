@@ -33,6 +33,8 @@ WHEREABOUTS: Final = "whereabouts"
 """The ability that a server advertises if it supports the op codes INTRODUCE and WHEREABOUTS."""
 VISIT_FAILURES: Final = (ConnectionBroken, *FAILURES)
 GOODBYE_SECONDS: Final = 1.0
+REMIND_AFTER_SECONDS: Final = 2.0
+"""Longer than a round trip on a long line, because a reminder can cost another one."""
 LOCAL_IDS: Final = range(1 << 61, 1 << 62)
 """The ids of sessions that began as local sessions. A client cannot tell if one became global."""
 
@@ -68,13 +70,24 @@ class ServerVisit:
             self._loop.user_path.learn(await self._reply(OpCode.GET_DATA, ASK_ABILITIES))
         return pending.decoded(None, self._loop.user_path)
 
-    async def exchange_all(self, requests: list[Pending]) -> None:
-        """Settle a few small requests in one round trip. Raises one of VISIT_FAILURES."""
+    async def exchange_all(self, requests: list[Pending], reminder: Pending) -> None:
+        """Settle a few small requests in one round trip. Raises one of VISIT_FAILURES.
+
+        On a narrow line the replies can take longer than the server waits for a silent client.
+        So `reminder`, a request without effect, is sent between slow replies.
+        """
         for each in requests:
             await self._connection.send_first(each.opcode, each.request)
+        sent_s = trio.current_time()
+        reminders = 0
         for each in requests:
-            with trio.fail_after(self._loop.config.session_timeout):
-                each.settle(await self._connection.receive_first())
+            each.settle(await self._next_reply())
+            if trio.current_time() - sent_s > REMIND_AFTER_SECONDS:
+                await self._connection.send_first(reminder.opcode, reminder.request)
+                sent_s = trio.current_time()
+                reminders += 1
+        for _ in range(reminders):
+            await self._next_reply()
 
     async def can(self, ability: str) -> bool:
         """Return whether the server has an ability."""
@@ -93,6 +106,10 @@ class ServerVisit:
     async def _reply(self, opcode: OpCode, request: object) -> Reply:
         with trio.fail_after(self._loop.config.session_timeout):
             return await self._connection.ask_first(opcode, request)
+
+    async def _next_reply(self) -> Reply:
+        with trio.fail_after(self._loop.config.session_timeout):
+            return await self._connection.receive_first()
 
 
 @asynccontextmanager

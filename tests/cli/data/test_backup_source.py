@@ -9,7 +9,8 @@ import trio
 from coord.backups.backup_file import read
 from coord.cli.data.backup_file import copy
 from coord.cli.data.backup_source import with_backup
-from coord.driver.disk.live_backups import DATA_WITHIN_S, LiveBackups
+from coord.client.connection import SessionConnection
+from coord.driver.disk.live_backups import DATA_WITHIN_S, IDLE_S, LiveBackups
 from coord.hedging import HEDGE_AFTER_S
 from coord.storage.snapshots import CHUNK_BYTES
 from coord.wire.errors import NoAuth, OperationTimeout
@@ -105,6 +106,25 @@ async def test_any_replica_sends_several_pieces_in_one_round_trip(servers, sende
         sender.run(f"create /large-{number} {'x' * CHUNK_BYTES}")
     sender.flush()
     assert len(await with_backup(at_first, fetch_from_afar)) == BACKUP_PIECES
+
+
+async def test_a_visited_replica_keeps_a_backup_whose_pieces_arrive_slowly(
+    servers, disks, at_first, monkeypatch
+):
+    receive = SessionConnection.receive_first
+
+    async def receive_on_a_narrow_line(connection):
+        reply = await receive(connection)
+        await trio.sleep(IDLE_S / 3 * len(reply.body) / CHUNK_BYTES)
+        backups.close_abandoned()
+        return reply
+
+    offer(servers, 2, backups := LiveBackups(ManualCheckpointer(disks[2])))
+    for number in range(BACKUP_PIECES):
+        disks[2].run(f"create /large-{number} {'x' * CHUNK_BYTES}")
+    disks[2].flush()
+    monkeypatch.setattr(SessionConnection, "receive_first", receive_on_a_narrow_line)
+    assert await sender_of_backup(at_first) == 2
 
 
 async def test_an_unreadable_znode_is_a_refusal_and_no_reason_to_try_again(sender, at_first):
