@@ -3,10 +3,15 @@
 OpenSSL explains little. It reports a failed handshake by an alert's name, and an encrypted, DER or
 truncated key as "PEM lib". It reads only ASCII, while PowerShell writes UTF-16 and Notepad a byte
 order mark.
+
+OpenSSL also refuses or skips blocks that are indented or glued together, so they are tidied first.
+A file of authorities is tidied only if OpenSSL refuses it: a skipped block may have been indented
+in order to distrust it.
 """
 
 import codecs
 import errno
+import logging
 import math
 import os
 import ssl
@@ -18,6 +23,7 @@ from typing import Any, Final, Generic, TypeVar
 from weakref import WeakSet
 
 from coord.host.clock import monotonic
+from coord.host.pem_blocks import Block, blocks_in, read_by_zookeeper
 
 _KEY: Final = b" PRIVATE KEY-----"
 _ENCRYPTED: Final = b"ENCRYPTED"
@@ -34,14 +40,84 @@ _NOT_ASCII: Final = bytes([0, *range(128, 256)])
 def authorities_in(path: Path | None) -> dict[str, Any]:
     """Return the arguments of `load_verify_locations` for a file."""
     text = _as_ascii(path)
-    return {"cafile": path} if text is None else {"cadata": text.decode()}
+    as_written: dict[str, Any] = {"cafile": path} if text is None else {"cadata": text.decode()}
+    if blocks := _untidy_blocks(path):
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(**as_written)
+        except ssl.SSLError:
+            return {"cadata": _joined(read_by_zookeeper(blocks) or blocks).decode()}
+    return as_written
+
+
+def load_all(context: ssl.SSLContext, path: Path) -> list[int]:
+    """Trust each certificate of a file. Return the lines of those that `authorities_in` omits."""
+    context.load_verify_locations(**authorities_in(path))
+    lines = []
+    for block in _untidy_blocks(path):
+        before = context.cert_store_stats()
+        with suppress(ssl.SSLError):  # the block is a key, or damaged
+            context.load_verify_locations(cadata=block.tidied.decode())
+        if context.cert_store_stats() != before:
+            lines.append(block.line)
+    return lines
+
+
+def ignored_blocks(path: Path) -> str:
+    """Return a warning if a file of authorities has certificates that do not count, or ""."""
+    with suppress(OSError):  # `pem_faults` reports that
+        if _untidy_blocks(path) and (
+            lines := load_all(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), path)
+        ):
+            places = " and at ".join(f"line {line}" for line in lines)
+            return (
+                f"the certificate at {places} is ignored, because it is indented or glued to other"
+                " text. Remove it. Only if you trust everybody whom it signs, put its BEGIN and END"
+                " on lines of their own instead, without indentation"
+            )
+    return ""
 
 
 def load_identity(context: ssl.SSLContext, certificate: Path, key: Path | None) -> None:
     """Call `load_cert_chain`. If `key` is None, the certificate's file holds the key."""
+    paths = (certificate, key or certificate)
+    as_written = [_as_ascii(path) or path for path in paths]
+    files = [*zip(map(_untidy_blocks, paths), as_written, strict=True)]
+    in_order = [_joined(blocks) or written for blocks, written in files]
+    if in_order != as_written:
+        # If the blocks that OpenSSL reads by itself make a pair, no skipped block replaces them.
+        tidy_first = [
+            _joined(sorted(blocks, key=lambda block: not block.begins_line)) or written
+            for blocks, written in files
+        ]
+        for attempt in (tidy_first, as_written):
+            with suppress(OSError):
+                _load_pair(context, attempt)
+                return
+    _load_pair(context, in_order)
+
+
+def load_identity_text(context: ssl.SSLContext, text: bytes) -> None:
+    """Call `load_cert_chain` for a text with a certificate and its key."""
+    _load_pair(context, (text, text))
+
+
+def _load_pair(context: ssl.SSLContext, sources: Sequence[Path | bytes]) -> None:
     with ExitStack() as stack:
-        files = [_for_openssl(each, stack) for each in (certificate, key or certificate)]
+        files = [each if isinstance(each, Path) else _for_openssl(each, stack) for each in sources]
         context.load_cert_chain(files[0], files[1], password="")  # never prompt for a password
+
+
+def _untidy_blocks(path: Path | None) -> list[Block]:
+    """Return all blocks of a file if any of them needs tidying; otherwise none."""
+    with suppress(OSError):
+        blocks = blocks_in(read_pem(path)) if path is not None and path.is_file() else []
+        if not all(block.is_tidy for block in blocks):
+            return blocks
+    return []
+
+
+def _joined(blocks: list[Block]) -> bytes:
+    return b"".join(block.tidied for block in blocks)
 
 
 def client_context(
@@ -57,6 +133,8 @@ def client_context(
         # it. Python 3.13 refuses the latter by default.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        if warning := ignored_blocks(ca):
+            logging.getLogger("coord.client").warning("%s: %s", ca, warning)
     return context
 
 
@@ -74,14 +152,12 @@ def _as_ascii(path: Path | None) -> bytes | None:
     return None
 
 
-def _for_openssl(path: Path, stack: ExitStack) -> Path:
-    """Return a path from which OpenSSL can read the file once, while the stack is open.
+def _for_openssl(text: bytes, stack: ExitStack) -> Path:
+    """Return a path from which OpenSSL can read a text once, while the stack is open.
 
     `ssl` takes a key only from a path. A pipe has a path and keeps the key off the disk. Windows
     has no such path, so there the key is briefly in a private temporary file.
     """
-    if (text := _as_ascii(path)) is None:
-        return path
     reader, writer = os.pipe()
     stack.callback(os.close, reader)
     with open(writer, "wb", buffering=0) as pipe:
