@@ -10,7 +10,6 @@ from typing import Any, get_args
 import attrs
 
 from coord.config.credentials import CLIENT_AUTH, CredentialError, CredentialFiles, contexts
-from coord.config.java_flags import debians_flags, general_flags, java_flags
 from coord.config.sasl import NAMES, KeytabError, logins
 from coord.config.zoo_cfg import ZooCfg, is_zoo_cfg
 from coord.config.zoo_tls import with_store_names
@@ -27,7 +26,7 @@ from coord.state.sites import Sites, preference_fault, site_name, site_names, sp
 from coord.text.duration import seconds_of
 from coord.text.location import located
 from coord.text.textfile import read_text, toml_of
-from coord.wire.address import Address
+from coord.wire.address import Address, certified_name
 from coord.wire.connection import COMMANDS
 from coord.wire.frames import FRAME_BYTES_MAX
 
@@ -103,6 +102,12 @@ class FileFacts:
     """Why `admin_address` serves no console; "" if it does."""
     login_flags: tuple[str, ...] = ()
     """A message for each flag of Java that restricts logins, which coord does not enforce."""
+    flag_doubts: tuple[str, ...] = ()
+    """A warning for each flag of Java that decides who is admitted, and may not have counted."""
+    distrust: str = ""
+    """Why peers would have refused the certificate when the file was read; "" if they would not."""
+    plans_tls_peers: bool = True
+    """False for a zoo.cfg that has neither sslQuorum nor portUnification."""
 
 
 @frozen
@@ -308,6 +313,11 @@ class Config:
                 " the super user: correct it. If the ensemble has already started with this value,"
                 ' also follow "A forgotten super password" in docs/operating/access.md'
             )
+        if self.file.distrust and self.file.plans_tls_peers:
+            found.append(
+                "the certificate serves clients, but TLS between replicas would fail with it:"
+                f" {self.file.distrust}"
+            )
         return found
 
     @property
@@ -321,7 +331,25 @@ class Config:
             self.tls_authority,
             self.tls_client_auth,
             self.tls_common_name,
+            is_foreign=bool(self.file.distrust) and self.has_tls_only_for_clients,
         )
+
+    @property
+    def has_tls_only_for_clients(self) -> bool:
+        """Whether this replica serves TLS clients, and dials no replica with TLS."""
+        return self.tls_client_address is not None and (self.is_alone or self.dials_in_clear)
+
+    @property
+    def is_verified_by_peers(self) -> bool:
+        """Whether other replicas look for this replica's host in its certificate."""
+        lacks_ssl_quorum = self.file.is_zoo_cfg and self.dials_in_clear
+        return self.has_tls_peers and not (self.is_alone or lacks_ssl_quorum)
+
+    @property
+    def certified_host(self) -> str:
+        """The name that other replicas look for; "" if they do not, or if it is unknown."""
+        is_known = self.is_verified_by_peers and not self.own.peer.is_wildcard
+        return certified_name(self.own.peer.host) if is_known else ""
 
     @property
     def has_tls_peers(self) -> bool:
@@ -497,8 +525,7 @@ def load(path: Path) -> Config:
     try:
         text = read_text(path)
         if is_zoo_cfg(text):
-            general = f"{general_flags()}\n{debians_flags(path.parent)}"
-            return _translated(ZooCfg(text, java_flags(path.parent), general))
+            return _translated(ZooCfg(text, path.parent))
         raw = toml_of(text)
     except OSError as error:
         where = "" if error.filename in (None, str(path)) else f"{error.filename} "
@@ -542,6 +569,9 @@ def _translated(found: ZooCfg) -> Config:
         is_zoo_cfg=True,
         console_refusal=found.console_refusal,
         login_flags=tuple(found.login_flags.values()),
+        flag_doubts=tuple(found.flag_doubts),
+        distrust=with_store_names(config.file.distrust),
+        plans_tls_peers=found.has_tls_peers,
     )
     return attrs.evolve(config, file=facts)
 
@@ -559,14 +589,25 @@ def structure(raw: dict[str, Any]) -> Config:
             config = _with_super_password(config)
         except ValueError as error:
             faults.append(f"super_password_file = {config.super_password_file}: {error}")
+        facts = FileFacts(writes_client_auth="tls_client_auth" in raw, distrust=_distrust(config))
+        config = attrs.evolve(config, file=facts)
         faults += _contradictions(config)
     if faults:
         raise ConfigError(faults)
     quorums = parse(config.quorums, config.voters).text
     if ignored := ignored_size(config.quorums):
         LOG.warning("quorums = %s is read as %r: %s", excerpt(config.quorums), quorums, ignored)
-    facts = FileFacts(writes_client_auth="tls_client_auth" in raw)
-    return attrs.evolve(config, quorums=quorums, file=facts)
+    return attrs.evolve(config, quorums=quorums)
+
+
+def _distrust(config: Config) -> str:
+    """Return why peers would refuse a certificate that only clients see; "" if they would not."""
+    try:
+        if config.tls is not None and config.has_tls_only_for_clients:
+            contexts(config.tls)
+    except CredentialError as error:
+        return str(error) if error.is_distrusted else ""
+    return ""
 
 
 def _with_super_password(config: Config) -> Config:

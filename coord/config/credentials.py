@@ -12,20 +12,36 @@
    refuse. If the certificate is not valid yet, the replica waits: NTP may not have set the clock.
 5. A replica warns long before a certificate expires. Open links survive the expiry and hide it, and
    the replicas' certificates often expire on the same day.
+6. A replica without TLS to peers may start with a *foreign* certificate, which its own authorities
+   refuse. Only the dates of that certificate and its renewals are checked. Health checks then show
+   the certificate of `coord.config.health_certificate`.
+7. No message advises trusting an issuer: it may sign strangers too.
 """
 
 import contextlib
 import ipaddress
+import re
 import ssl
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
+from shlex import quote
 from typing import Any, Final
 
 import attrs
 
+from coord.config.health_certificate import health_identity
 from coord.frozen import frozen
-from coord.host.pem import authorities_in, expiry_warning, load_identity, pem_faults, reason_of
+from coord.host.pem import (
+    authorities_in,
+    expiry_warning,
+    ignored_blocks,
+    load_all,
+    load_identity,
+    load_identity_text,
+    pem_faults,
+    reason_of,
+)
 from coord.wire.address import Address
 
 CLIENT_AUTH = {
@@ -34,13 +50,22 @@ CLIENT_AUTH = {
     "need": ssl.CERT_REQUIRED,
 }
 """Whether clients must show a certificate, in the words of ZooKeeper's ssl.clientAuth."""
-HINTS: Final = {
-    "unable to get local issuer certificate": ": its issuer is neither in this file nor in"
-    " tls_authority; add the issuer's certificate to one of them",
-    "unsuitable certificate purpose": ": replicas show it as servers and as clients; if it has an"
-    " extendedKeyUsage, that needs both serverAuth and clientAuth",
-}
+_TO_TRUST: Final = (
+    "Replicas must trust each other's certificates. If an authority in tls_authority signed this"
+    " one through intermediate certificates, append those to this file. Otherwise do not trust its"
+    " issuer, which would admit everybody else whom it signs. Add only each replica's own"
+    " certificate to tls_authority on every replica, as with `(echo; openssl x509 -in {0}) >> {1}`."
+    " Its holder can then connect as a client too. At each renewal, add the new certificate"
+    " everywhere before you install it"
+)
+_TO_SERVE_BOTH: Final = (
+    "replicas show it as servers and as clients; if it has an extendedKeyUsage, that needs both"
+    " serverAuth and clientAuth"
+)
+# OpenSSL's codes for a failed verification. Source: X509_V_ERR_* in x509_vfy.h.
 _NOT_YET_VALID: Final = 9
+_WRONG_PURPOSE: Final = 26
+_UNKNOWN_ISSUER: Final = (2, 7, 18, 19, 20, 21)
 
 
 @frozen
@@ -55,6 +80,8 @@ class CredentialFiles:
     client_auth: str
     common_name: bool = False
     """Whether a peer's common name counts if its subjectAltName names no host."""
+    is_foreign: bool = False
+    """Whether `authority` need not accept `certificate` (rule 6)."""
 
     @property
     def paths(self) -> tuple[Path | None, ...]:
@@ -76,11 +103,13 @@ class Contexts:
 class CredentialError(ValueError):
     """The files are unusable. Each fault is one sentence that begins with its key."""
 
-    def __init__(self, faults: list[str], *, is_early: bool = False) -> None:
+    def __init__(self, faults: list[str], verify_code: int = 0) -> None:
         super().__init__("; ".join(faults))
         self.faults = faults
-        self.is_early = is_early
+        self.is_early = verify_code == _NOT_YET_VALID
         """Whether the only fault is that the certificate is not valid yet."""
+        self.is_distrusted = verify_code in (*_UNKNOWN_ISSUER, _WRONG_PURPOSE)
+        """Whether the certificate is refused for its issuer or its purpose."""
 
 
 def contexts(files: CredentialFiles) -> Contexts:
@@ -91,33 +120,44 @@ def contexts(files: CredentialFiles) -> Contexts:
             _context(ssl.PROTOCOL_TLS_SERVER, files, ssl.CERT_REQUIRED),
             _context(ssl.PROTOCOL_TLS_CLIENT, files, ssl.CERT_REQUIRED),
         )
+        if files.is_foreign and files.client_auth == "need":
+            made.client_listener.load_verify_locations(cadata=health_identity(files.key).decode())
         return attrs.evolve(made, shown=_self_handshake(files, made))
     except (OSError, ValueError) as error:  # files may change while they are read
         faults = pem_faults(files.certificate, files.key, files.authority)
-        told = [f"tls_{name} = {path}: {fault}" for name, path, fault in faults]
-        is_early = getattr(error, "verify_code", 0) == _NOT_YET_VALID and not told
-        raise CredentialError(
-            told or [f"tls_certificate = {files.certificate}: {_why(error)}"], is_early=is_early
-        ) from None
+        if told := [f"tls_{name} = {path}: {fault}" for name, path, fault in faults]:
+            raise CredentialError(told) from None
+        told = [*_ignored(files), f"tls_certificate = {files.certificate}: {_why(error, files)}"]
+        raise CredentialError(told, getattr(error, "verify_code", 0)) from None
 
 
 def status_context(files: CredentialFiles) -> ssl.SSLContext:
-    """Return a context that asks for a status with the replica's certificate; raises OSError.
+    """Return a context that asks for a status with the replica's own files; raises OSError.
 
     It checks no host name, because a certificate seldom names the address at which its replica
     listens. Send nothing secret through it.
     """
-    context = _context(ssl.PROTOCOL_TLS_CLIENT, files, ssl.CERT_REQUIRED)
+    if files.is_foreign:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        if files.client_auth == "need":
+            load_identity_text(context, health_identity(files.key))
+    else:
+        context = _context(ssl.PROTOCOL_TLS_CLIENT, files, ssl.CERT_REQUIRED)
     context.check_hostname = False
-    if files.authority is None:
+    if files.authority is None or files.is_foreign:
         context.verify_mode = ssl.CERT_NONE
     return context
 
 
-def _why(error: Exception) -> str:
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return error.verify_message + HINTS.get(error.verify_message, "")
-    return reason_of(error) if isinstance(error, ssl.SSLError) else str(error)
+def _why(error: Exception, files: CredentialFiles) -> str:
+    if not isinstance(error, ssl.SSLCertVerificationError):
+        return reason_of(error) if isinstance(error, ssl.SSLError) else str(error)
+    if error.verify_code == _WRONG_PURPOSE:
+        return f"{error.verify_message}: {_TO_SERVE_BOTH}"
+    if error.verify_code in _UNKNOWN_ISSUER and files.authority and not files.is_foreign:
+        advice = _TO_TRUST.format(quote(str(files.certificate)), quote(str(files.authority)))
+        return f"{error.verify_message}. {advice}"
+    return error.verify_message
 
 
 def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
@@ -127,9 +167,28 @@ def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
     if the files are unusable.
     """
     made = contexts(files)
-    if host and not names_host(made.shown, host, common_name=files.common_name):
-        fault = f"does not name {host} in its subjectAltName, so other replicas refuse it"
-        return f"tls_certificate = {files.certificate} {fault}; issue a certificate with that name"
+    found = [_host_trouble(files, made, host), _expiry(files, made, now_s), *_ignored(files)]
+    return "; ".join(filter(None, found))
+
+
+def _ignored(files: CredentialFiles) -> Iterator[str]:
+    if files.authority is not None and (warning := ignored_blocks(files.authority)):
+        yield f"tls_authority = {files.authority}: {warning}"
+
+
+def _host_trouble(files: CredentialFiles, made: Contexts, host: str) -> str:
+    """Check the host as both ends of a link do. OpenSSL, which dials, refuses `*.zookeeper`."""
+    if not host:
+        return ""
+    with contextlib.suppress(OSError, ValueError):
+        if names_host(made.shown, host, common_name=files.common_name):
+            _self_handshake(files, made, host)
+            return ""
+    fault = f"does not name {host} in its subjectAltName, so other replicas refuse it"
+    return f"tls_certificate = {files.certificate} {fault}; issue a certificate with that name"
+
+
+def _expiry(files: CredentialFiles, made: Contexts, now_s: float) -> str:
     own = ("tls_certificate", files.certificate, made.shown)
     for key, path, certificate in (own, *_signers(files, made.shown["issuer"])):
         began_s, end_s = (
@@ -156,7 +215,7 @@ def _signers(files: CredentialFiles, issuer: object) -> Iterator[tuple[str, Path
 def _authorities(path: Path) -> list[dict[str, Any]]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     with contextlib.suppress(OSError):  # the file is being replaced; the next check reads it
-        context.load_verify_locations(**authorities_in(path))
+        load_all(context, path)
     return context.get_ca_certs()
 
 
@@ -175,22 +234,24 @@ def _context(protocol: int, files: CredentialFiles, mode: ssl.VerifyMode) -> ssl
     return context
 
 
-def _self_handshake(files: CredentialFiles, made: Contexts) -> Mapping[str, Any]:
+def _self_handshake(
+    files: CredentialFiles, made: Contexts, host: str | None = None
+) -> Mapping[str, Any]:
     """Return the certificate as others see it (rule 4); raises SSLError if they would refuse it."""
-    if files.authority is None:
-        # Without `tls_authority` the clients' trust is unknown, so check only the dates.
+    if files.authority is None or files.is_foreign:
+        # The clients' trust is unknown, so check only the dates.
         dialer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        dialer.load_verify_locations(**authorities_in(files.certificate))
+        load_all(dialer, files.certificate)
         dialer.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        listener = made.client_listener
+        listener = _context(ssl.PROTOCOL_TLS_SERVER, files, ssl.CERT_NONE)
     else:
         dialer = _context(ssl.PROTOCOL_TLS_CLIENT, files, ssl.CERT_REQUIRED)
         listener = made.peer_listener
-    dialer.check_hostname = False
+    dialer.check_hostname = host is not None
     to_listener = ssl.MemoryBIO()
     to_dialer = ssl.MemoryBIO()
     ends = [
-        dialer.wrap_bio(to_dialer, to_listener),
+        dialer.wrap_bio(to_dialer, to_listener, server_hostname=host),
         listener.wrap_bio(to_listener, to_dialer, server_side=True),
     ]
     for end in ends * 3:
@@ -246,6 +307,8 @@ KEYWORDS = {
     "userId": "UID",
 }
 """The attributes that have a keyword in RFC 2253."""
+_TO_ESCAPE: Final = re.compile(r'[,=+<>#;"\\]|\A[ \r]+|[ \r]+\Z')
+"""Java escapes these characters of a value. It leaves other white space as it is."""
 _VERSION: Final = 0xA0
 _UTC_TIME: Final = 0x17
 _LONG: Final = 0x80
@@ -334,4 +397,5 @@ def _dotted(kind: bytes) -> str:
 def _escaped(value: str | bytes) -> str:
     if isinstance(value, bytes):  # as in x500UniqueIdentifier
         return f"#{value.hex()}"
-    return "".join(f"\\{char}" if char in ',=+<>#;"\\' else char for char in value.strip())
+    escaped = _TO_ESCAPE.sub(lambda found: "".join(f"\\{char}" for char in found[0]), value)
+    return escaped.replace("\0", "\\00")

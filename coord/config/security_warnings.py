@@ -25,6 +25,7 @@ def security_warnings(
     `has_password` says whether the ensemble has a super user's password.
     """
     yield from config.file.login_flags
+    yield from config.file.flag_doubts
     if "digest" in config.require_auth and access != CLOSED:
         yield (
             'require_auth = ["digest"] admits any invented password unless access is closed: add'
@@ -38,8 +39,9 @@ def security_warnings(
         )
     if access == CLOSED:
         yield from _ways_around_grants(config, is_alone=is_alone)
-    else:
+    elif not config.require_auth or "digest" in config.require_auth:  # digest admits everybody
         yield from _ways_around_certificates(config)
+        yield from _ways_around_addresses(config)
 
 
 def _ways_around_grants(config: Config, *, is_alone: bool) -> Iterator[str]:
@@ -66,8 +68,6 @@ def _ways_around_certificates(config: Config) -> Iterator[str]:
     """Yield each way in which a client gets in without the certificate that the file demands."""
     if config.tls_client_address is None or config.tls_client_auth != "need":
         return
-    if config.require_auth and "digest" not in config.require_auth:  # digest admits everybody
-        return
     if config.tls_authority is None:
         if not config.file.writes_client_auth:  # the operator wants only encryption
             return
@@ -85,6 +85,26 @@ def _ways_around_certificates(config: Config) -> Iterator[str]:
         yield (
             "TLS clients must show a certificate, but the console shows znodes without one: put"
             " admin_address on 127.0.0.1, and use metrics_address for monitoring"
+        )
+
+
+def _ways_around_addresses(config: Config) -> Iterator[str]:
+    """Warn if the console shows znodes to hosts that cannot reach a client port."""
+    console = config.console_address
+    if console is None or console.is_loopback:
+        return
+    places = [each for each in (config.listen, config.tls_client_address) if each]
+    # A zoo.cfg opens the admin port at all addresses without saying so.
+    is_implied = config.file.is_zoo_cfg and console.is_wildcard
+    if all(each.is_loopback or (is_implied and not each.is_wildcard) for each in places):
+        cure = (
+            "write admin.serverAddress=127.0.0.1 into the zoo.cfg"
+            if config.file.is_zoo_cfg
+            else "put admin_address on 127.0.0.1, and use metrics_address for monitoring"
+        )
+        yield (
+            f"clients can connect only at {places[0].host}, but the console shows znodes to"
+            f" everybody who reaches {console}: {cure}"
         )
 
 

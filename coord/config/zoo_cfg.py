@@ -14,10 +14,11 @@ in ZooKeeper. coord does not guess them, because all replicas must derive the sa
 
 import re
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any, Final
 
-from coord.config.java_flags import JAAS, JAVAS_TLS, flags_in
-from coord.config.zoo_tls import PEER_SWITCHES, SWITCHES, X509_SUPER, tls_settings
+from coord.config.java_flags import JAAS, JAVAS_TLS, JavaFlags, flags_in
+from coord.config.zoo_tls import SWITCHES, X509_SUPER, has_tls_peers, is_idle, tls_settings
 from coord.consensus.epochs import REPLICA_MAX
 from coord.replica.clients.origin import REQUEST_BYTES_MAX
 from coord.text.location import located
@@ -49,6 +50,11 @@ _LOGIN_SWITCHES: Final = ("sessionRequireClientSASLAuth", "enforce.auth.enabled"
 _TO_DEMAND_LOGINS: Final = (
     'write a TOML file with require_auth, and for SASL with sasl_users or sasl_keytab ("Other'
     ' logins" in docs/operating/access.md)'
+)
+ACLS_COUNT: Final = (
+    "skipACL=yes has no effect: coord always checks ACLs, so clients that relied on it get NoAuth."
+    " Give them the logins that the ACLs name, or change the ACLs with setAcl: in ZooKeeper before"
+    " the move, or as super user in `coord shell`"
 )
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)
 _ROLES: Final = {"participant": "voter", "observer": "observer"}
@@ -84,14 +90,18 @@ def security_keys(keys: Mapping[str, str]) -> list[str]:
     return [*filter(_SECURITY_KEY.fullmatch, switched_on)]
 
 
+def read_myid(file: Path) -> str:
+    """Return the first line of a `myid`. Some start scripts append a line at each start."""
+    return read_text(file).strip().partition("\n")[0].strip()
+
+
 class ZooCfg:
     """A translated zoo.cfg. Each key that is translated is taken out of `unused`."""
 
-    def __init__(self, text: str, flags: str = "", general_flags: str = "") -> None:
+    def __init__(self, text: str, folder: Path | None = None) -> None:
         """Read a zoo.cfg and the files that it names; raises OSError or ValueError.
 
-        As in ZooKeeper, a later flag overrides an earlier one, and the file overrides all flags. Of
-        `general_flags`, only those count that decide who is admitted.
+        With the file's `folder`, Java's flags count too. As in ZooKeeper, the file overrides them.
         """
         self.warnings: list[str] = []
         """What coord does differently than a setting says."""
@@ -101,25 +111,42 @@ class ZooCfg:
             self.unused.update(properties(read_text(located(self._take("dynamicConfigFile")))))
             self._take("version")
         self._has_secure_port = has_secure_port(self.unused)
-        switches = [self.unused.get(key, "").lower() for key in PEER_SWITCHES]
-        self._has_tls_peers = "true" in switches
-        self._buffer_flags = [value for key, value in _flag_keys(flags) if key == _MAX_BUFFER]
-        own_flags = self._not_in_file(flags)
-        all_flags = self._not_in_file(general_flags) | own_flags
-        self.login_flags = dict(_login_flags(all_flags))
+        self.has_tls_peers = has_tls_peers(self.unused)
+        self._buffer_flags: list[str] = []
+        self.login_flags: dict[str, str] = {}
         """Each flag that restricts logins, which coord does not enforce, and what to do."""
-        self._adopt_flags(own_flags)
-        if self._has_secure_port or self._has_tls_peers:
-            self._adopt_tls_flags(all_flags)
-        heeded = {_MAX_BUFFER, *_FROM_FLAGS, *self.login_flags, *self.unused}
-        self.ignored_flags = sorted(own_flags.keys() - heeded)
+        self.ignored_flags: list[str] = []
         """The keys that only Java's flags set. Their values may be passwords."""
+        self.flag_doubts: list[str] = []
+        """A warning for each flag that decides who is admitted, if its effect is not certain."""
+        if folder is not None:
+            self._heed(JavaFlags(folder, self.unused))
         self.settings = self._settings()
         """The settings as coord's TOML file would hold them."""
+        self._warn_of_idle_keys()
         self._refuse_weaker_security()
         self.console_refusal = ""
         """Why the admin address serves no console; "" if it does."""
         self._set_http()
+
+    def _heed(self, flags: JavaFlags) -> None:
+        """Take Java's flags. Of the general ones, only those count that decide who is admitted."""
+        self._buffer_flags = [value for key, value in _flag_keys(flags.own) if key == _MAX_BUFFER]
+        own_flags = self._not_in_file(flags.own)
+        all_flags = self._not_in_file(flags.general) | own_flags
+        self.login_flags = dict(_login_flags(all_flags))
+        self._adopt_flags(own_flags)
+        if all_flags.get("skipACL") == "yes":
+            self.unused["skipACL"] = "yes"
+        if self._has_secure_port or self.has_tls_peers:
+            self._adopt_tls_flags(all_flags)
+        heeded = {_MAX_BUFFER, *_FROM_FLAGS, *self.login_flags, *self.unused}
+        self.ignored_flags = sorted(own_flags.keys() - heeded)
+        deciding = {*self.unused, *_LOGIN_SWITCHES, _DIGEST_LOGINS}
+        if self._has_secure_port:
+            deciding |= {"ssl.clientAuth", X509_SUPER}
+            deciding |= {key for key in all_flags if re.fullmatch(f"{JAAS}|{JAVAS_TLS}", key)}
+        self.flag_doubts = [doubt for key, doubt in flags.doubts.items() if key in deciding]
 
     def _not_in_file(self, flags: str) -> dict[str, str]:
         return {key: value for key, value in _flag_keys(flags) if key not in self.unused}
@@ -149,9 +176,23 @@ class ZooCfg:
         self.faults.append(
             f"{names}: coord has its own settings for TLS and SASL, and cannot translate these; it"
             " would let in clients that this file keeps out. If you can do without them, remove"
-            " them from the file and from Java's flags. Key stores count only with secureClientPort"
-            f" or sslQuorum=true. To demand logins, {_TO_DEMAND_LOGINS}"
+            f" them from the file and from Java's flags. To demand logins, {_TO_DEMAND_LOGINS}"
         )
+
+    def _warn_of_idle_keys(self) -> None:
+        """Take the keys of security that have no effect, though they seem to have one."""
+        uses = {"for_clients": self._has_secure_port, "for_peers": self.has_tls_peers}
+        idle = [key for key in security_keys(self.unused) if is_idle(key, self.unused[key], **uses)]
+        for key in idle:
+            self._take(key)
+        if idle:
+            self.warnings.append(
+                f"these keys have no effect, as in ZooKeeper: {', '.join(idle)}. TLS for clients"
+                " needs secureClientPort, and TLS between replicas needs sslQuorum=true"
+            )
+        if self.unused.get("skipACL") == "yes":
+            self._take("skipACL")
+            self.warnings.append(ACLS_COUNT)
 
     def _refuse_weaker_security(self) -> None:
         for key in security_keys(self.unused):
@@ -294,7 +335,7 @@ class ZooCfg:
     def _own_id(self, data_dir: str, servers: dict[int, str]) -> int:
         file = located(data_dir or ".") / "myid"
         if file.is_file():
-            written = read_text(file).strip()
+            written = read_myid(file)
             if written.isdecimal():
                 return int(written) if servers else max(1, int(written))
             self.faults.append(
@@ -342,7 +383,7 @@ class ZooCfg:
             found["client_address"] = f"{_bracketed(host)}:{port}"
         elif not self._has_secure_port:
             self.faults.append("clientPort: is missing; add a line such as clientPort=2181")
-        if secure or self._has_tls_peers:
+        if secure or self.has_tls_peers:
             found |= tls_settings(self.unused, secure, self.faults)
         if secure and (subject := self._take(X509_SUPER)):
             found["super_users"].append(f"x509:{subject}")
@@ -490,7 +531,7 @@ def _whole_lines(text: str) -> Iterator[str]:
     for line in f"{text}\n".split("\n"):
         if begun or not line.lstrip().startswith(("#", "!")):
             begun += line.lstrip()
-            if begun.endswith("\\"):
+            if (len(begun) - len(begun.rstrip("\\"))) % 2:  # a pair is an escaped backslash
                 begun = begun[:-1]
             else:
                 yield begun

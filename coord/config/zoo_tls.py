@@ -5,6 +5,7 @@ A key that is not taken here stays among the unused ones, and `zoo_cfg` then ref
 
 import os
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote
@@ -32,9 +33,11 @@ _NEEDLESS: Final = (
 )
 _JAVA_SUFFIXES: Final = (".jks", ".p12", ".pfx", ".pkcs12", ".bcfks")
 _TO_CONVERT: Final = {
+    # The key's own certificate must come first, but an entry such as CARoot may precede it.
     "keyStore": (
         "`keytool -importkeystore -srckeystore {0} -destkeystore {1}-key.p12 -deststoretype"
-        " PKCS12` and `openssl pkcs12 -in {1}-key.p12 -noenc -out {1}-key.pem`"
+        " PKCS12`, `openssl pkcs12 -in {1}-key.p12 -noenc -clcerts -out {1}-key.pem` and"
+        " `openssl pkcs12 -in {1}-key.p12 -nokeys -cacerts >> {1}-key.pem`"
     ),
     # keytool also lists the authorities in a key's chain, which Java does not trust.
     "trustStore": (
@@ -49,9 +52,11 @@ _TO_DECRYPT: Final = (
 _TO_SHARE: Final = {
     "keyStore": "Name one file in both keys, with a certificate that clients and replicas trust",
     "trustStore": (
-        "Do not join the two trust stores: whoever signs clients' certificates could then make a"
-        " replica's. Let the replicas' authority sign the clients' certificates (\"Your own"
-        ' certificates" in docs/operating/access.md), and name its file in both keys'
+        "Do not join the two trust stores, or name one of them in both keys: the clients'"
+        " authority could then make replicas, or the replicas' authority admit clients. Create an"
+        " authority that signs and renews only the certificates of these replicas and their"
+        ' clients ("Your own certificates" in docs/operating/access.md), and name its file in both'
+        " keys"
     ),
 }
 
@@ -86,6 +91,28 @@ def tls_settings(keys: dict[str, str], address: str, faults: list[str]) -> dict[
         if _is_needless(key, value):
             del keys[key]
     return found
+
+
+def can_verify_clients(keys: Mapping[str, str]) -> bool:
+    """Whether the keys name a trust store with which coord could demand clients' certificates."""
+    faults: list[str] = []
+    prefixes = ["ssl", "ssl.quorum"] if has_tls_peers(keys) else ["ssl"]
+    _shared_store(dict(keys), "trustStore", prefixes, faults)
+    return not faults
+
+
+def has_tls_peers(keys: Mapping[str, str]) -> bool:
+    """Whether a zoo.cfg asks for TLS between its servers."""
+    return any(keys.get(key, "").lower() == "true" for key in PEER_SWITCHES)
+
+
+def is_idle(key: str, value: str, *, for_clients: bool, for_peers: bool) -> bool:
+    """Whether ZooKeeper ignores a key, given for whom it uses TLS."""
+    key = key.removeprefix("zookeeper.")
+    if key.startswith("ssl.quorum.") or key == "sslQuorumReloadCertFiles":
+        return not for_peers
+    is_provider = key.startswith("authProvider.") and value == _X509_PROVIDER
+    return (key.startswith("ssl.") or is_provider) and not for_clients
 
 
 def with_store_names(message: str) -> str:

@@ -22,7 +22,6 @@ from coord.host.pem import stamps
 from coord.replica.replica import Replica
 from coord.status.event_log import EventLog, Level, Line
 from coord.status.report import CHECKPOINT_HANGS, DISK_HANGS
-from coord.wire.address import certified_name
 
 LOOK_EVERY_S: Final = 0.25
 """The interval between checks for changes. One check costs about 0.1 ms."""
@@ -280,11 +279,7 @@ class Reporter:
             seen = await _changed(files, seen)
 
     async def _certificate_trouble(self, files: CredentialFiles) -> str:
-        peer, has_links = self._config.own.peer, not self._config.is_alone
-        is_shown = has_links and self._config.has_tls_peers and not peer.is_wildcard
-        if self._config.file.is_zoo_cfg and self._config.dials_in_clear:
-            is_shown = False  # without sslQuorum, the certificate is only for clients
-        host = certified_name(peer.host) if is_shown else ""
+        host = self._config.certified_host
         return await trio.to_thread.run_sync(
             credentials.trouble, files, time.time(), host, abandon_on_cancel=True
         )

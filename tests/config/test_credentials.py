@@ -6,6 +6,7 @@ from base64 import b64decode
 import pytest
 
 from coord.config import credentials
+from tests.support.certificates import Authority
 from tests.support.pem_files import files, folder
 
 __all__ = ["folder"]
@@ -93,3 +94,23 @@ def test_a_subject_has_javas_name_and_that_of_earlier_releases():
     before = f"emailAddress=a@b,x500UniqueIdentifier=#02ff,{rest}"
     assert credentials.subjects_of(told, der) == (zookeepers, before)
     assert credentials.subjects_of({}, None) == ()
+
+
+@pytest.mark.parametrize(
+    ("value", "written"),
+    [
+        ("boss ", r"boss\ "),
+        ("  a  b  ", r"\ \ a  b\ \ "),
+        (" ", r"\ "),
+        ("\tboss\xa0", "\tboss\xa0"),
+        ("boss \n", "boss \n"),
+        ("boss \r", "boss\\ \\\r"),
+        ("boss\0", r"boss\00"),
+    ],
+)
+def test_white_space_around_a_part_of_a_subject_is_part_of_its_name(tmp_path, value, written):
+    """As X500Principal.getName of Java 17 was seen to do."""
+    certificate, key = Authority(tmp_path).sign("client", person=value)
+    told = credentials.contexts(credentials.CredentialFiles(certificate, key, None, "none")).shown
+    [name] = credentials.subjects_of(told, ssl.PEM_cert_to_DER_cert(certificate.read_text()))
+    assert name.startswith(f"CN={written},")

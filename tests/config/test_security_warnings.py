@@ -114,6 +114,8 @@ UNASKED = {"tls_authority": None, "tls_client_auth": "need"}
         (PLAIN | CONSOLE | {"tls_authority": None}, []),
         (PLAIN | CONSOLE | {"tls_client_auth": "want"}, []),
         (PLAIN | CONSOLE | {"tls_client_address": None}, []),
+        (CONSOLE | {"tls_client_address": None, "client_address": "[::1]:1"}, ["admin_address"]),
+        (CONSOLE | {"tls_client_auth": "want", "client_address": "[::1]:1"}, []),
     ],
 )
 def test_each_way_around_a_demanded_certificate_is_warned_of_with_its_cure(tmp_path, keys, cures):

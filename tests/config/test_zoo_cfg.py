@@ -5,6 +5,7 @@ import logging
 import pytest
 
 from coord.config import ConfigError, load
+from coord.config.security_warnings import warnings_for_file
 from coord.config.zoo_cfg import ZooCfg
 from coord.wire.address import Address
 
@@ -304,7 +305,7 @@ def test_zookeepers_other_flags_are_named_without_their_values(read, monkeypatch
     )
     monkeypatch.setenv("SERVER_JVMFLAGS", flags)
     read(f"{CLASSIC}extendedTypesEnabled=true")
-    named = "java.security.auth.login.config, skipACL, ssl.keyStore.password, znode.container"
+    named = "java.security.auth.login.config, ssl.keyStore.password, znode.container"
     assert f"among Java's flags: {named}.checkIntervalMs. Write" in caplog.text
     assert "secret" not in caplog.text
 
@@ -328,7 +329,7 @@ def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
     ("text", "reason"),
     [
         (f"{CLASSIC}secureClientPort=2281", r"ssl\.keyStore\.location: is missing"),
-        (f"{CLASSIC}ssl.quorum.keyStore.location=/x", r"ssl.* would let in clients that this"),
+        (f"{CLASSIC}client.portUnification=true", r"client.* would let in clients that this"),
         (f"{CLASSIC}quorum.auth.enableSasl=true", r"quorum\.auth\.enableSasl: coord has"),
         (f"{CLASSIC}sessionRequireClientSASLAuth=true", "sessionRequireClientSASLAuth: coord has"),
         (f"{CLASSIC}DigestAuthenticationProvider.enabled=false", r"Digest.*enabled: coord always"),
@@ -375,3 +376,48 @@ def test_a_value_that_is_no_number_is_named(read, line, own, fault):
 def test_further_addresses_of_a_server_are_named_as_ignored(read, caplog):
     read(CLASSIC)
     assert "server.2 after the first address" in caplog.text
+
+
+@pytest.mark.parametrize(("count", "host"), [(1, "::"), (2, "::1"), (3, "::"), (4, "::1")])
+def test_only_an_odd_number_of_backslashes_continues_a_line(read, count, host):
+    lines = "dataDir={folder}\nclientPort=2181\ndataLogDir=D:" + "\\" * count
+    assert read(f"{lines}\nclientPortAddress=::1").listen.host == host
+
+
+@pytest.mark.parametrize("own", ["2\n2\n2", "2\r\n3", "\n2 \n# by Ansible"])
+def test_only_the_first_line_of_myid_counts(read, own):
+    assert read(CLASSIC, own).id == 2
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "ssl.clientAuth=need",
+        "ssl.quorum.keyStore.password=hunter2",
+        "ssl.trustStore.location=/none.jks",
+        "zookeeper.ssl.clientAuth=none",
+        "sslQuorumReloadCertFiles=true",
+        "authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider",
+    ],
+)
+def test_a_key_of_tls_in_a_plain_file_only_gets_a_warning(read, caplog, line):
+    assert read(CLASSIC + line) == read(CLASSIC)
+    assert f"no effect, as in ZooKeeper: {line.partition('=')[0]}. TLS" in caplog.text
+
+
+@pytest.mark.parametrize(("line", "flags"), [("skipACL=yes", ""), ("", "-Dzookeeper.skipACL=yes")])
+def test_skipping_acls_is_not_among_the_keys_to_remove(read, monkeypatch, caplog, line, flags):
+    monkeypatch.setenv("JVMFLAGS", flags)
+    read(CLASSIC + line)
+    [warning] = [each for each in caplog.messages if "skipACL" in each]
+    assert "get NoAuth" in warning
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "::1", "10.0.0.2"])
+def test_an_admin_port_that_reaches_further_than_the_client_port_is_warned_of(read, host):
+    text = f"{CLASSIC}clientPortAddress={host}\nadmin.serverPort=8080\n"
+    [warning] = warnings_for_file(read(text))
+    [cure] = [word for word in warning.split() if "=" in word]
+    assert read(text + cure).console_address.is_loopback
+    for line in (cure, "clientPortAddress=0.0.0.0", "admin.enableServer=false"):
+        assert [*warnings_for_file(read(text + line))] == []

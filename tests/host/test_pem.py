@@ -5,6 +5,7 @@ import ssl
 import time
 from datetime import UTC, datetime, timedelta
 from itertools import count, islice
+from textwrap import indent
 from types import SimpleNamespace
 
 import pytest
@@ -24,12 +25,6 @@ __all__ = ["folder"]
     [
         ("expired expired authority", "tls_certificate = expired.pem: certificate has expired"),
         ("expired expired", "tls_certificate = expired.pem: certificate has expired"),
-        (
-            "foreign foreign authority",
-            "tls_certificate = foreign.pem: unable to get local issuer certificate: its issuer is"
-            " neither in this file nor in tls_authority; add the issuer's certificate to one of"
-            " them",
-        ),
         (
             "good foreign authority",
             "tls_key = foreign.key: this is not the key of the first certificate in good.pem;"
@@ -157,3 +152,57 @@ def test_a_file_that_is_replaced_by_one_with_the_same_time_is_read_again(tmp_pat
     kept = Renewed([file], file.read_text, pytest.fail)
     new.replace(file)
     assert kept.newest == "new"
+
+
+UNTIDY = {
+    "glued": lambda text: text.replace("-----\n-----", "-" * 10),
+    "indented BEGIN": lambda text: text.replace("-----BEGIN", "  -----BEGIN"),
+    "indented first line": lambda text: f"\t{text}",
+    "indented later blocks": lambda text: text.replace("\n-----BEGIN", "\n -----BEGIN"),
+    "indented": lambda text: indent(text, "    "),
+    "empty lines": lambda text: text.replace("\n", "\n\n"),
+    "old Mac": lambda text: text.replace("\n", "\r"),
+}
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "utf-16"])
+@pytest.mark.parametrize("shape", UNTIDY)
+def test_blocks_may_be_glued_together_or_indented(folder, tmp_path, shape, encoding):
+    tidy = files(folder, "chain chain authority")
+    chain, key, authority = (path.read_text() for path in tidy.paths)
+    store, trust = tmp_path / "store.pem", tmp_path / "trust.pem"
+    store.write_text(UNTIDY[shape](chain + key), encoding)
+    trust.write_text(UNTIDY[shape](authority), encoding)
+    for trusted in (trust, None):
+        untidy = credentials.CredentialFiles(store, store, trusted, "need")
+        assert credentials.contexts(untidy).shown == credentials.contexts(tidy).shown
+        assert credentials.trouble(untidy, time.time()) == ""
+
+
+def test_an_indented_pair_does_not_replace_the_one_that_openssl_reads(folder, tmp_path):
+    old, new = (
+        (folder / f"{name}.pem").read_text() + (folder / f"{name}.key").read_text()
+        for name in ("foreign", "good")
+    )
+    (store := tmp_path / "store.pem").write_text(indent(old, " ") + new)
+    made = credentials.contexts(credentials.CredentialFiles(store, store, None, "need"))
+    assert made.shown == credentials.contexts(files(folder, "good good")).shown
+
+
+@pytest.mark.parametrize(
+    "joint",
+    [pytest.param("\n  ", id="OpenSSL skips it"), pytest.param("", id="ZooKeeper skips it")],
+)
+def test_an_authority_that_did_not_count_is_warned_of_and_not_trusted(
+    folder, tmp_path, caplog, joint
+):
+    first = (folder / "authority.pem").read_text().strip() + joint
+    (trust := tmp_path / "trust.pem").write_text(first + (folder / "stranger.pem").read_text())
+    own = credentials.CredentialFiles(folder / "good.pem", folder / "good.key", trust, "need")
+    warning = f"{trust}: the certificate at line {len(first.splitlines())} is ignored"
+    assert warning in credentials.trouble(own, time.time())
+    clients = pem.client_context(trust, None, None, check_hostname=True)
+    assert warning in caplog.text
+    expected = ssl.create_default_context(cafile=folder / "authority.pem").get_ca_certs()
+    assert credentials.contexts(own).client_listener.get_ca_certs() == expected
+    assert clients.get_ca_certs() == expected

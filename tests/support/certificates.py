@@ -4,6 +4,7 @@ import datetime
 import os
 import ssl
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -51,3 +52,19 @@ class Authority:
         if certificate is not None:
             made.load_cert_chain(certificate, key)
         return made
+
+
+def admits(listener: ssl.SSLContext, caller: ssl.SSLContext) -> bool:
+    """Whether a handshake with 127.0.0.1 succeeds on both sides."""
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = [
+        caller.wrap_bio(back, there, server_hostname="127.0.0.1"),
+        listener.wrap_bio(there, back, server_side=True),
+    ]
+    try:
+        for end in ends * 3:
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLError:
+        return False
+    return True

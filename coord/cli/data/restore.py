@@ -89,6 +89,8 @@ def _warn_of_access(config: Config, settings: Settings) -> None:
 
 
 def _tls_for_others(config: Config) -> ssl.SSLContext | None:
+    if config.tls is not None and config.tls.is_foreign:  # the others refuse that certificate
+        return tls_of_environment() or status_context(config.tls)
     if config.file.is_zoo_cfg and config.tls is not None:
         return status_context(config.tls)
     own = tls_of_file(config)

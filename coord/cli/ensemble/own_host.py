@@ -61,7 +61,7 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
 
 def _tls_of(config: Config) -> ssl.SSLContext | None:
     with suppress(OSError, ValueError):
-        if config.file.is_zoo_cfg and config.tls is not None:
+        if config.tls is not None and (config.file.is_zoo_cfg or config.tls.is_foreign):
             return status_context(config.tls)
         if files := tls_of_file(config):
             return files.context()

@@ -2,6 +2,7 @@
 
 import logging
 import os
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,8 +10,9 @@ from coord.cli.output import WRONG
 from coord.cli.serve.serving import joining
 from coord.client import ClientConfig, ClientConfigError
 from coord.config import Config, ConfigError, load
-from coord.config.credentials import CredentialError, contexts
+from coord.config.credentials import CredentialError, trouble
 from coord.config.security_warnings import warnings_for_file
+from coord.config.zoo_tls import with_store_names
 from coord.server import may_rescue_itself, refused_flags
 from coord.storage.errors import DataFolderError
 from coord.storage.file_systems import doubts
@@ -25,18 +27,24 @@ def check(path: Path, join: str) -> int:
     try:
         config = joining(load(path), join)
         faults = [*_faults(config)]
+        of_certificates = _certificate_trouble(config)
     except ConfigError as error:
         faults = error.faults
     for fault in faults:
         LOG.critical("%s: %s", path, fault)
     if faults:
         return WRONG
-    for doubt in _doubts(config):
+    for doubt in filter(None, (*_doubts(config), of_certificates)):
         LOG.warning("%s", doubt)
     members = "joins an ensemble" if config.join else f"of {len(config.replicas)}"
     clients = " and ".join(str(each) for each in (config.listen, config.tls_client_address) if each)
     where = f"clients at {clients}, data in {config.data_dir}"
     print(f"{path} is valid: replica {config.id} {members}, {where}")
+    if config.is_verified_by_peers and not config.certified_host:
+        print(
+            f"The certificate's host is not checked, because this file has {config.own.peer.host}"
+            " for it. Check a copy with the host by which the other replicas know this one."
+        )
     return 0
 
 
@@ -70,11 +78,17 @@ def _doubts(config: Config) -> Iterator[str]:
     yield from config.doubts
     yield from warnings_for_file(config)
     yield from doubts(config.data_dir, os.environ)
+
+
+def _certificate_trouble(config: Config) -> str:
+    """Return the warning that the running replica would log, or "". Raises ConfigError."""
+    worded = with_store_names if config.file.is_zoo_cfg else str
     try:
-        if config.tls is not None:
-            contexts(config.tls)
-    except CredentialError as error:  # `load` has refused all other faults of these files
-        yield (
+        return worded(trouble(config.tls, time.time(), config.certified_host) if config.tls else "")
+    except CredentialError as error:
+        if not error.is_early:  # `load` did not know of --join
+            raise ConfigError([worded(fault) for fault in error.faults]) from None
+        return worded(
             f"{error}; the replica would wait until it is valid. If it should be valid already,"
             " check this host's clock"
         )

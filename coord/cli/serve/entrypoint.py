@@ -130,6 +130,8 @@ def _replace_zookeeper(image: ZooImage) -> NoReturn:
             "coord does not use these environment variables, and ignores them:"
             f" {', '.join(ignored)}. It starts without them, and you may remove them"
         )
+    for doubt in image.doubts():
+        warn(doubt)
     for skipped in image.skipped_files:
         warn(f"coord ignores the settings in {skipped}. To use them, mount it at /conf/zoo.cfg")
     home = image.data / HOME

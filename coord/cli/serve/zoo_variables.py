@@ -23,8 +23,15 @@ from pathlib import Path
 from typing import Final
 
 from coord.cli.serve import other_images
-from coord.config.java_flags import JAAS, flags_in, general_flags, java_flags
-from coord.config.zoo_cfg import client_keys, has_secure_port, properties, security_keys
+from coord.config.java_flags import DEBIANS_VARIABLE, JAAS, JavaFlags, flags_in
+from coord.config.zoo_cfg import (
+    ACLS_COUNT,
+    client_keys,
+    has_secure_port,
+    properties,
+    read_myid,
+    security_keys,
+)
 from coord.config.zoo_tls import SWITCHES
 from coord.consensus.epochs import REPLICA_MAX
 from coord.text.textfile import read_text
@@ -66,8 +73,12 @@ class ZooImage:
         """`file` replaces the zoo.cfg in ZOO_CONF_DIR. Raises OSError and ValueError."""
         self._variables, self._unreadable = other_images.with_files(os.environ)
         usual = Path(self._variables.get("ZOO_CONF_DIR") or "/conf", "zoo.cfg")
-        own_flags = java_flags((file or usual).parent, self._variables)
-        self.flags = f"{general_flags(self._variables)}\n{own_flags}"
+        self._has_file = file is not None or usual.exists()
+        text = read_text(file or usual) if self._has_file else _made_file(self._variables)
+        written = dict(properties(text))
+        flags = JavaFlags((file or usual).parent, written, self._variables | {DEBIANS_VARIABLE: ""})
+        self.flags = f"{flags.general}\n{flags.own}"
+        self._flag_doubts = flags.doubts
         self._keys = {
             name.removeprefix("zookeeper."): value
             for name, value in flags_in(self.flags)
@@ -81,9 +92,6 @@ class ZooImage:
         # Only the official images of ZooKeeper 3.4 have the variable ZOO_PORT.
         if (port := self._variables.get("ZOO_PORT", "")).isdecimal():
             self._keys["clientPort"] = port
-        self._has_file = file is not None or usual.exists()
-        text = read_text(file or usual) if self._has_file else _made_file(self._variables)
-        written = dict(properties(text))
         self._flagged_switches = [
             key for key in security_keys(self._keys) if key in SWITCHES and key not in written
         ]
@@ -118,7 +126,7 @@ class ZooImage:
             number = int(self._servers[0].partition(".")[2]) if self._servers else 1
             return str(number if 1 <= number <= REPLICA_MAX else 1)
         if (self.data / "myid").exists():
-            return read_text(self.data / "myid").strip()
+            return read_myid(self.data / "myid")
         return next(filter(None, map(self._variables.get, ("ZOO_MY_ID", *other_images.IDS))), "1")
 
     def text(self, data_dir: Path) -> str:
@@ -127,7 +135,8 @@ class ZooImage:
         keys |= self._keys | {"dataDir": str(data_dir).replace("$", "$$")}
         if self.is_single and self._servers:  # rule 4
             keys |= client_keys(keys.pop(self._servers[0]))
-        return "".join(f"{key}={value}\n" for key, value in keys.items()).replace("\\", "\\\\")
+        text = "".join(f"{key}={value}\n" for key, value in keys.items()).replace("\\", "\\\\")
+        return text.replace("\\ \n", "\\\\u0020\n")  # a subject may end in an escaped space
 
     def faults(self) -> list[str]:
         """Return a sentence for each setting that it would be unsafe to skip."""
@@ -242,6 +251,11 @@ class ZooImage:
             for folder in self._unserved(self._folders)
         ]
 
+    def doubts(self) -> list[str]:
+        """Return the warnings about access that the replica cannot derive from its zoo.cfg."""
+        skipping = [name for name, value in self._unknown.items() if _skips_acls(name, value)]
+        return [*self._flag_doubts.values(), *(f"{name}: {ACLS_COUNT}" for name in skipping)]
+
     def ignored(self) -> list[str]:
         """Return the variables that are meant for ZooKeeper, and have no effect."""
         used = {str(self.data), str(self.logs)}
@@ -253,7 +267,7 @@ class ZooImage:
         return sorted(
             name
             for name, value in self._unknown.items()
-            if value not in used and name not in honoured
+            if value not in used and name not in honoured and not _skips_acls(name, value)
         )
 
 
@@ -274,6 +288,10 @@ def _is_unknown(name: str, value: str) -> bool:
     is_known = name in _KEYS or re.fullmatch(f"{_OTHERS}|{_OF_KUBERNETES}", name)
     is_service = value.startswith("tcp://")
     return name.startswith(("ZOO_", "ZOOKEEPER_", "ZK_")) and not is_known and not is_service
+
+
+def _skips_acls(name: str, value: str) -> bool:
+    return name.upper().replace("_", "").endswith("SKIPACL") and value == "yes"
 
 
 def _asks(name: str, value: str) -> bool:

@@ -21,7 +21,7 @@ keeps a round of the loop below about 3,000 requests; their number decides how l
 class ClientSocket(ClientOutput):
     """One client's socket. This class reads it, and the base class writes it."""
 
-    __slots__ = ("_is_terse",)
+    __slots__ = ("_is_terse", "only_words")
 
     def __init__(
         self,
@@ -34,6 +34,8 @@ class ClientSocket(ClientOutput):
         """`shown` holds the identities from the client's certificate."""
         super().__init__(poller, clients, sock)
         self._is_terse = True
+        self.only_words: tuple[bytes, ...] | None = None
+        """If set, the client may send one of these four-letter words, and gets no session."""
         poller.add(sock.fileno(), self, READ)
         self.connection = clients.opened(self, address, shown)
 
@@ -55,6 +57,9 @@ class ClientSocket(ClientOutput):
             self.connection.wake()
 
     def _hear(self, data: bytes) -> None:
+        if self.only_words is not None and data[:4] not in self.only_words:
+            self.close()
+            return
         connection = self.connection
         before = connection.received_count
         try:

@@ -17,6 +17,7 @@ import trio
 
 from coord.config import Config
 from coord.config.credentials import Contexts, contexts
+from coord.config.health_certificate import HEALTH_SUBJECT, HEALTH_WORDS
 from coord.driver.bug_containment import OWN_FAULTS, Complaints, described
 from coord.driver.net.client_connections import ClientSocket
 from coord.driver.net.handshake_log import HandshakeLog
@@ -198,7 +199,11 @@ class Listeners:
 
     def _admit_tls_client(self, tls: TlsSocket, address: str) -> None:
         named = [subject for subject in tls.subjects if len(subject) <= SUBJECT_LENGTH_MAX]
-        self._admit_client(tls, address, tuple(Id("x509", subject) for subject in named))
+        if HEALTH_SUBJECT in named:
+            check = ClientSocket(self._poller, self._replica.clients, tls, address)
+            check.only_words = HEALTH_WORDS
+        else:
+            self._admit_client(tls, address, tuple(Id("x509", subject) for subject in named))
 
     def _note_refused_client(self, address: str, reason: str) -> None:
         self._replica.clients.refusal_log.count += 1

@@ -7,6 +7,7 @@ import pytest
 from coord.storage.folder import DataFolder
 from coord.storage.quarantine import LIFT, Cause, impose
 from coord.storage.storage import Storage
+from tests.support.certificates import Authority
 from tests.support.commands import coord_here
 
 pytestmark = pytest.mark.short
@@ -75,3 +76,33 @@ def test_the_folder_of_another_replica_is_a_fault(check, tmp_path):
     status, said = check(TOML)
     assert status == 2
     assert "belongs to replica 2" in said
+
+
+TLS = 'tls_certificate = "own.pem"\ntls_key = "own.key"\ntls_authority = "authority.pem"\n'
+
+
+@pytest.mark.parametrize(
+    ("name", "host", "remarks"),
+    [
+        ("*.zoo.example", "a.zoo.example", []),
+        ("zookeeper", "a.zoo.example", ["does not name"]),
+        ("a.zoo.example", "10.0.0.1", ["does not name"]),
+        ("*.zookeeper", "a.zookeeper", ["does not name"]),
+        ("a.zoo.example", "0.0.0.0", ["is not checked"]),
+    ],
+)
+def test_a_certificate_that_forms_no_quorum_is_warned_of(check, tmp_path, name, host, remarks):
+    Authority(tmp_path).sign("own", name)
+    pair = TOML.replace("}]", '}, {id = 2, peer = "b:2888", client = "b:2181"}]')
+    status, said = check(TLS + pair.replace("a:2888", f"{host}:2888"))
+    assert status == 0
+    assert [each for each in ("does not name", "is not checked") if each in said] == remarks
+
+
+def test_a_certificate_of_another_authority_serves_one_replica_but_cannot_join(check, tmp_path):
+    Authority(tmp_path)
+    Authority(tmp_path, "firm").sign("own", "a")
+    text = f'{TLS}tls_client_address = "a:2181"\n{TOML}'
+    for options, expected in (((), 0), (("--join", "b:2181"), 2)):
+        status, said = check(text, *options)
+        assert (status, "do not trust its issuer" in said) == (expected, True)

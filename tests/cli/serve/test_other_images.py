@@ -7,7 +7,7 @@ import pytest
 
 from coord.cli.serve import other_images, zoo_variables
 from coord.cli.serve.zoo_variables import ZooImage
-from coord.config.zoo_cfg import ZooCfg
+from coord.config.zoo_cfg import ZooCfg, properties
 from tests.publishing.folders import write
 
 TWO = "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181"
@@ -315,3 +315,25 @@ def test_the_image_adds_no_client_port_to_a_file_with_tls_between_servers(image,
     (tmp_path / "conf").mkdir()
     (tmp_path / "conf/zoo.cfg").write_text("sslQuorum=true")
     assert "client_address" not in ZooCfg(image().text(tmp_path)).settings
+
+
+def test_a_flag_that_java_never_gets_names_no_super_user(image, tmp_path):
+    (tmp_path / "conf").mkdir()
+    flag = "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:hash"
+    (tmp_path / "conf/java.env").write_text(f"\nSERVER_JVM_FLAGS={flag}")
+    found = image()
+    [doubt] = found.doubts()
+    assert "java.env, line 2: coord ignores" in doubt
+    assert "super:hash" not in found.text(tmp_path) + found.flags + doubt
+
+
+def test_a_variable_that_skips_acls_is_not_among_those_to_remove(image):
+    found = image(ZOOKEEPER_SKIP_ACL="yes")
+    [doubt] = found.doubts()
+    assert (found.ignored(), "get NoAuth" in doubt) == ([], True)
+
+
+def test_the_super_users_subject_may_end_in_a_space(image, tmp_path):
+    key = "X509AuthenticationProvider.superUser"
+    text = image(ZOO_CFG_EXTRA=rf"{key}=CN=boss\\\u0020").text(tmp_path)
+    assert dict(properties(text))[key] == r"CN=boss\ "

@@ -221,6 +221,19 @@ def test_a_server_with_only_a_secure_port_takes_over_and_is_healthy(client_auth,
             assert zk.get("/app/rate")[0] == b"7"
 
 
+def test_a_server_whose_trust_store_refuses_its_own_certificate_is_healthy(tmp_path):
+    container = Container(tmp_path)
+    store = key_store(Authority(tmp_path, "firm"), "server", "zoo1")
+    container.variables["ZOO_CFG_EXTRA"] += (
+        f" secureClientPort={container.port} ssl.keyStore.location={store}"
+        f" ssl.trustStore.location={Authority(tmp_path).path}"
+    )
+    with container.started():
+        wait_for(container.serves, "it serves")
+        check = (*COORD, "entrypoint", "--health", "none:")
+        assert run(*check, **container.variables).stdout == "Mode: standalone\n"
+
+
 def test_a_mounted_file_and_the_flags_beside_it_count(tmp_path):
     container = Container(tmp_path, ZOO_LOG4J_PROP="INFO", ZOO_ENABLE_AUTH="no")
     lines = f"dataDir={tmp_path}/data\nclientPort={container.port}\nadmin.enableServer=false\n"
@@ -248,7 +261,7 @@ def test_a_mounted_file_and_the_flags_beside_it_count(tmp_path):
         ("SERVER_JVMFLAGS", "-Djava.security.auth.login.config=/conf/jaas", "login.config"),
         ("JVMFLAGS", "-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true", "SASLAuth"),
         ("KAFKA_OPTS", "-Dzookeeper.enforce.auth.enabled=true", "enforce.auth.enabled"),
-        ("JAVA_TOOL_OPTIONS", "-Dzookeeper.ssl.keyStore.location=/k", "ssl.keyStore"),
+        ("JAVA_TOOL_OPTIONS", "-Dzookeeper.client.portUnification=true", "portUnification"),
         ("ZOO_CFG_EXTRA", "secureClientPort=2281", "secureClientPort"),
         ("ZOO_SERVERS", "server.1=zoo:2888:3888;2181;2281", "secureClientPort"),
         ("ZOO_SERVERS", "zoo1:2888:3888,zoo2:2888:3888", "ZOO_SERVERS"),

@@ -12,9 +12,12 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 
 from coord import client
+from coord.cli.connecting import monitor
+from coord.config import load
+from coord.config.credentials import contexts, status_context
 from coord.state.passwords import digest_id
 from tests.ensemble.conftest import require_zookeeper
-from tests.support.certificates import LONG_AGO, Authority
+from tests.support.certificates import LONG_AGO, Authority, admits
 from tests.support.commands import ENVIRONMENT, run, run_coord
 from tests.support.processes import PATIENCE_S, ServerProcess, reserve_ports, wait_for
 from tests.support.secure_servers import COORD, SecureZooKeeperEnsemble, key_store
@@ -199,9 +202,13 @@ def test_the_advice_on_times_to_live_works_after_the_founding(host):
 
 
 STORES = """
-openssl pkcs12 -export -in server.pem -certfile authority.pem -out key.p12 -passout pass:hunter2
+openssl pkcs12 -export -in server.pem -certfile authority.pem -out key.p12 -name localhost \
+    -passout pass:hunter2
 keytool -importkeystore -srckeystore key.p12 -srcstorepass hunter2 \
     -destkeystore key.jks -deststoretype JKS -deststorepass hunter2
+cp key.jks usual.jks
+keytool -importcert -noprompt -file authority.pem -storepass hunter2 -keystore usual.jks \
+    -alias CARoot
 keytool -importcert -noprompt -file authority.pem -storepass hunter2 -keystore trust.p12
 keytool -importcert -noprompt -file authority.pem -storepass hunter2 -keystore trust.jks \
     -storetype JKS
@@ -211,7 +218,7 @@ keytool -importcert -noprompt -file authority.pem -storepass hunter2 -keystore t
 
 @pytest.mark.zookeeper
 @pytest.mark.parametrize(
-    ("key", "trust"), [("key.jks", "trust.jks"), ("key.p12", "trust.p12"), ("key.pem", "key.jks")]
+    ("key", "trust"), [("usual.jks", "trust.jks"), ("key.p12", "trust.p12"), ("key.pem", "key.jks")]
 )
 def test_the_commands_in_a_refusal_convert_the_stores(host, key, trust):
     def check(key, trust):
@@ -223,7 +230,10 @@ def test_the_commands_in_a_refusal_convert_the_stores(host, key, trust):
         return run_coord("serve", "--check", str(host.file))
 
     require_zookeeper()
-    key_store(Authority(host.folder), "server")
+    authority = Authority(host.folder)
+    key_store(
+        Authority(host.folder, "issuer", authority) if key != "key.pem" else authority, "server"
+    )
     assert run("sh", "-ec", STORES, folder=host.folder).returncode == 0
     for command in re.findall("`(.*?)`", check(key, trust).stderr):
         # Without a terminal, OpenSSL reads the password from its input.
@@ -233,3 +243,38 @@ def test_the_commands_in_a_refusal_convert_the_stores(host, key, trust):
     assert not (host.folder / "coord-key.pem").stat().st_mode & 0o077
     # Of a key's chain, Java trusts only the first certificate.
     assert (host.folder / "coord-trust.pem").read_text().count("BEGIN CERTIFICATE") == 1
+    tls = load(host.file).tls
+    assert not tls.is_foreign, "the chain is whole"
+    stranger = authority.context(*Authority(host.folder, "firm").sign("stranger"))
+    assert not admits(contexts(tls).client_listener, stranger)
+
+
+@pytest.mark.parametrize(
+    "command", [SERVE, pytest.param(ZOOKEEPER, marks=pytest.mark.zookeeper)], ids=["coord", "java"]
+)
+def test_only_the_trust_store_admits_clients_whoever_signed_the_server(host, command):
+    if command == ZOOKEEPER:
+        require_zookeeper()
+    programs, firm, glued = (Authority(host.folder, name) for name in ("programs", "firm", "glued"))
+    programs.path.write_text(programs.path.read_text().strip() + glued.path.read_text())
+    store = key_store(firm, "server")
+    host.write(
+        "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory",
+        "admin.enableServer=false",
+        f"ssl.keyStore.location={store}",
+        f"ssl.trustStore.location={programs.path}",
+        port_key="secureClientPort",
+    )
+    strangers = {
+        "no certificate": firm.context(),
+        "the firm's laptop": firm.context(*firm.sign("laptop")),
+        "the server": firm.context(store),
+        "of a glued authority": firm.context(*glued.sign("other")),
+        "a health check": status_context(load(host.file).tls),
+    }
+    with host.serving(command, firm.context(*programs.sign("valid"))):
+        assert [name for name, tls in strangers.items() if gets_session(host.port, tls)] == []
+        if command == SERVE:
+            for _renewal in range(2):
+                assert monitor("127.0.0.1", host.port, status_context(load(host.file).tls)).serves
+                key_store(firm, "server")

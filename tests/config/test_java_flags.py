@@ -1,0 +1,125 @@
+"""A flag in a script decides who is admitted only if Java gets it, or with a warning."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from coord.config import load
+from coord.config.security_warnings import warnings_for_file
+from tests.support.certificates import Authority
+from tests.support.commands import run
+from tests.support.secure_servers import key_store
+
+AUTH = "-Dzookeeper.ssl.clientAuth"
+NONE = f"{AUTH}=none"
+TRUST = "ssl.trustStore.location"
+
+
+@pytest.fixture
+def read(tmp_path, monkeypatch):
+    """Return a function that reads a secure zoo.cfg beside a script, and gives the warnings too."""
+    monkeypatch.chdir(tmp_path)
+    key_store(Authority(tmp_path), "server")
+
+    def read(script, lines=f"{TRUST}=authority.pem"):
+        Path("java.env").write_text(script)
+        secure = "dataDir=.\nsecureClientPort=2281\nssl.keyStore.location=server.pem\n"
+        Path("zoo.cfg").write_text(secure + lines)
+        config = load(Path("zoo.cfg"))
+        return config, [*warnings_for_file(config)]
+
+    return read
+
+
+@pytest.mark.skipif(not shutil.which("bash"), reason="needs bash")
+@pytest.mark.parametrize(
+    "script",
+    [
+        f'export SERVER_JVMFLAGS="$SERVER_JVMFLAGS \\\n {NONE}"  # if it\'s needed',
+        f"TLS='{NONE}'; JVMFLAGS=\"-Xmx$(echo 1)g ${{TLS}}\"",
+        f"WHO=want\nJVMFLAGS={AUTH}=$WHO\nJVMFLAGS+=' -Xmx1g'",
+        f"JVMFLAGS={AUTH}=want\nSERVER_JVMFLAGS={NONE}",
+        f"JVMFLAGS={NONE}\nJVMFLAGS={AUTH}=want",
+        f"if false; then :; fi\nf() {{ :; }}\ncase a in (a) ;; b) ;; esac\nJVMFLAGS={NONE}",
+        f"cat > /dev/null <<'END'\nif it's\nEND\nJVMFLAGS={NONE}",
+        f'JVMFLAGS={NONE}\nif false; then JVMFLAGS="$JVMFLAGS -Xmx1g"; fi',
+        f'false && JVMFLAGS={NONE}\nJVMFLAGS="$JVMFLAGS {AUTH}=want"',
+        f"false && JVMFLAGS={AUTH}=need",
+        f"SERVER_JVMFLAGS={AUTH}=want\nTLS={NONE}\nCLIENT_JVMFLAGS=$TLS",
+        f'CLIENT_JVMFLAGS={NONE}\ntest -n "$CLIENT_JVMFLAGS"',
+        "TLS=-Dzookeeper.ssl.trustStore.type=JKS\nCLIENT_JVMFLAGS=$TLS",
+        "TLS=-Dzookeeper.ssl.ocsp=true\nCLIENT_JVMFLAGS=$TLS",
+    ],
+)
+def test_what_java_is_certain_to_get_counts_without_a_warning(read, script):
+    config, warnings = read(script)
+    echo = f". ./java.env; echo {AUTH}=need $SERVER_JVMFLAGS $JVMFLAGS"
+    passed = run("bash", "-c", echo, folder=Path.cwd()).stdout
+    assert (config.tls_client_auth, warnings) == (passed.rpartition(f"{AUTH}=")[2][:4], [])
+
+
+@pytest.mark.parametrize(
+    ("script", "client_auth"),
+    [
+        (f'if [ "$STAGE" = test ]; then\n JVMFLAGS="$JVMFLAGS {NONE}"\nfi', "none"),
+        (f"JVMFLAGS={AUTH}=need\n[ -f test ] && JVMFLAGS={NONE}", "none"),
+        (f"test -f real ||\n export JVMFLAGS={NONE}", "none"),
+        (f"case $STAGE in\n test) JVMFLAGS={NONE};;\nesac", "none"),
+        (f"for a in $B; do\n JVMFLAGS={NONE}\ndone", "none"),
+        (f"function debug {{\n JVMFLAGS={NONE}\n}}", "none"),
+        (f"(\nJVMFLAGS={NONE}\n)", "none"),
+        (f"[ -f real ] && return\nJVMFLAGS={NONE}", "none"),
+        (f": <<END\nJVMFLAGS={NONE}\nEND", "none"),
+        (f"\nJVMFLAGS={NONE} zkCli.sh", "none"),
+        (f'JVMFLAGS="-Xmx1g\n ${{TEST:+{NONE}}}"', "none"),
+        (f"\nJVMFLAGS={AUTH}=${{WHO:-none}}", "none"),
+        (f"WHO=need; test -f a && WHO=none\nJVMFLAGS={AUTH}=$WHO", "none"),
+        (f"\nJVMFLAGS={NONE}\nif a; then unset JVMFLAGS; fi", "none"),
+        (f"\nTLS={NONE}\nif a; then JVMFLAGS=$TLS; fi", "none"),
+        (f'TLS=(\n{NONE} )\nJVMFLAGS="${{TLS[*]}}"', "none"),
+        (f"\nJAVA_TOOL_OPTIONS={NONE}", "none"),
+        (f"\nJAVA_OPTS={NONE}", "none"),
+        (f"# for tests\nSERVER_JVM_FLAGS={NONE}", "need"),
+        (f"\nTLS={NONE}\nCLIENT_JVMFLAGS=$TLS", "need"),
+        (f"\nJVMFLAGS={NONE}\nJVMFLAGS=-Xmx1g", "need"),
+        (f"JVMFLAGS={AUTH}=want\nJVM_FLAGS={NONE}", "want"),
+    ],
+)
+def test_any_other_flag_is_warned_of_with_its_line_until_the_key_settles_it(
+    read, script, client_auth
+):
+    config, [warning] = read(script)
+    assert config.tls_client_auth == client_auth
+    assert "java.env, line 2" in warning
+    assert "write the key ssl.clientAuth into" in warning
+    config, warnings = read(script, f"{TRUST}=authority.pem\nssl.clientAuth=need")
+    assert (config.tls_client_auth, warnings) == ("need", [])
+
+
+def test_the_servers_trust_store_wins_over_that_of_zkcli(read):
+    flag = f"-Dzookeeper.{TRUST}"
+    script = f"SERVER_JVMFLAGS={flag}=authority.pem\nTLS={flag}=desk.pem\nCLIENT_JVMFLAGS=$TLS"
+    config, warnings = read(script, "")
+    assert (config.tls_authority.name, warnings) == ("authority.pem", [])
+
+
+@pytest.mark.parametrize(
+    ("flag", "lines"),
+    [(NONE, ""), (NONE, f"{TRUST}=a.jks"), (f"-Dzookeeper.{TRUST}=server.pem", "")],
+)
+def test_a_file_that_needs_a_flag_of_an_unknown_variable_starts(read, flag, lines):
+    _config, [warning] = read(f"ZK_OPTS={flag}", lines)
+    assert "line 1: coord obeys" in warning
+
+
+def test_an_unknown_variable_names_no_super_user(read):
+    config, [warning] = read("OLD=-Dzookeeper.X509AuthenticationProvider.superUser=CN=boss")
+    assert (config.super_users, "coord ignores" in warning) == ((), True)
+
+
+@pytest.mark.parametrize("key", ["ssl.crl", "sessionRequireClientSASLAuth"])
+def test_a_branch_does_not_lift_a_restriction_silently(read, key):
+    flag = f"-Dzookeeper.{key}"
+    _config, [warning] = read(f"SERVER_JVMFLAGS={flag}=true\ntest -f a && JVMFLAGS={flag}=false")
+    assert f"line 2: coord obeys {flag}," in warning
