@@ -36,6 +36,7 @@ from coord.host.pem import (
     authorities_in,
     expiry_warning,
     ignored_blocks,
+    is_tidy,
     load_all,
     load_identity,
     load_identity_text,
@@ -54,9 +55,13 @@ _TO_TRUST: Final = (
     "Replicas must trust each other's certificates. If an authority in tls_authority signed this"
     " one through intermediate certificates, append those to this file. Otherwise do not trust its"
     " issuer, which would admit everybody else whom it signs. Add only each replica's own"
-    " certificate to tls_authority on every replica, as with `(echo; openssl x509 -in {0}) >> {1}`."
-    " Its holder can then connect as a client too. At each renewal, add the new certificate"
-    " everywhere before you install it"
+    " certificate to tls_authority on every replica, {}. Its holder can then connect as a client"
+    " too. At each renewal, add the new certificate everywhere before you install it"
+)
+_BY_COMMAND: Final = "as with `(echo; openssl x509 -in {0}) >> {1}`"
+_BY_HAND: Final = (
+    "with BEGIN and END on lines of their own, without indentation. Copy the first certificate of"
+    " {0} with an editor: that file's layout is unusual, so openssl may take the issuer's instead"
 )
 _TO_SERVE_BOTH: Final = (
     "replicas show it as servers and as clients; if it has an extendedKeyUsage, that needs both"
@@ -155,8 +160,9 @@ def _why(error: Exception, files: CredentialFiles) -> str:
     if error.verify_code == _WRONG_PURPOSE:
         return f"{error.verify_message}: {_TO_SERVE_BOTH}"
     if error.verify_code in _UNKNOWN_ISSUER and files.authority and not files.is_foreign:
-        advice = _TO_TRUST.format(quote(str(files.certificate)), quote(str(files.authority)))
-        return f"{error.verify_message}. {advice}"
+        template = _BY_COMMAND if is_tidy(files.certificate) else _BY_HAND
+        how = template.format(quote(str(files.certificate)), quote(str(files.authority)))
+        return f"{error.verify_message}. {_TO_TRUST.format(how)}"
     return error.verify_message
 
 

@@ -107,6 +107,11 @@ def _load_pair(context: ssl.SSLContext, sources: Sequence[Path | bytes]) -> None
         context.load_cert_chain(files[0], files[1], password="")  # never prompt for a password
 
 
+def is_tidy(path: Path) -> bool:
+    """Whether the command `openssl` finds the same blocks in a file as coord does."""
+    return _as_ascii(path) is None and not _untidy_blocks(path)
+
+
 def _untidy_blocks(path: Path | None) -> list[Block]:
     """Return all blocks of a file if any of them needs tidying; otherwise none."""
     with suppress(OSError):

@@ -114,6 +114,23 @@ def test_an_untrusted_certificate_and_its_renewal(firm, text, change):
         assert_works_without_strangers(text)
 
 
+@pytest.mark.parametrize(
+    "written",
+    [
+        lambda own: f" {own}".encode(),
+        lambda own: own.strip().encode(),
+        lambda own: own.encode("utf-16-be"),
+    ],
+    ids=["indented", "glued", "UTF-16"],
+)
+def test_no_command_is_advised_that_could_copy_the_issuer(firm, written):
+    own, key = (path.read_text() for path in firm.sign("own"))
+    Path("server.pem").write_bytes(written(own) + key.encode() + firm.path.read_bytes())
+    assert "`" not in refusal(ZOO_CFG, "Copy the first certificate")
+    shell("cat own.pem >> programs.pem")
+    assert_works_without_strangers(ZOO_CFG)
+
+
 @both_formats
 def test_a_missing_intermediate_certificate(programs, tmp_path, text):
     Authority(tmp_path, "issuer", programs).sign("chain")
