@@ -20,7 +20,7 @@ from typing import Final
 
 import attrs
 
-from coord.config.shell_script import Shell, Text, plain, uncertain
+from coord.config.shell_script import Shell, Text, blanked, plain, uncertain
 from coord.config.zoo_tls import X509_SUPER, can_verify_clients
 from coord.frozen import frozen
 
@@ -39,7 +39,6 @@ _WORD: Final = r"""\\?["']?((?:\$\{[^}\s]*\}|\\[,+=]|[^\s"'\\;}])*)"""
 _FLAG: Final = re.compile(
     rf"""(?<!\w)-D["']?({_NAME}|{JAVAS_TLS})(?:\\?["']?=(?:{_SUBJECT}|{_BARE_SUBJECT}|{_WORD}))?"""
 )
-_COMMENT: Final = re.compile(r"(?<!\S)#.*")
 _OF_ACCESS: Final = re.compile(
     r"ssl\.|admin\.|4lw\.|enforce\.auth\.|sessionRequire|authProvider\.|quorum\.auth\.|clientPort"
     rf"|client\.portUnification|\w+AuthenticationProvider\.(enabled|super)|{JAAS}|{JAVAS_TLS}"
@@ -54,6 +53,8 @@ FLAG_VARIABLES: Final = ("KAFKA_OPTS", "SERVER_JVMFLAGS", "JVMFLAGS")
 variables override earlier ones."""
 DEBIANS_VARIABLE: Final = "JAVA_OPTS"
 _CLIENTS_VARIABLE: Final = "CLIENT_JVMFLAGS"
+_FOR_CLIENTS: Final = re.compile(rf"""(?<!\S){_CLIENTS_VARIABLE}\+?=(?:"[^"]*"|'[^']*'|\S)*""")
+"""An assignment inside a word, as in a here-document."""
 _OF_JAVA: Final = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS")
 """Java itself reads these, the last one after its command line."""
 _OF_KAFKA: Final = ("KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_JMX_OPTS", "EXTRA_ARGS")
@@ -206,7 +207,7 @@ def _flags(texts: Iterable[Text]) -> list[_Flag]:
             is_certain=all(each.is_certain for each in text[found.start() : found.end()]),
         )
         for text in texts
-        for found in _FLAG.finditer(_COMMENT.sub(lambda it: " " * len(it[0]), plain(text)))
+        for found in _FLAG.finditer(plain(blanked(_FOR_CLIENTS, text)))
     ]
 
 

@@ -6,6 +6,7 @@
    uncertain.
 3. Only `$NAME` and `${NAME}` expand to something certain. An unknown variable stays as written.
 4. Other commands are not understood. Their words are kept, because they may set anything.
+5. The script behind a `source` may change any variable, so earlier assignments are uncertain.
 """
 
 import re
@@ -13,6 +14,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 _GAP: Final = re.compile(r"(?:[^\S\n]|\\\n|#.*)*")
+_COMMENT: Final = re.compile(r"(?<!\S)#.*")
+_OPTION: Final = re.compile(r"(?<!\w)-D")
 _OPERATOR: Final = re.compile(r"&&|\|\||<<[<-]?|[\n;&|()]")
 _QUOTES: Final = {"'": "'", '"': '"', "`": "`", "$(": ")", "${": "}", "(": ")"}
 _PART: Final = re.compile(r"\\.|\$[({]|[<>]&|.", re.DOTALL)
@@ -50,6 +53,15 @@ def uncertain(text: Iterable[Character]) -> Text:
     return [each._replace(is_certain=False) for each in text]
 
 
+def blanked(pattern: re.Pattern[str], text: Text) -> Text:
+    """Return a text with spaces in place of a pattern's matches."""
+    result = text.copy()
+    for found in pattern.finditer(plain(text)):
+        for at in range(*found.span()):
+            result[at] = text[at]._replace(text=" ")
+    return result
+
+
 class Shell:
     """The variables after each script that has been read so far."""
 
@@ -74,13 +86,15 @@ class Shell:
         """
         for words, is_certain in _commands(_tokens(_placed(file, script))):
             command = plain(words[0])
+            if command in ("source", "."):
+                self.assigned = {name: uncertain(text) for name, text in self.assigned.items()}
             found = [_ASSIGNMENT.match(plain(word)) for word in words]
             for word, assignment in zip(words, found, strict=True):
                 name = assignment[1] if assignment else plain(word)
                 if command == "export":
                     self.exported.add(name)
                 if command == "unset":
-                    self._assign(name, [], is_certain=is_certain)
+                    self.assigned[name] = [] if is_certain else uncertain(self.value(name))
                 elif assignment:
                     value = self._expanded(word[assignment.end() :])
                     yield name, value
@@ -88,33 +102,38 @@ class Shell:
                     before = self.value(name) if assignment[2] else []
                     self._assign(name, before + value, is_certain=is_certain and lasts)
                 else:
-                    argument = word if command in _LOOKING else self._expanded(word)
+                    written = blanked(_COMMENT, word)
+                    argument = written if command in _LOOKING else self._expanded(word)
                     self.arguments.append(uncertain(argument))
-                    yield "", word
+                    yield "", written
 
     def _assign(self, name: str, value: Text, *, is_certain: bool) -> None:
         if not is_certain:
             before = self.value(name)
             kept = set(before)
             value = [each._replace(is_certain=each.is_certain and each in kept) for each in value]
-            if "-D" in plain(before) and plain(before) not in plain(value):  # these flags may stay
+            if _OPTION.search(plain(before)) and plain(before) not in plain(value):
+                # The earlier flags may stay.
                 value = uncertain([*before, before[-1]._replace(text="\n"), *value])
         self.assigned[name] = value
 
     def _expanded(self, word: Text) -> Text:
-        quoted = re.fullmatch(r"""(["']).*\1""", plain(word), re.DOTALL)
-        word = word[1:-1] if quoted else word
+        word = blanked(_COMMENT, _unquoted(word))
         result: Text = []
         end = 0
         for use in _VARIABLE.finditer(plain(word)):
             value = self.value(use[1] or use[2] or use[4])
             if use[4]:  # as in ${NAME/old/new}
                 self.arguments.append(uncertain(value))
-            elif value := value or word[slice(*use.span(3))]:
+            elif value := value or _unquoted(word[slice(*use.span(3))]):
                 result += word[end : use.start()]
                 result += value if word[use.start()].is_certain else uncertain(value)
                 end = use.end()
         return result + word[end:]
+
+
+def _unquoted(word: Text) -> Text:
+    return word[1:-1] if re.fullmatch(r"""(["']).*\1""", plain(word), re.DOTALL) else word
 
 
 def _placed(file: str, script: str) -> Text:

@@ -49,6 +49,9 @@ def read(tmp_path, monkeypatch):
         f"SERVER_JVMFLAGS={AUTH}=want\nTLS={NONE}\nCLIENT_JVMFLAGS=$TLS",
         f'CLIENT_JVMFLAGS={NONE}\ntest -n "$CLIENT_JVMFLAGS"',
         "TLS=-Dzookeeper.ssl.trustStore.type=JKS\nCLIENT_JVMFLAGS=$TLS",
+        f': <<END\nexport CLIENT_JVMFLAGS="-Xmx1g {NONE}"\n# JVMFLAGS={NONE}\nEND',
+        f'JVMFLAGS="{NONE} #1"\nJVMFLAGS="$JVMFLAGS {AUTH}=need"',
+        f". /dev/null\nJVMFLAGS={NONE}",
         "TLS=-Dzookeeper.ssl.ocsp=true\nCLIENT_JVMFLAGS=$TLS",
     ],
 )
@@ -79,6 +82,8 @@ def test_what_java_is_certain_to_get_counts_without_a_warning(read, script):
         (f"\nTLS={NONE}\nif a; then JVMFLAGS=$TLS; fi", "none"),
         (f'TLS=(\n{NONE} )\nJVMFLAGS="${{TLS[*]}}"', "none"),
         (f"\nJAVA_TOOL_OPTIONS={NONE}", "none"),
+        (f"WHO=none; test -f site && . ./site\nJVMFLAGS={AUTH}=$WHO", "none"),
+        (f"\nJVMFLAGS={NONE}\nsource site", "none"),
         (f"\nJAVA_OPTS={NONE}", "none"),
         (f"# for tests\nSERVER_JVM_FLAGS={NONE}", "need"),
         (f"\nTLS={NONE}\nCLIENT_JVMFLAGS=$TLS", "need"),
@@ -111,6 +116,21 @@ def test_the_servers_trust_store_wins_over_that_of_zkcli(read):
 def test_a_file_that_needs_a_flag_of_an_unknown_variable_starts(read, flag, lines):
     _config, [warning] = read(f"ZK_OPTS={flag}", lines)
     assert "line 1: coord obeys" in warning
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        'PEMS=${PEMS:-"."}',
+        'PEMS="${PEMS:-"."}"',
+        "PEMS=.; test -d $PEMS || unset PEMS",
+        "PEMS=/etc/tls-DEV; test -d $PEMS || PEMS=.",
+    ],
+)
+def test_a_store_is_found_in_a_folder_that_is_not_certain(read, script):
+    config, [warning] = read(f'{script}\nJVMFLAGS="-Dzookeeper.{TRUST}=$PEMS/authority.pem"', "")
+    assert config.tls_authority.name == "authority.pem"
+    assert "line 2: coord obeys" in warning
 
 
 def test_an_unknown_variable_names_no_super_user(read):
