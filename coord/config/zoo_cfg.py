@@ -18,7 +18,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.config.java_flags import JAAS, JAVAS_TLS, JavaFlags, flags_in
-from coord.config.zoo_tls import SWITCHES, X509_SUPER, has_tls_peers, is_idle, tls_settings
+from coord.config.zoo_tls import (
+    PEER_SWITCHES,
+    SWITCHES,
+    X509_SUPER,
+    has_tls_peers,
+    is_idle,
+    tls_settings,
+)
 from coord.consensus.epochs import REPLICA_MAX
 from coord.replica.clients.origin import REQUEST_BYTES_MAX
 from coord.text.location import located
@@ -121,6 +128,7 @@ class ZooCfg:
         """A warning for each flag that decides who is admitted, if its effect is not certain."""
         if folder is not None:
             self._heed(JavaFlags(folder, self.unused))
+        self._drop_tls_without_peers()
         self.settings = self._settings()
         """The settings as coord's TOML file would hold them."""
         self._warn_of_idle_keys()
@@ -178,6 +186,17 @@ class ZooCfg:
             " would let in clients that this file keeps out. If you can do without them, remove"
             f" them from the file and from Java's flags. To demand logins, {_TO_DEMAND_LOGINS}"
         )
+
+    def _drop_tls_without_peers(self) -> None:
+        """A standalone ZooKeeper ignores the switches for peers, and needs no stores for them."""
+        is_standalone = not any(key.startswith("server.") for key in self.unused)
+        if is_standalone and not self.unused.get("ssl.quorum.keyStore.location"):
+            self.has_tls_peers = False
+            self.warnings += (
+                f"{key} has no effect, as in ZooKeeper, because the file has no server.N lines"
+                for key in PEER_SWITCHES
+                if self._is_true(key)
+            )
 
     def _warn_of_idle_keys(self) -> None:
         """Take the keys of security that have no effect, though they seem to have one."""

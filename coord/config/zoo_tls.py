@@ -109,7 +109,7 @@ def has_tls_peers(keys: Mapping[str, str]) -> bool:
 def is_idle(key: str, value: str, *, for_clients: bool, for_peers: bool) -> bool:
     """Whether ZooKeeper ignores a key, given for whom it uses TLS."""
     key = key.removeprefix("zookeeper.")
-    if key.startswith("ssl.quorum.") or key == "sslQuorumReloadCertFiles":
+    if key.startswith("ssl.quorum.") or key in ("sslQuorumReloadCertFiles", "portUnification"):
         return not for_peers
     is_provider = key.startswith("authProvider.") and value == _X509_PROVIDER
     return (key.startswith("ssl.") or is_provider) and not for_clients

@@ -397,12 +397,20 @@ def test_only_the_first_line_of_myid_counts(read, own):
         "ssl.trustStore.location=/none.jks",
         "zookeeper.ssl.clientAuth=none",
         "sslQuorumReloadCertFiles=true",
+        "zookeeper.portUnification=true",
         "authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider",
     ],
 )
 def test_a_key_of_tls_in_a_plain_file_only_gets_a_warning(read, caplog, line):
     assert read(CLASSIC + line) == read(CLASSIC)
     assert f"no effect, as in ZooKeeper: {line.partition('=')[0]}. TLS" in caplog.text
+
+
+@pytest.mark.parametrize("key", ["sslQuorum", "portUnification"])
+def test_a_standalone_server_needs_no_stores_for_peers(read, tmp_path, caplog, key):
+    text = f"dataDir={tmp_path}\nclientPort=2181\n"
+    assert read(f"{text}{key}=true") == read(text)
+    assert f"{key} has no effect" in caplog.text
 
 
 @pytest.mark.parametrize(("line", "flags"), [("skipACL=yes", ""), ("", "-Dzookeeper.skipACL=yes")])
