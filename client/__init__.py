@@ -237,7 +237,7 @@ __all__ = [
     "strict_converter",
 ]
 
-_MODULES = ("asyncio", "blocking", "testing")
+_LOADED_LATE = ("asyncio", "blocking", "testing")
 
 if TYPE_CHECKING:
     from coord.client import asyncio as asyncio
@@ -246,7 +246,7 @@ else:
 
     def __getattr__(name: str) -> object:
         """Import the other flavours and the test kit at their first use."""
-        if name in _MODULES:
+        if name in _LOADED_LATE:
             return import_module(f"coord.client.{name}")
         raise AttributeError(
             f"module {__name__!r} has no attribute {name!r}. A program begins with"
@@ -254,7 +254,7 @@ else:
         )
 
     def __dir__() -> list[str]:
-        return [*__all__, *_MODULES, *(name for name in globals() if name.startswith("__"))]
+        return [*__all__, *_LOADED_LATE, *(name for name in globals() if name.startswith("__"))]
 
 
 if __name__ == "client":  # the name by which older programs import it

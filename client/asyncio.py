@@ -9,6 +9,12 @@ any wait and leave nothing on the servers. All clients of a process run in one b
 a session stays alive while the loop is busy.
 """
 
+# ruff: noqa: E402  (the check must precede the imports that it guards)
+
+from coord.client._diagnosis.late_loading import refuse_after_upgrade
+
+refuse_after_upgrade()
+
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager
 from functools import partial, wraps

@@ -10,6 +10,12 @@ lock is lost, its current and later calls of this library raise LockLost, and
 same happens with Ended.
 """
 
+# ruff: noqa: E402  (the check must precede the imports that it guards)
+
+from coord.client._diagnosis.late_loading import refuse_after_upgrade
+
+refuse_after_upgrade()
+
 from contextlib import AbstractAsyncContextManager
 from functools import partial, wraps
 from importlib import import_module

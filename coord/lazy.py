@@ -2,8 +2,8 @@
 
 `import coord.client` loads the core of the client at once, so that an upgrade beneath a running
 program does not mix two versions there. The flavours and the optional parts load at their first
-use, so they must work on top of an earlier core (`tests/gates/test_late_flavours.py`). The class
-decorators of `coord/frozen.py` defer work too.
+use. After an upgrade, a flavour or the test kit refuses to load (see `late_loading.py`). The
+class decorators of `coord/frozen.py` defer work too.
 """
 
 import gc

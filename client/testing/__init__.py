@@ -54,6 +54,10 @@ The replicas use realistic timeouts: a session lasts 4 to 40 s, and a lost leade
 about 1 s. The kit has no disks that lose data, and no snapshots, TLS, SASL or four-letter words.
 '''
 
-from coord.client.testing.servers import Ensemble, ensemble
+from coord.client._diagnosis.late_loading import refuse_after_upgrade
+
+refuse_after_upgrade()
+
+from coord.client.testing.servers import Ensemble, ensemble  # noqa: E402
 
 __all__ = ["Ensemble", "ensemble"]

@@ -12,7 +12,6 @@ import trio
 
 from coord import jute
 from coord.client import Client, ClientConfig, State, connect
-from coord.client import client as core
 from coord.client._diagnosis.scopes import is_made_of, scope
 from coord.client._process.interception import intercepting
 from coord.client.client import ConnectOptions
@@ -131,11 +130,6 @@ class Ensemble:
 
         In a fork, or in another Trio run than the ensemble's, such a client raises ForeignUse.
         """
-        if not hasattr(core, "current_interception"):  # its `connect` would reach real servers
-            raise RuntimeError(
-                "intercept() cannot redirect the client that this process has imported, because"
-                " coord was upgraded since: restart the process"
-            )
         return intercepting(KitInterception(self.hosts, self._new_dialer, self._run))
 
     async def open_stream(self, host: str, port: int) -> trio.abc.Stream:

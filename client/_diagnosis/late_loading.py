@@ -1,0 +1,26 @@
+"""Keeps the flavours and the test kit from loading into a program of another release.
+
+They load at their first use, and need the private names of their own release. This module may load
+into a program of any release, so it imports no other part of the client.
+"""
+
+import re
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import coord
+
+
+def refuse_after_upgrade() -> None:
+    """Raise ImportError unless the installed files are of the release that this process runs."""
+    installed = None
+    with suppress(OSError):  # a frozen program has no sources, and is not upgraded in place
+        installed = re.search(rb'__version__ = "(.+)"', Path(coord.__file__).read_bytes())
+    is_replaced = installed is not None and installed[1].decode() != coord.__version__
+    predates_this_check = not hasattr(sys.modules["coord.client"], "_LOADED_LATE")
+    if is_replaced or predates_this_check:
+        raise ImportError(
+            "another release of coord was installed while this program ran: restart the program."
+            " To avoid this, import its flavour at the top, as in `import coord.client.blocking`"
+        )
