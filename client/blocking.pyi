@@ -379,7 +379,7 @@ class Cache(Mapping[str, Znode]):
     waiting for another state raises ClientClosed."""
 
     failure: Exception | None
-    """Why updates have stopped. The block is then cancelled, and raises this error."""
+    """Why updates have stopped. With threads it is None again once they go on."""
 
     def __getitem__(self, path: str) -> Znode:
         """Return a znode; raise KeyError when there is none."""
@@ -591,7 +591,8 @@ class Client(Operations):
             with zk.cache("/services/web") as cache:
                 hosts = [cache[f"/{name}"].data for name in cache.children()]
 
-        The block begins when the whole subtree has been read. Raises NoAuth as `watch_tree` does."""
+        The block begins when the whole subtree has been read. Raises NoAuth as `watch_tree` does.
+        A later refusal ends the block too, except with threads: they retry as for `member`."""
 
     def events(self, path: str, *, recursive: bool=False, fill: bool=False) -> Iteration[Event | Resynced]:
         """Iterate over each `Event` of `path`, with `recursive` also of all znodes below it.
@@ -872,7 +873,8 @@ class Client(Operations):
             if another session has the name.
 
         Raises RuntimeError if this client is that member already. If the servers refuse the znode,
-        at the start or later, the block ends with their error."""
+        at the start or later, the block ends with their error. But once a thread's body has begun,
+        the member retries until the block is left, and `failure` shows the error meanwhile."""
 
     def members(self, path: str) -> Iteration[dict[str, bytes]]:
         """Iterate over the states of the group at `path`: the name and data of each member.
@@ -967,7 +969,7 @@ class Client(Operations):
 
         Raises Unimplemented if the servers permit no time to live, and ValueError unless `seconds`
         is above 0. If the servers refuse the znode, at the start or later, the block ends with
-        their error."""
+        their error. But once a thread's body has begun, the client retries as for `member`."""
 
 class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings]):
     """A configuration that stays valid and fresh while a block runs. `zk.config` makes one.
@@ -1366,7 +1368,7 @@ class Kept:
     """Its time to live."""
 
     failure: Exception | None
-    """The error that has ended the renewals."""
+    """Why the renewals have stopped. With threads it is None again once they go on."""
 
     def update(self, data: bytes) -> None:
         """Write other data; return when they are written.
@@ -1401,7 +1403,7 @@ class Member:
     """The fencing token, which grows with each registration: the znode's czxid, or else 0."""
 
     failure: Exception | None
-    """The error that has ended the membership."""
+    """The error that has stopped the member. With threads it is None again once it is back."""
 
     @property
     def name(self) -> str:

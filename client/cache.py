@@ -6,8 +6,9 @@ from inspect import isawaitable
 import trio
 
 from coord.client._diagnosis.scopes import resting_on, scope
+from coord.client._diagnosis.self_deadlock import is_for_a_thread
 from coord.client._mirror.feed import Feed
-from coord.client._requests.calls import Calls
+from coord.client._requests.calls import Calls, Retries
 from coord.client._requests.waiting import seconds_to_wait, time_limit
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, WouldBlock
@@ -50,7 +51,8 @@ class Cache(Mapping[str, Znode]):
         self._news = trio.Event()
         self._has_ended = False
         self.failure: Exception | None = None
-        """Why updates have stopped. The block is then cancelled, and raises this error."""
+        """Why updates have stopped. With threads it is None again once they go on."""
+        self._retries = Retries(calls.loop, f"the cache of {calls.user_path(path)}")
 
     def __getitem__(self, path: str) -> Znode:
         """Return a znode; raise KeyError when there is none."""
@@ -113,6 +115,7 @@ class Cache(Mapping[str, Znode]):
         """
         with time_limit(seconds := seconds_to_wait(timeout)):
             while True:
+                self._raise_refusal()
                 seen = self.published
                 tree = self.snapshot()
                 verdict = predicate(tree)
@@ -150,8 +153,14 @@ class Cache(Mapping[str, Znode]):
             seen = cache.published
             await cache.wait_beyond(seen)
         """
+        self._raise_refusal()
         while self.published <= seen:
             await self._next_update()
+
+    def _raise_refusal(self) -> None:
+        """Fail a wait during a refusal, even if the old state would satisfy it."""
+        if self.failure is not None and not self._has_ended:
+            raise self.failure.with_traceback(None)
 
     async def _next_update(self) -> None:
         if self.failure is not None:
@@ -164,6 +173,10 @@ class Cache(Mapping[str, Znode]):
         with self._calls.waiting_for("a change of", self._feed.path):
             await self._news.wait()
 
+    def _announce(self) -> None:
+        self._news.set()
+        self._news = trio.Event()
+
     def _end(self) -> None:
         """Fail all waits for another state."""
         self._has_ended = True
@@ -174,9 +187,10 @@ class Cache(Mapping[str, Znode]):
         try:
             with scope:
                 while True:
-                    await self._feed.work()
-                    self._news.set()
-                    self._news = trio.Event()
+                    await self._retries.run(self._feed.work, self, self._announce)
+                    if self._feed.mirror.is_visited:
+                        self.failure = None
+                    self._announce()
         except (ClientClosed, EncodeError, ZooKeeperError) as error:
             self.failure = error
         finally:
@@ -215,6 +229,7 @@ async def open_cache(calls: Calls, path: str, nursery: trio.Nursery) -> AsyncIte
     try:
         with resting_on(lambda: cache.failure), body:
             await cache.wait_beyond(0)
+            cache._retries.is_on = is_for_a_thread()  # noqa: SLF001
             yield cache
     finally:
         following.cancel()

@@ -11,6 +11,7 @@ import attrs
 import trio
 
 from coord.client._diagnosis.scopes import is_made_of, scope
+from coord.client._diagnosis.self_deadlock import is_for_a_thread
 from coord.client._diagnosis.usage_errors import OF_A_CLIENT, made_directly
 from coord.client._ensemble.server_list_watch import follow
 from coord.client._inputs.arguments import (
@@ -255,6 +256,7 @@ class Client(Operations):
                 hosts = [cache[f"/{name}"].data for name in cache.children()]
 
         The block begins when the whole subtree has been read. Raises NoAuth as `watch_tree` does.
+        A later refusal ends the block too, except with threads: they retry as for `member`.
         """
         return open_cache(self._calls, self._full(path), self._nursery)
 
@@ -755,10 +757,11 @@ class Client(Operations):
             if another session has the name.
 
         Raises RuntimeError if this client is that member already. If the servers refuse the znode,
-        at the start or later, the block ends with their error.
+        at the start or later, the block ends with their error. But once a thread's body has begun,
+        the member retries until the block is left, and `failure` shows the error meanwhile.
         """
         block = self._membership(path, data, name, check, check_seconds)
-        return block(seconds_to_wait(timeout))
+        return block(seconds_to_wait(timeout), retries=is_for_a_thread())
 
     def _membership(
         self,
@@ -943,7 +946,7 @@ class Client(Operations):
 
         Raises Unimplemented if the servers permit no time to live, and ValueError unless `seconds`
         is above 0. If the servers refuse the znode, at the start or later, the block ends with
-        their error.
+        their error. But once a thread's body has begun, the client retries as for `member`.
         """
         seconds = seconds_in("seconds", seconds)
         if not 0 < seconds < math.inf:

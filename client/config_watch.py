@@ -48,9 +48,6 @@ Settings = TypeVar("Settings")
 START_SECONDS = 3.0
 """How long silent servers have before a reader starts from its cache file."""
 
-RETRY_SECONDS = 5.0
-"""The pause after an error, such as NoAuth."""
-
 PROBED_MAX = 20
 """If a configuration's znode has data, the files below it are ignored. A named reader checks at
 most this many descendants, to report such files."""
@@ -193,11 +190,6 @@ class ReleaseSource:
 class ConfigReader:
     """What a `ConfigWatch` knows. Tasks refer only to this, so a dropped watch can stop them."""
 
-    on_refused_login: Callable[[], object] | None = None
-    """Lets a shared client go on with a new reader, because this one can never read again."""
-    login_errors: tuple[type[Exception], ...] = (AuthFailed,)
-    """The errors of a client that count as a refused login."""
-
     def __init__(
         self, calls: Calls, full: str, cls: Any, codec: Codec, options: ConfigOptions
     ) -> None:
@@ -244,15 +236,8 @@ class ConfigReader:
                 self._calls.loop.check_use()
                 spawn(self._calls.loop.nursery, self._run)
             except (ClientClosed, ForeignUse) as error:
-                self._note_end(error)
+                self.failure = error
                 self.stop()
-
-    def _note_end(self, error: Exception) -> None:
-        """Record why the client has ended. A shared client closes itself after a refused login."""
-        if isinstance(refusal := self._calls.loop._failure, self.login_errors):
-            self._fail(refusal)
-        else:
-            self.failure = error
 
     def stop(self) -> None:
         """Give up the watch and the report."""
@@ -302,7 +287,7 @@ class ConfigReader:
                     tasks.cancel_scope.cancel()
         finally:
             if not self.has_ended:
-                self._note_end(self._calls.loop.closed())
+                self.failure = self._calls.loop.closed()
             self.stop()
 
     async def _follow(self) -> None:
@@ -315,7 +300,7 @@ class ConfigReader:
                 if isinstance(error, Away):  # the client has given up after `connect_timeout`
                     await self._recall()
                 self._fail(error)
-                await trio.sleep(RETRY_SECONDS)
+                await self._calls.loop.pause_after_refusal()
                 self.source.restart()
 
     def _fail(self, error: Exception) -> None:
@@ -339,8 +324,6 @@ class ConfigReader:
             self._refusal = Refusal(release_of({}), [problem])
             self.failure = error
             self._announce()
-            if isinstance(error, self.login_errors) and self.on_refused_login is not None:
-                self.on_refused_login()
 
     async def advance(self) -> None:
         """Wait for the next state, and take or refuse it. A cancelled call loses no state."""
@@ -479,7 +462,7 @@ class ConfigReader:
                 except Exception:  # noqa: BLE001  (`_follow` logs what also hinders reading)
                     self._below = True, False
                     self._report()
-                    await trio.sleep(RETRY_SECONDS)
+                    await self._calls.loop.pause_after_refusal()
 
     async def _hides_a_field(self, names: list[str]) -> bool:
         """Whether a child has settings that are ignored because the parent znode has data.
@@ -657,8 +640,6 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         """
         value = self._latest()
         if self._reader.has_ended and not self._has_warned:
-            if isinstance(self._reader.failure, self._reader.login_errors) and not self._is_closed:
-                return value  # the log has the refusal, and a shared client logs in again
             self._has_warned = True
             _log.warning(
                 "config.current for %s was read after its `with` block or its client had ended, so"
@@ -698,7 +679,11 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
             reader = self._reader
             reader.start()
             await trio.lowlevel.checkpoint_if_cancelled()
-            while reader.valid is None and reader.failure is None:
+            lifted = None
+            if reader.valid is None and isinstance(reader.failure, AuthFailed):
+                lifted = reader.failure
+                await self._calls.loop.room()  # raises while the login is refused
+            while reader.valid is None and reader.failure in (None, lifted):
                 if reader.has_ended:
                     raise ClientClosed(
                         "this configuration is no longer followed, because its `with` block has"

@@ -18,7 +18,7 @@ from typing import Any, Self, Unpack, get_origin, get_type_hints
 import trio
 from outcome import Value
 
-from coord.client import Away, Client, ClientConfig
+from coord.client import AuthFailed, Away, Client, ClientConfig
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.usage_errors import refuse_block
 from coord.client._flavours.bridge import Errand, TrioThread, trio_thread
@@ -186,7 +186,7 @@ class Sharing:
         """Return the client of the test kit, or with None the real one, without waiting for it."""
         sharing = self._in(interception)
         sharing._users.add(None)
-        return (sharing._working() or sharing._open())[1]
+        return (sharing._use() or sharing._open())[1]
 
     def _in(self, interception: Interception | None) -> "Sharing":
         notice_fork()
@@ -194,7 +194,7 @@ class Sharing:
 
     def _connected(self) -> Client:
         """Return the client once it has had a connection."""
-        if (opened := self._working()) is not None and opened[1]._calls.loop._was_connected:
+        if (opened := self._use()) is not None and opened[1]._calls.loop._was_connected:
             return opened[1]
         me = object()
         try:
@@ -210,7 +210,8 @@ class Sharing:
         """In the Trio thread: stop connecting if all callers have given up."""
         if (opened := self._opened) is None or opened[1]._calls.loop._was_connected:
             return
-        if not self._opening.acquire(blocking=False):
+        # A refused client stays, because it limits the rate of further logins.
+        if opened[1]._calls.loop.is_refused or not self._opening.acquire(blocking=False):
             return
         # Hide the client first: a caller that comes now is either counted, or waits for the lock.
         opened, self._opened = self._opened, None
@@ -236,6 +237,12 @@ class Sharing:
     def _working(self) -> tuple[ThreadBlock, Client] | None:
         opened = self._opened
         return None if opened is None or opened[1]._calls.loop.has_failed else opened
+
+    def _use(self) -> tuple[ThreadBlock, Client] | None:
+        """Return the working client, if any. If its login was refused, it tries again now."""
+        if (opened := self._working()) is not None and opened[1]._calls.loop.is_refused:
+            self._thread.soon(opened[1]._calls.loop.hurry)
+        return opened
 
     def _open(self) -> tuple[ThreadBlock, Client]:
         if (me := threading.get_ident()) in self._openers:
@@ -295,6 +302,8 @@ class Sharing:
         with waiting:
             try:
                 await zk._calls.loop.connected()
+            except AuthFailed:
+                pass  # the client tries again by itself
             except Exception:  # noqa: BLE001  (waiting requests raise it; the next use tries again)
                 while (opened := self._opened) is None or opened[1] is not zk:  # noqa: ASYNC110
                     await trio.sleep(0.01)  # the connecting thread is about to set `_opened`

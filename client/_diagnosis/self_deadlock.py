@@ -150,3 +150,8 @@ def _is_at_with(frame: FrameType) -> bool:
         if opname[code[before]] == "GET_AWAITABLE":
             return code[before + 1] == 1 and opname[code[at]] in ("SEND", "CACHE", "YIELD_VALUE")
     return False
+
+
+def is_for_a_thread() -> bool:
+    """Whether the current Trio task works for a caller of the blocking client."""
+    return isinstance(ASKER.get(None), ThreadAsker)

@@ -7,22 +7,27 @@ from coord.client._requests.versions import CONFIG
 from coord.client.errors import ClientClosed
 from coord.client.watches import Watch
 from coord.wire.address import members
-from coord.wire.errors import ZooKeeperError
+from coord.wire.errors import AuthFailed, ZooKeeperError
 
 _log = LibraryLog("ensemble")
 
 
 async def follow(calls: Calls, servers: ServerList) -> None:
     """Add the members to `servers`, now and after each change, until the client closes."""
-    try:
-        async for znode in Watch(calls, CONFIG):
-            if znode is not None:
+    states = Watch(calls, CONFIG)
+    has_warned = False
+    while True:
+        try:
+            if (znode := await anext(states)) is not None:
                 servers.follow([(each.host, each.port) for each in members(znode.data.decode())])
-    except ClientClosed:
-        return
-    except (ZooKeeperError, ValueError) as error:
-        _log.warning(
-            "follow_members cannot read the ensemble's members, so the client keeps the servers"
-            " that it knows. Check that it may read /zookeeper/config: %s",
-            error,
-        )
+        except ClientClosed:
+            return
+        except (ZooKeeperError, ValueError) as error:
+            if not (has_warned or isinstance(error, AuthFailed)):
+                has_warned = True
+                _log.warning(
+                    "follow_members cannot read the ensemble's members, so the client keeps the"
+                    " servers that it knows. Check that it may read /zookeeper/config: %s",
+                    error,
+                )
+            await calls.loop.pause_after_refusal()

@@ -85,9 +85,9 @@ class NearServers(ServerList):
         return self._used.get(self.reached, Route(self.reached))
 
     @property
-    def has_several(self) -> bool:
-        """Whether the client knows several IP addresses."""
-        return len(self._distances.ranked()) > 1
+    def route_count(self) -> int:
+        """How many servers the client knows, also among the IP addresses of one name."""
+        return len(self._distances.ranked())
 
     async def routes_of(self, address: HostPort) -> list[Route]:
         """Return a route for each IP address of a server's name."""

@@ -52,6 +52,7 @@ WINSOCK = 10_000
 """Error numbers from this one on are Winsock's, which `os.strerror` does not know."""
 NO_ANSWER = "no answer yet"
 NO_NAME = f"{NO_ANSWER}; the DNS may not have resolved the name"
+NO_LOGIN = "a login was refused (AuthFailed)"
 NO_SESSION = "no answer to the request for a session"
 """The server has accepted the connection, so its address and the TLS settings are not to blame."""
 
@@ -280,9 +281,14 @@ class ServerList:
         return Route(self.reached)
 
     @property
+    def route_count(self) -> int:
+        """How many servers the client can tell apart."""
+        return len(self)
+
+    @property
     def has_several(self) -> bool:
         """Whether the client can tell several servers apart, and choose among them."""
-        return len(self) > 1
+        return self.route_count > 1
 
     async def routes_of(self, address: tuple[str, int]) -> list[Route]:
         """Return the routes that `open_at` can choose among for a server; may raise OSError."""
@@ -340,8 +346,15 @@ class ServerList:
         return "; ".join(reasons) or "no server has been tried yet"
 
     @property
+    def refuse_login(self) -> bool:
+        """Whether the latest answer of any server was to refuse a login."""
+        return any(each.startswith(NO_LOGIN) for each in self._reasons.values())
+
+    @property
     def advice(self) -> str:
         """What to do about `why`."""
+        if self.refuse_login:
+            return "restore this login at the servers, or restart the program with a valid one"
         if NO_SESSION in self._reasons.values():
             return "a server or its disk may hang, so check the ensemble's status"
         return "check the addresses and that the servers run"

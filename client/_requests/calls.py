@@ -9,12 +9,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from itertools import dropwhile
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Protocol, Self, TypeVar
 
 import attrs
 import trio
 
 from coord.client._diagnosis.error_context import ErrorContext
+from coord.client._diagnosis.logs import LibraryLog
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
 from coord.client._inputs.arguments import refuse_odd_flags, seconds_in
 from coord.client._network.pipeline import Decode, Pending
@@ -26,7 +27,8 @@ from coord.client._session.watch_registry import WatchRegistry
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_of
-from coord.frozen import frozen
+from coord.frozen import define, frozen
+from coord.wire import errors
 from coord.wire.errors import NoAuth, NodeExists, NoNode, NotReadOnly, ThrottledOp, Unimplemented
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.records import Acl
@@ -42,6 +44,7 @@ from coord.wire.requests import (
 )
 
 Result = TypeVar("Result")
+_log = LibraryLog("recipes")
 
 PAUSE_SECONDS = 0.5
 """The pause before a retry at a server that is throttling or read-only."""
@@ -324,6 +327,44 @@ async def once_permitted(work: Callable[[], Awaitable[Result]]) -> Result:
             return await work()
         except (ThrottledOp, NotReadOnly):
             await trio.sleep(PAUSE_SECONDS)
+
+
+class Failing(Protocol):
+    """The value of a block, which shows the error of the block's task."""
+
+    failure: Exception | None
+
+
+@define
+class Retries:
+    """Keeps the task of a thread's block alive. No cancellation can end such a block."""
+
+    _loop: SessionLoop
+    _what: str
+    is_on: bool = False
+    """Set when a thread's body begins. Otherwise a refusal is raised, and ends the block."""
+
+    async def run(
+        self, work: Callable[[], Awaitable[Result]], value: Failing, wake: Callable[[], object]
+    ) -> Result:
+        """Run `work` until it succeeds. Show each refusal in `value`, and wake its waiters."""
+        while True:
+            try:
+                return await work()
+            except errors.ZooKeeperError as error:
+                # A reply that is too large would burden the server at each retry.
+                if not self.is_on or isinstance(error, errors.MarshallingError):
+                    raise
+                if value.failure is None:
+                    _log.warning(
+                        "the servers refuse %s, so the client retries until the block is left. If"
+                        " this lasts, remove the cause: %r",
+                        self._what,
+                        error,
+                    )
+                value.failure = error
+                wake()
+            await self._loop.pause_after_refusal()
 
 
 async def until_answered(write: Callable[[], Awaitable[Result]]) -> Result:

@@ -58,11 +58,13 @@ class Handshakes:
     _lifelines: Lifelines
     _new_connection: Callable[[trio.abc.Stream], SessionConnection]
     _log_in: Callable[[SessionConnection], Awaitable[None]]
+    login_seconds: float = 0
+    """The time that each attempt gets in addition, after a refused login."""
 
     @property
     def patience(self) -> float:
         """The time limit of an attempt."""
-        return self._servers.patience(self._config.session_timeout)
+        return self._servers.patience(self._config.session_timeout) + self.login_seconds
 
     async def shake(
         self, stream: trio.abc.Stream, session: Session | None

@@ -1,7 +1,7 @@
 """A voluntary switch of servers, from when the client has dropped its old connection.
 
-Whatever the new server does, the session survives it. After a failure or a refusal, even
-"expired", the client asks its old server. Only that server's word ends the session.
+The session survives whatever the new server does, except a refused login. After any other failure,
+even "expired", the client asks its old server. Only that server's word ends the session.
 """
 
 from collections.abc import Callable
@@ -52,6 +52,8 @@ class Move:
         return connection
 
     async def _go_back(self, session: Session) -> SessionConnection | None:
+        if session.ended is not None:
+            return None
         with suppress(ConnectionBroken, *FAILURES):
             began = trio.current_time()
             with trio.fail_after(max(self._handshakes.patience, DIAL_SECONDS)):

@@ -57,7 +57,7 @@ class Sender(Generic[Connection]):
         self._refusal: Exception | None = None
         """Set at the close: the error for new requests. Requests that already wait go on."""
         self._failure: Exception | None = None
-        """The error for all requests, waiting ones too, once the client cannot go on."""
+        """The error for all requests, waiting ones too, while the client cannot go on."""
         self._lot = trio.lowlevel.ParkingLot()
         self._waiting: dict[Waiting, None] = {}
         """The tasks that wait for room, in order. A woken task stays here until it runs."""

@@ -12,9 +12,14 @@ requests to the first one that gives a real session.
 A *move* is a reconnect that the client chooses (see `returning`), and does not report. If the new
 server fails or refuses, the client tries its old one. Only if that fails too does it report a lost
 connection.
+
+After a refused login the client leaves its session to expire. A close could pass a lock on while
+its holder still works, and a resume would renew that lock for ever. From time to time the client
+makes a *try*, in which it asks the servers in turn for a new session.
 """
 
 import math
+import random
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from copy import copy
@@ -30,7 +35,7 @@ from coord.client._network.dials import Dials
 from coord.client._network.distances import Route
 from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending, new_sync
 from coord.client._network.release_on_crash import Lifelines
-from coord.client._network.server_choice import ServerList, Unreachable
+from coord.client._network.server_choice import NO_LOGIN, ServerList, Unreachable
 from coord.client._runtime.spawning import spawn
 from coord.client._session.expected_errors import expected_errors
 from coord.client._session.handshakes import EXPIRED, Handshakes, allowance
@@ -76,6 +81,11 @@ LASTING_SECONDS = 1.0
 CATCH_UP_SECONDS = 5.0
 """How long watches may take to read again after a move, before they count as stale."""
 
+LOGIN_PAUSE_SECONDS = (5.0, 20.0)  # a wide range, because a whole fleet is refused at once
+SLOW_LOGIN_SECONDS = 1.5  # after wrong passwords, a server delays even a right one by up to 1 s
+HURRY_SECONDS = 1.0
+RETRY_SECONDS = 5.0
+
 DISCARDED_MAX = 1000
 _PASSING = (NotReadOnly.code, ThrottledOp.code)
 
@@ -93,6 +103,8 @@ class SessionLoop(Sender[SessionConnection]):
     """Owns the connection and the session, one of each at a time."""
 
     _was_connected = False
+    _has_stopped = False
+    """Whether `_failure` is final."""
     nursery: trio.Nursery
     """For tasks that may run as long as the client."""
     why_aborted: str | None = None
@@ -128,6 +140,8 @@ class SessionLoop(Sender[SessionConnection]):
         self.leases: set[Any] = set()  # the held leases, for `client._process.exit_and_fork`
         self._discarded: set[str] = set()
         """The znodes whose `discard` has had no reply."""
+        self._hurried, self._accepted = trio.Event(), trio.Event()
+        self._may_hurry_at = -math.inf
         self._numbers = count(1)
         self._move: Move | None = None
         self._moved_at = -math.inf
@@ -183,7 +197,12 @@ class SessionLoop(Sender[SessionConnection]):
     @property
     def has_failed(self) -> bool:
         """Whether the client can never work again, although nobody has closed it."""
-        return self.why_aborted is not None or (self._failure is not None and not self.is_ending)
+        return self.why_aborted is not None or (self._has_stopped and not self.is_ending)
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether calls raise AuthFailed until a server accepts all logins."""
+        return self._failure is not None and not self._has_stopped
 
     def closed(self) -> ClientClosed:
         """Return the ClientClosed error for calls that a close or an abort has interrupted."""
@@ -416,7 +435,8 @@ class SessionLoop(Sender[SessionConnection]):
         """
         waiting: Waiting | None = None
         while True:
-            if self._failure is not None:
+            is_hurried = self.is_refused and self._hurried.is_set()
+            if self._failure is not None and not is_hurried:
                 raise copy(self._failure)  # a copy, so that each caller gets its own traceback
             if session is not None and session.ended is not None:
                 self._on_room()  # this task sends nothing, so wake another in its place
@@ -427,7 +447,8 @@ class SessionLoop(Sender[SessionConnection]):
             connection = self._live
             if connection and connection.room > 0 and session in (None, connection.session):
                 return connection
-            if connection is None and not waits and self._was_connected and not self.is_moving:
+            is_away = connection is None and not (self.is_moving or is_hurried)
+            if is_away and not waits and self._was_connected:
                 raise Away(
                     "the request was not sent, because there is no connection and when_away is"
                     f" 'fail'; retry when the client has reconnected: {self.servers.why}"
@@ -468,8 +489,8 @@ class SessionLoop(Sender[SessionConnection]):
                 self.instruments.tell_only(present, Instrument.reply, call, each.error, seconds)
 
     def _fail(self, error: Exception) -> None:
-        if self._failure is None:
-            self._failure = error
+        if not self._has_stopped:
+            self._has_stopped, self._failure = True, error
         self._wake()
 
     def _wake(self) -> None:
@@ -674,7 +695,7 @@ class SessionLoop(Sender[SessionConnection]):
         async with trio.open_nursery() as nursery:
             spawn(nursery, self.watchdog.run)
             last_server = None
-            while self._failure is None:
+            while not self._has_stopped:
                 search = trio.CancelScope()
                 spawn(nursery, self.servers.complain, search)
                 moved = None if self._move is None else await self._finish_move(self._move)
@@ -688,7 +709,10 @@ class SessionLoop(Sender[SessionConnection]):
                 self.servers.refuses(ConnectionBroken(connection.lost))
                 if trio.current_time() - began >= LASTING_SECONDS:
                     self.servers.worked()
-                elif self.servers.failed(f"connection lost: {connection.lost}"):
+                elif (
+                    self.servers.failed(f"connection lost: {connection.lost}")
+                    and not self.is_refused
+                ):
                     await self.servers.pause()
             for hold in () if self.session is None else self.session.holds.copy():
                 # Report each lock as lost now: the session's watchdog task is about to be
@@ -710,13 +734,18 @@ class SessionLoop(Sender[SessionConnection]):
         dials = Dials(nursery)
         if last_server is not None and self.session is not None and self.session.ended is not None:
             self.servers.try_first(last_server)  # any other may be of another ensemble
+        asked = 0  # the servers of the current try
         while True:
+            if self.is_refused:
+                asked = await self._before_login(dials, asked)
             await self.servers.look_up(nursery)
             connection = await self._try_next_server(nursery, dials, last_server)
             if connection is not None and connection.session is not None:
-                dials.cancel()
-                self._replace(connection, connection.session)
-                return connection
+                if connection.session.ended is None:
+                    dials.cancel()
+                    self._replace(connection, connection.session)
+                    return connection
+                await connection.aclose()  # a read-only server has refused a login meanwhile
             if self.session is not None and self.session.ended is not None:
                 self._tell_state()
                 self._wake()  # pinned requests fail now
@@ -744,9 +773,10 @@ class SessionLoop(Sender[SessionConnection]):
             if stream is not None:
                 self.servers.refuses(error)
             if self.servers.failed(self.servers.why, all_failed=isinstance(error, Unreachable)):
-                if self.config.read_only and self._connection is None:
+                if self.config.read_only and not (self._connection or self.servers.refuse_login):
                     await self._read_only(nursery)
-                await self.servers.pause()
+                if not self.is_refused:
+                    await self.servers.pause()
         return None
 
     async def _read_only(self, nursery: trio.Nursery) -> None:
@@ -796,6 +826,10 @@ class SessionLoop(Sender[SessionConnection]):
         self._install(connection)
 
     def _install(self, connection: SessionConnection) -> None:
+        if self.is_refused:
+            self._accepted.set()
+            self._handshakes.login_seconds = 0
+            self._failure, self._hurried, self._accepted = None, trio.Event(), trio.Event()
         for identity in self._identities:
             if identity.scheme not in FIRST_SCHEMES:
                 posted = connection.post_auth(identity.scheme, identity.credential)
@@ -812,19 +846,54 @@ class SessionLoop(Sender[SessionConnection]):
 
     async def _log_in(self, connection: SessionConnection) -> None:
         for identity in self.identities:
-            if identity.scheme in FIRST_SCHEMES:
+            if identity.scheme in FIRST_SCHEMES or self.is_refused:
                 try:
                     await log_in(connection, identity.scheme, identity.credential)
                 except AuthFailed as error:
-                    self._fail(error)
-                    return
+                    raise ConnectionBroken(self._give_up_session(error)) from None
 
     def _check_credential(self, connection: SessionConnection, login: Auth, reply: Reply) -> None:
-        """Fail the client if the server refuses a credential: no connection would work."""
         if reply.error:
             error = refused_identity(login.scheme, login.credential)
             connection.refused = error.reason
-            self._fail(error)
+            self._give_up_session(error)
+
+    def _give_up_session(self, error: AuthFailed) -> str:
+        """Tell all holders and callers of a refused login; return the reason that holders get."""
+        reason = f"{NO_LOGIN}: {error.reason}"
+        if not self._has_stopped:
+            self._failure = error
+            self._handshakes.login_seconds = SLOW_LOGIN_SECONDS
+        if self.session is not None:
+            self.session.end(reason)
+        if self._connection is not None:
+            self._connection.drop(reason)
+        self._wake()
+        return reason
+
+    async def _before_login(self, dials: Dials, asked: int) -> int:
+        """Pause unless a try is under way. Return the number of the next server within its try."""
+        is_under_way = 0 < asked < self.servers.route_count
+        if asked and (not is_under_way or self.now() >= self._may_hurry_at):
+            self._hurried = trio.Event()  # the calls have waited long enough
+            self._wake()
+        if is_under_way:
+            return asked + 1
+        dials.cancel()
+        with trio.move_on_after(random.uniform(*LOGIN_PAUSE_SECONDS)):
+            await self._hurried.wait()
+        return 1
+
+    def hurry(self) -> None:
+        """Try a refused login now, at most once in HURRY_SECONDS. Calls wait for the answer."""
+        if self.is_refused and not self._hurried.is_set() and self.now() >= self._may_hurry_at:
+            self._may_hurry_at = self.now() + HURRY_SECONDS
+            self._hurried.set()
+
+    async def pause_after_refusal(self) -> None:
+        """Wait before refused background work is repeated. An accepted login ends the pause."""
+        with trio.move_on_after(RETRY_SECONDS):
+            await self._accepted.wait()
 
     def _detach(self, connection: SessionConnection) -> None:
         if self.is_moving:

@@ -266,6 +266,7 @@ class Discovery:
 
     async def _pick_one(self, key: str, *, wait: bool) -> Instance:
         while True:
+            self._cache._raise_refusal()  # noqa: SLF001
             seen = self._cache.published
             try:
                 instance = self.pick(key)

@@ -18,12 +18,13 @@ from functools import partial
 import trio
 
 from coord.client._diagnosis.scopes import resting_on, scope
+from coord.client._diagnosis.self_deadlock import is_for_a_thread
 from coord.client._process.interception import notice_call
-from coord.client._requests.calls import Calls, once_permitted
+from coord.client._requests.calls import Calls, Retries, once_permitted
 from coord.client._requests.puts import put
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import BLOCK_ENDED, LockLost
-from coord.client.recipes._locking.leftovers import Janitor, SharedName
+from coord.client.recipes._locking.leftovers import Janitor, Place, SharedName
 from coord.client.znodes import Znode
 
 KEPT_SECONDS = 30.0
@@ -42,6 +43,11 @@ class KeptZnode(SharedName):
         """Whether the znode's latest write is this client's."""
         return znode.stat.mzxid == self.mzxid or (self.is_in_doubt and znode.data == self.data)
 
+    def leftover(self) -> Place | None:
+        """Part of `Place`. As time passes, equal data may well be those of a later keeper."""
+        self.is_in_doubt = False
+        return self if self.mzxid else None
+
 
 class Kept:
     """A znode that is kept while a block runs.
@@ -59,7 +65,8 @@ class Kept:
         self.scope: trio.CancelScope = trio.CancelScope()
         """The body's cancel scope."""
         self.failure: Exception | None = None
-        """The error that has ended the renewals."""
+        """Why the renewals have stopped. With threads it is None again once they go on."""
+        self._retries = Retries(calls.loop, f"the kept znode {path}", is_for_a_thread())
         self._calls = calls
         self._znode = znode
         self._writing = trio.Lock()
@@ -82,7 +89,7 @@ class Kept:
             with renewing:
                 while True:
                     await trio.sleep(self.seconds / 3)
-                    await self._write()
+                    await self._retries.run(self._write, self, lambda: None)
         except Exception as error:  # noqa: BLE001  (it comes out of the block)
             self.failure = error
         finally:
@@ -98,6 +105,8 @@ class Kept:
             stat = await once_permitted(partial(write, idempotent=True, ttl=self.seconds))
             znode.mzxid = stat.mzxid
             znode.is_in_doubt = False
+            if not self.scope.cancel_called:
+                self.failure = None
 
 
 @scope

@@ -9,7 +9,8 @@ Each member has an ephemeral znode `GROUP/NAME` with the data that it publishes.
    delete the znode. For any other session, perhaps an earlier process's, we wait until it is gone.
 3. One task writes the znode, so the latest data win.
 4. While the health check fails, the member has no znode.
-5. A member that leaves deletes only the znode of its last session.
+5. A member that leaves deletes only the znode of its last session, unless a later block of the
+   same client has joined under that name.
 6. A watcher sees consistent states of the group. A slow watcher skips states, but always gets the
    latest.
 7. A member is *admitted* once it has registered in the current session, until its check fails or it
@@ -33,7 +34,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._inputs.callbacks import is_async
 from coord.client._process.interception import notice_call
-from coord.client._requests.calls import Calls
+from coord.client._requests.calls import Calls, Retries
 from coord.client._requests.waiting import (
     LATE_SECONDS,
     NO_LIMIT,
@@ -53,7 +54,7 @@ from coord.client.errors import (
     WouldBlock,
 )
 from coord.client.recipes._locking.inquiries import Inquiries
-from coord.client.recipes._locking.leftovers import Janitor, Place
+from coord.client.recipes._locking.leftovers import Janitor, OwnedName
 from coord.client.transactions import Guard
 from coord.client.watches import Iteration, TreeWatch
 from coord.frozen import define
@@ -111,18 +112,6 @@ class HealthCheck:
         return await said if isawaitable(said) else said  # a lambda may return a coroutine
 
 
-class Registration(Place):
-    """A member's znode in one session. Only its ephemeral owner shows that it is ours."""
-
-    async def take_away(self, calls: Calls) -> None:
-        """Delete it; raise NoNode when it is missing or another session's."""
-        await calls.sync(self.session)
-        stat = await calls.exists(self.path, session=self.session)
-        if stat is None or stat.ephemeral_owner != self.session.id:
-            raise NoNode(self.path)
-        await calls.delete(self.path, session=self.session)
-
-
 class Member:
     """A membership while its block runs.
 
@@ -149,8 +138,9 @@ class Member:
         self._left_by = trio.CancelScope()
         """The body's cancel scope: cancelled when the membership cannot be kept up."""
         self.failure: Exception | None = None
-        """The error that has ended the membership."""
-        self._registration: Registration | None = None
+        """The error that has stopped the member. With threads it is None again once it is back."""
+        self._retries = Retries(calls.loop, f"the member {path}")
+        self._registration: OwnedName | None = None
         """The znode that may exist."""
         self._calls = calls
         self._full = full
@@ -204,7 +194,8 @@ class Member:
         registrations use these data even if the call is cancelled. Raises LockLost when the block
         has ended, or ends before they are written.
         """
-        self._demand_block()
+        if self._stopped.is_set():  # a refusal must not block new data: the old may be its cause
+            self._demand_block()
         notice_call(self._calls.loop)
         self._data = data
         self._wanted += 1
@@ -242,6 +233,7 @@ class Member:
 
     async def _until_written(self, wanted: int, *, or_out: bool = False, wait: bool = True) -> None:
         await trio.lowlevel.checkpoint_if_cancelled()
+        self._demand_block()
         while self._written < wanted or not self.is_registered:
             if or_out and self._is_out:
                 return
@@ -299,7 +291,8 @@ class Member:
                 while True:
                     self._waiter.lower_flag()
                     self._is_kept_out = False
-                    self._is_kept_out = not await self._establish()
+                    is_in = await self._retries.run(self._establish, self, self._lot.unpark_all)
+                    self._is_kept_out, self.failure = not is_in, None
                     self._set_admitted(is_admitted=not self._is_kept_out)
                     self._lot.unpark_all()
                     await self._waiter.wait()
@@ -324,12 +317,12 @@ class Member:
         """Create, update or delete the znode as needed; return whether the member is registered."""
         while True:
             session = await self._calls.loop.attached()
-            if session.id not in self._sessions:
+            is_known = self._registration is not None and self._registration.session is session
+            if not is_known or session.id not in self._sessions:  # a restore reuses ids
                 self.token = 0
                 self._set_admitted(is_admitted=False)
                 self._sessions.append(session.id)
-                parent, _, name = self._full.rpartition("/")
-                self._registration = Registration(session, parent, name, self._full)
+                self._registration = OwnedName(session, self._full, self._members)
             try:
                 stat = await self._calls.exists(self._full, watch=True, session=session)
                 wanted = self._wanted
@@ -369,12 +362,15 @@ async def membership(
     janitor: Janitor,
     health: HealthCheck | None,
     seconds: float,
+    *,
+    retries: bool = False,
 ) -> AsyncIterator[Member]:
     """Be a member while the body runs.
 
     With a health check the body begins at once, because the check may depend on the body's work.
 
     seconds: the timeout of the wait for the znode.
+    retries: whether the member outlasts refusals once the body has begun.
     """
     member = make()
     remove_by = trio.current_time() + seconds + LATE_SECONDS if seconds > 0 else math.inf
@@ -388,12 +384,14 @@ async def membership(
             if health is None:
                 await member.registered(timeout=seconds)
             remove_by = math.inf
+            member._retries.is_on = retries  # noqa: SLF001
             yield member
     finally:
         checking.cancel()
         await member._withdraw()
         if member._registration is not None:
             member._registration.remove_by = remove_by
+            member._registration.token = member.token
             await janitor.remove(member._registration)
 
 

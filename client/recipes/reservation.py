@@ -92,6 +92,10 @@ class ReservedPlace(Place):
         if self.watch is not None:
             self.key.calls.watches.leave(self.watch)
 
+    def leftover(self) -> Place | None:
+        """Let a block's reservation expire: a retry in any process may have taken its ticket."""
+        return None if self.block else self
+
     async def take_away(self, calls: Calls) -> None:
         """Release or leave the reservation; raise NoNode if it has ended or was taken over."""
         left_ms = math.ceil(1000 * max(0, self.stays_until - calls.loop.clock()))

@@ -4,9 +4,12 @@ A task that gives up a lock, or stops waiting for one, must delete its znode (`P
 wait long for that: it may be cancelled, or there may be no connection. It tries briefly, and then
 a task of the janitor keeps trying for as long as the owning session lasts.
 
-A closing client waits for the deletes, within its time limit. An ephemeral znode then goes with its
-session anyway, unless the session was exported for another process to resume. A killed client
-deletes nothing: the client that resumes its session releases what it held.
+If the servers refuse a delete, the release counts as ended, and nobody waits for it. The janitor
+still repeats that delete, because the znode may block all other clients.
+
+A closing client waits for the other deletes, within its time limit. An ephemeral znode then goes
+with its session anyway, unless the session was exported for another process to resume. A killed
+client deletes nothing: the client that resumes its session releases what it held.
 """
 
 import math
@@ -121,6 +124,10 @@ class Place:
                 self._done = trio.Event()
             await self._done.wait()
 
+    def leftover(self) -> "Place | None":
+        """Return what to delete later, after a refused release; None if that could do harm."""
+        return self
+
     def usual_delete(self) -> Pending | None:
         """Return a single request that usually deletes the znode; None to use `take_away`."""
         return None
@@ -173,6 +180,24 @@ class SharedName(Place):
         await calls.delete(self.path, znode.stat.version, session)
 
 
+class OwnedName(Place):
+    """A place whose path other sessions use too, so only its ephemeral owner shows whose it is."""
+
+    def __init__(self, session: Session, path: str, in_use: set[str]) -> None:
+        """`in_use` has the paths of the client's open blocks, which adopt such a znode."""
+        parent, _, name = path.rpartition("/")
+        Place.__init__(self, session, parent, name, path)
+        self._in_use = in_use
+
+    async def take_away(self, calls: Calls) -> None:
+        """Delete it; raise NoNode when it is missing, another session's, or adopted."""
+        await calls.sync(self.session)
+        stat = await calls.exists(self.path, session=self.session)
+        if stat is None or stat.ephemeral_owner != self.session.id or self.path in self._in_use:
+            raise NoNode(self.path)
+        await calls.delete(self.path, session=self.session)
+
+
 class Janitor:
     """Deletes the znodes of released places. No place waits for another.
 
@@ -189,6 +214,8 @@ class Janitor:
         self._is_stuck = False
         """Whether the latest try has timed out. Tasks then do not wait until one has succeeded."""
         self._inheriting = trio.CancelScope()
+        self._repeats: dict[tuple[str, str], trio.CancelScope] = {}
+        """The tasks that repeat refused deletes, by the parent and the marker of their places."""
 
     @property
     def is_idle(self) -> bool:
@@ -272,6 +299,8 @@ class Janitor:
     async def finish(self) -> None:
         """Wait for the deletes. Warn of znodes that stay and outlive the client's session."""
         self._inheriting.cancel()
+        for scope in self._repeats.values():
+            scope.cancel()
         lasting = [each for each in self._leaving if not each.is_owned or each.session.is_exported]
         try:
             for place in list(self._leaving):
@@ -299,10 +328,8 @@ class Janitor:
                         calls.loop.own(session)
                     if held:
                         await _outlast(calls, session, seconds)
-                    while held:
-                        with suppress(NoNode):
-                            await once_permitted(partial(calls.delete, held[-1], session=session))
-                        held.pop()
+                    for path in held:
+                        self.remove_soon(OwnedName(session, path, set()))
                 except ReplyLost:
                     continue
                 except (SessionExpired, ClientClosed, Unimplemented):
@@ -348,11 +375,37 @@ class Janitor:
             except EncodeError:
                 pass  # its create could not be sent either
             except ZooKeeperError as error:
-                goes_with_session = isinstance(error, AuthFailed) and place.is_owned
-                if goes_with_session or _was_never_created(place, error):
-                    return
-                _warn_of_leftover(place, f"the servers refused to delete it: {error!r}")
+                self._note_refusal(place, error)
             return
+
+    def _note_refusal(self, place: Place, error: ZooKeeperError) -> None:
+        goes_with_session = isinstance(error, AuthFailed) and place.is_owned
+        if goes_with_session or _was_never_created(place, error):
+            return
+        why = f"the servers refused to delete it: {error!r}"
+        if not self._sender.is_ending and (leftover := place.leftover()) is not None:
+            why += ". The client keeps trying"
+            spawn(self._nursery, self._repeat, leftover)
+        _warn_of_leftover(place, why)
+
+    async def _repeat(self, place: Place) -> None:
+        key = place.parent, place.marker
+        if key in self._repeats:  # as for a member that is refused again and again
+            self._repeats[key].cancel()
+        scope = self._repeats[key] = trio.CancelScope()
+        with scope, suppress(ClientClosed):
+            is_gone = False
+            while not (is_gone or (place.is_owned and place.session.ended is not None)):
+                await self._calls.loop.pause_after_refusal()
+                with suppress(ZooKeeperError):
+                    # Waiters would get no event while an ACL still hides the znode from them.
+                    for path in filter(None, place.paths):
+                        await self._calls.find(path)
+                    with suppress(NoNode):
+                        await place.take_away(self._calls)
+                    is_gone = True
+        if not scope.cancel_called:
+            del self._repeats[key]
 
 
 def _warn_of_leftover(place: Place, why: str) -> None:
@@ -374,11 +427,11 @@ def _warn_of_leftover(place: Place, why: str) -> None:
 
 def _was_never_created(place: Place, error: ZooKeeperError) -> bool:
     """Whether a cleanup's access error implies that the create failed too, and left no znode."""
-    if place.token:
+    if place.token or place.has_lost_reply:
         return False
     if isinstance(error, NoAuth):
         lacks_grant = error.reason != ""
-        return lacks_grant or not (place.path or place.has_lost_reply)
+        return lacks_grant or not place.path
     return isinstance(error, SessionClosedRequireSaslAuth)
 
 

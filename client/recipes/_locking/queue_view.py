@@ -224,10 +224,14 @@ class QueuePlace(Place):
         if not (is_swapped and view.sweeper_behind(self)):
             return False
         # The lock is taken again anyway, so the block need not wait for the rest.
-        rest = Place(self.session, self.parent, self.marker, self.path)
-        rest.twins = self.twins
-        view.janitor.remove_soon(rest)
+        view.janitor.remove_soon(self.leftover())
         return True
+
+    def leftover(self) -> Place:
+        """Return a place that only deletes the znodes, and needs no view of the queue."""
+        rest = Place(self.session, self.parent, self.marker, self.path)
+        rest.twins, rest.token = self.twins, self.token
+        return rest
 
     async def _swap(
         self,

@@ -9,6 +9,7 @@ import pytest
 from coord import client
 from coord.client import blocking, testing
 from coord.client._flavours import forked_config
+from coord.client._session import session_loop
 from coord.wire.numbers import OpCode
 from tests.support.processes import PATIENCE_S, wait_for
 
@@ -20,7 +21,7 @@ AUTH = [("anonymous", "")]
 @pytest.fixture
 def servers(monkeypatch):
     """A stopped replica with the rate 7. Once started, it refuses the first two logins."""
-    monkeypatch.setattr(forked_config, "RETRY_SECONDS", 0.02)
+    monkeypatch.setattr(session_loop, "LOGIN_PAUSE_SECONDS", (0.02, 0.02))
     monkeypatch.setattr(forked_config, "SESSION_SECONDS", 0)
     with blocking.entered(testing.ensemble(replicas=1)) as ensemble, ensemble.intercept():
         publish(ensemble, b"7")
@@ -73,7 +74,8 @@ def test_the_settings_stay_during_a_later_refusal_and_change_after_it(servers):
 
 
 def test_ready_logs_in_again_at_once_but_current_does_not(servers, monkeypatch):
-    monkeypatch.setattr(forked_config, "_when_refused", lambda *_: None)  # no retries by time
+    monkeypatch.setattr(session_loop, "LOGIN_PAUSE_SECONDS", (3600, 3600))
+    monkeypatch.setattr(session_loop, "HURRY_SECONDS", 0)
     with blocking.shared(HOSTS, auth=AUTH).config("/rate", int) as config:
         servers.start(1)
         wait_for(lambda: config._forkable.latest.watch._reader.failure, "the refusal")
@@ -84,7 +86,7 @@ def test_ready_logs_in_again_at_once_but_current_does_not(servers, monkeypatch):
         assert config.ready(timeout=PATIENCE_S) == 7
 
 
-def test_the_settings_and_the_retries_outlast_a_connect_timeout_after_a_refusal(servers, caplog):
+def test_the_settings_and_the_retries_outlast_a_connect_timeout_after_a_refusal(servers):
     def begin():
         with suppress(client.AuthFailed, client.Away):
             return zk.config("/rate", int, on_change=rates.put)
@@ -93,13 +95,13 @@ def test_the_settings_and_the_retries_outlast_a_connect_timeout_after_a_refusal(
     servers.start(1)
     config = wait_for(begin, "a session")
     assert rates.get(timeout=PATIENCE_S) == 7
-    with forked_config._lock:  # the next login must find the replica stopped
-        servers._target._plan("refuse", None, OpCode.AUTH, client.AuthFailed.code)
-        servers.disconnect()
-        wait_for(lambda: config._forkable.latest.is_refused, "the refusal")
-        servers.stop(1)
-        caplog.clear()
-    wait_for(lambda: "(connect_timeout)" in caplog.text, "the end of the next client")
+    for _ in range(1000):
+        refuse_two_logins(servers)
+    servers.disconnect()
+    wait_for(lambda: zk.state is client.State.EXPIRED, "the refusal")
+    servers.stop(1)
+    servers.network.mishaps.clear()
+    wait_for(lambda: zk.standing.seconds > 1, "twice the connect_timeout")
     assert config.current == 7
     servers.start(1)
     publish(servers, b"8")

@@ -7,6 +7,7 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.client import testing
 from coord.client.recipes.membership import HealthCheck
 from coord.wire.numbers import OpCode
 from tests.client import mishaps
@@ -282,3 +283,20 @@ async def test_closed_members_give_up_their_watch(fake, zk):
         await anext(members)
     await trio.sleep(6)
     assert fake.connections[0].watched() == set()
+
+
+async def test_a_member_registers_in_a_new_session_that_has_the_id_of_its_old_one(autojump_clock):
+    """A restored or replaced ensemble gives out the same ids again."""
+    async with testing.ensemble(1) as old, testing.ensemble(1) as new:
+        serving = old
+
+        async def open_stream(host, port):
+            return await serving.open_stream(host, port)
+
+        async with old.connect(open_stream=open_stream) as zk, zk.member("/web") as me:
+            first, serving = zk.session, new
+            old.stop(1)
+            with trio.fail_after(30):
+                await me.update(b"back")
+            assert first.ended
+            assert (zk.session.id, me.is_registered) == (first.id, True)

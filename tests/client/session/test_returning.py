@@ -255,6 +255,18 @@ async def test_a_login_that_the_better_server_refuses_does_not_end_the_client(ki
         assert not has_moved(zk)
 
 
+async def test_a_login_that_is_refused_amid_a_switch_of_servers_ends_the_session(kit):
+    async with kit.connect(3, auth=["anonymous:"]) as zk:
+        await zk.create("/mine", ephemeral=True)
+        kit._plan("refuse", zk, OpCode.AUTH, client.AuthFailed.code)
+        stream = await kit._dialer(zk).open_stream("replica", 1)
+        with pytest.raises(returning.ConnectionBroken, match="login was refused"):
+            await zk._calls.loop.move(stream, lambda: None, trio.current_time() + 1)
+        await trio.sleep(21)
+        assert zk.session.ended is None
+        assert not await zk.exists("/mine")
+
+
 @pytest.mark.parametrize("path", ["/app/a.json", "/app"])
 async def test_watches_miss_no_change_and_are_not_stale_during_a_switch_of_servers(kit, path):
     async with kit.connect(3) as other, displaced(kit) as zk:

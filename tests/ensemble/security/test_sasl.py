@@ -5,7 +5,8 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import NoAuthError
 from kazoo.security import make_acl
 
-from coord.client import AuthFailed, connect
+from coord.client import AuthFailed, blocking, connect
+from coord.client._session import session_loop
 from tests.ensemble.conftest import KINDS, require_zookeeper
 from tests.ensemble.security.sasl_users import USERS, CoordWithUsers
 from tests.ensemble.zkcli import needs_zkcli, run
@@ -75,6 +76,27 @@ async def test_our_own_client_logs_in_on_each_connection(users):
     with pytest.raises(AuthFailed):
         async with connect(users.hosts, auth=[("sasl", "bob:guess")]) as zk:
             await zk.get("/")
+
+
+def test_our_own_client_comes_back_once_the_server_has_its_password_again(users, monkeypatch):
+    def restart_with(password):
+        monkeypatch.setitem(USERS, "bob", password)
+        users.kill(1)
+        users.command(1)  # writes the files again
+        users.restart(1)
+
+    monkeypatch.setattr(session_loop, "LOGIN_PAUSE_SECONDS", (0.2, 0.2))
+    auth = [("sasl", "bob:secret"), ("digest", "ann:other")]
+    with blocking.connect(users.hosts, auth=auth) as zk, zk.member("/web") as me:
+        refused = zk.session
+        try:
+            restart_with("mistyped")
+            wait_for(lambda: isinstance(me.failure, AuthFailed), "the refusal")
+        finally:
+            restart_with("secret")
+        wait_for(lambda: me.failure is None, "the member's return")
+        assert zk.exists(me.path).ephemeral_owner == zk.session.id != refused.id
+        assert {("sasl", "bob"), ("digest", "ann")} <= set(zk.who_am_i())
 
 
 def test_a_wrong_password_is_told_at_once(users):

@@ -1,0 +1,46 @@
+"""A replica in memory that enforces grants, on a clock that runs only as fast as threads can."""
+
+import math
+
+import pytest
+import trio
+
+from coord.cli.ensemble.reconfiguration import ReconfigClient
+from coord.client import testing
+from coord.wire.numbers import UserAction
+from tests.cli.in_memory import SUPER
+from tests.client.comeback.mistakes import change_user
+from tests.client.comeback.table import as_background_thread
+from tests.support.super_user import with_super_user
+
+__all__ = ["with_super_user"]
+
+
+@pytest.fixture
+async def servers(request, with_super_user, autojump_clock):
+    async with testing.ensemble(getattr(request, "param", 1)) as made:
+        yield made
+
+
+@pytest.fixture
+async def root(servers):
+    """A super user's client. The user shop may write /shop."""
+    async with servers.connect(auth=SUPER) as zk:
+        await change_user(zk, UserAction.ADD, write="/shop")
+        await ReconfigClient(zk).change("access=closed")
+        yield zk
+
+
+@pytest.fixture
+async def skip(servers, root, autojump_clock, monkeypatch):
+    """Lead all flavours to `servers`. The clock then jumps only during `await skip(seconds)`."""
+
+    async def jump(seconds):
+        autojump_clock.autojump_threshold = 0
+        await trio.sleep(seconds)
+        autojump_clock.autojump_threshold = math.inf
+
+    autojump_clock.rate, autojump_clock.autojump_threshold = 1, math.inf
+    with servers.intercept():
+        async with as_background_thread(monkeypatch):
+            yield jump

@@ -1,0 +1,99 @@
+"""An operator's mistakes that the test kit can stage. Each lasts for a block."""
+
+from contextlib import asynccontextmanager, suppress
+
+from coord import client
+from coord.cli.ensemble.reconfiguration import ReconfigClient
+from coord.cli.ensemble.user_requests import UsersClient
+from coord.state.passwords import SALT_BYTES, proof_of, salted
+from coord.wire.numbers import UserAction
+from coord.wire.requests import ChangeUserRequest
+
+SHOP = ["digest:shop:hush"]
+CLOSED = [client.Acl(client.Permission.ALL, client.Id("ip", "192.0.2.1"))]
+
+
+async def change_user(root, action, *, read="", write="", password="hush"):
+    hashed = salted(proof_of(f"shop:{password}".encode()), bytes(SALT_BYTES))
+    request = ChangeUserRequest(action, "shop", hashed, read, write)
+    await UsersClient(ReconfigClient(root)).change(request)
+
+
+async def set_acls(root, path, acl):
+    with suppress(client.NoNode):
+        for name in await root.get_children(path):
+            await set_acls(root, f"{path}/{name}", acl)
+        await root.set_acls(path, acl)
+
+
+@asynccontextmanager
+async def dropped_password(_servers, root):
+    await change_user(root, UserAction.ADD_PASSWORD, password="new")
+    await change_user(root, UserAction.DROP_OLD_PASSWORDS)
+    yield
+    await change_user(root, UserAction.ADD_PASSWORD)
+
+
+@asynccontextmanager
+async def removed_user(_servers, root):
+    await change_user(root, UserAction.REMOVE)
+    yield
+    await change_user(root, UserAction.ADD, write="/shop")
+
+
+@asynccontextmanager
+async def revoked_grant(_servers, root):
+    await change_user(root, UserAction.REVOKE, read="/shop")
+    yield
+    await change_user(root, UserAction.GRANT, write="/shop")
+
+
+@asynccontextmanager
+async def revoked_writing(_servers, root):
+    await change_user(root, UserAction.GRANT, read="/")
+    await change_user(root, UserAction.REVOKE, write="/shop")
+    yield
+    await change_user(root, UserAction.GRANT, write="/shop")
+
+
+@asynccontextmanager
+async def closed_acls(_servers, root):
+    await set_acls(root, "/shop", CLOSED)
+    yield
+    await set_acls(root, "/shop", client.OPEN_ACL)
+
+
+@asynccontextmanager
+async def deleted_subtree(_servers, root):
+    for name in await root.get_children("/shop"):
+        with suppress(client.NotEmpty, client.NoNode):  # the parts create their znodes again
+            await root.delete(f"/shop/{name}", recursive=True)
+    yield
+
+
+@asynccontextmanager
+async def full_quota(servers, root):
+    await root.put("/zookeeper/quota/shop/zookeeper_limits", b"countHardLimit=1")
+    await root.put("/zookeeper/quota/shop/zookeeper_stats", b"")
+    async with deleted_subtree(servers, root):
+        yield
+    await root.delete("/zookeeper/quota/shop", recursive=True)
+
+
+@asynccontextmanager
+async def stopped_replicas(servers, _root):
+    servers.stop(1)
+    yield
+    servers.start(1)
+
+
+MISTAKES = (
+    dropped_password,
+    removed_user,
+    revoked_grant,
+    revoked_writing,
+    closed_acls,
+    deleted_subtree,
+    full_quota,
+    stopped_replicas,
+)

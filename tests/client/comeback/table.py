@@ -1,0 +1,161 @@
+"""Runs all `parts` in every flavour, with `connect` and `shared`, through an operator's mistake.
+
+The clients of threads and asyncio run in the test's own Trio run, and so on its clock.
+"""
+
+import asyncio  # noqa: TID251  (one of the flavours)
+import threading
+from contextlib import asynccontextmanager, nullcontext, suppress
+from functools import partial
+from pathlib import Path
+
+import attrs
+import trio
+
+from coord import client
+from coord.client import shared
+from coord.client._flavours import bridge
+from coord.client._flavours.asyncio_tasks import ASYNCIO
+from coord.client._flavours.mailbox import Mailbox
+from coord.client.threads import THREADS
+from tests.client.comeback import parts
+from tests.client.flavours.rewriting import in_flavour
+from tests.support.processes import PATIENCE_S
+
+ALWAYS_BACK = ("calls", "leader", "config")
+BACK_IN_THREADS = ("member", "keep", "cache", "discover")
+MAY_END = ("waiter", "release", "shards", "members", "watch", "changes", "queue")
+PARTS = (*ALWAYS_BACK, *BACK_IN_THREADS, *MAY_END)
+FORMS = ("trio-connect", "asyncio-connect", "asyncio-shared", "threads-connect", "threads-shared")
+ERRORS = (client.ZooKeeperError, client.LockLost, client.StartTooOld)
+
+FOR_THREADS: dict = {}
+exec(in_flavour(Path(parts.__file__).read_text(), "blocking"), FOR_THREADS)
+
+
+@attrs.define
+class Cell:
+    """One part in one form."""
+
+    form: str
+    part: str
+    made: trio.Event
+    undone: trio.Event
+    kept_seconds: float
+    stop: threading.Event = attrs.field(factory=threading.Event)
+    has_begun: bool = False
+    outcome: Exception | str = "stuck"
+
+    @property
+    def path(self) -> str:
+        return f"/shop/{self.form}-{self.part}"
+
+    def begin(self) -> None:
+        self.has_begun = True
+
+    @property
+    def is_right(self) -> bool:
+        retries = self.part in BACK_IN_THREADS and self.form.startswith("threads")
+        may_end = not retries and self.part not in ALWAYS_BACK
+        return self.outcome == "back" or (may_end and isinstance(self.outcome, ERRORS))
+
+
+@asynccontextmanager
+async def as_background_thread(monkeypatch):
+    """Make this Trio run the background thread of the blocking and asyncio clients."""
+    async with trio.open_nursery() as errands:
+        mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)
+        monkeypatch.setattr(bridge, "_thread", thread := bridge.TrioThread(mailbox, errands))
+        monkeypatch.setattr(shared, "_clients", {})
+        try:
+            yield
+        finally:
+            with trio.CancelScope(shield=True):
+                for each in (*shared._clients.values(), *shared._stand_ins.values()):
+                    await trio.to_thread.run_sync(each._abandon)
+            errands.cancel_scope.cancel()
+            thread._process = 0  # as in a fork: proxies that are collected later leave it alone
+
+
+async def until(condition) -> None:
+    with trio.move_on_after(PATIENCE_S):
+        while not condition():  # noqa: ASYNC110  (other threads change the cells)
+            await trio.sleep(0.02)
+
+
+class Table:
+    def __init__(self, config: client.ClientConfig, kept_seconds: float) -> None:
+        self._config = config
+        self.made, self._undone = trio.Event(), trio.Event()
+        self._is_over = threading.Event()
+        self.cells = []
+        for form in FORMS:
+            events = self.made, self._undone
+            if flavour := {"asyncio": ASYNCIO, "threads": THREADS}.get(form.partition("-")[0]):
+                events = flavour.wrap(events, bridge.trio_thread())
+            self.cells += [Cell(form, part, *events, kept_seconds) for part in PARTS]
+
+    @asynccontextmanager
+    async def running(self, operator: client.Client):
+        """Make and undo the mistake in this block. The parts begin before it."""
+        await operator.put("/shop/rate", b"1")
+        async with trio.open_nursery() as forms:
+            await forms.start(self._lead, operator)
+            for form in FORMS:
+                forms.start_soon(self._run, form)
+            try:
+                await until(lambda: all(each.has_begun for each in self.cells))
+                assert not [each for each in self.cells if not each.has_begun]
+                yield
+                await self._publish(operator)
+                await until(lambda: all(each.outcome != "stuck" for each in self.cells))
+                wrong = {each.path: each.outcome for each in self.cells if not each.is_right}
+                assert not wrong, str(wrong)
+            finally:
+                self._is_over.set()
+                forms.cancel_scope.cancel()
+
+    async def _lead(self, operator: client.Client, task_status) -> None:
+        with suppress(client.LockLost):
+            async with operator.lead("/shop/taken"):
+                task_status.started()
+                await self._undone.wait()
+
+    async def _publish(self, operator: client.Client) -> None:
+        await operator.put("/shop/rate", b"2")
+        await operator.put("/shop/service/one", client.Instance("2").encode())
+        for _ in FORMS:
+            await operator.queue("/shop/queue").put(b"2")
+        self._undone.set()
+
+    async def _run(self, form: str) -> None:
+        cells = [each for each in self.cells if each.form == form]
+        if form.startswith("threads"):
+            await trio.to_thread.run_sync(self._in_threads, form, cells)
+        elif form.startswith("asyncio"):
+            await trio.to_thread.run_sync(lambda: asyncio.run(self._in_asyncio(form, cells)))
+        else:
+            async with client.connect(self._config) as zk, trio.open_nursery() as tasks:
+                for cell in cells:
+                    tasks.start_soon(parts.run, getattr(parts, cell.part), zk, cell)
+
+    def _client(self, flavour, form: str):
+        if form.endswith("shared"):
+            return nullcontext(flavour.shared(self._config))
+        return flavour.connect(self._config)
+
+    def _in_threads(self, form: str, cells: list[Cell]) -> None:
+        with self._client(client.blocking, form) as zk:
+            for cell in cells:
+                run = partial(FOR_THREADS["run"], FOR_THREADS[cell.part], zk, cell)
+                threading.Thread(target=run, daemon=True).start()
+            self._is_over.wait()
+
+    async def _in_asyncio(self, form: str, cells: list[Cell]) -> None:
+        async with self._client(client.asyncio, form) as zk:
+            runs = [parts.run(getattr(parts, cell.part), zk, cell) for cell in cells]
+            tasks = [*map(asyncio.create_task, runs)]
+            await asyncio.to_thread(self._is_over.wait)
+            for each in tasks:
+                each.cancel()
+            await asyncio.wait(tasks)

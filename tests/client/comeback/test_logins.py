@@ -1,0 +1,108 @@
+"""A client whose login is refused gives up its session, and tries again."""
+
+from itertools import pairwise
+
+import pytest
+import trio
+
+from coord import client
+from coord.wire.numbers import OpCode
+from tests.client.comeback.mistakes import SHOP, dropped_password
+
+with_three = pytest.mark.parametrize("servers", [3], indirect=True)
+
+
+def refuse_logins(servers, zk, count):
+    """Unlike a dropped password, this bars no session."""
+    for _ in range(count):
+        servers._plan("refuse", zk, OpCode.AUTH, client.AuthFailed.code)
+    servers.disconnect(zk)
+
+
+@pytest.mark.parametrize("auth", [SHOP, ["anonymous:", *SHOP]], ids=["digest", "handshake"])
+async def test_the_session_of_a_refused_holder_is_neither_closed_nor_resumed(servers, root, auth):
+    async with servers.connect(auth=auth, session_timeout=30, release_on_crash=True) as zk:
+        with pytest.raises(client.LockLost, match="login was refused"), trio.fail_after(2):
+            async with zk.lock("/shop/job"):
+                refuse_logins(servers, zk, 1)
+                await trio.sleep_forever()
+        lost_at = trio.current_time()
+        async with root.lock("/shop/job", timeout=35):
+            assert trio.current_time() - lost_at >= 30
+        await zk.sync()
+
+
+async def test_a_close_during_a_refusal_is_quick_and_leaves_the_session_to_expire(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        await zk.create("/shop/mine", ephemeral=True)
+        refuse_logins(servers, zk, 1)
+        await trio.sleep(2)
+        began = trio.current_time()
+    assert trio.current_time() == began
+    assert await root.exists("/shop/mine")
+
+
+@with_three
+async def test_each_try_asks_every_server_once_after_5_to_20_seconds(servers, root, caplog):
+    dials = []
+
+    async def open_stream(host, port):
+        dials.append((trio.current_time(), port))
+        return await servers.open_stream(host, port)
+
+    options = {"open_stream": open_stream, "read_only": True, "session_timeout": 4}
+    async with servers.connect(auth=SHOP, **options) as zk:
+        await zk.sync()
+        async with dropped_password(servers, root):
+            await trio.sleep(4)
+            dials.clear()
+            for _ in range(90):
+                with pytest.raises(client.AuthFailed):
+                    await zk.sync()
+                await trio.sleep(1)
+            assert "password of shop is wrong" in str(zk.standing)
+        tries = [dials[first : first + 3] for first in range(0, len(dials) - 2, 3)]
+        await trio.sleep(22)
+        await zk.sync()  # although the servers delay its login by a quarter of its session timeout
+    assert len(tries) >= 3
+    assert all({port for _, port in each} == {1, 2, 3} for each in tries)
+    assert all(5 <= later[0][0] - earlier[-1][0] <= 21 for earlier, later in pairwise(tries))
+    assert caplog.text.count("restore this login") == 1
+
+
+@with_three
+async def test_one_try_finds_the_only_server_that_accepts_the_login(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        await zk.sync()
+        refuse_logins(servers, zk, 3)
+        await trio.sleep(21)
+        await zk.sync()
+
+
+@pytest.mark.parametrize("when_away", ["wait", "fail"])
+async def test_a_shared_client_tries_at_its_next_use_but_only_once_a_second(
+    servers, root, skip, autojump_clock, when_away
+):
+    def call_often():
+        for _ in range(5):
+            with pytest.raises(client.AuthFailed):
+                zk.sync()
+
+    zk = client.blocking.shared(servers.hosts, auth=SHOP, when_away=when_away)
+    await trio.to_thread.run_sync(zk.sync)
+    autojump_clock.rate = 0
+    refuse_logins(servers, zk._target, 2)
+    await skip(2)
+    await trio.to_thread.run_sync(call_often)
+    await skip(1)
+    await trio.to_thread.run_sync(zk.sync)
+
+
+async def test_a_client_still_follows_the_members_after_a_refusal(servers, root):
+    async with servers.connect(auth=SHOP, follow_members=True) as zk:
+        await zk.sync()
+        refuse_logins(servers, zk, 1)
+        await trio.sleep(2)
+        servers.requests.clear()
+        await trio.sleep(20)
+        assert servers.requests[OpCode.GET_DATA] == 1

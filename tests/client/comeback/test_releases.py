@@ -1,0 +1,107 @@
+"""The client repeats a release that the servers have refused."""
+
+import pytest
+import trio
+
+from coord import client
+from tests.client.comeback.mistakes import CLOSED, SHOP, dropped_password, revoked_grant, set_acls
+
+BLOCKS = {
+    "lock": lambda zk: zk.lock("/shop/x"),
+    "kazoo": lambda zk: zk.lock("/shop/x", layout="kazoo"),
+    "lead": lambda zk: zk.lead("/shop/x"),
+    "semaphore": lambda zk: zk.semaphore("/shop/x", 1),
+    "lease": lambda zk: zk.lease("/shop/x", 600),
+    "member": lambda zk: zk.member("/shop/x", name="me"),
+    "barrier": lambda zk: zk.barrier("/shop/x").closed(),
+}
+
+
+@pytest.fixture
+async def zk(servers, root):
+    async with servers.connect(auth=SHOP) as made:
+        yield made
+
+
+async def leave_behind(block, root, seconds=0):
+    async with block:
+        await set_acls(root, "/shop", CLOSED)
+        ended_at = trio.current_time()
+    assert trio.current_time() == ended_at
+    await trio.sleep(seconds)
+    await set_acls(root, "/shop", client.OPEN_ACL)
+
+
+@pytest.mark.parametrize("name", BLOCKS)
+async def test_another_client_enters_once_the_acls_are_open_again(zk, root, name):
+    await leave_behind(BLOCKS[name](zk), root, 12)
+    await trio.sleep(5)
+    with trio.fail_after(1):
+        async with BLOCKS[name](root):
+            assert not zk._janitor._repeats
+
+
+async def test_a_waiter_gets_the_lock_after_the_acls_were_opened_from_the_top(
+    servers, zk, root, nursery
+):
+    async def wait():
+        async with servers.connect(auth=SHOP) as other, other.lock("/shop/x"):
+            ended.set()
+
+    ended = trio.Event()
+    async with zk.lock("/shop/x"):
+        nursery.start_soon(wait)
+        await trio.sleep(1)
+        await set_acls(root, "/shop/x", CLOSED)
+    await root.set_acls("/shop/x", client.OPEN_ACL)
+    await trio.sleep(6)
+    await set_acls(root, "/shop/x", client.OPEN_ACL)
+    with trio.fail_after(30):
+        await ended.wait()
+
+
+@pytest.mark.parametrize("mistake", [dropped_password, revoked_grant])
+async def test_a_barrier_opens_even_in_a_later_session(servers, zk, root, mistake):
+    await (block := BLOCKS["barrier"](zk)).__aenter__()
+    async with mistake(servers, root):
+        await trio.sleep(3)
+        await block.__aexit__(None, None, None)
+    await trio.sleep(20)
+    assert not await root.exists("/shop/x")
+
+
+async def test_the_znode_of_a_member_that_has_joined_again_stays(zk, root):
+    await leave_behind(BLOCKS["member"](zk), root)
+    async with BLOCKS["member"](zk) as me:
+        token = me.token
+        await trio.sleep(12)
+        assert me.token == token
+    assert not await root.exists(me.path)
+
+
+async def test_the_znode_of_a_later_keeper_with_the_same_data_stays(zk, root):
+    async with zk.keep("/shop/x") as kept:
+        await set_acls(root, "/shop", CLOSED)
+        with pytest.raises(client.NoAuth):
+            await kept.update(b"")
+    await set_acls(root, "/shop", client.OPEN_ACL)
+    async with root.keep("/shop/x"):
+        await trio.sleep(6)
+        assert await root.exists("/shop/x")
+
+
+async def test_the_repeats_end_with_the_session(servers, zk, root):
+    async with zk.lock("/shop/x"):
+        await set_acls(root, "/shop", CLOSED)
+    await servers.expire(zk)
+    await trio.sleep(6)
+    assert not zk._janitor._repeats
+
+
+async def test_a_close_does_not_wait_for_a_repeat_that_has_no_connection(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        await leave_behind(zk.lock("/shop/x"), root)
+        servers.stop(1)
+        await trio.sleep(6)
+        began = trio.current_time()
+    assert trio.current_time() == began
