@@ -5,6 +5,7 @@ members, and clients that check every reply. `library` is short: real storage on
 under the real client library and its recipes. `reservations` is like it, and longer.
 `shards` has the faults of `reservations`, and workers of `run_shards` that come and go.
 `timeouts` is like `library`, with callers that time out and are cancelled at any step.
+From seed 100 on, `library`, `shards` and `timeouts` often have the faults of lockouts.py too.
 `liveness` has faults that coord must survive, on links like TCP: no living holder may lose
 its lock, and no dead holder may keep it.
 """

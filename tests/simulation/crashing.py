@@ -36,6 +36,8 @@ ATTEMPTS = 5
 class Crashing(Locking):
     """Each step is the life of one process, which takes the lock once."""
 
+    outlasts_refusals = False
+
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
         self._exported_until = 0.0

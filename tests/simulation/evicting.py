@@ -25,6 +25,8 @@ EVICTIONS = (
 class Evicting(Locking):
     """Each client locks as its own user. The first client also revokes access, as super user."""
 
+    outlasts_refusals = False
+
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
         self._serials: dict[str, int] = {}

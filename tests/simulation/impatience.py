@@ -78,7 +78,7 @@ class Impatient(Queueing):
         while self._users:
             await user.flavour.sleep(0.1)
         for _ in range(10 * CONVERGENCE_SECONDS):
-            if not (left := await self._leftovers(zk)):
+            if not (left := await self._insist(user, partial(self._leftovers, zk))):
                 break
             await user.flavour.sleep(0.1)
         self.require(not left, f"76: {left} stay behind")
@@ -113,7 +113,10 @@ class Impatient(Queueing):
                     self._counts["a caller is cancelled"] += 1
             except (client.LockLost, client.OutcomeUnknown, client.SessionChanged) as loss:
                 losses.append(loss)
-            await self._release_ticket(zk, caller)
+            except self.refusals as refusal:
+                losses.append(refusal)
+                await self._rest_after(user, refusal)
+            await self._insist(user, partial(self._release_ticket, zk, caller))
 
     async def _call(self, user, zk: client.Client, caller: object, recipe: str) -> None:
         now = user.line.world.clock.current_time
@@ -220,6 +223,7 @@ class ImpatientRun(LibraryRun):
         self.program = Impatient(self.program.rng, self.world.counts, group)
         if _is_calm(plan.seed):
             self.program.attempts, self.program.cancels = 1, False
+            self.program.outlasts_refusals = False
 
     @staticmethod
     def draw_plan(seed: int) -> Plan:

@@ -18,6 +18,7 @@ import attrs
 import pytest
 import trio
 
+from coord import jute
 from coord.client import Client
 from coord.client._flavours import bridge
 from coord.client._flavours.mailbox import Mailbox
@@ -27,9 +28,10 @@ from coord.client.testing.connections import ClientStream
 from coord.consensus.log import EntryKind, LogEntry
 from coord.consensus.settings import Limits
 from coord.operations import recent_changes
+from coord.state.genesis import Settings
 from coord.storage import snapshots
 from coord.wire.requests import IntroduceRequest
-from tests.simulation import crashing, programs
+from tests.simulation import crashing, lockouts, programs
 from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.clock import MS
 from tests.simulation.device import Devices
@@ -252,7 +254,7 @@ class LibraryUser:
 
     def connect(self, **options):
         world = self.line.world
-        if world.plan.faults.access:
+        if world.plan.faults.access or world.has_lockouts:
             options.setdefault("auth", [("digest", CREDENTIAL.decode())])
         options.setdefault("session_timeout", 2 * world.plan.tick_ms / 1000)
         return self.flavour.connect(
@@ -264,6 +266,8 @@ class LibraryUser:
 
 
 class LibraryWorld(World):
+    has_lockouts = False
+
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
         if plan.faults.access:
             self.settings = self.settings.with_access("closed")
@@ -273,6 +277,11 @@ class LibraryWorld(World):
         self.refusals = Refusals(self.counts)
         self.renewed_at = 0.0
         """When a write to the term of a lease was last applied, in seconds."""
+
+    def plan_lockouts(self) -> None:
+        """Enforce grants. Call this before the first replica starts."""
+        self.has_lockouts = True
+        self.genesis = jute.encode(jute.decode_all(Settings, self.genesis).with_access("closed"))
 
     def add_client(self) -> ClientLine:
         self.clients.append(ClientLine(self))
@@ -343,6 +352,10 @@ class LibraryRun(Run):
     async def _main(self, patch: pytest.MonkeyPatch) -> None:
         world = self.world
         clock = self.world.clock
+        if self.program.outlasts_refusals and lockouts.is_drawn(self.plan.seed):
+            world.plan_lockouts()
+            lockouts.shorten_pauses(patch)
+            self.program.refusals = lockouts.REFUSALS
         world.start_all()
         with clock.scope, trio.move_on_after((self.plan.faulty_ms + RECOVERY_MS) / 1000) as limit:
             async with trio.open_nursery() as errands:
@@ -356,20 +369,43 @@ class LibraryRun(Run):
 
     async def _use_under_faults(self) -> None:
         world = self.world
+        operator = LibraryUser(0, ClientLine(world), TrioFlavour())
+        use = self._use
+        if world.has_lockouts:
+            await self._add_user(operator)
+            use = partial(self._use, auth=lockouts.LOGIN)
         async with trio.open_nursery() as users:
             for number, line in enumerate(world.clients, 1):
                 flavour = TrioFlavour() if number % 2 else AsyncioFlavour(world.clock)
                 world.counts[f"flavour {flavour.name}"] += 1
                 user = LibraryUser(number, line, flavour)
-                users.start_soon(flavour.run, partial(self._use, user, self.program.work))
+                users.start_soon(flavour.run, partial(use, user, self.program.work))
             await trio.sleep(self.plan.election_ms / 1000)
             nemesis = Nemesis(world)
             world.timeline.after(world.draw(0, self.plan.faulty_ms * MS // 2), self._cut_power)
+            undone = trio.Event()
+            if world.has_lockouts:
+                users.start_soon(self._use, operator, partial(lockouts.make_mistakes, undone))
             await trio.sleep(self.plan.faulty_ms / 1000)
             nemesis.is_on = False
             world.calm()
             self._keep_starting()
+            if world.has_lockouts:
+                await undone.wait()
             self.program.is_over = True
+
+    async def _add_user(self, operator: LibraryUser) -> None:
+        """Replicas may crash already, and no nemesis restarts them yet."""
+
+        async def restart() -> None:
+            while True:
+                await trio.sleep(0.2)
+                self.world.start_all()
+
+        async with trio.open_nursery() as tasks:
+            tasks.start_soon(restart)
+            await self._use(operator, lockouts.add_user)
+            tasks.cancel_scope.cancel()
 
     async def _skip_if_taken(self) -> None:
         world = self.world
@@ -392,9 +428,11 @@ class LibraryRun(Run):
         await zk.sync()
         await self.program.audit(zk)
 
-    async def _use(self, user: LibraryUser, work: Callable[..., Awaitable[None]]) -> None:
+    async def _use(
+        self, user: LibraryUser, work: Callable[..., Awaitable[None]], **options
+    ) -> None:
         async def connected(user: LibraryUser) -> None:
-            async with user.connect() as zk:
+            async with user.connect(**options) as zk:
                 await work(user, zk)
 
         await self._report(connected, user)

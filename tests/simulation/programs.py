@@ -35,6 +35,11 @@ CONVERGENCE_SECONDS = 10
 class Program:
     """The work of all clients of one seed. Each repeats `step`; in the end one runs `audit`."""
 
+    outlasts_refusals = True
+    """Whether a seed may add the faults of `lockouts`."""
+    refusals: tuple[type[Exception], ...] = ()
+    """The errors that these faults cause, in a run that has them."""
+
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         self.rng = rng
         self.steps = 0
@@ -69,8 +74,22 @@ class Program:
         except (client.LockLost, client.OutcomeUnknown, client.SessionChanged) as error:
             self._counts[f"raised {type(error).__name__}"] += 1
             return False
+        except self.refusals as error:
+            await self._rest_after(user, error)
+            return False
         self.steps += 1
         return True
+
+    async def _rest_after(self, user, refusal: Exception) -> None:
+        self._counts[f"raised {type(refusal).__name__}"] += 1
+        await user.flavour.sleep(0.1)
+
+    async def _insist(self, user, call):
+        while True:
+            try:
+                return await call()
+            except self.refusals as error:
+                await self._rest_after(user, error)
 
     async def step(self, user, zk: client.Client) -> None:
         raise NotImplementedError
@@ -275,6 +294,8 @@ class Adding(Program):
 
 class Caching(Program):
     """Each client writes rising numbers to its own znodes, toggles a flag, and caches all."""
+
+    outlasts_refusals = False  # a refusal ends the cache's block
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)

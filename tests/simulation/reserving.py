@@ -178,6 +178,8 @@ class Witness(Audience):
 class Reserving(Locking):
     """A workload that locks, reserves, or resumes a reservation from a redelivered ticket."""
 
+    outlasts_refusals = False
+
     def __init__(self, rng: random.Random, counts: Counter[str], witness: Witness) -> None:
         super().__init__(rng, counts)
         self._witness = witness

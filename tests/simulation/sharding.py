@@ -69,6 +69,9 @@ class Sharding(Program):
             self._world.clock.fail(violation)
 
     async def work(self, user: LibraryUser, zk: client.Client) -> None:
+        await self._insist(user, partial(self._come_and_go, user, zk))
+
+    async def _come_and_go(self, user: LibraryUser, zk: client.Client) -> None:
         if self._shards == "/list":
             for name in NAMES:
                 await zk.ensure_path(f"/list/{name}")

@@ -120,6 +120,14 @@ def test_no_shard_has_two_holders_and_each_gets_an_owner_after_the_faults(seed):
 
 
 @needs_device
+@pytest.mark.parametrize("kind", [LibraryRun, ImpatientRun, ShardingRun])
+def test_clients_come_back_after_a_dropped_password_and_a_revoked_grant(kind):
+    run = kind.of(102)
+    run.to_the_end()
+    assert run.world.counts["raised AuthFailed"] > 0 < run.world.counts["raised NoAuth"]
+
+
+@needs_device
 def test_a_run_with_real_storage_and_trio_and_asyncio_clients_replays_exactly():
     run = LibraryRun.of(3, is_traced=True)
     run.to_the_end()

@@ -1,0 +1,67 @@
+"""An operator who drops the clients' password or revokes their grant, and then undoes that.
+
+Unlike in `evicting`, the programs keep their clients, which must come back by themselves. All
+invariants of the programs apply.
+"""
+
+import random
+from contextlib import suppress
+
+import pytest
+import trio
+
+from coord import client
+from coord.client._session import session_loop
+from coord.client.errors import ReplyLost
+from coord.wire.numbers import OpCode, UserAction
+from tests.simulation.access import change_of, credential_of
+
+FIRST_SEED = 100
+"""Tests and the bank rely on what happens in lower seeds."""
+
+LOGIN = [("digest", credential_of("team", 1).decode())]
+REFUSALS = (client.AuthFailed, client.NoAuth)
+
+MISTAKES = {
+    "dropped password": (
+        [(UserAction.ADD_PASSWORD, 2), (UserAction.DROP_OLD_PASSWORDS, 0)],
+        [(UserAction.ADD_PASSWORD, 1), (UserAction.DROP_OLD_PASSWORDS, 0)],
+    ),
+    "revoked grant": ([(UserAction.REVOKE, 0)], [(UserAction.GRANT, 0)]),
+}
+"""The changes that make each mistake, and those that undo it, with the numbers of passwords."""
+
+
+def is_drawn(seed: int) -> bool:
+    return seed >= FIRST_SEED and random.Random(f"lockouts {seed}").random() < 0.5
+
+
+def shorten_pauses(patch: pytest.MonkeyPatch) -> None:
+    """Sessions are short here. A client must often be back before its old session expires."""
+    patch.setattr(session_loop, "LOGIN_PAUSE_SECONDS", (0.25, 1.0))
+    patch.setattr(session_loop, "RETRY_SECONDS", 0.25)
+
+
+async def add_user(_user, root: client.Client) -> None:
+    await _change(root, UserAction.ADD, 1)
+
+
+async def make_mistakes(undone: trio.Event, user, root: client.Client) -> None:
+    world = user.line.world
+    rng = random.Random(f"mistakes {world.plan.seed}")
+    for name in rng.sample(sorted(MISTAKES), len(MISTAKES)):
+        world.counts[f"fault {name}"] += 1
+        for changes in MISTAKES[name]:
+            await trio.sleep(rng.uniform(0.1, 1.5))
+            for action, serial in changes:
+                await _change(root, action, serial)
+    undone.set()
+
+
+async def _change(root: client.Client, action: UserAction, serial: int) -> None:
+    right = "read" if action == UserAction.REVOKE else "write"  # either way, both rights change
+    request = change_of(action, "team", serial, **{right: "/"})
+    while True:
+        with suppress(ReplyLost):
+            await root._requests.write(OpCode.CHANGE_USER, request)
+            return
