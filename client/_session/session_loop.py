@@ -888,6 +888,8 @@ class SessionLoop(Sender[SessionConnection]):
         """Try a refused login now, at most once in HURRY_SECONDS. Calls wait for the answer."""
         if self.is_refused and not self._hurried.is_set() and self.now() >= self._may_hurry_at:
             self._may_hurry_at = self.now() + HURRY_SECONDS
+            # A shared client cannot be replaced, so an outdated `add_auth` would bar it for ever.
+            del self._identities[len(self.config.auth) :]
             self._hurried.set()
 
     async def pause_after_refusal(self) -> None:
