@@ -17,7 +17,8 @@ from coord.wire.numbers import OpCode, UserAction
 from tests.simulation.access import change_of, credential_of
 
 FIRST_SEED = 100
-"""Tests and the bank rely on what happens in lower seeds."""
+PINNED = (140, 892)
+"""Tests and the bank rely on what happens in these seeds, and in those below FIRST_SEED."""
 
 LOGIN = [("digest", credential_of("team", 1).decode())]
 REFUSALS = (client.AuthFailed, client.NoAuth)
@@ -33,7 +34,8 @@ MISTAKES = {
 
 
 def is_drawn(seed: int) -> bool:
-    return seed >= FIRST_SEED and random.Random(f"lockouts {seed}").random() < 0.5
+    is_free = seed >= FIRST_SEED and seed not in PINNED
+    return is_free and random.Random(f"lockouts {seed}").random() < 0.5
 
 
 def shorten_pauses(patch: pytest.MonkeyPatch) -> None:
