@@ -244,6 +244,8 @@ class SessionLoop(Sender[SessionConnection]):
                 'add_auth() cannot add the scheme "anonymous", which must begin a connection: pass'
                 ' auth=[("anonymous", "")] to connect()'
             )
+        if self.is_refused:
+            self._drop_added_logins(but=Auth(scheme, credential))
         post = partial(SessionConnection.post_auth, scheme=scheme, credential=credential)
         reply = None
         while reply is None:
@@ -253,6 +255,13 @@ class SessionLoop(Sender[SessionConnection]):
             is_refused = reply.error == AuthFailed.code
             raise refused_identity(scheme, credential) if is_refused else error_for(reply.error)
         self._identities.append(Auth(scheme, credential))
+
+    def _drop_added_logins(self, *, but: Auth) -> None:
+        """Try without earlier logins of `add_auth`: an outdated one would bar its successor."""
+        for each in self._identities[len(self.config.auth) :]:
+            if each != but and each not in self.config.auth:
+                self._identities.remove(each)
+                self._hurried.set()
 
     # Requests go out in order, on the current connection or the next one.
 
@@ -888,8 +897,6 @@ class SessionLoop(Sender[SessionConnection]):
         """Try a refused login now, at most once in HURRY_SECONDS. Calls wait for the answer."""
         if self.is_refused and not self._hurried.is_set() and self.now() >= self._may_hurry_at:
             self._may_hurry_at = self.now() + HURRY_SECONDS
-            # A shared client cannot be replaced, so an outdated `add_auth` would bar it for ever.
-            del self._identities[len(self.config.auth) :]
             self._hurried.set()
 
     async def pause_after_refusal(self) -> None:

@@ -98,6 +98,32 @@ async def test_a_shared_client_tries_at_its_next_use_but_only_once_a_second(
     await trio.to_thread.run_sync(zk.sync)
 
 
+@pytest.fixture
+async def added(servers, skip):
+    """A shared client that has logged in by `add_auth`."""
+    zk = client.blocking.shared(servers.hosts)
+    await trio.to_thread.run_sync(zk.add_auth, "digest", "shop:hush")
+    return zk
+
+
+async def test_a_shared_client_comes_back_with_the_login_of_add_auth(servers, root, skip, added):
+    async with dropped_password(servers, root):
+        await skip(3)
+        with pytest.raises(client.AuthFailed):
+            await trio.to_thread.run_sync(added.put, "/shop/x", b"")
+    await skip(23)
+    await trio.to_thread.run_sync(added.put, "/shop/x", b"")
+
+
+async def test_add_auth_replaces_its_earlier_logins_during_a_refusal(servers, root, skip, added):
+    async with dropped_password(servers, root):
+        await skip(3)
+        with pytest.raises(client.AuthFailed):
+            await trio.to_thread.run_sync(added.put, "/shop/x", b"")
+        await trio.to_thread.run_sync(added.add_auth, "digest", "shop:new")
+        await trio.to_thread.run_sync(added.put, "/shop/x", b"")
+
+
 async def test_a_client_still_follows_the_members_after_a_refusal(servers, root):
     async with servers.connect(auth=SHOP, follow_members=True) as zk:
         await zk.sync()
