@@ -31,22 +31,20 @@ KEPT_SECONDS = 30.0
 
 
 class KeptZnode(SharedName):
-    """The kept znode, and what this client has written to it."""
+    """The kept znode, whose `token` is the zxid of this client's last answered write."""
 
     data = b""
-    mzxid = 0
-    """The zxid of the last write that was answered."""
     is_in_doubt = False
     """Whether a later write was sent and not answered."""
 
     def is_ours(self, znode: Znode) -> bool:
         """Whether the znode's latest write is this client's."""
-        return znode.stat.mzxid == self.mzxid or (self.is_in_doubt and znode.data == self.data)
+        return znode.stat.mzxid == self.token or (self.is_in_doubt and znode.data == self.data)
 
     def leftover(self) -> Place | None:
         """Part of `Place`. As time passes, equal data may well be those of a later keeper."""
         self.is_in_doubt = False
-        return self if self.mzxid else None
+        return self if self.token else None
 
 
 class Kept:
@@ -78,7 +76,7 @@ class Kept:
         cancelled. Raises LockLost when the block has ended.
         """
         if self._znode.is_unwanted:
-            raise LockLost(self.path, self._znode.mzxid, BLOCK_ENDED)
+            raise LockLost(self.path, self._znode.token, BLOCK_ENDED)
         notice_call(self._calls.loop)
         self._znode.data = data
         await self._write()
@@ -103,7 +101,7 @@ class Kept:
             znode.is_in_doubt = True
             write = partial(put, self._calls, znode.path, znode.data, self._calls.default_acl)
             stat = await once_permitted(partial(write, idempotent=True, ttl=self.seconds))
-            znode.mzxid = stat.mzxid
+            znode.token = stat.mzxid
             znode.is_in_doubt = False
             if not self.scope.cancel_called:
                 self.failure = None

@@ -195,6 +195,7 @@ class OwnedName(Place):
         stat = await calls.exists(self.path, session=self.session)
         if stat is None or stat.ephemeral_owner != self.session.id or self.path in self._in_use:
             raise NoNode(self.path)
+        self.token = stat.czxid  # see `_was_never_created`
         await calls.delete(self.path, session=self.session)
 
 
@@ -329,7 +330,9 @@ class Janitor:
                     if held:
                         await _outlast(calls, session, seconds)
                     for path in held:
-                        self.remove_soon(OwnedName(session, path, set()))
+                        place = OwnedName(session, path, set())
+                        place.token = calls.loop.zxid  # see `_was_never_created`
+                        self.remove_soon(place)
                 except ReplyLost:
                     continue
                 except (SessionExpired, ClientClosed, Unimplemented):

@@ -4,7 +4,14 @@ import pytest
 import trio
 
 from coord import client
-from tests.client.comeback.mistakes import CLOSED, SHOP, dropped_password, revoked_grant, set_acls
+from tests.client.comeback.mistakes import (
+    CLOSED,
+    SHOP,
+    closed_acls,
+    dropped_password,
+    revoked_grant,
+    set_acls,
+)
 
 BLOCKS = {
     "lock": lambda zk: zk.lock("/shop/x"),
@@ -77,6 +84,42 @@ async def test_the_znode_of_a_member_that_has_joined_again_stays(zk, root):
         await trio.sleep(12)
         assert me.token == token
     assert not await root.exists(me.path)
+
+
+async def test_an_unhealthy_member_that_could_not_withdraw_goes_later(zk, root):
+    async def check():
+        return is_healthy
+
+    is_healthy = True
+    with pytest.raises(client.NoAuth):
+        async with zk.member("/shop/x", check=check, check_seconds=1) as me:
+            await me.registered()
+            await root.set_acls("/shop/x", CLOSED)
+            is_healthy = False
+            await trio.sleep(9)
+    await root.set_acls("/shop/x", client.OPEN_ACL)
+    await trio.sleep(6)
+    assert not await root.exists(me.path)
+
+
+async def test_the_lock_of_a_killed_client_goes_after_its_heir_was_refused(servers, root):
+    async with servers.connect(auth=SHOP, session_timeout=10) as killed:
+        exported = killed.export_session()
+        name = f"/shop/x/_c_{'f' * 32}-lock-0000000000"
+        await killed.create(name, ephemeral=True, makepath=True)
+    async with servers.connect(auth=SHOP, session_timeout=10, session=exported):
+        await trio.sleep(1)
+        async with closed_acls(servers, root):
+            await trio.sleep(12)
+        assert await root.exists(name)
+        await trio.sleep(6)
+        assert not await root.exists(name)
+
+
+async def test_a_kept_znode_goes_long_before_it_would_expire(zk, root):
+    await leave_behind(zk.keep("/shop/x", seconds=600), root)
+    await trio.sleep(6)
+    assert not await root.exists("/shop/x")
 
 
 async def test_the_znode_of_a_later_keeper_with_the_same_data_stays(zk, root):
