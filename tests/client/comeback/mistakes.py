@@ -5,11 +5,12 @@ from contextlib import asynccontextmanager, suppress
 from coord import client
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.cli.ensemble.user_requests import UsersClient
-from coord.state.passwords import SALT_BYTES, proof_of, salted
+from coord.state.passwords import SALT_BYTES, digest_id, proof_of, salted
 from coord.wire.numbers import UserAction
 from coord.wire.requests import ChangeUserRequest
 
 SHOP = ["digest:shop:hush"]
+CHROOT = "/shop/app"
 CLOSED = [client.Acl(client.Permission.ALL, client.Id("ip", "192.0.2.1"))]
 
 
@@ -85,6 +86,24 @@ async def stopped_replicas(servers, _root):
     servers.stop(1)
     yield
     servers.start(1)
+
+
+@asynccontextmanager
+async def removed_chroot(_servers, root):
+    while True:
+        with suppress(client.NotEmpty):  # the parts create their znodes again
+            await root.delete(CHROOT, recursive=True)
+            break
+    yield
+
+
+@asynccontextmanager
+async def changed_super_password(servers, root):
+    await ReconfigClient(root).change(f"super_digest={digest_id(b'super:new')}")
+    await servers.restart(1)  # open connections keep their rights
+    yield
+    async with servers.connect(auth=["digest:super:new"]) as new:
+        await ReconfigClient(new).change(f"super_digest={digest_id(b'super:secret')}")
 
 
 MISTAKES = (

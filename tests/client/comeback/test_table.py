@@ -6,14 +6,27 @@ tests/ensemble/security/test_comeback.py has the mistakes that need real replica
 import pytest
 
 from coord import client
-from tests.client.comeback.mistakes import MISTAKES, SHOP
+from tests.cli.in_memory import SUPER
+from tests.client.comeback.mistakes import (
+    CHROOT,
+    MISTAKES,
+    SHOP,
+    changed_super_password,
+    removed_chroot,
+)
 from tests.client.comeback.table import Table
 
+ROWS = dict.fromkeys(MISTAKES, ("", SHOP))
+"""By mistake: the chroot and the login of the parts."""
+ROWS |= {removed_chroot: (CHROOT, SHOP), changed_super_password: ("", SUPER)}
 
-@pytest.mark.parametrize("mistake", MISTAKES)
+
+@pytest.mark.parametrize("mistake", ROWS)
 async def test_no_part_stays_alive_and_useless(servers, root, skip, mistake):
-    table = Table(client.ClientConfig(servers.hosts, auth=SHOP, session_timeout=15), 15)
-    async with table.running(root):
+    chroot, auth = ROWS[mistake]
+    hosts = servers.hosts + chroot
+    table = Table(client.ClientConfig(hosts, auth=auth, session_timeout=15), 15)
+    async with client.connect(hosts, auth=SUPER) as operator, table.running(operator):
         async with mistake(servers, root):
             table.made.set()
             await skip(20)
