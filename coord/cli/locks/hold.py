@@ -25,6 +25,7 @@ from coord.cli.locks.permits import Permits
 from coord.cli.output import NOT_YET, UNAVAILABLE, warn
 from coord.client import (
     Client,
+    ClientClosed,
     ClientConfig,
     Held,
     LayoutName,
@@ -207,7 +208,7 @@ class Holding(Running):
         )
 
     async def _tell_of_wait(self, zk: Client, waiting: trio.CancelScope) -> None:
-        with waiting:
+        with waiting, suppress(ClientClosed):  # a refused login may end the command meanwhile
             await trio.sleep(QUIET_WAIT_S)
             if obstacle := await self._obstacle(zk):
                 warn(f"waiting: {obstacle}. The command starts by itself when its turn comes")

@@ -247,6 +247,13 @@ async def test_a_waiting_and_a_refused_command_name_the_holder(stage, capsys, ta
     assert refused.startswith(f"coord: {holder}")
 
 
+async def test_the_search_for_the_holder_ends_quietly_with_its_client(autojump_clock, capsys):
+    async with testing.ensemble(1) as servers, servers.connect() as zk:
+        pass
+    await holding()._tell_of_wait(zk, trio.CancelScope())
+    assert capsys.readouterr().err == ""
+
+
 async def test_a_free_lock_is_taken_silently(stage, capsys):
     stage.children.append(ScriptedChild(5))
     assert (await status_of(holding()), capsys.readouterr().err) == (0, "")
