@@ -106,6 +106,7 @@ def say_hello(sock, receiver):
 def keys_of(files, step=NEED):
     """What a file says of TLS at a step on the way to it."""
     given = {f"tls_{name}": value for name, value in attrs.asdict(files).items()}
+    del given["tls_is_foreign"]  # a replica finds that out by itself
     return given | {"tls_peers": step} if step else {}
 
 
