@@ -469,6 +469,7 @@ def test_a_login_rejected_at_reconnect_loses_locks_and_the_shared_client_recover
         loop._identities.append(Auth("nonsense", b""))
         zk._thread.soon(loop._connection.drop, "the test says so")
         wait_for(told.is_set, "on_lost")
+    loop._identities.pop()  # from now on the server accepts all logins
     assert zk.get("/settings") == other.get("/settings")
     zk.close()
 
