@@ -19,8 +19,8 @@ from coord.host import unix
 from coord.storage.errors import DataFolderError, FullFolder, StorageError, StorageFailed
 from coord.storage.lmdb_environment import (
     DATA,
-    FOLDER_MODE,
     LOG,
+    new_folder,
     raise_if_full,
     refuse_other_hosts,
     sync_folder,
@@ -62,8 +62,9 @@ class DataFolder:
         self.log_path = path / LOG
         with _usable(path):
             if not path.exists():
-                path.mkdir(FOLDER_MODE, parents=True)
-                sync_folder(path.parent)
+                # If the flush fails, the folder must go: the next start would not flush its name.
+                with new_folder(path):
+                    sync_folder(path.parent)
             _refuse_foreign(path, replica_id)
             in_use = DataFolderError(
                 f"The data folder {path} is in use by another process. Stop that process, or name"

@@ -209,3 +209,11 @@ def test_a_write_after_one_without_room_names_the_same_cause(open_log, monkeypat
             log.write([persist(*ENTRIES)])
     with pytest.raises(DiskFull):
         log.name_tree("tree.2")
+
+
+def test_a_first_start_leaves_no_folder_whose_name_it_could_not_flush(tmp_path, monkeypatch):
+    """The next start would use that folder, and a power cut could then take all of it."""
+    monkeypatch.setattr(lmdb_environment, "flush_file", failing_with(errno.ENOSPC))
+    with pytest.raises(DiskFull):
+        DataFolder(tmp_path / "data", 1)
+    assert not (tmp_path / "data").exists()
