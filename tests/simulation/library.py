@@ -280,7 +280,7 @@ class LibraryWorld(World):
 
     def plan_lockouts(self) -> None:
         """Enforce grants. Call this before the first replica starts."""
-        self.has_lockouts = True
+        self.has_lockouts = self.refusals.has_lockouts = True
         self.genesis = jute.encode(jute.decode_all(Settings, self.genesis).with_access("closed"))
 
     def add_client(self) -> ClientLine:

@@ -1,9 +1,10 @@
 """Compares each `Taken` with the znodes that the servers had.
 
 60. `Taken` is true: during the call, the servers had a znode of another client, or one of this
-    client that had not been released or withdrawn.
+    client that had not been released or withdrawn. After a lockout, the znodes of the client's
+    ended session count too: the servers keep them until its timeout (`timeouts`, seed 710070).
 
-A caller passes its label as the recipe's data, so the check needs none of the client's own records.
+A caller passes its label as the recipe's data, so the check needs no record of the client's znodes.
 """
 
 import math
@@ -16,6 +17,7 @@ from itertools import count
 import attrs
 
 from coord import client
+from coord.client.session import Session
 from coord.consensus.log import EntryKind, LogEntry
 from coord.operations.context import Audience
 from coord.operations.machine import StateMachine
@@ -36,6 +38,12 @@ class Call:
     label: bytes
     released_at: float = math.inf
     """When its release began, or when it gave up."""
+    session: Session | None = None
+    """In a run with lockouts, the client's session when the call's znode was created."""
+
+    @property
+    def is_left_to_expire(self) -> bool:
+        return self.session is not None and self.session.ended is not None
 
 
 @attrs.define
@@ -48,7 +56,7 @@ class Contender:
     deleted_at: float = math.inf
 
     def blocks_until(self, zk: client.Client) -> float:
-        is_own = self.call is not None and self.call.zk is zk
+        is_own = self.call is not None and self.call.zk is zk and not self.call.is_left_to_expire
         return min(self.deleted_at, self.call.released_at) if is_own else self.deleted_at
 
 
@@ -56,6 +64,7 @@ class Refusals(Audience):
     """Applies the log to a tree of its own, and notes when each contender was deleted."""
 
     def __init__(self, counts: Counter[str]) -> None:
+        self.has_lockouts = False
         self._counts = counts
         self._moments = count()
         """Orders the events. The clock cannot: a release and the next call may share its time."""
@@ -74,7 +83,9 @@ class Refusals(Audience):
             if label := re.search(
                 rb"<call \d+>", self._machine.store.get(new.path.encode()) or b""
             ):
-                new.call = self._calls[label[0]]
+                new.call = call = self._calls[label[0]]
+                if self.has_lockouts:
+                    call.session = getattr(call.zk, "_target", call.zk)._calls.loop.session
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         if event == EventType.NODE_CREATED and len(path.rpartition(b"/")[2]) >= NAME_LETTERS:
