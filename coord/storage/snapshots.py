@@ -92,6 +92,7 @@ class SnapshotReader:
         self._replaced = replaced
         self._check_record = check_record
         self._view = view
+        view.exports += 1
         self._file = view.file
         self._clock = clock
         self._asked_s = clock()
@@ -148,6 +149,7 @@ class SnapshotReader:
         if not self._is_closed:
             self._is_closed = True
             self._chunks.close()
+            self._view.exports -= 1
             self._view.drop()
 
     def _all_chunks(self) -> Generator[bytes, None, None]:

@@ -417,7 +417,6 @@ class TreeStore(Store):
         is_partly_merged = self._flush is not None and self._flush.checkpoint is self._flushed
         if is_partly_merged or self.file.scrub is not None or self.point.index < least_index:
             return None
-        self._view.is_exported = True
         return self._view.hold(), self._flushed
 
     def close(self) -> None:

@@ -243,8 +243,8 @@ class TreeView:
         self.file = file
         self._transaction: Transaction | None = file.environment.read()
         self._holders = 1
-        self.is_exported = False
-        """Whether a snapshot or a backup has taken it, which may hold it for hours."""
+        self.exports = 0
+        """How many snapshots and backups read it. They may hold it for hours."""
 
     @property
     def is_held(self) -> bool:

@@ -183,7 +183,7 @@ class Checkpointer(Checkpoints):
 
     def _awaits_listings(self, view: TreeView | None, now_ms: int) -> bool:
         """While they read an older view, each copied page would come out of the reserve."""
-        if view is None or view.is_exported or self.disk_reserve.data.fits_file(0, reserves=1):
+        if view is None or view.exports or self.disk_reserve.data.fits_file(0, reserves=1):
             return False
         if view is not self._pinning_view:
             self._pinning_view, self._pinned_since_ms = view, now_ms
