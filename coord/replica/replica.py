@@ -491,7 +491,18 @@ class Replica:
             )
         # This comes last, because the message may have made its sender this replica's leader.
         if frame[0] in _SEEKS_CONTACT and self.links.is_to_former_member(link) and self.serves:
-            link.transport.close()  # the refusal of its next Hello tells it of its removal
+            self._part_from(link, is_standing=frame[0] == PreVote.TAG)
+
+    def _part_from(self, link: Link, *, is_standing: bool) -> None:
+        """Close a former member's link, so that its next Hello is refused.
+
+        A removed leader exits when an answer to its heartbeats shows a later epoch. Those answers
+        get time to arrive, because refusals end it only if every member is up.
+        """
+        if link.closes_ms is None:
+            link.closes_ms = self.now_ms + self.settings.node.election_ms
+        if is_standing or self.now_ms >= link.closes_ms:
+            link.transport.close()
 
     def _piece_arrived(self, peer: int, piece: Piece) -> None:
         link = self.links.ready[peer]

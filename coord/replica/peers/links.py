@@ -140,6 +140,8 @@ class Link:
         self.ready = False
         self.hello: Hello | None = None
         """The peer's Hello, once it is accepted."""
+        self.closes_ms: int | None = None
+        """If the peer is a former member: from when on its pings and heartbeats close the link."""
         self.disk_id = 0
         self.heard_ms = 0
         self.received_bytes = 0

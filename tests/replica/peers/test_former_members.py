@@ -36,6 +36,14 @@ def test_a_replica_that_missed_its_removal_exits(role, hangs):
     assert ensemble.node(STAYING).epoch == epoch
 
 
+def test_a_removed_leader_exits_after_its_hand_over_although_a_member_is_down():
+    ensemble = ServedEnsemble.led(3, observers=1)
+    ensemble.stop(OBSERVER)
+    removal = ReconfigRequest(None, str(LEADER), None, -1)
+    assert asked(ensemble, superuser(ensemble, STAYING), removal)[0] == 0
+    ensemble.until(lambda: LEADER not in ensemble.hosts, 3000)
+
+
 @pytest.mark.parametrize("serves", [True, False])
 def test_only_a_serving_replica_closes_its_link_at_a_former_members_pre_vote(ensemble, serves):
     ensemble.pause(FOLLOWER)
