@@ -13,7 +13,7 @@ from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import BROKEN, READ, WRITE
 from coord.driver.net.sockets import limit_unsent
 from coord.driver.net.tls_socket import Stream, TlsSocket
-from coord.host.tcp import packets_of, sending_of
+from coord.host.tcp import may_be_queued, packets_of, sending_of
 from coord.replica.messages import PeerMessageError
 from coord.replica.peers.links import Link
 from coord.replica.peers.pieces import FRAME_BYTES_MAX
@@ -75,6 +75,7 @@ class PeerSocket(Handler):
         """Begin to receive for this link."""
         self.link = link
         link.count_packets = partial(packets_of, self._plain)
+        link.may_be_queued = partial(may_be_queued, self._plain)
         link.on_backlog = self._note_backlog
         self._poller.add(self._socket.fileno(), self, READ)
 

@@ -123,11 +123,13 @@ def _uncounted() -> tuple[int, int] | None:
 class Link:
     """One connection between two replicas."""
 
-    def __init__(self, transport: LinkTransport, peer: int, on_silence: OnSilence = _keep) -> None:
+    def __init__(self, transport: LinkTransport, peer: int, on_silence: OnSilence = _keep) -> None:  # noqa: PLR0915 - only fields
         self.transport = transport
         self.on_silence = on_silence
         self.count_packets: Callable[[], tuple[int, int] | None] = _uncounted
         """Returns how many packets this end has sent, and how many of them were lost."""
+        self.may_be_queued: Callable[[], bool] = lambda: True
+        """Returns False if this end's packets are known to wait in no queue of the network."""
         self.on_backlog: Callable[[], None] | None = None
         """Asks the driver to take from `backlog` as the link has room; None: it always has."""
         self.backlog = Backlog()

@@ -8,7 +8,8 @@ idle link can carry, so another voter must try it.
    Writes are *held up* while the voters whose links are not full are no replication quorum.
 2. When that has lasted WAIT_TIMEOUTS election timeouts, the leader asks one voter for a *trial*.
    But full links are mere load if they carry 2 Mbit/s, or if no write has waited long to arrive or
-   commit.
+   commit. Nor are links narrow if they lose a few packets although no queue forms. TCP then holds
+   itself back, and a voter on equal lines could pass, because it is nearer and its links are idle.
 3. That voter sends padding to each voter but the leader. It passes if those that receive it FASTER
    times as fast as the leader's links form both quorums with it. So the election needs nothing
    from the leader's links (C7 in `consensus.candidate`).
@@ -38,14 +39,15 @@ from coord.replica.peers.links import Link, Links
 from coord.replica.peers.placement.leader_choice import Successor, site_rank
 
 WAIT_TIMEOUTS: Final = 5
-"""Longer than the largest ordinary write takes between regions at 1 % packet loss."""
+"""Longer than most large writes take. At 1 % packet loss, one from a far region can take 15 s."""
 WAIT_TIMEOUTS_MAX: Final = 40
 TRICKLE_BYTES_PER_MS: Final = 250
 COMMIT_TIMEOUTS: Final = 2
 """An entry has waited long after this many election timeouts (rule 2)."""
 FASTER: Final = 4
-"""A successor's links must be this many times faster. Equal links that lose packets differ by
-less."""
+"""A successor's links must be this many times faster."""
+ORDINARY_LOSS: Final = 0.02
+"""Twice the share of packets that a supported line may lose. A rate limiter drops more."""
 TRIAL_BYTES_MIN: Final = 64 << 10
 TRIAL_BYTES_MAX: Final = 2 << 20
 _PADDING: Final = frozenset({Padding.TAG})
@@ -86,6 +88,13 @@ class _Measurement:
         self._received_bytes = link.received_bytes
         self._arriving_ms = link.arriving_ms
         self._begun = link.reassembly.begun
+        self._packets = link.count_packets() or (0, 0)
+
+    @property
+    def packets(self) -> tuple[int, int]:
+        """How many packets were sent, and how many of them were lost."""
+        sent, lost = self.link.count_packets() or self._packets
+        return sent - self._packets[0], lost - self._packets[1]
 
     @property
     def carried_bytes(self) -> int:
@@ -100,6 +109,13 @@ class _Measurement:
     def is_one_message(self) -> bool:
         """Whether the same message has been arriving all the time."""
         return self.link.reassembly.size > 0 and self.link.reassembly.begun == self._begun
+
+
+def _is_ordinary_loss(full: list[_Measurement]) -> bool:
+    """Whether a little packet loss, and not their width, limits these links (rule 2)."""
+    sent = sum(each.packets[0] for each in full)
+    lost = sum(each.packets[1] for each in full)
+    return 0 < lost < ORDINARY_LOSS * sent and not any(each.link.may_be_queued() for each in full)
 
 
 def _wait_ms(first: int, trials: int, election_ms: int) -> int:
@@ -203,7 +219,7 @@ class TrickleWatch:
             for link in self._voters()
             if link.takes_pieces and link.peer not in self._node.stopping
         )
-        if carried >= TRICKLE_BYTES_PER_MS * passed_ms or not voters:
+        if carried >= TRICKLE_BYTES_PER_MS * passed_ms or _is_ordinary_loss(full) or not voters:
             return
         voter = voters[self._trials % len(voters)][1]
         self._trials += 1

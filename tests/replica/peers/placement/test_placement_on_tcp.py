@@ -52,6 +52,20 @@ def test_large_forwarded_writes_move_the_leader_if_its_links_alone_trickle(narro
     Story(story).to_the_end()
 
 
+def test_a_leader_with_narrow_links_hands_over_although_all_lines_lose_packets(monkeypatch):
+    monkeypatch.setattr(tcp, "QUEUE_US", 1000 * MS)  # so that the queue itself drops nothing
+
+    async def story(run):
+        site = run.leader_site
+        for each in "ABC":
+            run.change_lines(each, loss=0.01)
+        run.change_lines(site, mbit=1)
+        run.write(site, 900_000, per_second=1, at_once=1)
+        assert await run.within(8, lambda: run.leader_site not in (None, site))
+
+    Story(story).to_the_end()
+
+
 @pytest.fixture
 def _proxies(monkeypatch):
     """Let the network take a whole large write at once, as a proxy with a large buffer does."""
