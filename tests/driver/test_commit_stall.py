@@ -1,5 +1,6 @@
 """When a replica reports that writes wait and none is committed."""
 
+import math
 from contextlib import ExitStack
 
 import pytest
@@ -73,7 +74,7 @@ def test_a_replica_that_loses_the_others_soon_reports_no_stall_any_more():
 def test_a_replica_that_hears_only_a_failing_candidate_soon_reports_no_stall_any_more():
     async def story(run):
         world = run.world
-        world.elections.are_excused = True
+        world.elections.excuse(math.inf)
         followers = [number for number in world.machines if number != world.leader]
         *healthy, candidate, cut_off = (world.machines[each] for each in (world.leader, *followers))
         stall = CommitStall(run.replica(followers[-1]))
@@ -137,7 +138,7 @@ def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(
 
     async def story(run):
         world = run.world
-        world.elections.are_excused = True
+        world.elections.excuse(math.inf)
         stalls = [CommitStall(run.replica(number)) for number in world.machines]
         for site in "ABC":
             run.write(site, 5000, per_second=1, at_once=1)

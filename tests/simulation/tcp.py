@@ -406,6 +406,10 @@ class Socket:
     # ------------------------------------------------------------------------ for the simulation
 
     @property
+    def line(self) -> Line:
+        return self._sender._line
+
+    @property
     def _unsent_max(self) -> int:
         return self.options.get(TCP_NOTSENT_LOWAT, SEND_BUFFER_BYTES)
 

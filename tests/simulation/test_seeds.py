@@ -224,6 +224,20 @@ def test_nobody_loses_a_lock_while_disks_stall(seed):
     assert all(run.world.counts[f"premise {number}"] for number in (90, 95, 98))
 
 
+@pytest.mark.parametrize(
+    ("seed", "met"),
+    [
+        (104, {"drawn: a grid", "fault stalls", "resignation for a planned stop"}),
+        (107, {"drawn: L=4 R=2", "drawn: lossy leader at 10 s", "resignation for lossy links"}),
+        (111, {"drawn: the fast path", "windows: by_votes", "drawn: observers", "drawn: users"}),
+    ],
+)
+def test_locks_last_and_pass_on_with_flexible_quorums_observers_and_users(seed, met):
+    run = LivenessRun.of(seed)
+    run.to_the_end()
+    assert met <= {name for name, count in run.world.counts.items() if count}
+
+
 def test_a_run_on_simulated_tcp_replays_exactly():
     run = LivenessRun.of(11)
     run.to_the_end()

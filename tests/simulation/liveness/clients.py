@@ -12,6 +12,9 @@ from coord import client
 from coord.client._network import near_servers
 from coord.client._network.distances import Distances
 from coord.client.testing.connections import ClientStream
+from coord.wire.numbers import OpCode, UserAction
+from tests.simulation.access import change_of, credential_of
+from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.flavours import SECOND
 from tests.simulation.liveness.server import CLIENT_PORT, ip_of, replica_at
 from tests.simulation.promises import ConnectionTap
@@ -19,6 +22,7 @@ from tests.simulation.tcp import Machine, Socket
 
 PROGRAM: ContextVar[str] = ContextVar("program", default="a program")
 """The name of the program that a task belongs to."""
+SUPER_USER = [("digest", CREDENTIAL.decode())]
 
 
 class TcpStream(ClientStream):
@@ -85,6 +89,8 @@ class ClientMachine:
     def connect(self, **options):
         hosts = ",".join(f"{ip_of(number)}:{CLIENT_PORT}" for number in self.servers)
         clock = self._world.clock.current_time
+        if self._world.plan.has_users:
+            options.setdefault("auth", [("digest", credential_of(self.machine.site, 1).decode())])
         return client.connect(hosts, open_stream=self.open_stream, clock=clock, **options)
 
     async def open_stream(self, host: str, port: int) -> trio.abc.Stream:
@@ -109,6 +115,15 @@ class ClientMachine:
         tls = client.Tls() if self._world.plan.has_tls else None
         distances = Distances(resolve, self._timed_connect)
         return near_servers.NearServers(config.hosts.addresses, self.open_stream, distances, tls)
+
+
+async def add_users(world) -> None:
+    """Add a user for the programs of each site, who is named after it."""
+    operator = ClientMachine(world, "the operator", "A", world.replicas)
+    async with operator.connect(auth=SUPER_USER) as zk:
+        for site in "ABC":
+            request = change_of(UserAction.ADD, site, 1, write="/")
+            await zk._requests.write(OpCode.CHANGE_USER, request)
 
 
 def put_clients_on_tcp(patch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ STEADY_US = 3000 * MS
 
 
 class Elections:
-    """Knows where the leader's data arrive, and who begins a new epoch."""
+    """Knows between which replicas data keep arriving, and who begins a new epoch."""
 
     def __init__(self, world) -> None:
         self._world = world
@@ -22,7 +22,7 @@ class Elections:
         self._epoch = 0
         self._leader = None
         """The life that leads the newest epoch; None while that has no established leader."""
-        self.are_excused = False
+        self._excused_until = 0
         self.led_at = 0.0
         """When the newest leader was established, in seconds."""
         self._resigned_at = -STEADY_US
@@ -33,6 +33,10 @@ class Elections:
         now = self._world.timeline.now
         last, since = self._arrivals.get((sender, receiver), (now, now))
         self._arrivals[sender, receiver] = now, since if now - last < self._silence_us else now
+
+    def excuse(self, duration_us: float = STEADY_US) -> None:
+        """Allow elections for a while. A closed link causes one without any silence."""
+        self._excused_until = self._world.timeline.now + duration_us
 
     def observe(self, life) -> None:
         """Look at a replica after its round."""
@@ -48,6 +52,8 @@ class Elections:
                 self.led_at = self._world.clock.current_time()
             self._leader = life
             if node.is_resigning:
+                if self._world.timeline.now - self._resigned_at >= STEADY_US:
+                    self._world.hand_overs.resigns(life)
                 self._resigned_at = self._world.timeline.now
 
     def _begins(self, candidate: int) -> None:
@@ -57,15 +63,21 @@ class Elections:
         if leader is None or leader.host.life is not leader:
             return
         if world.timeline.now - self._resigned_at < STEADY_US:
-            world.counts["hand-over"] += 1
+            world.counts["hand-over"] += 1  # invariant 100 has judged it
             return
-        if self.are_excused:
+        if world.timeline.now < self._excused_until:
             return
-        hearing = {number for number in world.living if self._hears(number, leader.machine)}
+        # A leader rightly stops serving if its data arrive, but the answers do not (L4).
+        hearing = {
+            number
+            for number in world.living
+            if self._hears(number, leader.machine)
+            and self._hears(leader.id, world.machines[number])
+        }
         require(
             not world.system.is_replication_quorum({leader.id, *hearing}),
-            f"93: replica {candidate} begins an election, while the data of leader {leader.id} keep"
-            f" arriving at {sorted(hearing)}",
+            f"93: replica {candidate} begins an election, while data keep arriving in both"
+            f" directions between leader {leader.id} and {sorted(hearing)}",
         )
         world.counts["premise 93"] += 1
 

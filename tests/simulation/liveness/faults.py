@@ -1,6 +1,7 @@
 """Injects the fault of a liveness run, and makes its planned stop."""
 
 import random
+from contextlib import nullcontext
 
 import trio
 
@@ -102,7 +103,7 @@ class FaultInjector:
 
     async def _restart_one(self, nursery: trio.Nursery) -> None:
         """Make the planned stop, between two large writes: to resume a session is a write too."""
-        async with self._programs.lines_in_use:
+        async with self._programs.lines_in_use if self.plan.avoids_limits else nullcontext():
             await self._stop_and_start(nursery)
             await trio.sleep(SETTLE_S)
 

@@ -5,17 +5,16 @@ lag, while the others commit quickly. The operator does one of two things:
 
 * restarts a replica that lags and then any other, and waits before the second restart until no
   replica is behind, as the manual says;
-* asks to remove a follower, or to make it an observer. The leader may refuse.
+* asks to remove a follower, or to make it an observer. The leader may refuse that only if the
+  remaining voters would have to wait for one that lags.
 """
 
 import trio
 
 from coord.admin_requests import alter
-from coord.wire.errors import ConnectionLoss
 from coord.wire.requests import ReconfigRequest
-from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.invariants import require
-from tests.simulation.liveness.clients import PROGRAM, ClientMachine
+from tests.simulation.liveness.clients import PROGRAM, SUPER_USER, ClientMachine
 from tests.simulation.liveness.faults import SETTLE_S, FaultInjector
 
 UNNOTICED_S = 2
@@ -33,7 +32,7 @@ class NarrowLine(FaultInjector):
         far = rng.choice("AB".replace(near, ""))
         behind = [number for number in world.replicas if world.machines[number].site == far]
         program = ClientMachine(world, "the operator", near, world.replicas)
-        async with program.connect(auth=[("digest", CREDENTIAL.decode())]) as zk:
+        async with program.connect(auth=SUPER_USER) as zk:
             PROGRAM.set(program.machine.name)
             async with trio.open_nursery() as tasks:
                 tasks.start_soon(self._programs.watched.keep_changing, zk)
@@ -78,10 +77,16 @@ class NarrowLine(FaultInjector):
         joining, leaving = self._random.choice(((observer, None), (None, str(number))))
         if self.plan.quorums != "majority":
             joining = ",".join(filter(None, (joining, "quorums=majority")))
-        try:
-            refusal = (await alter(zk, ReconfigRequest(joining, leaving, None, -1))).refusal
-        except ConnectionLoss:  # the operator's own replica was removed
+        remaining = set(world.replicas[: self.plan.voters]) - {number}
+        committed = len(world.invariants.sequence)
+        lagging = {each for each in remaining if world.hosts[each].life.node.last_index < committed}
+        refusal = (await alter(zk, ReconfigRequest(joining, leaving, None, -1))).refusal
+        if refusal and world.history.configuration.member(number) is None:
+            # The reply was lost, and the repeat is refused. `coord member` checks for that too.
+            world.counts["change during lag: repeated"] += 1
             refusal = ""
+        is_due = "missing or behind" in refusal and 2 * len(lagging) >= len(remaining)
+        require(is_due or not refusal, f"92: only {sorted(lagging)} lag, but {refusal}")
         world.trace("change:", joining, leaving, refusal or "is made")
         world.counts["change during lag"] += 1
         world.counts["change during lag: refused"] += bool(refusal)

@@ -16,8 +16,7 @@ A holder survives an outage of 4.4 s. These combinations take longer, and are le
 - A default holder that writes during a large write. If its replica lags, it needs a `sync`, and
   replies come in order. Such holders use `prove="ping"` here. While a line is narrow, none writes.
 - A default holder in C during large writes. Its replica may still lack one such write when the next
-  begins. The holder then leaves that replica, and its resume waits behind the next write. Rarely,
-  that hits a holder in B too, and fails a seed: 440187 is one.
+  begins. The holder then leaves that replica, and its resume waits behind the next write.
 - A narrow line with packet loss, with several large writes at once between continents, or with a
   restart that leaves only quorums with a replica that lags. Writes are then slow, and so is
   resuming a session.
@@ -26,11 +25,14 @@ Seeds 10 to 19, 30 to 39 and so on have a `Recurrence` instead, which may stop a
 only programs are a writer, the doomed holders and their waiter.
 
 Seeds 50 to 59 and 90 to 99 of each hundred have a `DiskStall` instead, with all programs. They have
-no restart, and no packet loss while writes wait: a holder that reconnects needs a write.
+no restart, and no packet loss while writes wait: a holder that reconnects needs a write. No stall
+begins during a hand-over, which needs the disks.
 
 The LOSSY_SEEDS of each hundred have a lossy leader instead, and no restart. TCP can stall for any
-time at such loss, so the manual promises nothing to holders. Their sessions last LOSSY_SESSION_S
-here, and none of them dies.
+time at such loss, so the manual promises nothing to holders, and none of them dies here. Most seeds
+give them the default session all the same, and the others one of LOSSY_SESSION_S.
+
+Each fault also meets other quorums, observers and users: see `_combined`. The PINNED seeds do not.
 """
 
 import random
@@ -64,6 +66,16 @@ SILENT_SERVER_BOUND_S = 10
 WATCH_BOUND_S = 20
 """The longest that a client of a replica that lags may wait for an event, or for a write."""
 ANY_TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
+QUORUMS = {
+    "simple L=4 R=2": "AABBC",
+    "grid [[1,2,3],[4,5,6]]": "AABBCC",  # each column spans two sites
+    "simple L=3 R=3 F=4": "AABBC",
+    "simple L=2 R=2 F=3": "ABC",
+}
+"""The further quorum systems, each with the sites of its voters."""
+COMBINATIONS = ("L=4 R=2", "a grid", "the fast path", "observers", "users", "lossy leader at 10 s")
+PINNED = frozenset({*range(100), 108, 194, 327, 815, 440187, 500068})
+"""Tests and the bank rely on what happens in these seeds."""
 _DEFAULTS = attrs.fields(Config)
 
 
@@ -171,6 +183,25 @@ class LivenessPlan(Plan):
     narrowing: Burst | None = None
     recurrence: Recurrence | None = None
     disk_stall: DiskStall | None = None
+    avoids_limits: bool = True
+    """Whether events and holders keep clear of the combinations that are left out."""
+    has_users: bool = False
+    """Whether access is closed, and each program logs in."""
+    session_s: int | None = None
+    """The session timeout of the programs that live. None is the default."""
+
+    @property
+    def combinations(self) -> list[str]:
+        """Those of COMBINATIONS that the plan has."""
+        drawn = (
+            "L=4 R=2" in self.quorums,
+            self.quorums.startswith("grid"),
+            self.is_fast,
+            self.observers > 0,
+            self.has_users,
+            self.fault is Fault.LOSSY_LEADER and self.session_s is None,
+        )
+        return [name for name, is_drawn in zip(COMBINATIONS, drawn, strict=True) if is_drawn]
 
     @property
     def passing_s(self) -> float:
@@ -192,11 +223,35 @@ class LivenessPlan(Plan):
             return SILENT_SERVER_BOUND_S
         usual_s = 7 if self.distance == "continents" else 5
         if (stall := self.disk_stall) is not None and stall.stops_writes:
-            return usual_s + stall.lasts_s + self.voters * stall.stagger_s
+            return usual_s + stall.lasts_s + len(self.replicas) * stall.stagger_s
         return usual_s
 
 
 def draw_liveness_plan(seed: int) -> LivenessPlan:
+    plan = _plain_plan(seed)
+    return plan if seed in PINNED else _combined(plan)
+
+
+def _combined(plan: LivenessPlan) -> LivenessPlan:
+    """Add what users combine, each independently of the fault and of the others."""
+    rng = random.Random(f"combinations {plan.seed}")
+    if rng.random() < 0.6:
+        (quorums,) = rng.choices(list(QUORUMS), weights=(4, 3, 3, 1))
+        sites = QUORUMS[quorums]
+        plan = attrs.evolve(plan, quorums=quorums, sites=sites, voters=len(sites))
+    if plan.fault is Fault.LOSSY_LEADER and plan.voters == 3:
+        plan = attrs.evolve(plan, leader_sites="")  # see `_with_lossy_leader`
+    observers = rng.choice(("A", "B", "AB")) if rng.random() < 0.3 else ""
+    return attrs.evolve(
+        plan,
+        observers=len(observers),
+        sites=plan.sites + observers,
+        has_users=rng.random() < 0.35,
+        session_s=None if rng.random() < 0.8 else plan.session_s,
+    )
+
+
+def _plain_plan(seed: int) -> LivenessPlan:
     rng = random.Random(f"liveness {seed}")
     faults = FAULTS + RECURRING_FAULTS
     fault = faults[seed % len(faults)]
@@ -255,6 +310,7 @@ def _with_lossy_leader(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
     return attrs.evolve(
         plan,
         fault=Fault.LOSSY_LEADER,
+        session_s=LOSSY_SESSION_S,
         distance=rng.choice(("zones", "regions")),
         loss=rng.choice((0.0, LOSS_MAX / 10)),
         # The only voter of the preferred site would keep the lead.

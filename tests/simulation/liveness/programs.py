@@ -19,11 +19,11 @@ from tests.simulation.library import first_in
 from tests.simulation.liveness.clients import (
     PROGRAM,
     ClientMachine,
+    add_users,
 )
 from tests.simulation.liveness.plan import (
     LARGE_BYTES,
     LARGE_EVERY_S,
-    LOSSY_SESSION_S,
     SILENT_SERVER_BOUND_S,
     Fault,
 )
@@ -49,7 +49,7 @@ class Programs:
         self.world = world
         self.plan = plan = world.plan
         self._random = rng
-        self.only_server = rng.choice([n for n in plan.replicas if n < plan.voters])
+        self.only_server = rng.choice([n for n in plan.replicas if plan.sites[n - 1] != "C"])
         """The replica in A or B that some programs know alone, with `Fault.ONE_SERVER`."""
         self.has_fault = trio.Event()
         self.is_busy_time = False
@@ -83,6 +83,8 @@ class Programs:
         with trio.move_on_after(START_S) as limit:
             while world.leader is None:  # noqa: ASYNC110 - the world has no event for it
                 await trio.sleep(0.2)
+            if self.plan.has_users:
+                await add_users(world)
             async with trio.open_nursery() as starting:
                 for number, (work, site, servers) in enumerate(wanted, 1):
                     program = ClientMachine(world, f"program {site}{number}", site, servers)
@@ -102,8 +104,7 @@ class Programs:
         self._working += 1
         await trio.sleep(self._random.uniform(0, 1.5))  # spreads their pings
         PROGRAM.set(name)
-        is_lossy = self.plan.fault is Fault.LOSSY_LEADER
-        options = {"session_timeout": LOSSY_SESSION_S} if is_lossy else {}
+        options = {"session_timeout": self.plan.session_s} if self.plan.session_s else {}
         async with program.connect(**options) as zk:
             session = zk.session
             self.world.sessions[session.id] = name
@@ -121,7 +122,7 @@ class Programs:
         pause_s = self._random.choice(HOLDERS_WRITE_EVERY_S)
         prove = self.plan.prove
         # A sync waits behind the holder's own write, and so behind any large one. A ping does not.
-        if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf:
+        if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf and self.plan.avoids_limits:
             prove = "ping"
         if self.plan.fault is Fault.NARROW_LINE:
             pause_s = math.inf
@@ -187,7 +188,7 @@ class Programs:
         index = len(self.world.invariants.sequence)
         with trio.move_on_after(LARGE_BOUND_S) as limit:
             for host in self.world.hosts.values():
-                while host.life.replica.applied.index < index:  # noqa: ASYNC110 - no event for it
+                while host.life and host.life.replica.applied.index < index:  # noqa: ASYNC110
                     await trio.sleep(0.2)
         require(not limit.cancelled_caught, f"92: a replica lags for over {LARGE_BOUND_S} s")
 

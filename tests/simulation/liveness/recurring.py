@@ -72,8 +72,9 @@ class RecurringFault:
         world, lasts_s = self._world, self._plan.recurrence.lasts_s
         host, machine = world.hosts[self._victim], world.machines[self._victim]
         world.trace(self._plan.fault.value, self._victim)
-        # A closed link causes an election without any silence, if the leader needs that link.
-        world.elections.are_excused |= not self._is_spare or world.leader in (None, self._victim)
+        is_needed = not self._is_spare or world.leader in (None, self._victim)
+        if is_needed and self._plan.fault in (Fault.BREAKING_LINK, Fault.CRASH_LOOP):
+            world.elections.excuse()
         match self._plan.fault:
             case Fault.FOLLOWER_STALLS | Fault.LEADER_STALLS:
                 host.pause(int(lasts_s * SECOND))

@@ -5,8 +5,8 @@ Under the lasting faults that `plan` states:
 90. No hold is lost.
 91. No program's session expires.
 92. Every write of a program is answered within the plan's bound. At the end every program writes.
-93. No election but a hand-over begins while the leader's data keep arriving at a replication
-    quorum: see `elections`.
+93. No election but a hand-over begins while data keep arriving in both directions between the
+    leader and a replication quorum: see `elections`.
 94. While a line is narrow, every holder's watch shows each change within WATCH_BOUND_S.
 
 Under the recurring faults too, with T as the dead holder's session timeout (see `deaths`):
@@ -26,6 +26,11 @@ While disks stall:
 While the leader's links lose packets:
 
 99. Another replica leads within LOSSY_LEADER_BOUND_S, and no hand-over for loss follows.
+
+Always:
+
+100. Each hand-over has a cause that the run has given. If all lines are equal, no leader is
+     replaced for narrow, slow or lossy links: see `hand_overs`.
 
 The invariants of the replicas, 1 to 5 and 7 to 14, and of sessions, 29 and 33, are checked as well.
 """
@@ -103,6 +108,8 @@ class LivenessRun(Run):
                 await self._start_programs(nursery)
                 await self._inject(nursery)
                 await self._programs.finish()
+                for number in self.world.living:
+                    self.world.invariants.ended(self.world.hosts[number].life)
                 nursery.cancel_scope.cancel()
 
     async def _start_programs(self, nursery: trio.Nursery) -> None:

@@ -145,6 +145,7 @@ class ServerLife(Life):
         self.poller.close()  # the kernel's epoll
         self.poller._readiness = SimulatedEpoll(host.world.tcp, self._poll_soon)
         self._is_poll_due = False
+        self.is_stopping = False
         self.tasks = trio.CancelScope()
         super().__init__(host)
 
@@ -164,6 +165,7 @@ class ServerLife(Life):
 
     async def prepare_stop(self) -> None:
         """Do what the server does between a SIGTERM and its end."""
+        self.is_stopping = True
         _second_signal, signals = trio.open_memory_channel(0)
         await lifecycle.prepare_stop(
             self.replica,
@@ -174,6 +176,7 @@ class ServerLife(Life):
 
     def warn(self, line: str) -> None:
         super().warn(line)
+        self.host.world.hand_overs.logged(self, line)
         self.host.world.counts["far behind"] += FAR_BEHIND in line
         self.host.world.counts["released on a crash"] += "release_on_crash" in line
 

@@ -30,12 +30,15 @@ class StalledDisks:
         world.counts[f"fault {world.plan.fault.value}"] += 1
         self._programs.has_fault.set()
         for _ in range(self._stall.times):
-            while self._is_electing():  # noqa: ASYNC110 - the world has no event for it
-                await trio.sleep(0.2)
+            await self._until_settled()
             self._programs.is_busy_time = True
             await self._strike()
             self._programs.is_busy_time = False
             await trio.sleep(self._stall.pause_s)
+
+    async def _until_settled(self) -> None:
+        while self._world.plan.avoids_limits and self._is_electing():  # noqa: ASYNC110 - no event
+            await trio.sleep(0.2)
 
     def _is_electing(self) -> bool:
         world = self._world
@@ -49,6 +52,7 @@ class StalledDisks:
             self._deaths.bounded_from = math.inf
         for number in self._victims():
             await trio.sleep(self._random.uniform(0, stall.stagger_s))
+            await self._until_settled()
             world.trace("the disk of replica", number, "stalls for", stall.lasts_s)
             world.hosts[number].stall_disk(int(stall.lasts_s * SECOND))
         with trio.move_on_after(stall.lasts_s):

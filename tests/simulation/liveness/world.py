@@ -10,6 +10,7 @@ from tests.simulation.flavours import TimelineClock
 from tests.simulation.invariants import require
 from tests.simulation.liveness.clients import ClientMachine
 from tests.simulation.liveness.elections import Elections
+from tests.simulation.liveness.hand_overs import HandOvers
 from tests.simulation.liveness.plan import DELAYS_MS, LivenessPlan
 from tests.simulation.liveness.server import ServerLife
 from tests.simulation.promises import SessionEnds
@@ -49,7 +50,10 @@ class LivenessWorld(World):
     plan: LivenessPlan
 
     def __init__(self, plan: LivenessPlan, *, is_traced: bool = False) -> None:
+        if plan.has_users:
+            self.settings = self.settings.with_access("closed")
         super().__init__(plan, is_traced=is_traced)
+        self.counts.update(f"drawn: {name}" for name in plan.combinations)
         self.clock = TimelineClock(self.timeline)
         rng = random.Random(f"packets {plan.seed}")
         self.tcp = TcpNetwork(self.clock, _lines_of(plan), rng, self.counts)
@@ -58,6 +62,7 @@ class LivenessWorld(World):
         self.sessions: dict[int, str] = {}
         """The program of each session."""
         self.elections = Elections(self)
+        self.hand_overs = HandOvers(self)
         self.session_ends = SessionEnds(self)
 
     def start_all(self) -> bool:

@@ -1,0 +1,87 @@
+"""Finds the cause of each hand-over, and checks that the run has given it (invariant 100)."""
+
+import math
+import re
+
+from tests.simulation.invariants import require
+
+ANNOUNCEMENT = re.compile(r"replica (\d+) will take over as leader|replica stands for election")
+REASONS = {
+    "is preferred": "a site",
+    "links are slow": "slow links",
+    "links lose packets": "lossy links",
+    "times as fast": "narrow links",
+}
+"""By a phrase of the announcement."""
+
+
+class HandOvers:
+    def __init__(self, world) -> None:
+        self._world = world
+        self._announced: dict[int, str] = {}
+        """By epoch: the last reason that a replica has logged for replacing its leader."""
+
+    def logged(self, life, line: str) -> None:
+        """Judge a replica's log line, if it announces a hand-over."""
+        if (found := ANNOUNCEMENT.search(line)) is None:
+            return
+        reason = next(reason for phrase, reason in REASONS.items() if phrase in line)
+        leader, successor = life.node.leader, int(found[1] or life.id)
+        self._announced[life.node.epoch] = reason
+        require(
+            self._is_true(reason, leader, successor),
+            f"100: replica {successor} replaces leader {leader} for {reason}, but is no better",
+        )
+
+    def resigns(self, leader) -> None:
+        """Judge a leader that has just begun to resign."""
+        cause = self._cause(leader)
+        require(cause is not None, f"100: leader {leader.id} resigns without a cause")
+        self._world.counts[f"resignation for {cause}"] += 1
+        self._world.counts["premise 100"] += 1
+
+    def _cause(self, leader) -> str | None:
+        if leader.is_stopping:
+            return "a planned stop"
+        if leader.id not in leader.node.membership.voters:
+            return "a removal"
+        return self._announced.pop(leader.node.epoch, None)
+
+    def _is_true(self, reason: str, leader: int, successor: int) -> bool:
+        if reason == "a site":
+            return self._rank(successor) < self._rank(leader)
+        if not self._are_lines_equal():
+            return True
+        # Distance makes links slow, but neither narrow nor lossy.
+        return reason == "slow links" and self._quorum_us(successor) < self._quorum_us(leader)
+
+    def _rank(self, number: int) -> int:
+        site = self._world.machines[number].site
+        return (self._world.plan.leader_sites + site).index(site)
+
+    def _are_lines_equal(self) -> bool:
+        """Whether the lines between sites differ only in length, and no link has a fault."""
+        tcp = self._world.tcp
+        if tcp.cuts or tcp.losses or tcp.small_mtus:
+            return False
+        lines = [
+            sock.line
+            for sock in tcp.sockets.values()
+            if sock.machine.site != sock.other.machine.site
+        ]
+        return len({(line.mbit, line.loss) for line in lines}) <= 1
+
+    def _quorum_us(self, number: int) -> float:
+        """Return the round trip from a voter to its nearest replication quorum that runs."""
+        world = self._world
+        round_trips = sorted(
+            (world.tcp.round_trip_us(world.machines[number], world.machines[other]), other)
+            for other in world.living
+            if world.hosts[other].paused_until <= world.timeline.now
+        )
+        reached = {number}
+        for round_trip_us, other in round_trips:
+            reached.add(other)
+            if world.system.is_replication_quorum(reached):
+                return round_trip_us
+        return math.inf
