@@ -89,6 +89,12 @@ export function signIn(name, password) {
   user.name = name;
 }
 
+// Say that a view may be incomplete. `reasons` has a text for each value of `limited_by` that affects the view.
+// ACLs apply to nearly every visitor, so their notice is a quiet one.
+export const partial = ({ limited_by: limit }, reasons) => reasons[limit]
+  && el("p", { class: `partial ${limit === "acls" ? "note" : "warning"}`, role: "note" },
+    `This page may show only a part. ${reasons[limit]} `, user.name ? "A super user sees everything." : "Sign in to use your own rights.");
+
 // The page's frame sets these: it hears of each answer, and of each request without one.
 export const heard = { tell: () => {}, miss: () => {} };
 

@@ -1,6 +1,6 @@
 // Locks, elections, semaphores and leases: who holds, who waits, and for how long.
 
-import { ask, count, counted, duration, el, show, table } from "/console/drawing.js";
+import { ask, count, counted, duration, el, partial, show, table } from "/console/drawing.js";
 import { client, unlisted } from "/console/sessions.js";
 import { link } from "/console/tree.js";
 
@@ -12,6 +12,14 @@ const KINDS = { lock: "Locks", election: "Elections", lease: "Leases", semaphore
 const REMARKS = {
   "lock or election": "“Lock or election”: kazoo’s Election and Curator’s LeaderSelector name their znodes as locks do.",
   lease: "A client that waits for a lease has no znode, so the console does not see it.",
+};
+const LIMITS = {
+  grants: "Access is closed, so the console lists and counts only the paths that you have a grant to read. ACLs apply too.",
+  acls: "ACLs can hide leases, groups of shards, and the details of a holder or waiter.",
+};
+const NOTHING_HELD = {
+  grants: "No lock, lease or election is visible to you.",
+  acls: "Nobody holds a lock or stands for election, and no lease is visible to you.",
 };
 const TYPING_MS = 250;
 let asked = 0;
@@ -30,9 +38,10 @@ export async function draw(root, rest, again) {
   const { holders = sum((queue) => queue.holders), waiting = sum((queue) => queue.count - queue.holders) } = told; // an older replica has no sums
   const isFiltered = Boolean(filter.text || filter.kind);
   show(root,
+    partial(told, LIMITS),
     el("div", { class: "bar" },
       el("div", { class: "sums" },
-        el("p", { class: "verdict" }, holders + waiting === 0 ? "Nobody holds a lock or a lease, or stands for election."
+        el("p", { class: "verdict" }, holders + waiting === 0 ? NOTHING_HELD[told.limited_by] ?? "Nobody holds a lock or a lease, or stands for election."
           : `${counted(holders, "holder")}, ${count(waiting)} waiting`),
         told.contended > 0 && el("p", { class: "note" }, `Clients wait at ${counted(told.contended, "path")}, listed first.`,
           told.counted_ms_ago > 5000 && ` Counted ${duration(told.counted_ms_ago)} ago.`)),
@@ -43,7 +52,7 @@ export async function draw(root, rest, again) {
     (told.folders ?? []).map((folder) => el("section", { class: "card", "data-key": `folder ${folder.path}` }, summary(folder, told))),
     free.length > 0 && el("section", { class: "card uncontended", "data-key": "uncontended" }, el("h2", {}, "Held, and nobody waits"),
       table(["Path", ...HEADS], free.map((queue) => [{ "data-key": queue.path }, named(queue), ...cells(queue.contenders[0], told)]))),
-    isFiltered && told.matching === 0 && el("p", { class: "card" }, "Nothing that is held matches the filter."),
+    isFiltered && told.matching === 0 && el("p", { class: "card" }, `Nothing that ${told.limited_by ? "you may see" : "is held"} matches the filter.`),
     told.more > 0 && el("p", { class: "note" }, `and ${counted(told.more, "more path")}`,
       told.kinds ? ". Use the filter to find one." : ", not counted above: this replica runs an older release."),
     Object.entries(REMARKS).map(([what, text]) => told.queues.some((queue) => queue.what === what) && el("p", { class: "note" }, text)),

@@ -169,7 +169,7 @@ class Console:
         who = request.authorization
         may_edit = is_own and self.rules.is_editor(who, self.user(who))
         anybody_edits = is_own and self.rules.is_open
-        common = {
+        common: dict[str, Any] = {
             "replica": self._replica.id,
             "serving": self._replica.serves,
             "is_behind": self._replica.lag.is_behind,
@@ -178,10 +178,24 @@ class Console:
             "anybody_edits": anybody_edits,
             "has_history": (may_edit or anybody_edits) and self.rules.has_history,
         }
-        if is_own and self._replica.machine.access.is_used and self.visitor(who).rights.is_super:
-            common["has_users"] = True
+        if is_own:
+            visitor = self.visitor(who)
+            common["limited_by"] = self._limit_of(visitor)
+            if visitor.access.is_used and visitor.rights.is_super:
+                common["has_users"] = True
         headers = HEADERS + REFUSAL_HEADERS.get(status, ())
         return Page(status, JSON, json.dumps(content | common).encode() + b"\n", headers)
+
+    def _limit_of(self, visitor: ConsoleVisitor) -> str | None:
+        """Name the strictest rule that may hide something from a visitor; None if there is none.
+
+        This must not depend on the tree, or the page's notice would reveal that something is there.
+        """
+        if visitor.is_confined:
+            return "grants"
+        if not self._is_admitted(visitor):
+            return "require_auth"
+        return None if visitor.rights.is_super else "acls"
 
     def _ensemble(self, _query: Query, _authorization: bytes) -> dict[str, Any]:
         described = ensemble(self._replica, self._status(), self._others)

@@ -1,6 +1,6 @@
 // The readers of configurations: which release each uses, and which it refuses.
 
-import { ask, count, counted, el, show, table, time } from "/console/drawing.js";
+import { ask, count, counted, el, partial, show, table, time } from "/console/drawing.js";
 import { link } from "/console/tree.js";
 
 export const title = "Readers";
@@ -8,13 +8,19 @@ export const everyMs = 2000;
 export const patienceMs = 10000; // a replica takes seconds to search very many znodes
 
 const BADGES = { uses: ["leads", "up to date"], refuses: ["bad", "refuses"], behind: ["", "behind"], unknown: ["note", "unknown"] };
+const LIMITS = {
+  grants: "Access is closed, so the console lists and counts only the readers of configurations that you have a grant to read. ACLs apply too.",
+  acls: "ACLs can hide what a reader reports.",
+};
 
 export async function draw(root) {
   const told = await ask("readers", {}, 55000);
   const counts = Object.fromEntries(Object.keys(BADGES).map((word) =>
     [word, told.configurations.reduce((total, each) => total + each.counts[word], 0)]));
+  const nothing = told.limited_by === "grants" ? "No reader is visible to you." : "No program reports the configuration that it uses.";
   show(root,
-    el("p", { class: "verdict" }, told.configurations.length ? summary(counts) : "No program reports the configuration that it uses."),
+    partial(told, LIMITS),
+    el("p", { class: "verdict" }, told.configurations.length ? summary(counts) : nothing),
     el("p", { class: "note" }, "A reader is a program that follows a configuration, and reports the release that it uses: zk.config(…, name=…), or coord config fetch --follow."),
     told.configurations.map((each) => el("section", { class: "card", "data-key": each.path }, drawn(each))),
     told.more > 0 && el("p", { class: "note" }, `and ${counted(told.more, "more path")}, not counted above`),

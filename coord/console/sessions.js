@@ -1,16 +1,22 @@
 // Sessions, busiest first: their users, where each is connected, what it holds, and the ephemeral znodes that end with it.
 
-import { ask, count, counted, duration, el, show, table } from "/console/drawing.js";
+import { ask, count, counted, duration, el, partial, show, table } from "/console/drawing.js";
 import { link } from "/console/tree.js";
 
 export const title = "Sessions";
 export const everyMs = 2000;
 export const patienceMs = 10000; // a replica takes seconds to count very many znodes
 
+const LIMITS = {
+  grants: "Access is closed, so the console lists only your own sessions, and those with znodes that you have a grant to read. The totals count all clients.",
+  require_auth: "This replica shows the users and rates of sessions only after a login (require_auth).",
+};
+
 export async function draw(root) {
   const told = await ask("sessions", {}, 55000);
   const rest = told.count - told.sessions.length;
   show(root,
+    partial(told, LIMITS),
     el("div", {},
       el("p", { class: "verdict" }, `${counted(told.count, "session")}, ${counted(told.ephemerals, "ephemeral znode")}`),
       el("p", { class: "note" }, `The clients of replica ${told.replica} have ${counted(told.watches, "watch", "watches")} on ${counted(told.watched_paths, "path")}.`)),
@@ -20,7 +26,8 @@ export async function draw(root) {
         el("span", { class: "path" }, each.id), el("span", {}, each.user && [el("strong", {}, each.user), " from "], client(each, told)),
         each.timeout_ms && duration(each.timeout_ms), each.requests && count(each.requests),
         each.reads && count(each.reads), each.writes && count(each.writes), owned(each)]))),
-    rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more session")}; the busiest come first`),
+    told.limited_by === "grants" ? told.sessions.length > 1 && el("p", { class: "note" }, "The busiest sessions come first, and a long list is cut off.")
+      : rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more session")}; the busiest come first`),
     told.is_cut_off && el("p", { class: "note" }, "The console has not read all sessions and ephemeral znodes, so some are missing here."));
 }
 

@@ -1,12 +1,13 @@
 // Top: the busiest users, hosts and subtrees of all replicas.
 
-import { ask, bytes, count, el, show, table } from "/console/drawing.js";
+import { ask, bytes, count, el, partial, show, table } from "/console/drawing.js";
 
 export const title = "Top";
 export const everyMs = 1000;
 
 const TABLES = { users: "User", hosts: "Host", subtrees: "Subtree" };
 const FIGURES = ["Reads/s#", "Writes/s#", "Bytes/s#", "Sessions#", "Watches#"];
+const LIMITS = { grants: "Access is closed, so you see only your own clients." };
 
 export async function draw(root) {
   const told = await ask("top");
@@ -15,10 +16,10 @@ export async function draw(root) {
     return;
   }
   show(root,
+    partial(told, LIMITS),
     el("div", {},
       el("p", { class: "verdict" }, "The busiest users, hosts and subtrees"),
-      el("p", { class: "note" }, `The rates are estimated from a sample. Each table has at most ${told.rows_max} rows.`),
-      told.is_confined && el("p", { class: "note" }, "You see only your own clients. A super user sees all.")),
+      el("p", { class: "note" }, `The rates are estimated from a sample. Each table has at most ${told.rows_max} rows.`)),
     told.missing.map(({ replica, reason }) => el("p", { class: "warning" }, `The clients of replica ${replica} are not counted: ${reason}.`)),
     Object.entries(TABLES).map(([key, heading]) => el("section", { class: "card" }, table([heading, ...FIGURES], told[key].map(row)))));
 }

@@ -1,6 +1,6 @@
 // The tree: a znode, its siblings and children, and a search below it. The page's address holds the path.
 
-import { RefusedError, ask, bytes, count, counted, duration, el, sentence, show, time, user } from "/console/drawing.js";
+import { RefusedError, ask, bytes, count, counted, duration, el, partial, sentence, show, time, user } from "/console/drawing.js";
 import * as editor from "/console/editor.js";
 
 export const title = "Tree";
@@ -10,6 +10,10 @@ const SEARCH_MS = 55000; // an answer may list millions of names; the replica gi
 const NARROW = matchMedia("(max-width: 64rem)");
 const INDENT_MAX = 30;
 const FORMS = ["JSON", "Text", "Hex"];
+const LIMITS = {
+  grants: "Access is closed, so the console lists and searches only the znodes that you have a grant to read, and their ancestors. ACLs apply too.",
+  acls: "An ACL can hide a znode’s data and children, also from the search.",
+};
 let form = null; // chosen by the user; null: what fits the data
 let shownPath = null;
 let pages = [""]; // the names after which the pages of children began, the present one last
@@ -48,6 +52,7 @@ export async function draw(root, rest, again) {
     versions = [...versions, told].slice(-2);
   show(root,
     bar(path, again),
+    partial(told, LIMITS),
     told.error
       ? el("section", { class: "card heading" }, el("p", { class: "bad" }, told.error), told.isGone && editor.buttons(path, null, again))
       : el("div", { class: `columns ${search || (!told.bytes && told.children.length) ? "children-first" : ""}` },

@@ -9,7 +9,7 @@ from coord.state.record import OPEN_ACL
 from coord.wire.numbers import OpCode, UserAction
 from coord.wire.records import Acl, Id
 from coord.wire.requests import CreateRequest
-from tests.console.queues import HEX
+from tests.console.queues import HEX, QueueStage
 from tests.console.teams import SUPER, TwoTeams, children, data
 
 pytestmark = pytest.mark.short
@@ -150,3 +150,22 @@ def test_the_deleted_root_of_a_granted_subtree_is_recreated_with_an_open_acl(tea
     teams.leave("/common")
     tree = shop.console.tree(shop.authorization)
     assert missing(tree, b"/common/a") == ([b"/common", b"/common/a"], OPEN_ACL)
+
+
+@pytest.mark.parametrize(
+    ("mode", "limit"), [("closed", "grants"), ("warn", "acls"), ("open", "acls")]
+)
+def test_each_view_names_what_may_limit_it_for_all_but_a_super_user(teams, shop, mode, limit):
+    teams.set_mode(mode)
+    visitors = teams.visitor, shop, teams.signed_in(SUPER)
+    for route in ("znode", "search", "locks", "readers", "sessions"):
+        assert [each.told(route)["limited_by"] for each in visitors] == [limit, limit, None]
+
+
+@pytest.mark.parametrize("route", ["locks", "readers"])
+def test_a_visitor_gets_the_same_answer_whether_or_not_anything_is_hidden(teams, route):
+    teams.create("/teams/bank/app.coord-readers")
+    teams.join("web-", "/teams/bank/app.coord-readers")
+    empty = QueueStage()
+    empty.ensemble[1].replica.machine.access.set_mode("closed")
+    assert teams.visitor.told(route) == empty.visitor.told(route)

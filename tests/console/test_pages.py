@@ -96,6 +96,7 @@ def test_the_console_needs_a_login_where_clients_need_one():
     assert Visitor(shown).get("znode", path="/")[0] == 401
     assert Visitor(shown, b"digest bob:secret").get("znode", path="/")[0] == 200
     assert Visitor(shown).get("ensemble")[0] == 200
+    assert Visitor(shown).told("sessions")["limited_by"] == "require_auth"
     limits = ClientLimits(require_auth=frozenset({"sasl"}))
     replica.settings = attrs.evolve(replica.settings, limits=limits)
     assert Visitor(shown, b"digest bob:secret").get("znode", path="/")[0] == 401

@@ -6,6 +6,7 @@ iterate over the tables of routes, commands and words, so a new endpoint is cove
 
 import http.client
 import json
+import re
 from base64 import b64encode
 from contextlib import ExitStack
 from urllib.parse import urlencode
@@ -209,18 +210,50 @@ def test_health_checks_and_status_neither_require_nor_verify_credentials(teams):
     assert coord_here("status", "--hosts", teams.hosts).returncode == 0
 
 
+def sign_in(tab, login):
+    tab.click("Sign in")
+    for field, text in zip(("user", "password"), login.split(":"), strict=True):
+        tab.fill(f"[name={field}]", text)
+    tab.click("Sign in", "#user form")
+
+
+@pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
+def test_in_a_browser_each_view_says_when_it_may_show_only_a_part(teams, tmp_path):
+    def notice(view, text, picture):
+        tab.run(f"location.hash = '{view}'")
+        tab.shows(f".view.{view}", text)
+        tab.check_layout(f"partial-{view}-{picture}")
+        return "".join(tab.texts(".partial"))
+
+    closed = "This page may show only a part. Access is closed"
+    views = {"locks": "holder", "readers": "unknown", "sessions": "watch", "tree": "zookeeper"}
+    with chromium(tmp_path) as tab, ExitStack() as stack:
+        tab.open(f"http://127.0.0.1:{teams.spare_ports[1]}/console")
+        for view, text in (views | dict.fromkeys(("locks", "readers"), "visible to you")).items():
+            assert closed in notice(view, text, "visitor")
+            assert not re.search(f"Nobody|No program|more session|{MARK}", tab.shows("main"))
+        sign_in(tab, "shop:pw")
+        for view, text in (views | {"top": "busiest"}).items():
+            assert closed in notice(view, text, "team")
+            assert not leaks(tab.shows("main"))
+        stack.callback(teams.administer, mode="closed")
+        teams.administer(mode="open")
+        for view in ("locks", "readers", "tree"):
+            assert "can hide" in notice(view, views[view], "open")
+        stack.close()
+        tab.click("Sign out shop")
+        sign_in(tab, SUPER)
+        for view, text in (views | {"top": "busiest"}).items():
+            assert notice(view, text, "super") == ""
+        assert tab.errors == []
+
+
 @pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
 def test_in_a_browser_a_team_finds_its_subtree_and_a_super_user_the_grants(teams, tmp_path):
-    def sign_in(login):
-        tab.click("Sign in")
-        for field, text in zip(("user", "password"), login.split(":"), strict=True):
-            tab.fill(f"[name={field}]", text)
-        tab.click("Sign in", "#user form")
-
     with chromium(tmp_path) as tab:
         tab.open(f"http://127.0.0.1:{teams.spare_ports[1]}/console#tree/")
         tab.shows(".card", "a visitor who has not signed in has no grant")
-        sign_in("shop:pw")
+        sign_in(tab, "shop:pw")
         tab.shows(".children", "teams")
         tab.run("location.hash = 'tree/teams'")
         tab.shows(".children", "shop")
@@ -228,7 +261,7 @@ def test_in_a_browser_a_team_finds_its_subtree_and_a_super_user_the_grants(teams
         tab.check_layout("on-the-way")
         assert "Users" not in tab.texts("nav a")
         tab.click("Sign out shop")
-        sign_in(SUPER)
+        sign_in(tab, SUPER)
         tab.shows("nav", "Users")
         tab.run("location.hash = 'users'")
         tab.shows(".verdict", "2 users, 2 grants")
