@@ -382,7 +382,7 @@ class ConfigReader:
             files, self._codec, self.path, allow_empty=allow_empty, ignore_unknown=ignore_unknown
         )
         if any(each != b"" for path, each in files.items() if path != "/"):
-            value = self._made_of(fields.read(self._cls))
+            value = fields.make(self._cls)
         else:
             value = self._decode_znode(data, fields)
             if not allow_empty and is_emptied_znode(self._codec, data, self._cls):

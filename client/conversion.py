@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args, get_origin
 
 import attrs
 
+from coord.client._conversion.container_advice import how_to_write, with_example
 from coord.client._conversion.field_types import is_many as is_many
 from coord.client._conversion.field_types import is_mapping as is_mapping
 from coord.client._conversion.field_types import is_model as is_model
@@ -494,9 +495,19 @@ def parsed(codec: Codec, data: bytes, cls: Any = Any, *, is_in_model: bool = Fal
     except (NoYaml, Misread) as error:
         raise BadData([str(error)]) from None
     except (ValueError, RecursionError) as error:
-        raise BadData(
-            [f"the data are not {codec.name}, so correct them or use another codec: {error}"]
-        ) from error
+        advice = _syntax_advice(codec, data, cls, is_in_model=is_in_model)
+        raise BadData([f"the data are not {codec.name}, so {advice}: {error}"]) from error
+
+
+def _syntax_advice(codec: Codec, data: bytes, cls: Any, *, is_in_model: bool) -> str:
+    """Show the form that `cls` needs, unless the data are a document with a mere typo."""
+    example = ""
+    written = repr(data)  # JSON also takes a str
+    if codec.loads is from_json and "{" not in written:
+        example = how_to_write(cls, is_in_model=is_in_model)
+    elif codec.loads is from_toml and "=" not in written:
+        example = how_to_write(cls, is_toml=True)
+    return f"{example or 'correct them'} or use another codec"
 
 
 def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = False) -> T:
@@ -508,6 +519,8 @@ def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = F
         raise  # the class is at fault, not the data
     except Exception as error:
         problems = cattrs.transform_error(error, path="$", format_exception=_describe)
+        if codec.loads in (from_json, from_yaml) and not isinstance(raw, list | dict):
+            problems = [with_example(each, cls) for each in problems]
         raise BadData([each.removesuffix(" @ $") for each in problems]) from error
     finally:
         _IS_LENIENT.reset(token)

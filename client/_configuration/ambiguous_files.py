@@ -46,7 +46,7 @@ def with_chosen_forms(
             validate(content(as_text))
         except BadData as error:
             # A crash ends the validation, and hides the problems that the user must hear of.
-            return float("inf") if _has_crashed(error.__cause__) else len(error.problems)
+            return float("inf") if has_crashed(error.__cause__) else len(error.problems)
         return 0
 
     fields = list(dict.fromkeys(each.field for each in files))
@@ -66,8 +66,8 @@ def _choices(fields: list[Hashable]) -> Iterator[Fields]:
         yield from map(frozenset, combinations(fields, size))
 
 
-def _has_crashed(error: BaseException | None) -> bool:
+def has_crashed(error: BaseException | None) -> bool:
     """Whether a validator has raised an error that pydantic does not collect."""
     if isinstance(error, BaseExceptionGroup):
-        return any(map(_has_crashed, error.exceptions))
+        return any(map(has_crashed, error.exceptions))
     return isinstance(error, AttributeError | TypeError)

@@ -10,8 +10,13 @@ from types import NoneType
 from typing import Any, NamedTuple, get_args
 
 from coord.client import conversion
-from coord.client._configuration.ambiguous_files import AmbiguousFile, with_chosen_forms
+from coord.client._configuration.ambiguous_files import (
+    AmbiguousFile,
+    has_crashed,
+    with_chosen_forms,
+)
 from coord.client._configuration.empty_documents import Meaning, format_of, meaning_of_file
+from coord.client._conversion.container_advice import how_to_write, with_example
 from coord.client._conversion.field_types import (
     Preprocessed,
     alternatives,
@@ -71,6 +76,14 @@ class Shape(NamedTuple):
     """The keys of `fields` that have a default."""
 
 
+class SingleValue(NamedTuple):
+    """A file for a list, dict or class that holds one value, which only a hook could take."""
+
+    path: str
+    cls: Any
+    is_number_for_model: bool
+
+
 class FileFields:
     """Turns files into the dicts and lists from which a codec makes the object."""
 
@@ -105,6 +118,9 @@ class FileFields:
         self._field: tuple[int, str] | None = None
         """The id of the class and the key of the field to which the current file belongs."""
         self._ambiguous: list[AmbiguousFile] = []
+        self._single_values: list[SingleValue] = []
+        self._keys: dict[str, str | int] = {}
+        """The key or index of each path within its folder."""
 
     def _shape(self, cls: Any) -> Shape:
         """Look at each type once, for a folder may have a thousand files of it."""
@@ -141,6 +157,34 @@ class FileFields:
             return with_chosen_forms(raw, self._ambiguous, partial(self._structured, cls=cls))
         return raw
 
+    def make(self, cls: Any) -> Any:
+        """Return the object of a class. Raises as `read` does."""
+        raw = self.read(cls)
+        try:
+            return self._structured(raw, cls)
+        except BadData as error:
+            raise BadData(self._with_examples(error)) from error.__cause__
+
+    def _with_examples(self, error: BadData) -> list[str]:
+        """Return the problems, and show how to write the files that lack a list or an object."""
+        types = {self._location(each.path): each.cls for each in self._single_values}
+        problems = [
+            with_example(each, types.get(_words(each.partition(" @ $")[2]), Any))
+            for each in error.problems
+        ]
+        if has_crashed(error.__cause__):  # such an error names no field
+            problems += [
+                f"{each.path[1:]}: if a validator has failed on this single value, {advice}"
+                for each in self._single_values
+                if each.is_number_for_model and (advice := how_to_write(each.cls, is_in_model=True))
+            ]
+        return problems
+
+    def _location(self, path: str) -> tuple[str, ...]:
+        if path == "/":
+            return ()
+        return self._location(parent_of(path)) + _words(str(self._keys[path]))
+
     def plain_value(self, cls: Any) -> Any:
         """Return the root's data as one value without quotes; None if they are meant as JSON."""
         data = self._files["/"]
@@ -164,6 +208,7 @@ class FileFields:
             if getattr(cls, "__pydantic_root_model__", False):
                 return self._folder(path, cls.model_fields["root"].annotation)
             if is_many(cls):
+                self._keys |= {child_of(path, name): at for at, name in enumerate(names)}
                 items = ((*item_types(cls, at, len(names)), Any)[0] for at in range(len(names)))
                 return [self._value(child_of(path, name), next(items)) for name in names]
             return self._keyed(path, names, cls)
@@ -196,6 +241,7 @@ class FileFields:
                     f"two znodes give the field {key!r}: remove {child[1:]} or the other one"
                 )
             raw[key] = value
+            self._keys[child] = key
         if fields is None or (is_model(cls) and cls.model_config.get("extra") == "allow"):
             self._warn_of_mixed_keys(
                 path, [each for each in names if _key_of(each, fields) not in (fields or ())]
@@ -261,7 +307,11 @@ class FileFields:
                 return _DEFAULT
         if self._is_folder(path, suffix, data, shape):
             return self._folder(path, cls)
-        return self._file(path, suffix, data, shape)
+        value = self._file(path, suffix, data, shape)
+        if shape.is_nested and not isinstance(value, list | dict):
+            is_number_for_model = self._is_in_model and isinstance(value, int | float)
+            self._single_values.append(SingleValue(path, cls, is_number_for_model))
+        return value
 
     def _file(self, path: str, suffix: str, data: bytes, shape: Shape) -> Any:
         cls, needed = shape.given, shape.needed
@@ -443,6 +493,11 @@ def fields_among(names: list[str], cls: Any) -> list[str] | None:
     if (fields := key_types(needed)) is not None:
         return [name for name in names if _key_of(name, fields) in fields]
     return None if needed is Any or is_many(needed) or is_mapping(needed) else []
+
+
+def _words(location: str) -> tuple[str, ...]:
+    """Split a location, which cattrs writes as `.a['b'][0]`, and pydantic as `.a.b.0`."""
+    return tuple(re.findall(r"\w+", location))
 
 
 def _key_of(name: str, fields: Mapping[str, Any] | None) -> str:

@@ -118,8 +118,12 @@ def require_publishable(
             try:
                 from_json(file.data)
             except (ValueError, RecursionError) as error:
+                may_be_list = b"," in file.data and b"{" not in file.data
+                advice = (
+                    'Write a list such as [1, 2] or ["a", "b"]' if may_be_list else "Correct it"
+                )
                 raise PublishError(
-                    f"{file.file} is not valid JSON: {error}. Correct it, or add --no-check to"
+                    f"{file.file} is not valid JSON: {error}. {advice}, or add --no-check to"
                     " publish it as it is"
                 ) from None
 

@@ -57,6 +57,7 @@ async def test_any_names_and_data_go_to_files_and_back(zk, tmp_path):
     ("files", "why"),
     [
         ({"a.json": b'{"a": 1,}'}, "not valid JSON"),
+        ({"a.json": b"17,42"}, r"a list such as \[1, 2\]"),
         ({"A.JSON": b"{"}, "not valid JSON"),
         ({"a": bytes(1 << 20)}, "1 MiB"),
         ({"a" * 200: bytes(FRAME_BYTES_MAX - 200)}, "1 MiB"),

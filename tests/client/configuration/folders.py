@@ -2,10 +2,9 @@
 
 from coord import client
 from coord.client._configuration.file_fields import FileFields
-from coord.client.conversion import structured
 
 
 def read(cls, files, codec=client.JSON):
     tree = {"/": b""} | {f"/{name}": data for name, data in files.items()}
     tree |= {path.rpartition("/")[0] or "/": b"" for path in tree}
-    return structured(codec, FileFields(tree, codec, "/app").read(cls), cls)
+    return FileFields(tree, codec, "/app").make(cls)
