@@ -109,7 +109,9 @@ class ApplyJob:
         local = self.publication.local
         require_publishable(plan, local, checks_json=not self.flags["no_check"])
         changes = [(e.path, e.before, e.after, e.path in hidden) for e in plan.edits]
-        show_changes(changes, plan.kept, live.left_alone)
+        show_changes(
+            changes, plan.kept, live.left_alone, hides_on_request=self.flags["hide_values"]
+        )
         for warning in warnings:
             warn(visible(warning))
         files = [local[edit.path].file for edit in plan.edits if edit.path in local]

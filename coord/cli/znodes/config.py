@@ -351,7 +351,7 @@ def _fetch_once(folder: Path, path: str, hosts: str, **flags: Any) -> None:
 
         plan, live, hidden = in_session(hosts, settings, compare)
         changes = [(str(e.file), e.before, e.after, e.path in hidden) for e in plan.edits]
-        show_changes(changes, plan.kept, live.left_alone)
+        show_changes(changes, plan.kept, live.left_alone, hides_on_request=flags["hide_values"])
         if not plan.edits or flags["dry_run"]:
             return
         if live.is_empty and any(e.after is None for e in plan.edits) and not flags["allow_empty"]:

@@ -39,6 +39,7 @@ from coord.cli.znodes.reviewing import (
     hides_revert,
     in_session,
     review_options,
+    say_why_hidden,
     show,
 )
 from coord.client import Client, ClientConfig, NoAuth, Znode
@@ -332,6 +333,8 @@ def revert(
         f"{path}: {now} -> the data of version {wanted.version}, of {shown_time(wanted.mtime_ms)}",
         [HIDDEN] if is_secret and not show_values else difference(live and live.data, wanted.data),
     )
+    if is_secret and not show_values:
+        say_why_hidden()
     _require_expected(past, live, if_version)
     with explained(ENDS):
         acl = None if live else acl_to_restore(path, with_last_acl(past, wanted))
@@ -371,6 +374,8 @@ def _revert_subtree(
         is_shown = flags["show_values"] or (each.is_public and not hides_all)
         lines = difference(edit.before and edit.before.data, edit.after) if is_shown else [HIDDEN]
         show(f"{verb} {edit.path}", lines)
+    if not flags["show_values"] and (hides_all or not all(each.is_public for each in undone)):
+        say_why_hidden()
     if (count := len(plan.transactions)) > 1:
         warn(
             f"the revert needs {count} transactions, so readers may see the states"

@@ -10,7 +10,16 @@ import trio
 
 from coord.cli.connecting import Result, no_answer, run_connected
 from coord.cli.options import combined, flag
-from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, Ends, explained, give_up, with_reasons
+from coord.cli.output import (
+    REFUSED,
+    UNAVAILABLE,
+    WRONG,
+    Ends,
+    explained,
+    give_up,
+    warn,
+    with_reasons,
+)
 from coord.cli.server_errors import refusal_text
 from coord.client import (
     Acl,
@@ -45,21 +54,35 @@ def show(heading: str, lines: Iterable[str] = ()) -> None:
     print(text.encode(encoding, "backslashreplace").decode(encoding))
 
 
+def say_why_hidden() -> None:
+    """Explain a diff's hidden values. It uses standard error, because scripts read the diff."""
+    sys.stdout.flush()
+    warn(
+        "values are hidden because closed access or an ACL protects them, and this output may end"
+        " up in a log: add --show-values to see them"
+    )
+
+
 def show_changes(
     changes: Sequence[tuple[str, Any, Any, bool]],
     kept: Sequence[str],
     left_alone: Mapping[str, str],
+    *,
+    hides_on_request: bool = False,
 ) -> None:
     """Print a diff for each (name, before, after, is_hidden), and then a summary.
 
     `before` and `after` are each bytes, an object with `data`, or None for a missing znode or file.
     """
     counts = dict.fromkeys(("create", "change", "delete"), 0)
+    has_hidden = False
     for name, before, after, is_hidden in changes:
         verb = "create" if before is None else "delete" if after is None else "change"
         counts[verb] += 1
         old, new = (getattr(side, "data", side) for side in (before, after))
-        show(f"{verb} {name}", [HIDDEN] if is_hidden and (old or new) else difference(old, new))
+        hides = is_hidden and bool(old or new)
+        has_hidden |= hides
+        show(f"{verb} {name}", [HIDDEN] if hides else difference(old, new))
     if kept:
         show(f"kept, though the other side lacks it: {first_few(kept)} (--delete removes it)")
     for reason in dict.fromkeys(left_alone.values()):
@@ -67,6 +90,8 @@ def show_changes(
         show(f"left alone, {reason}: {first_few(paths)}")
     told = ", ".join(f"{count} to {verb}" for verb, count in counts.items() if count)
     print(told or "nothing to change")
+    if has_hidden and not hides_on_request:
+        say_why_hidden()
 
 
 async def hidden_among(

@@ -293,6 +293,7 @@ def test_values_that_an_acl_closes_are_shown_only_if_asked(kit, tmp_path, comman
     write(tmp_path / "app", {"a": b"1", "db/changed": b"secret 2", "db/created": b"secret 3"})
     said = "\n".join(kit.run(config, f"{command} app /app --delete {option}")[1])
     assert {word for word in ("open", "secret") if word in said} == shown
+    assert said.count("values are hidden because") == (0 if option else 1)
 
 
 def test_new_znodes_get_the_default_acl_and_their_values_are_hidden(kit, monkeypatch):

@@ -97,7 +97,7 @@ def test_revert_hides_acl_protected_values_in_piped_output_without_show_values(
     kit.auth = [("digest", "ann:word")]
     kit.preparations = [lambda zk: zk.create("/app", b"b", parse_acl("auth::cdrwa"))]
     words = f"revert /app --to 1 --if-version 0 --dry-run {option} --from {night.folder}"
-    assert kit.run(history, words)[1][-1].strip() == line
+    assert f"    {line}" in kit.run(history, words)[1]
 
 
 def test_a_revert_reads_and_writes_outside_the_chroot_of_the_hosts(kit, night, monkeypatch):

@@ -44,7 +44,7 @@ def printed(words, stream_type=io.TextIOWrapper):
     ],
 )
 def test_diffs_hide_values_in_redirected_output_unless_requested(
-    shop, tmp_path, monkeypatch, command
+    shop, tmp_path, monkeypatch, capsys, command
 ):
     for name, value in shop.items():
         monkeypatch.setenv(name, value)
@@ -53,5 +53,7 @@ def test_diffs_hide_values_in_redirected_output_unless_requested(
     logged = printed(command)
     assert "@ values hidden" in logged
     assert "hunter" not in logged
+    assert "hidden because closed access" in capsys.readouterr().err
     assert "hunter2" in printed(f"{command} --show-values")
     assert "hunter2" in printed(command, Screen)
+    assert "hidden" not in capsys.readouterr().err
