@@ -21,5 +21,14 @@ def test_each_source_file_that_the_page_names_exists():
     assert [each for each in named if not (ROOT / "client" / each).exists()] == []
 
 
+def test_each_test_that_the_page_names_exists():
+    named = re.findall(r"`(tests/[\w/]+\.py)::(\w+)`", MAP)
+    assert len(named) == MAP.count("* Test:") > 0
+    missing = [
+        name for file, name in named if f"def {name}(" not in (ROOT / file).read_text("utf-8")
+    ]
+    assert missing == []
+
+
 def test_the_top_folder_of_the_client_has_no_private_modules():
     assert list((ROOT / "client").glob("_[a-z]*.py")) == []
