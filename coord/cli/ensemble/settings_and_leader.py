@@ -59,7 +59,7 @@ from coord.wire.requests import AlterReply
     "--leader-by-links/--no-leader-by-links",
     default=None,
     help="Whether a leader hands over when its links are much slower than another voter's, or"
-    " lose packets.",
+    " lose packets. A leader whose links are too narrow for the writes hands over either way.",
 )
 @json_option()
 @dry_run_option
