@@ -17,7 +17,7 @@ from coord.client._conversion.field_types import (
 
 _WRONG_TYPE = (
     r".*: expected (a list|an object), not "
-    r"|Input should be (an object|a valid (array|list|tuple|set|frozenset|dictionary))"
+    r"|Input should be (an array|an object|a valid (array|list|tuple|set|frozenset|dictionary))"
 )
 """How the strict converter and pydantic refuse a single value for a container."""
 
