@@ -11,7 +11,10 @@ from coord.status.report import Report
 MORE_PROCESSOR_TIME: Final = (
     "Give it more processor time: raise its CPU quota or limit, or take other load off its host"
 )
-PINS: Final = "That pins the leader there: automatic hand-overs stop while it leads"
+PINS: Final = (
+    "That pins the leader there: it no longer hands over to a preferred site, or because of"
+    " latency or packet loss"
+)
 MOVE_THE_LEADER: Final = (
     "It leads, and so slows all writes. If `coord status` with all addresses names an unstarved"
     f" voter, run `coord leader move` to that one. {PINS}"
