@@ -198,6 +198,9 @@ def test_a_test_fails_if_a_deferred_fixture_with_the_kit_never_ran(tmp_path):
 
 
 WIDER = """
+import pytest
+from coord import client
+
 @pytest.fixture(scope="module")
 def zk():
     with client.blocking.connect("127.0.0.1:1", open_stream=pytest.fail) as connected:
@@ -210,9 +213,34 @@ def test_it(zk, number):
 """
 
 
-def test_the_manuals_fixture_covers_fixtures_of_wider_scope(tmp_path):
-    tests = example(page("guide/testing"), "wider-fixture") + WIDER
-    assert "2 passed" in run_with_autouse(tmp_path, tests=tests)
+GLOBALS = """
+import pytest
+from coord import client
+
+config = client.blocking.shared().config("/rate", float)
+config.ready(timeout=60)
+shipped = client.blocking.shared("127.0.0.1:1").counter("/shipped")
+
+def test_plain():
+    assert (config.ready(), shipped.add(1)) == (1, 1)
+
+@pytest.mark.asyncio
+async def test_asyncio():
+    assert (config.ready(), shipped.add(1)) == (1, 1)
+"""
+CONFTEST = example(page("guide/testing"), "conftest")
+
+
+@pytest.mark.parametrize(
+    ("conftest", "tests"),
+    [(CONFTEST, GLOBALS), (CONFTEST.partition("@pytest.fixture")[0], WIDER)],
+    ids=["settings that are read at import", "without in_memory, fixtures of wider scope"],
+)
+def test_the_manuals_conftest_covers(tmp_path, conftest, tests):
+    (tmp_path / "conftest.py").write_text(conftest)
+    (tmp_path / "test_it.py").write_text(tests)
+    output = run_python("-m", "pytest", folder=tmp_path, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    assert "2 passed" in output
 
 
 def test_this_suite_runs_where_pytest_asyncio_is_installed(tmp_path):

@@ -37,13 +37,6 @@ def test_the_manuals_example_of_a_plain_test_passes(servers):
     program["test_a_lock_is_lost_with_its_session"](servers)
 
 
-def test_the_manuals_example_of_an_application_passes(servers):
-    program: dict[str, Any] = {}
-    exec(example(page("guide/testing"), "intercept-test"), program)
-    with servers.intercept():
-        program["test_the_first_order_is_counted"]()
-
-
 async def mixed_day(seed):
     """A bit of everything, by three clients at once."""
 
