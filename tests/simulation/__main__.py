@@ -6,6 +6,9 @@ under the real client library and its recipes. `reservations` is like it, and lo
 `shards` has the faults of `reservations`, and workers of `run_shards` that come and go.
 `timeouts` is like `library`, with callers that time out and are cancelled at any step.
 From seed 100 on, `library`, `shards` and `timeouts` often have the faults of lockouts.py too.
+These and `reservations` also draw five voters, observers, lost messages and changes of members:
+see combinations.py. In the table, "seeds:" counts the runs that have drawn a combination, and
+"excuse:" the checks that have passed only by an exception to their rule.
 `liveness` has faults that coord must survive, on links like TCP: no living holder may lose
 its lock, and no dead holder may keep it.
 """
@@ -17,6 +20,7 @@ import time
 import traceback
 from collections import Counter
 
+from tests.simulation.combinations import COMBINATIONS
 from tests.simulation.crashing import FATES
 from tests.simulation.impatience import ImpatientRun
 from tests.simulation.library import LibraryRun
@@ -77,6 +81,11 @@ LIBRARY_OTHERS = (
     "access: a holder is changed",
     "log waits for a checkpoint", "checkpoint goes on in the next round",
 )  # fmt: skip
+COMBINED = (
+    *(f"seeds: {name}" for name in COMBINATIONS),
+    "fault loss", "reply from an observer", "reply from a member that has joined",
+    "change: one joins", "change: one leaves", "change: other quorums",
+)  # fmt: skip
 PARTS = {
     "protocol": Run,
     "library": LibraryRun,
@@ -97,22 +106,26 @@ EXPECTED = {
         *(f"premise {number:02}" for number in PREMISES),
     ),
     "library": (
+        *COMBINED,
         *(f"fault {name}" for name in LIBRARY_FAULTS),
         *LIBRARY_OTHERS,
         *(f"premise {number}" for number in (29, 40, 41, *range(50, 62), 70, 71)),
     ),
     "reservations": (
+        *COMBINED,
         *("fault clock jump", "fault pause", "snapshot installed", "windows: by_votes"),
         *("fault congestion", "fault blackout", "a holder lingers"),
         *("a second block is refused", "a second block takes over"),
         *(f"premise {number}" for number in (29, *range(50, 55), 59, 60, 61, *range(80, 86))),
     ),
     "shards": (
+        *COMBINED,
         *("fault power cut", "fault pause", "fault silent client", "flavour asyncio"),
         *("a worker stops", "a last batch is written"),
         *(f"premise {number}" for number in (29, *range(87, 90))),
     ),
     "timeouts": (
+        *COMBINED,
         *("a caller times out", "a caller is cancelled", "a body begins after its timeout"),
         *(f"premise {number}" for number in (29, 50, 51, 55, 59, 60, 61, 75, 76, 77, 78)),
     ),
@@ -195,6 +208,7 @@ def main() -> int:
         answered += run.world.answered
         counts.update(run.world.counts)
         counts.update(run.world.network.sent)
+        counts.update({f"excuse: {cause}": n for cause, n in run.world.excuses.items()})
         counts[f"system {run.plan.quorums.split()[0].partition('=')[0]}"] += 1
     seconds = time.process_time() - begun
     expected = list(dict.fromkeys(name for part in parts for name in EXPECTED[part]))

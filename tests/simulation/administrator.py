@@ -74,6 +74,10 @@ class Administrator(SimulatedClient):
 
     # --------------------------------------------------------------------------------- wishes
 
+    @property
+    def has_changed_members(self) -> bool:
+        return any(self._world.counts[f"change: one {what}"] for what in ("joins", "leaves"))
+
     def _work(self) -> None:
         """Ask for a change now and then, one at a time."""
         if self.is_dead:
@@ -104,7 +108,9 @@ class Administrator(SimulatedClient):
         rng = self._world.random
         voters = now.voters()
         everybody = [member.id for member in now.members]
-        match rng.randrange(7):
+        # A run on real files has time for few changes, so one joins or leaves first.
+        is_first = self._world.plan.has_files and not self.has_changed_members
+        match rng.randrange(3 if is_first else 7):
             case 0 if len(self._world.hosts) < REPLICAS_MAX:
                 return self._wish(joining=[self._new_server()])
             case 1 if len(self._world.hosts) < REPLICAS_MAX:
@@ -184,7 +190,7 @@ class Administrator(SimulatedClient):
     # ------------------------------------------------------------------------------- machines
 
     def _look_after_machines(self) -> None:
-        """Stop those that were removed, or never let in, and do not end by themselves."""
+        """Stop those that were removed, or never let in, and cannot end by themselves."""
         world = self._world
         world.timeline.after(LOOK_MS * MS, self._look_after_machines)
         leader = world.leader
@@ -198,9 +204,24 @@ class Administrator(SimulatedClient):
         known = [configuration, *(after for _, after in asked)]
         outsiders = {n for n in world.hosts if not any(each.member(n) for each in known)}
         for number in sorted(outsiders & self._outsiders):
-            world.counts["removed while it was away"] += 1
-            world.retire(number)
+            if cause := self._why_it_stays(number, configuration):
+                world.counts["removed while it was away"] += 1
+                world.excuses[f"no exit, {cause}"] += 1
+                world.retire(number)
         self._outsiders = outsiders
+
+    def _why_it_stays(self, number: int, configuration: Configuration) -> str:
+        """Say why an outsider may not know that it is one. Without a cause, it has to exit.
+
+        A replica exits when all members that it knows have refused it, if its log names it.
+        """
+        world = self._world
+        life = world.hosts[number].life
+        if life is not None and not life.node.has_joined:
+            return "it has never joined"
+        if life is not None and not all(map(configuration.member, life.node.others)):
+            return "a peer has left too"
+        return "faults go on" if world.faults.change else ""
 
 
 def _ids(text: bytes) -> Iterator[int]:

@@ -382,9 +382,12 @@ class ObservedHistory:
 
     def _check_expiry(self, session: int) -> None:
         held_until_us = self.held_until_us.get(session)
-        if held_until_us is None or session in self._banned:
+        if held_until_us is None:
             return
         ended_us = self.ended_us[session]
+        if session in self._banned:
+            self._world.excuses["29, a local session has moved"] += ended_us < held_until_us
+            return
         require(
             ended_us >= held_until_us,
             f"29: session {session} expired {held_until_us - ended_us} us too early",

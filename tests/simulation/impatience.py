@@ -18,6 +18,7 @@ import attrs
 
 from coord import client
 from coord.client._requests.waiting import TRY_SECONDS
+from tests.simulation.combinations import combined
 from tests.simulation.library import LibraryRun, draw_library_plan
 from tests.simulation.plan import Faults, Plan
 from tests.simulation.programs import CONVERGENCE_SECONDS, LEASE_SECONDS, Queueing
@@ -228,7 +229,7 @@ class ImpatientRun(LibraryRun):
     @staticmethod
     def draw_plan(seed: int) -> Plan:
         """Take the faults of a library plan that the group does not decide."""
-        plan = draw_library_plan(seed)
+        plan = combined(draw_library_plan(seed))
         faults = Faults() if _is_calm(seed) else attrs.evolve(plan.faults, access=Faults().access)
         return attrs.evolve(plan, clients=4, faults=faults)
 

@@ -2,7 +2,8 @@
 
 A few clients run one of the `programs`, each in Trio or asyncio. Meanwhile replicas lose power, and
 connections break or fall silent. Then the faults end, and a new client checks what is stored.
-At last, two new workers try to take one job: see `skipping`.
+At last, two new workers try to take one job: see `skipping`. Most runs with many replicas leave
+that out, to save time.
 """
 
 import logging
@@ -10,7 +11,7 @@ import os
 import random
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 
@@ -25,6 +26,7 @@ from coord.client._flavours.mailbox import Mailbox
 from coord.client._session import introduction
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import ClientStream
+from coord.consensus.configuration import MemberRole
 from coord.consensus.log import EntryKind, LogEntry
 from coord.consensus.settings import Limits
 from coord.operations import recent_changes
@@ -34,6 +36,7 @@ from coord.wire.requests import IntroduceRequest
 from tests.simulation import crashing, lockouts, programs
 from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.clock import MS
+from tests.simulation.combinations import COMBINATIONS, combined, is_costly
 from tests.simulation.device import Devices
 from tests.simulation.evicting import Evicting
 from tests.simulation.faults import Nemesis
@@ -45,6 +48,7 @@ from tests.simulation.flavours import (
     TrioFlavour,
 )
 from tests.simulation.history import Sent
+from tests.simulation.host import Host
 from tests.simulation.invariants import Violation
 from tests.simulation.network import hold_until
 from tests.simulation.pipe import ClientPipe
@@ -78,6 +82,7 @@ PROGRAMS = (
     crashing.Crashing,
     programs.Releasing,
 )
+CHANGE_SECONDS = 5
 LAG_US = 150 * MS
 """On a slow line: more than the share of a lease or a session that a client keeps in reserve."""
 
@@ -182,6 +187,7 @@ class ClientLine:
     def receive(self, pipe: StreamPipe, data: bytes) -> None:
         self.answered_at = max(self.answered_at, pipe.departures.popleft() / SECOND)
         pipe.tap.received(data)
+        self.world.count_reply(pipe.process.id)
         pipe.stream.arrived(data)
         self.world.clock.wake()
         if self.after_reply is not None:
@@ -191,9 +197,10 @@ class ClientLine:
         pipe.stream.arrived(None)
         self.world.clock.wake()
 
-    async def open_stream(self, _host: str, port: int) -> trio.abc.Stream:
+    async def open_stream(self, name: str, port: int) -> trio.abc.Stream:
         await trio.sleep_until(max(self._silent_until, self._barred_until) / SECOND)
-        life = self.world.hosts[port].life
+        host = self.world.host_at(name, port)
+        life = host and host.life
         if life is None:
             raise ConnectionRefusedError(f"replica {port} is down")
         self._pipes = [*(each for each in self._pipes if each.is_open), StreamPipe(self, life)]
@@ -257,12 +264,21 @@ class LibraryUser:
         if world.plan.faults.access or world.has_lockouts:
             options.setdefault("auth", [("digest", CREDENTIAL.decode())])
         options.setdefault("session_timeout", 2 * world.plan.tick_ms / 1000)
+        if world.plan.faults.change:
+            options.setdefault("follow_members", True)
         return self.flavour.connect(
-            ",".join(f"replica:{number}" for number in world.replicas),
+            ",".join(f"replica:{number}" for number in self._known_replicas()),
             open_stream=self.line.open_stream,
             clock=world.clock.current_time,
             **options,
         )
+
+    def _known_replicas(self) -> Sequence[int]:
+        """One client knows only the observers, as in a site without voters."""
+        plan = self.line.world.plan
+        if plan.observers and self.number == 1 + plan.seed % 3 % 2:
+            return plan.replicas[plan.voters :]
+        return self.line.world.replicas
 
 
 class LibraryWorld(World):
@@ -274,9 +290,10 @@ class LibraryWorld(World):
         super().__init__(plan, is_traced=is_traced)
         self.clock = TimelineClock(self.timeline)
         self.session_ends = SessionEnds(self)
-        self.refusals = Refusals(self.counts)
+        self.refusals = Refusals(self.counts, self.excuses)
         self.renewed_at = 0.0
         """When a write to the term of a lease was last applied, in seconds."""
+        self.counts.update(f"seeds: {name}" for name, has in COMBINATIONS.items() if has(plan))
 
     def plan_lockouts(self) -> None:
         """Enforce grants. Call this before the first replica starts."""
@@ -287,11 +304,31 @@ class LibraryWorld(World):
         self.clients.append(ClientLine(self))
         return self.clients[-1]
 
+    def host_at(self, name: str, port: int) -> Host | None:
+        """Resolve "replica:ID" of a connection string, or "cID:PORT" of the configuration.
+
+        The operator points the former at another machine once its own is gone. Otherwise a client
+        that was away while all members were replaced could never come back.
+        """
+        if name == "replica":
+            return self.hosts.get(port) or self.hosts[self.replicas[port % len(self.hosts)]]
+        host = self.hosts.get(int(name.removeprefix("c")))
+        return host if host and host.port == port else None
+
+    def count_reply(self, replica: int) -> None:
+        configuration = self.history.configuration
+        member = configuration and configuration.member(replica)
+        if member and member.role == MemberRole.OBSERVER:
+            self.counts["reply from an observer"] += 1
+        if replica not in self.plan.replicas:
+            self.counts["reply from a member that has joined"] += 1
+
     def applied_first(self, entry: LogEntry) -> None:
         """The programs check the writes; the history knows only those of simulated clients."""
         self.refusals.apply(entry)
         if entry.kind == EntryKind.CONFIGURATION:
             super().applied_first(entry)
+            self.history.configuration_zxid = self.refusals.machine.configuration_version
         elif b"/term-" in entry.payload:
             self.renewed_at = self.clock.current_time()
 
@@ -311,7 +348,7 @@ class LibraryRun(Run):
 
     @staticmethod
     def draw_plan(seed: int) -> Plan:
-        return with_congestion(draw_library_plan(seed))
+        return combined(with_congestion(draw_library_plan(seed)))
 
     def to_the_end(self) -> None:
         world = self.world
@@ -324,6 +361,8 @@ class LibraryRun(Run):
                 world.answered = self.program.steps
             if world.clock.failure is not None:
                 raise world.clock.failure
+            if world.administrator is not None:
+                self._demand("let go who was removed", self._is_settled)
             self._demand("bring everybody level", self._all_applied)
 
     @contextmanager
@@ -363,7 +402,8 @@ class LibraryRun(Run):
                 await self._use_under_faults()
                 await self._use(LibraryUser(0, ClientLine(world), TrioFlavour()), self._audit)
                 limit.relative_deadline = RECOVERY_MS / 1000
-                await self._skip_if_taken()
+                if not is_costly(self.plan) or world.chance(0.2):
+                    await self._skip_if_taken()
         if limit.cancelled_caught:
             raise Violation("59: no progress: a client does not end after the faults")
 
@@ -390,17 +430,29 @@ class LibraryRun(Run):
             nemesis.is_on = False
             world.calm()
             self._keep_starting()
+            if world.administrator is not None:
+                await self._end_changes()
             if world.has_lockouts:
                 await undone.wait()
             self.program.is_over = True
 
+    async def _end_changes(self) -> None:
+        """If the faults have prevented every change of members, allow a little time for one."""
+        administrator = self.world.administrator
+        with trio.move_on_after(CHANGE_SECONDS):
+            while not administrator.has_changed_members:  # noqa: ASYNC110 - it has no events
+                await trio.sleep(0.1)
+        administrator.die()
+
     async def _add_user(self, operator: LibraryUser) -> None:
-        """Replicas may crash already, and no nemesis restarts them yet."""
+        """Replicas may crash or be cut off already, and no nemesis ends that yet."""
 
         async def restart() -> None:
             while True:
                 await trio.sleep(0.2)
                 self.world.start_all()
+                if self.world.network.cut:
+                    self.world.network.mend()
 
         async with trio.open_nursery() as tasks:
             tasks.start_soon(restart)

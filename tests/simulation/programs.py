@@ -1,7 +1,8 @@
 """What the clients of a seed do with the real client library, and what must hold of it, by number.
 
 50. A lock, an election or a lease has one holder: when a body begins, no other body runs that
-    heeds its cancellation, and no other hold says that it has time left.
+    heeds its cancellation, and no other hold says that it has time left. No client can stop a body
+    that ignores its cancellation: 52 protects the data from that one.
 51. Each holder's token is greater than that of every holder before.
 52. A former holder's write, under its guard or through a fence, is refused once a later holder has
     written. Such writes are applied in the order of their tokens.
@@ -132,6 +133,7 @@ class Locking(Program):
             duration = self.duration(zk)
             rivals = [each.token for each in self._holds if each.seconds_left()]
             self.require(not rivals and not self._heeding, f"50: {token} holds beside another")
+            user.line.world.excuses["50, a cancellation is ignored"] += bool(self._late)
             self.require(token > self._token, f"51: token {token} comes after {self._token}")
             self._token = token
             self._holds.append(held)

@@ -2,9 +2,11 @@
 
 60. `Taken` is true: during the call, the servers had a znode of another client, or one of this
     client that had not been released or withdrawn. After a lockout, the znodes of the client's
-    ended session count too: the servers keep them until its timeout (`timeouts`, seed 710070).
+    ended session count too: the servers keep them until its timeout, so that its lock has no
+    second holder.
 
 A caller passes its label as the recipe's data, so the check needs no record of the client's znodes.
+A znode without a label, as those of `reserving` are, may be anybody's, and counts as another's.
 """
 
 import math
@@ -52,23 +54,31 @@ class Contender:
 
     path: str
     call: Call | None = None
-    """None without a label. The znode then counts as another client's."""
+    """None without a label."""
     deleted_at: float = math.inf
 
     def blocks_until(self, zk: client.Client) -> float:
         is_own = self.call is not None and self.call.zk is zk and not self.call.is_left_to_expire
         return min(self.deleted_at, self.call.released_at) if is_own else self.deleted_at
 
+    def excuse(self, zk: client.Client, began: int) -> str:
+        """Name the exception by which this znode justifies a `Taken`; "" if it needs none."""
+        if self.call is None:
+            return "60, a znode without a label"
+        is_released = self.call.zk is zk and self.call.released_at < began
+        return "60, a locked-out session" if is_released else ""
+
 
 class Refusals(Audience):
     """Applies the log to a tree of its own, and notes when each contender was deleted."""
 
-    def __init__(self, counts: Counter[str]) -> None:
+    def __init__(self, counts: Counter[str], excuses: Counter[str]) -> None:
         self.has_lockouts = False
         self._counts = counts
+        self._excuses = excuses
         self._moments = count()
         """Orders the events. The clock cannot: a release and the next call may share its time."""
-        self._machine = StateMachine(DictStore())
+        self.machine = StateMachine(DictStore())
         self._calls: dict[bytes, Call] = {}
         self._contenders: list[Contender] = []
         self._living: dict[bytes, Contender] = {}
@@ -76,13 +86,11 @@ class Refusals(Audience):
     def apply(self, entry: LogEntry) -> None:
         known = len(self._contenders)
         if entry.kind == EntryKind.CONFIGURATION:
-            self._machine.configure(entry.payload, 0)
+            self.machine.configure(entry.payload, 0)
         elif entry.kind == EntryKind.OPERATIONS:
-            self._machine.apply(entry.payload, self)
+            self.machine.apply(entry.payload, self)
         for new in self._contenders[known:]:
-            if label := re.search(
-                rb"<call \d+>", self._machine.store.get(new.path.encode()) or b""
-            ):
+            if label := re.search(rb"<call \d+>", self.machine.store.get(new.path.encode()) or b""):
                 new.call = call = self._calls[label[0]]
                 if self.has_lockouts:
                     call.session = getattr(call.zk, "_target", call.zk)._calls.loop.session
@@ -107,9 +115,11 @@ class Refusals(Audience):
             if isinstance(refusal, client.Taken):
                 near = (each for each in self._contenders if each.path.startswith(folder))
                 others = (each for each in near if each.call is not call)
-                is_true = any(each.blocks_until(zk) >= began for each in others)
-                require(is_true, f"60: nobody was ahead, but a caller got Taken: {refusal}")
+                ahead = [each for each in others if each.blocks_until(zk) >= began]
+                require(bool(ahead), f"60: nobody was ahead, but a caller got Taken: {refusal}")
                 self._counts["premise 60"] += 1
+                if all(excuses := {each.excuse(zk, began) for each in ahead}):
+                    self._excuses.update(excuses)
             raise
 
     def note_release(self, call: Call) -> None:

@@ -24,12 +24,14 @@ from coord.consensus.log import EntryKind, LogEntry
 from coord.operations import batch
 from coord.operations.context import Audience
 from coord.operations.machine import StateMachine
+from coord.quorums import parse
 from coord.state.dict_store import DictStore
 from coord.wire.locks.names import sort_names
 from coord.wire.numbers import EventType, OpCode
 from coord.wire.opcodes import EXCHANGES
 from coord.wire.reservations import ENDINGS, SIGN, Act, ReservationReply, ReserveRequest, Stage
 from tests.simulation.clock import DRIFT_PPM_MAX, MS
+from tests.simulation.combinations import combined
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariants import SLACK_US, require
 from tests.simulation.library import LibraryRun, LibraryWorld, draw_library_plan
@@ -51,6 +53,8 @@ class ExpiryBounds:
     earliest: int = 0
     latest: int = 0
     asks: int = 0
+    delays: Counter[str] = attrs.Factory(Counter)
+    """How much of `latest` is due to each cause of a late expiry."""
 
 
 class Witness(Audience):
@@ -154,25 +158,45 @@ class Witness(Audience):
             self._require(first == token, f"80: {token} holds behind {first}")
         drift = time_ms * DRIFT_PPM_MAX // 1000 + SLACK_US
         promised.earliest = max(promised.earliest, now + time_ms * MS - drift)
-        promised.latest = max(promised.latest, now + time_ms * MS + LATE)
+        if (latest := now + time_ms * MS + LATE) > promised.latest:
+            promised.latest = latest
+            promised.delays.clear()
 
     def _check_deadlines(self) -> None:
         world = self._world
-        leaders = self._world.counts["role established"]
-        excused = CHECK_INTERVAL * self._is_troubled() + LATE * (leaders - self._leaders)
+        now = world.timeline.now
+        leaders = world.counts["role established"]
+        delays = Counter({"a new leader": LATE * (leaders - self._leaders)})
         self._leaders = leaders
+        if trouble := self._trouble():
+            delays[trouble] = CHECK_INTERVAL
         for token, promised in self.living.items():
-            promised.latest += excused
-            self._require(world.timeline.now <= promised.latest, f"82: {token} ends too late")
+            promised.latest += delays.total()
+            promised.delays += delays
+            self._require(now <= promised.latest, f"82: {token} ends too late")
+            for cause, delay in promised.delays.items():
+                if now > promised.latest - delay:
+                    world.excuses[f"82, {cause}"] += 1
         world.timeline.after(CHECK_INTERVAL, self._check_deadlines)
 
-    def _is_troubled(self) -> bool:
+    def _trouble(self) -> str:
+        """Say why no expiry may commit now. An expiry is a write, so it needs a leader's quorum."""
         world = self._world
-        if world.leader is None or world.network.cut or world.network.congested_until:
-            return True
-        delays = [max(each.paused_until, each.slow_until) for each in world.hosts.values()]
-        is_delayed = max([*delays, *world.network.held_until.values()]) > world.timeline.now
-        return is_delayed or not world.system.is_replication_quorum(set(world.living))
+        network = world.network
+        now = world.timeline.now
+        if world.leader is None:
+            return "no leader or quorum"
+        in_force = world.hosts[world.leader].life.node._journal.configurations.in_force
+        systems = [parse(each.quorums, each.voters()) for each in in_force]
+        voters = {world.leader}.union(*(each.voters() for each in in_force))
+        if not all(each.is_replication_quorum(voters & {*world.living}) for each in systems):
+            return "no leader or quorum"
+        held = [link for link, until in network.held_until.items() if until > now]
+        if any(map(voters.issuperset, (*network.cut, *network.congested_until, *held))):
+            return "a stalled link"
+        hosts = (each for each in world.hosts.values() if each.id in voters)
+        is_stalled = any(max(each.paused_until, each.slow_until) > now for each in hosts)
+        return "a stalled voter or disk" if is_stalled else ""
 
 
 class Reserving(Locking):
@@ -260,6 +284,33 @@ class ReservingWorld(LibraryWorld):
         self.witness.apply(entry)
 
 
+def draw_reserving_plan(seed: int) -> Plan:
+    """Extend the seed's library plan with more faults, and run longer than a TTL."""
+    plan = draw_library_plan(seed)
+    rng = random.Random(f"reservations {seed}")
+    faults = attrs.evolve(
+        plan.faults,
+        access=0,
+        cut_in_flush=plan.faults.cut_in_flush / 4,
+        wall_jump=500,
+        pause=sometimes(rng, 0.7, 1000, 2000),
+        resign=sometimes(rng, 0.4, 1500),
+        clog=sometimes(rng, 0.3, 1500),
+        unlink=sometimes(rng, 0.3, 1500),
+        duplicates=rng.choice((0.0, 0.05)),
+    )
+    other = with_fast(rng, draw_quorums(rng, plan.replicas), plan.replicas)
+    plan = attrs.evolve(
+        plan,
+        faults=faults,
+        faulty_ms=6000,
+        clients=3,
+        quorums=rng.choice((plan.quorums, plan.quorums, other)),
+        has_local_sessions=rng.random() < 0.3,
+    )
+    return with_congestion(plan)
+
+
 class ReservingRun(LibraryRun):
     world_class = ReservingWorld
 
@@ -269,27 +320,4 @@ class ReservingRun(LibraryRun):
 
     @staticmethod
     def draw_plan(seed: int) -> Plan:
-        """Extend the seed's library plan with more faults, and run longer than a TTL."""
-        plan = draw_library_plan(seed)
-        rng = random.Random(f"reservations {seed}")
-        faults = attrs.evolve(
-            plan.faults,
-            access=0,
-            cut_in_flush=plan.faults.cut_in_flush / 4,
-            wall_jump=500,
-            pause=sometimes(rng, 0.7, 1000, 2000),
-            resign=sometimes(rng, 0.4, 1500),
-            clog=sometimes(rng, 0.3, 1500),
-            unlink=sometimes(rng, 0.3, 1500),
-            duplicates=rng.choice((0.0, 0.05)),
-        )
-        other = with_fast(rng, draw_quorums(rng, plan.replicas), plan.replicas)
-        plan = attrs.evolve(
-            plan,
-            faults=faults,
-            faulty_ms=6000,
-            clients=3,
-            quorums=rng.choice((plan.quorums, plan.quorums, other)),
-            has_local_sessions=rng.random() < 0.3,
-        )
-        return with_congestion(plan)
+        return combined(draw_reserving_plan(seed))

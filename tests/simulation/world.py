@@ -53,6 +53,8 @@ class World:
         self.random = random.Random(f"world {plan.seed}")
         self.timeline = Timeline(1000 * MS)
         self.counts: Counter[str] = Counter()
+        self.excuses: Counter[str] = Counter()
+        """How often a check has passed only by an exception to its rule, by cause."""
         self.is_traced = is_traced
         self.lines: list[str] = []
         self.system = parse(plan.quorums, range(1, plan.voters + 1))

@@ -35,7 +35,7 @@ from tests.simulation.library import PROGRAMS, LibraryRun, draw_library_plan
 from tests.simulation.liveness.plan import Fault, LivenessPlan
 from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.plan import SMALL, TINY, Plan, access_only_plan, draw_plan
-from tests.simulation.reserving import ReservingRun
+from tests.simulation.reserving import ReservingRun, draw_reserving_plan
 from tests.simulation.run import Run
 from tests.simulation.sharding import ShardingRun
 
@@ -217,6 +217,7 @@ def _focused_plan(seed: int, bug: Bug) -> Plan:
     Most bugs in access control, reservations or shards use the seed's plan. Others run without
     users and sites, and hosts wake on every tick. Only bugs in the deletion of a session's
     ephemeral znodes get a tiny work budget, which spreads that deletion over several rounds.
+    No plan has the additions of `combinations`.
     """
     if bug is access.pings_at_a_lagging_replica_do_not_count:
         return access_only_plan(seed)
@@ -224,7 +225,7 @@ def _focused_plan(seed: int, bug: Bug) -> Plan:
     if bug in OF_ACCESS:
         return draw_library_plan(seed) if is_library else draw_plan(seed)
     if bug in OF_RESERVATIONS + OF_SHARDS:
-        return _run_of(bug).draw_plan(seed)
+        return draw_reserving_plan(seed)
     plan = (
         draw_library_plan(seed)
         if is_library

@@ -1,0 +1,46 @@
+"""Each exception that a check makes has a seed that needs it.
+
+If a seed no longer does, look for another: the table of `python -m tests.simulation` counts each
+excuse. If no seed needs an excuse, remove it from its check.
+"""
+
+import attrs
+import pytest
+
+from tests.simulation.device import needs_device
+from tests.simulation.impatience import ImpatientRun
+from tests.simulation.library import LibraryRun
+from tests.simulation.plan import Faults
+from tests.simulation.reserving import ReservingRun
+from tests.simulation.run import Run
+
+pytestmark = needs_device
+
+
+@pytest.mark.parametrize(
+    ("kind", "seed", "excuses"),
+    [
+        (Run, 52, {"no exit, a peer has left too"}),
+        (Run, 173, {"29, a local session has moved"}),
+        (LibraryRun, 281, {"no exit, it has never joined", "no exit, faults go on"}),
+        (LibraryRun, 540, {"50, a cancellation is ignored"}),
+        (ReservingRun, 25, {"60, a znode without a label", "82, no leader or quorum"}),
+        (ReservingRun, 65, {"82, a new leader"}),
+        (ImpatientRun, 710070, {"60, a locked-out session"}),
+    ],
+)
+def test_a_seed_needs_its_excuses(kind, seed, excuses):
+    run = kind.of(seed)
+    run.to_the_end()
+    assert excuses <= set(+run.world.excuses)
+
+
+@pytest.mark.parametrize(
+    ("faults", "cause"),
+    [(Faults(congestion=1200), "a stalled link"), (Faults(pause=700), "a stalled voter or disk")],
+)
+def test_a_reservation_expires_late_while_its_quorum_stalls(faults, cause):
+    plan = attrs.evolve(ReservingRun.draw_plan(4), quorums="simple L=1 R=3", faults=faults)
+    run = ReservingRun(plan)
+    run.to_the_end()
+    assert run.world.excuses[f"82, {cause}"] > 0
