@@ -4,7 +4,9 @@ The examples follow from the declared type alone. They never quote the data, whi
 """
 
 import re
-from typing import Any
+from enum import Enum
+from numbers import Number
+from typing import Any, Literal, get_args, get_origin
 
 from coord.client._conversion.field_types import (
     alternatives,
@@ -32,17 +34,30 @@ def how_to_write(cls: Any, *, is_toml: bool = False, is_in_model: bool = False) 
         return ""
     if is_toml:  # such a document cannot be a list
         return "" if is_many(kinds[0]) else "write lines such as key = 1"
-    for_validator = " (for a validator that splits, a text in double quotes)" if is_in_model else ""
+    quote = " (or put the text in double quotes, if a validator splits it)" if is_in_model else ""
     if is_many(kinds[0]):
-        return f"write a list such as {_list_like(kinds[0])}{for_validator}"
-    return f'write an object such as {{"key": 1}}{for_validator}'
+        first, second = (_examples(*item_types(kinds[0], at, 2))[at] for at in (0, 1))
+        return f"write a list such as [{first}, {second}]{quote}"
+    value_types = get_args(kinds[0])[1:] if is_mapping(kinds[0]) else ()
+    return f'write an object such as {{"key": {_examples(*value_types)[0]}}}{quote}'
 
 
-def _list_like(kind: Any) -> str:
-    items = alternatives(*item_types(kind, 0, 2))
-    if any(is_mapping(each) or has_fields(each) for each in items):
-        return '[{"key": 1}, {"key": 2}]'
-    return '["a", "b"]' if str in items else "[1, 2]"
+def _examples(*types: Any) -> tuple[str, str]:
+    """Return two values in JSON that have the form of the first of these types."""
+    kind = alternatives(*types, Any)[0]
+    if get_origin(kind) is Literal:
+        kind = type(get_args(kind)[0])
+    elif isinstance(kind, type) and issubclass(kind, Enum):
+        kind = next((type(each.value) for each in kind), str)
+    if is_many(kind):
+        return "[1, 2]", "[3, 4]"
+    if is_mapping(kind) or has_fields(kind):
+        return '{"key": 1}', '{"key": 2}'
+    if kind is bool:
+        return "true", "false"
+    if kind is Any or (isinstance(kind, type) and issubclass(kind, Number)):
+        return "1", "2"
+    return '"a"', '"b"'  # also paths, URLs, dates and secrets
 
 
 def with_example(problem: str, cls: Any) -> str:

@@ -1,7 +1,9 @@
 """A refusal of `17,42` or `17` shows how to write a list, dict or class."""
 
 from dataclasses import make_dataclass
-from typing import Annotated
+from enum import Enum
+from pathlib import Path
+from typing import Annotated, Literal
 
 import pydantic
 import pytest
@@ -75,6 +77,26 @@ async def test_a_reader_keeps_its_list_and_shows_the_example(zk, path, cls, opti
             await until_quiet()
             assert LIST in config.refused.problems[0]
             assert config.current == valid
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        list[float],
+        list[bool],
+        list[list[int]],
+        list[Path],
+        list[pydantic.SecretStr],
+        list[Literal["a", "b"]],
+        list[Enum("Level", {"LOW": 1, "HIGH": 2})],
+        tuple[str, int],
+        dict[str, str],
+    ],
+)
+def test_the_example_itself_is_accepted(kind):
+    said = refusal(read, model(kind), {"ids": b"x,y"})
+    example = said.partition("such as ")[2].partition(" (")[0]
+    assert read(model(kind), {"ids": example.encode()}).ids
 
 
 def test_the_example_is_in_the_format_of_the_file():
