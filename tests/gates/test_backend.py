@@ -24,7 +24,7 @@ compiled = ["coord/one.py", "coord/two.py"]
 """
 FAILING_COMPILER = """#!/bin/sh
 # Compiles what is small, quickly, and fails as a compiler does that gets no more memory.
-case "$*" in *__native_*) exit 1;; esac
+case "$*" in *build/part_*) exit 1;; esac
 exec cc "$@" -O0
 """
 HEADLESS_COMPILER = """#!/bin/sh
