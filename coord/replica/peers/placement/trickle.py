@@ -47,7 +47,9 @@ COMMIT_TIMEOUTS: Final = 2
 FASTER: Final = 4
 """A successor's links must be this many times faster."""
 ORDINARY_LOSS: Final = 0.02
-"""Twice the share of packets that a supported line may lose. A rate limiter drops more."""
+"""Twice the share of packets that a supported line may lose. A rate limiter usually drops more.
+On a far line, one with a short queue can drop less, and the trial then waits until it drops more.
+"""
 TRIAL_BYTES_MIN: Final = 64 << 10
 TRIAL_BYTES_MAX: Final = 2 << 20
 _PADDING: Final = frozenset({Padding.TAG})
