@@ -24,6 +24,7 @@ from tests.simulation.combinations import COMBINATIONS
 from tests.simulation.crashing import FATES
 from tests.simulation.impatience import ImpatientRun
 from tests.simulation.library import LibraryRun
+from tests.simulation.liveness.plan import COMBINATIONS as LIVENESS_COMBINATIONS
 from tests.simulation.liveness.plan import Fault
 from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.network import NAMES
@@ -130,12 +131,14 @@ EXPECTED = {
         *(f"premise {number}" for number in (29, 50, 51, 55, 59, 60, 61, 75, 76, 77, 78)),
     ),
     "liveness": (
+        *(f"seeds: {name}" for name in LIVENESS_COMBINATIONS),
+        "windows: by_votes",
         *(f"fault {fault.value}" for fault in Fault),
         *("fault lost segment", "planned stop", "drain", "client moved"),
         *("hand-over for a site", "hand-over for links", "hand-over for loss"),
         *("far behind", "change during lag", "change during lag: refused"),
         *("fault one replica down", "a doomed holder moves", "a lock outlasts the fault"),
-        *("released on a crash", *(f"premise {number}" for number in (29, *range(90, 98), 99))),
+        *("released on a crash", *(f"premise {number}" for number in (29, *range(90, 101)))),
     ),
 }
 """For each kind of run, the events that many seeds should cover. The summary lists missing ones."""

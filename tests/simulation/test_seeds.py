@@ -227,9 +227,9 @@ def test_nobody_loses_a_lock_while_disks_stall(seed):
 @pytest.mark.parametrize(
     ("seed", "met"),
     [
-        (104, {"drawn: a grid", "fault stalls", "resignation for a planned stop"}),
-        (107, {"drawn: L=4 R=2", "drawn: lossy leader at 10 s", "resignation for lossy links"}),
-        (111, {"drawn: the fast path", "windows: by_votes", "drawn: observers", "drawn: users"}),
+        (104, {"seeds: a grid", "fault stalls", "resignation for a planned stop"}),
+        (107, {"seeds: L=4 R=2", "seeds: lossy leader at 10 s", "resignation for lossy links"}),
+        (111, {"seeds: the fast path", "windows: by_votes", "seeds: observers", "seeds: users"}),
     ],
 )
 def test_locks_last_and_pass_on_with_flexible_quorums_observers_and_users(seed, met):

@@ -53,7 +53,7 @@ class LivenessWorld(World):
         if plan.has_users:
             self.settings = self.settings.with_access("closed")
         super().__init__(plan, is_traced=is_traced)
-        self.counts.update(f"drawn: {name}" for name in plan.combinations)
+        self.counts.update(f"seeds: {name}" for name in plan.combinations)
         self.clock = TimelineClock(self.timeline)
         rng = random.Random(f"packets {plan.seed}")
         self.tcp = TcpNetwork(self.clock, _lines_of(plan), rng, self.counts)
