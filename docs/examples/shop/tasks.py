@@ -3,8 +3,10 @@
 import os
 import time
 from contextlib import ExitStack
+from json import JSONDecodeError
 
 from celery import Celery, signals
+from kombu.transport import filesystem
 
 import database
 from coord import client
@@ -17,6 +19,8 @@ if BROKER == "filesystem://":  # the messages are files in the folder `queue`
     folders = ["data_folder_in", "data_folder_out", "control_folder"]
     app.conf.broker_transport_options = dict.fromkeys(folders, "queue")
     app.conf.worker_enable_remote_control = False
+    # This broker can hand out a half-written message. Let Celery drop it instead of exiting.
+    filesystem.Transport.connection_errors += (JSONDecodeError,)
 
 
 @signals.worker_init.connect

@@ -75,9 +75,7 @@ class Shop:
     def wait_for(self, condition, what):
         def check():
             assert self.web.running
-            if not self.celery.running:  # the broker of files can hand out half a message
-                assert "JSONDecodeError" in self.celery.output
-                self.celery.start()
+            assert self.celery.running
             return condition()
 
         return wait_for(check, what)
@@ -150,6 +148,13 @@ def test_the_shop_ships_through_killed_workers_a_bad_release_and_a_killed_replic
     assert shop.order(1) == 250
     shop.wait_for(lambda: re.search("(?s)packing order 1.*'skipped'", shop.web.output), "it skips")
     assert shop.publish(*waiting, price="300", packing_time="0s").returncode == 0
+
+    # Celery reads a message that its sender has not written yet, and goes on.
+    (shop.celery.folder / "queue" / "0_unwritten.celery.msg").touch()
+    shop.wait_for(
+        lambda: re.search("(?s)JSONDecodeError.*Connected to.*'skipped'", shop.web.output),
+        "Celery takes jobs again",
+    )
 
     # The packing worker and the leader die during a bad release, and are replaced.
     refused = shop.publish(*waiting, price="0")
