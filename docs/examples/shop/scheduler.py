@@ -1,6 +1,7 @@
 """Elects one of all web workers, which sends the job to Celery at intervals."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -10,9 +11,12 @@ from tasks import ship_orders
 
 
 async def send_jobs(term: client.asyncio.Term) -> None:
+    sent = None
     while True:
-        await asyncio.to_thread(ship_orders.apply_async, expires=60)
-        await asyncio.sleep(config.current.ship_every.total_seconds())
+        if sent is None or time.monotonic() - sent >= config.current.ship_every.total_seconds():
+            await asyncio.to_thread(ship_orders.apply_async, expires=60)
+            sent = time.monotonic()
+        await asyncio.sleep(0.1)  # one long sleep would miss a change of the setting
 
 
 @asynccontextmanager

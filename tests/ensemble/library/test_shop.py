@@ -132,7 +132,7 @@ def ensemble(tmp_path, monkeypatch):
 def shop(folder, ensemble):
     with blocking.connect(session_timeout=40) as zk, ExitStack() as stack:
         shop = Shop(folder, zk)
-        assert shop.publish(ship_every="1s", packing_time="1h").returncode == 0
+        assert shop.publish(ship_every="1h", packing_time="1h").returncode == 0
         for server in (shop.web, shop.celery):
             server.start()
             stack.callback(kill_with_workers, server)
@@ -143,6 +143,9 @@ def shop(folder, ensemble):
 def test_the_shop_ships_through_killed_workers_a_bad_release_and_a_killed_replica(shop, ensemble):
     waiting = ("--wait", f"--timeout={PATIENCE_S}s")
     shop.wait_for(lambda: len(set(shop.contenders(ELECTION))) == 2, "both web workers stand")
+
+    # The leader waits for an hour after its first job, until the interval is shortened.
+    assert shop.publish(ship_every="1s").returncode == 0
 
     # One worker packs for an hour, so the other skips.
     assert shop.order(1) == 250
