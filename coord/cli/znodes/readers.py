@@ -60,10 +60,10 @@ def require_taken(
     print_readers(failed)
     print(summary(rows) + ("" if rows else ", so nothing was checked"), flush=True)
     if failed:
-        names = visible(first_few([row.report.name for row in failed]))
+        names = visible(first_few(list(dict.fromkeys(row.report.name for row in failed))))
         give_up(
             f"the release is written, but these readers have not accepted it: {names}. Correct"
-            " the files and apply again, or run `coord history revert -r`",
+            " the files and apply again, or run `coord history revert -r PATH`",
             NOT_TAKEN,
         )
     if at_least is None and why_incomplete:
