@@ -3,7 +3,8 @@
 60. `Taken` is true: during the call, the servers had a znode of another client, or one of this
     client that had not been released or withdrawn. After a lockout, the znodes of the client's
     ended session count too: the servers keep them until its timeout, so that its lock has no
-    second holder.
+    second holder. So does a znode whose delete the servers have refused: it blocks every client
+    until its own client repeats the delete.
 
 A caller passes its label as the recipe's data, so the check needs no record of the client's znodes.
 A znode without a label, as those of `reserving` are, may be anybody's, and counts as another's.
@@ -56,8 +57,11 @@ class Contender:
     call: Call | None = None
     """None without a label."""
     deleted_at: float = math.inf
+    is_delete_refused: bool = False
 
     def blocks_until(self, zk: client.Client) -> float:
+        if self.is_delete_refused:
+            return self.deleted_at
         is_own = self.call is not None and self.call.zk is zk and not self.call.is_left_to_expire
         return min(self.deleted_at, self.call.released_at) if is_own else self.deleted_at
 
@@ -66,7 +70,9 @@ class Contender:
         if self.call is None:
             return "60, a znode without a label"
         is_released = self.call.zk is zk and self.call.released_at < began
-        return "60, a locked-out session" if is_released else ""
+        if not is_released:
+            return ""
+        return "60, a refused delete" if self.is_delete_refused else "60, a locked-out session"
 
 
 class Refusals(Audience):
@@ -108,11 +114,13 @@ class Refusals(Audience):
         began = next(self._moments)
         call = Call(zk, b"<call %d>" % len(self._calls))
         self._calls[call.label] = call
+        self._note_refused_deletes(zk)
         try:
             yield call
         except client.WouldBlock as refusal:
             self.note_release(call)
             if isinstance(refusal, client.Taken):
+                self._note_refused_deletes(zk)
                 near = (each for each in self._contenders if each.path.startswith(folder))
                 others = (each for each in near if each.call is not call)
                 ahead = [each for each in others if each.blocks_until(zk) >= began]
@@ -121,6 +129,12 @@ class Refusals(Audience):
                 if all(excuses := {each.excuse(zk, began) for each in ahead}):
                     self._excuses.update(excuses)
             raise
+
+    def _note_refused_deletes(self, zk: client.Client) -> None:
+        if self.has_lockouts:
+            for _parent, marker in getattr(zk, "_target", zk)._janitor._repeats:
+                for each in self._living.values():
+                    each.is_delete_refused |= marker in each.path
 
     def note_release(self, call: Call) -> None:
         """Record that the znodes of a call no longer block its own client."""

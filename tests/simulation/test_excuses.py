@@ -27,6 +27,7 @@ pytestmark = needs_device
         (ReservingRun, 25, {"60, a znode without a label", "82, no leader or quorum"}),
         (ReservingRun, 65, {"82, a new leader"}),
         (ImpatientRun, 710070, {"60, a locked-out session"}),
+        (ImpatientRun, 820003, {"60, a refused delete"}),
     ],
 )
 def test_a_seed_needs_its_excuses(kind, seed, excuses):
