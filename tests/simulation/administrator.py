@@ -60,7 +60,17 @@ class Administrator(SimulatedClient):
             roll = Roll(world.system, frozenset((n, world.hosts[n].disk.disk_id) for n in founders))
             if not (roll.elects(whole) and roll.replicates(whole)):
                 return False
-        return all(_can_go_on(each, whole) for each in configurations)
+        return all(self._outlasts(each, whole) for each in configurations)
+
+    def _outlasts(self, configuration: Configuration, whole: set[MemberDisk]) -> bool:
+        """Whether a configuration needs no other disks than these.
+
+        Rot in real files can cost the whole disk later, when a learner has become a needed voter.
+        """
+        learners = {each.id for each in configuration.members if each.role == MemberRole.LEARNER}
+        if self._world.plan.has_files and learners - {number for number, _disk_id in whole}:
+            return False
+        return _can_go_on(configuration, whole)
 
     def _whole_disks(self) -> set[MemberDisk]:
         hosts = self._world.hosts.values()
@@ -99,7 +109,7 @@ class Administrator(SimulatedClient):
                 outcomes.append(next_configuration(now, wanted, known))
             except WrongChangeError:
                 continue  # refused, as it will be
-        if all(_can_go_on(outcome, whole) for outcome in outcomes):
+        if all(self._outlasts(outcome, whole) for outcome in outcomes):
             self._asked += [(version, outcome) for outcome in outcomes]
             self._world.trace("asks for", wanted)
             self._send(OpCode.RECONFIG, attrs.evolve(wanted, config_id=version))

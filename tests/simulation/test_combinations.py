@@ -50,3 +50,9 @@ def test_a_removed_replica_that_runs_on_without_a_cause_is_found(monkeypatch):
     monkeypatch.setattr(Links, "refused", lambda _links, link, _refusal: link.transport.close())
     with pytest.raises(Violation, match="cannot let go who was removed"):
         LibraryRun.of(585).to_the_end()
+
+
+def test_no_rot_hits_a_learner_that_the_quorums_will_need():
+    run = ReservingRun.of(820229)
+    run.to_the_end()
+    assert run.world.counts["change: learner to voter"] > 0
