@@ -128,6 +128,13 @@ def test_clients_come_back_after_a_dropped_password_and_a_revoked_grant(kind):
 
 
 @needs_device
+def test_a_waiter_that_is_cancelled_during_its_create_and_then_refused_leaves_no_znode():
+    run = ShardingRun.of(820134)
+    run.to_the_end()
+    assert run.world.counts["fault revoked grant"] > 0 < run.world.counts["premise 89"]
+
+
+@needs_device
 def test_a_run_with_real_storage_and_trio_and_asyncio_clients_replays_exactly():
     run = LibraryRun.of(3, is_traced=True)
     run.to_the_end()

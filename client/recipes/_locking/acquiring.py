@@ -65,7 +65,7 @@ from coord.client.recipes._locking.queue_view import FEW, QueuePlace, Queues, pe
 from coord.client.session import Prove, Session
 from coord.client.znodes import read_stat
 from coord.wire.connection import Reply
-from coord.wire.errors import QuotaExceeded, SessionExpired
+from coord.wire.errors import NoAuth, QuotaExceeded, SessionClosedRequireSaslAuth, SessionExpired
 from coord.wire.locks.names import Contender, Kind
 from coord.wire.numbers import OpCode
 from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Request, SyncRequest
@@ -204,6 +204,8 @@ class Acquisition:
                 position.line.recall()
             elif isinstance(failure, trio.Cancelled):
                 self._check_for_waste(place, position.line)
+        if not isinstance(failure, (NoAuth, SessionClosedRequireSaslAuth)):
+            place.has_lost_reply = True  # the caller may have given up before its create's reply
         place.remove_by = self._deadlines.cleanup_from_now()
         yield from self._queues.janitor.removing(place)
         is_over = self._base is not None and place.session.ended is not None  # nothing to upgrade

@@ -75,7 +75,7 @@ class Place:
         self.token = 0
         """The zxid at which the place was taken: greater than that of every earlier place."""
         self.has_lost_reply = False
-        """Whether a create went unanswered, so that the znode may exist under an unknown name."""
+        """Whether a create's reply may be lost or unread, so that the znode may exist unseen."""
         self.position: Position | None = None
         """Keeps this client's other tasks from the same lock until the release."""
         self.turn: Position | None = None
@@ -244,6 +244,8 @@ class Janitor:
 
     async def remove(self, place: Place) -> bool:
         """Have a znode deleted; return whether it is gone already. Cannot be cancelled."""
+        if trio.current_effective_deadline() == -math.inf:
+            place.has_lost_reply = True  # the caller may be cancelled before its create's reply
         return await Run(self.removing(place)).finish()
 
     def removing(self, place: Place) -> Steps[bool]:  # noqa: PLR0915 - every release passes here

@@ -1,9 +1,12 @@
 """The client repeats a release that the servers have refused."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 
 from coord import client
+from coord.client import testing
 from tests.client.comeback.mistakes import (
     CLOSED,
     SHOP,
@@ -46,6 +49,33 @@ async def test_another_client_enters_once_the_acls_are_open_again(zk, root, name
     with trio.fail_after(1):
         async with BLOCKS[name](root):
             assert not zk._janitor._repeats
+
+
+class TestWithLatency:
+    @pytest.fixture
+    async def servers(self, with_super_user, autojump_clock):
+        async with testing.ensemble(1, latency=0.01) as made:
+            yield made
+
+    @pytest.mark.costly
+    @pytest.mark.parametrize("name", BLOCKS)
+    async def test_a_caller_that_gives_up_as_its_grant_goes_leaves_nothing(self, zk, root, name):
+        async def enter(seconds):
+            with suppress(client.NoAuth), trio.move_on_after(seconds):
+                async with BLOCKS[name](zk):
+                    await trio.sleep_forever()
+
+        for step in range(14):
+            seconds = 0.005 + 0.02 * step  # about one round trip later each time
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(enter, seconds)
+                await trio.sleep(seconds)
+                async with revoked_grant(None, root):
+                    await trio.sleep(0.2)
+            await trio.sleep(15)  # for the repeat, or for the expiry of a barred session
+            with trio.fail_after(1):
+                async with BLOCKS[name](root):
+                    pass
 
 
 async def test_a_waiter_gets_the_lock_after_the_acls_were_opened_from_the_top(
