@@ -164,7 +164,9 @@ class Reserver(Acquirer):
         """Release a ticket in the background."""
         if (session := self.calls.loop.session) is not None:
             key = ReservationKey(self.calls, self.parent, ticket.id)
-            self.janitor.remove_soon(ReservedPlace(session, key))
+            place = ReservedPlace(session, key)
+            place.token = ticket.token  # tells the janitor that the znode exists
+            self.janitor.remove_soon(place)
 
     @scope
     async def entered(

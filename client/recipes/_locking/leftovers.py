@@ -76,6 +76,8 @@ class Place:
         """The zxid at which the place was taken: greater than that of every earlier place."""
         self.has_lost_reply = False
         """Whether a create's reply may be lost or unread, so that the znode may exist unseen."""
+        self.detached = session.detached
+        """Set once the connection at its start has ended, which may lose a reply too."""
         self.position: Position | None = None
         """Keeps this client's other tasks from the same lock until the release."""
         self.turn: Position | None = None
@@ -215,8 +217,9 @@ class Janitor:
         self._is_stuck = False
         """Whether the latest try has timed out. Tasks then do not wait until one has succeeded."""
         self._inheriting = trio.CancelScope()
-        self._repeats: dict[tuple[str, str], trio.CancelScope] = {}
-        """The tasks that repeat refused deletes, by the parent and the marker of their places."""
+        self._repeats: dict[tuple[str, str], Place] = {}
+        """The places whose deletes were refused, by parent and marker. One task repeats all."""
+        self._repeating = trio.CancelScope()
 
     @property
     def is_idle(self) -> bool:
@@ -302,8 +305,7 @@ class Janitor:
     async def finish(self) -> None:
         """Wait for the deletes. Warn of znodes that stay and outlive the client's session."""
         self._inheriting.cancel()
-        for scope in self._repeats.values():
-            scope.cancel()
+        self._repeating.cancel()
         lasting = [each for each in self._leaving if not each.is_owned or each.session.is_exported]
         try:
             for place in list(self._leaving):
@@ -390,31 +392,52 @@ class Janitor:
         why = f"the servers refused to delete it: {error!r}"
         if not self._sender.is_ending and (leftover := place.leftover()) is not None:
             why += ". The client keeps trying"
-            spawn(self._nursery, self._repeat, leftover)
+            if not self._repeats:
+                self._repeating = trio.CancelScope()
+                spawn(self._nursery, self._repeat)
+            self._repeats[leftover.parent, leftover.marker] = leftover
         _warn_of_leftover(place, why)
 
-    async def _repeat(self, place: Place) -> None:
-        key = place.parent, place.marker
-        if key in self._repeats:  # as for a member that is refused again and again
-            self._repeats[key].cancel()
-        scope = self._repeats[key] = trio.CancelScope()
-        with scope, suppress(ClientClosed):
-            is_gone = False
-            while not (is_gone or (place.is_owned and place.session.ended is not None)):
+    async def _repeat(self) -> None:
+        with self._repeating, suppress(ClientClosed):
+            while self._repeats:
                 await self._calls.loop.pause_after_refusal()
-                with suppress(ZooKeeperError):
-                    # Waiters would get no event while an ACL still hides the znode from them.
-                    for path in filter(None, place.paths):
-                        await self._calls.find(path)
-                    with suppress(NoNode):
-                        await place.take_away(self._calls)
-                    is_gone = True
-        if not scope.cancel_called:
-            del self._repeats[key]
+                await self._repeat_once()
+
+    async def _repeat_once(self) -> None:
+        """Try the deletes in turn. Many callers may have given up at a path, so try it once."""
+        refused: set[str] = set()
+        for key, place in list(self._repeats.items()):
+            if not (place.is_owned and place.session.ended is not None):
+                path = place.path or place.parent
+                if path in refused or not await self._try_again(place):
+                    refused.add(path)
+                    continue
+            if self._repeats[key] is place:  # a member may have been refused again meanwhile
+                del self._repeats[key]
+
+    async def _try_again(self, place: Place) -> bool:
+        """Repeat a refused delete; return whether the znode is gone."""
+        try:
+            # Waiters would get no event while an ACL still hides the znode from them.
+            for path in filter(None, place.paths):
+                await self._calls.find(path)
+            with suppress(NoNode):
+                await place.take_away(self._calls)
+        except ZooKeeperError:
+            return False
+        return True
 
 
 def _warn_of_leftover(place: Place, why: str) -> None:
-    if place.path:
+    if place.path and not place.token:
+        _log.warning(
+            "the znode %s stays behind if this client has created it, because %s. It may be another"
+            " client's, so check that before you delete it",
+            place.path,
+            why,
+        )
+    elif place.path:
         _log.warning(
             "the znode %s stays behind, because %s. Delete it with `coord rm` if it blocks other"
             " clients",
@@ -432,7 +455,7 @@ def _warn_of_leftover(place: Place, why: str) -> None:
 
 def _was_never_created(place: Place, error: ZooKeeperError) -> bool:
     """Whether a cleanup's access error implies that the create failed too, and left no znode."""
-    if place.token or place.has_lost_reply:
+    if place.token or place.has_lost_reply or place.detached.is_set():
         return False
     if isinstance(error, NoAuth):
         lacks_grant = error.reason != ""

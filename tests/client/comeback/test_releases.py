@@ -1,12 +1,13 @@
 """The client repeats a release that the servers have refused."""
 
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
 
 from coord import client
 from coord.client import testing
+from coord.wire.numbers import OpCode
 from tests.client.comeback.mistakes import (
     CLOSED,
     SHOP,
@@ -51,31 +52,87 @@ async def test_another_client_enters_once_the_acls_are_open_again(zk, root, name
             assert not zk._janitor._repeats
 
 
+@asynccontextmanager
+async def reservation(zk):
+    yield await zk.reserve("/shop/x", 600)
+
+
+CREATES = {
+    "lease": (BLOCKS["lease"], OpCode.MULTI),
+    "barrier": (BLOCKS["barrier"], OpCode.CREATE2),
+    "reservation": (reservation, OpCode.RESERVE),
+}
+"""The blocks whose znodes outlive a barred session, and the requests that create them."""
+
+
+async def enter(block, scope):
+    with suppress(client.NoAuth), scope:
+        async with block:
+            pytest.fail("the block has begun")
+
+
 class TestWithLatency:
     @pytest.fixture
     async def servers(self, with_super_user, autojump_clock):
         async with testing.ensemble(1, latency=0.01) as made:
             yield made
 
-    @pytest.mark.costly
-    @pytest.mark.parametrize("name", BLOCKS)
-    async def test_a_caller_that_gives_up_as_its_grant_goes_leaves_nothing(self, zk, root, name):
-        async def enter(seconds):
-            with suppress(client.NoAuth), trio.move_on_after(seconds):
-                async with BLOCKS[name](zk):
-                    await trio.sleep_forever()
+    @pytest.mark.parametrize("reply", ["lost", "abandoned"])
+    @pytest.mark.parametrize("name", CREATES)
+    async def test_a_create_whose_reply_is_not_read_is_withdrawn_after_a_refusal(
+        self, servers, zk, root, nursery, name, reply
+    ):
+        block, opcode = CREATES[name]
+        parents = {"barrier": "/shop", "lease": "/shop/x/lock"}
+        await root.ensure_path(parents.get(name, "/shop/x"))
+        servers.requests.clear()
+        nursery.start_soon(enter, block(zk), scope := trio.CancelScope())
+        if reply == "lost":
+            await servers.drop_next_reply(zk, opcode).wait()
+        else:
+            while not servers.requests[opcode]:  # noqa: ASYNC110 - the servers have no such event
+                await trio.sleep(0.001)
+            scope.cancel()
+        servers.partition(zk)
+        async with revoked_grant(None, root):
+            servers.heal()
+            await trio.sleep(3)
+        await trio.sleep(20)  # for the repeat, and for the expiry of a barred session
+        with trio.fail_after(1):
+            async with block(root):
+                pass
 
-        for step in range(14):
-            seconds = 0.005 + 0.02 * step  # about one round trip later each time
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(enter, seconds)
-                await trio.sleep(seconds)
-                async with revoked_grant(None, root):
-                    await trio.sleep(0.2)
-            await trio.sleep(15)  # for the repeat, or for the expiry of a barred session
-            with trio.fail_after(1):
-                async with BLOCKS[name](root):
-                    pass
+    @pytest.mark.parametrize("name", ["lock", "barrier"])
+    async def test_many_refused_callers_that_gave_up_cost_no_more_than_one(
+        self, servers, zk, root, caplog, name
+    ):
+        async with revoked_grant(None, root):
+            for _ in range(20):
+                await enter(BLOCKS[name](zk), trio.move_on_after(0.005))
+            assert len(zk._janitor._repeats) == 20
+            servers.requests.clear()
+            await trio.sleep(5)
+            assert servers.requests.total() < 10
+        await trio.sleep(10)
+        assert not zk._janitor._repeats
+        assert "coord rm" not in caplog.text  # the znode at that path would be another client's
+
+
+async def test_a_delete_that_stays_refused_holds_up_no_other(zk, root):
+    async with zk.lock("/shop/x"), zk.lock("/shop/y"):
+        await set_acls(root, "/shop", CLOSED)
+    await set_acls(root, "/shop/x", client.OPEN_ACL)
+    with trio.fail_after(6):
+        async with root.lock("/shop/x"):
+            assert await root.get_children("/shop/y")
+
+
+async def test_a_ticket_that_reached_no_caller_is_released_after_a_refusal(zk, root):
+    ticket = await zk.reserve("/shop/x", 600)
+    async with revoked_grant(None, root):
+        zk._take_back(ticket)
+        await trio.sleep(1)
+    assert await root.reserve("/shop/x", 1, timeout=6)
 
 
 async def test_a_waiter_gets_the_lock_after_the_acls_were_opened_from_the_top(
