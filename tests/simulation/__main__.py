@@ -86,6 +86,7 @@ COMBINED = (
     *(f"seeds: {name}" for name in COMBINATIONS),
     "fault loss", "reply from an observer", "reply from a member that has joined",
     "change: one joins", "change: one leaves", "change: other quorums",
+    "seeds: a change under faults",
 )  # fmt: skip
 PARTS = {
     "protocol": Run,

@@ -10,8 +10,8 @@ import attrs
 
 from tests.simulation.plan import Plan, draw_quorums, with_fast
 
-PINNED = frozenset((*range(21), 32, 48, 71, 102, 103, 140, 148, 265, 300, 514, 892, 710026, 710070))
-"""Tests and the bank name these seeds for what happens in them, so they get no additions."""
+PINNED = frozenset((*range(21), 32, 48, 71, 102, 103, 140, 148, 265, 300, 514, 892, 710070))
+"""Tests and the bank rely on what happens in these seeds without any addition."""
 
 COMBINATIONS = {
     "real client, five voters": lambda plan: plan.voters == 5,
@@ -32,11 +32,6 @@ def combined(plan: Plan) -> Plan:
         more = rng.choices("ABC", k=len(plan.replicas) - len(plan.sites))
         plan = attrs.evolve(plan, sites=plan.sites + "".join(more))
     return plan
-
-
-def is_costly(plan: Plan) -> bool:
-    """Whether the additions bring more replicas."""
-    return bool(plan.voters == 5 or plan.observers or plan.faults.change)
 
 
 def _five_voters(plan: Plan, rng: random.Random) -> Plan:

@@ -36,7 +36,7 @@ from coord.wire.requests import IntroduceRequest
 from tests.simulation import crashing, lockouts, programs
 from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.clock import MS
-from tests.simulation.combinations import COMBINATIONS, combined, is_costly
+from tests.simulation.combinations import COMBINATIONS, combined
 from tests.simulation.device import Devices
 from tests.simulation.evicting import Evicting
 from tests.simulation.faults import Nemesis
@@ -402,8 +402,7 @@ class LibraryRun(Run):
                 await self._use_under_faults()
                 await self._use(LibraryUser(0, ClientLine(world), TrioFlavour()), self._audit)
                 limit.relative_deadline = RECOVERY_MS / 1000
-                if not is_costly(self.plan) or world.chance(0.2):
-                    await self._skip_if_taken()
+                await self._skip_if_taken()
         if limit.cancelled_caught:
             raise Violation("59: no progress: a client does not end after the faults")
 
@@ -439,6 +438,7 @@ class LibraryRun(Run):
     async def _end_changes(self) -> None:
         """If the faults have prevented every change of members, allow a little time for one."""
         administrator = self.world.administrator
+        self.world.counts["seeds: a change under faults"] += administrator.has_changed_members
         with trio.move_on_after(CHANGE_SECONDS):
             while not administrator.has_changed_members:  # noqa: ASYNC110 - it has no events
                 await trio.sleep(0.1)
