@@ -202,7 +202,7 @@ class OwnedName(Place):
 
 
 class Janitor:
-    """Deletes the znodes of released places. No place waits for another.
+    """Deletes the znodes of released places. No release waits for another.
 
     The backlog drains once there is a connection, and the places of an ended session need no
     request.
@@ -217,9 +217,10 @@ class Janitor:
         self._is_stuck = False
         """Whether the latest try has timed out. Tasks then do not wait until one has succeeded."""
         self._inheriting = trio.CancelScope()
-        self._repeats: dict[tuple[str, str], Place] = {}
-        """The places whose deletes were refused, by parent and marker. One task repeats all."""
-        self._repeating = trio.CancelScope()
+        self._repeats: dict[tuple[str, str], trio.CancelScope] = {}
+        """The tasks that repeat refused deletes, by the parent and the marker of their places."""
+        self._first_repeats: dict[str, trio.Event] = {}
+        """By path: the end of the first repeat for a znode that may never have been created."""
 
     @property
     def is_idle(self) -> bool:
@@ -305,7 +306,8 @@ class Janitor:
     async def finish(self) -> None:
         """Wait for the deletes. Warn of znodes that stay and outlive the client's session."""
         self._inheriting.cancel()
-        self._repeating.cancel()
+        for scope in self._repeats.values():
+            scope.cancel()
         lasting = [each for each in self._leaving if not each.is_owned or each.session.is_exported]
         try:
             for place in list(self._leaving):
@@ -392,41 +394,39 @@ class Janitor:
         why = f"the servers refused to delete it: {error!r}"
         if not self._sender.is_ending and (leftover := place.leftover()) is not None:
             why += ". The client keeps trying"
-            if not self._repeats:
-                self._repeating = trio.CancelScope()
-                spawn(self._nursery, self._repeat)
-            self._repeats[leftover.parent, leftover.marker] = leftover
+            spawn(self._nursery, self._repeat, leftover)
         _warn_of_leftover(place, why)
 
-    async def _repeat(self) -> None:
-        with self._repeating, suppress(ClientClosed):
-            while self._repeats:
-                await self._calls.loop.pause_after_refusal()
-                await self._repeat_once()
+    async def _repeat(self, place: Place) -> None:
+        key = place.parent, place.marker
+        if key in self._repeats:  # as for a member that is refused again and again
+            self._repeats[key].cancel()
+        scope = self._repeats[key] = trio.CancelScope()
+        # While the refusal lasts, ever more callers may give up before their creates are refused
+        # too. The first at each path finds out for the others when the refusal has ended.
+        path = place.path or place.parent
+        ended = trio.Event()
+        first = ended if place.token else self._first_repeats.setdefault(path, ended)
+        with scope, suppress(ClientClosed):
+            if first is not ended:
+                await first.wait()
+            await self._until_gone(place)
+        if self._first_repeats.get(path) is ended:
+            self._first_repeats.pop(path).set()
+        if not scope.cancel_called:
+            del self._repeats[key]
 
-    async def _repeat_once(self) -> None:
-        """Try the deletes in turn. Many callers may have given up at a path, so try it once."""
-        refused: set[str] = set()
-        for key, place in list(self._repeats.items()):
-            if not (place.is_owned and place.session.ended is not None):
-                path = place.path or place.parent
-                if path in refused or not await self._try_again(place):
-                    refused.add(path)
-                    continue
-            if self._repeats[key] is place:  # a member may have been refused again meanwhile
-                del self._repeats[key]
-
-    async def _try_again(self, place: Place) -> bool:
-        """Repeat a refused delete; return whether the znode is gone."""
-        try:
-            # Waiters would get no event while an ACL still hides the znode from them.
-            for path in filter(None, place.paths):
-                await self._calls.find(path)
-            with suppress(NoNode):
-                await place.take_away(self._calls)
-        except ZooKeeperError:
-            return False
-        return True
+    async def _until_gone(self, place: Place) -> None:
+        is_gone = False
+        while not (is_gone or (place.is_owned and place.session.ended is not None)):
+            await self._calls.loop.pause_after_refusal()
+            with suppress(ZooKeeperError):
+                # Waiters would get no event while an ACL still hides the znode from them.
+                for path in filter(None, place.paths):
+                    await self._calls.find(path)
+                with suppress(NoNode):
+                    await place.take_away(self._calls)
+                is_gone = True
 
 
 def _warn_of_leftover(place: Place, why: str) -> None:

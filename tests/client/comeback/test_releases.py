@@ -109,22 +109,24 @@ class TestWithLatency:
         async with revoked_grant(None, root):
             for _ in range(20):
                 await enter(BLOCKS[name](zk), trio.move_on_after(0.005))
+            await trio.sleep(1)
             assert len(zk._janitor._repeats) == 20
             servers.requests.clear()
             await trio.sleep(5)
             assert servers.requests.total() < 10
-        await trio.sleep(10)
+        await trio.sleep(11)
         assert not zk._janitor._repeats
         assert "coord rm" not in caplog.text  # the znode at that path would be another client's
 
-
-async def test_a_delete_that_stays_refused_holds_up_no_other(zk, root):
-    async with zk.lock("/shop/x"), zk.lock("/shop/y"):
-        await set_acls(root, "/shop", CLOSED)
-    await set_acls(root, "/shop/x", client.OPEN_ACL)
-    with trio.fail_after(6):
-        async with root.lock("/shop/x"):
-            assert await root.get_children("/shop/y")
+    async def test_a_caller_that_stays_refused_holds_up_no_release(self, zk, root):
+        ticket = await zk.reserve("/shop/x", 600)
+        unlisted = [client.Acl(client.Permission.DELETE, client.Id("world", "anyone"))]
+        async with revoked_grant(None, root):
+            await enter(zk.lock("/shop/x"), trio.move_on_after(0.005))
+            zk._take_back(ticket)
+            await trio.sleep(1)
+            await root.set_acls("/shop/x", unlisted)
+        assert await root.reserve("/shop/x", 1, timeout=6)
 
 
 async def test_a_ticket_that_reached_no_caller_is_released_after_a_refusal(zk, root):
