@@ -5,8 +5,8 @@ import pytest
 
 from tests.simulation.device import needs_device
 from tests.simulation.impatience import ImpatientRun
-from tests.simulation.invariants import Violation
 from tests.simulation.library import PROGRAMS, LibraryRun
+from tests.simulation.liveness.limits import Limit
 from tests.simulation.liveness.plan import Fault, draw_liveness_plan
 from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.plan import Faults, access_only_plan
@@ -212,13 +212,10 @@ def test_a_lossy_leader_hands_over_while_clients_work(kind, seed):
     assert run.world.counts["fault lossy leader"] > 0 < run.world.counts["hand-over for loss"]
 
 
-def test_holders_in_the_farthest_site_need_pings_to_outlast_large_writes_on_lossy_lines():
+def test_holders_in_the_farthest_site_outlast_large_writes_on_lossy_lines_with_pings():
     """The manual names this limit and its remedy. About one such seed in 15 meets the limit."""
-    plan = attrs.evolve(draw_liveness_plan(327), holder_sites=10 * "C")
+    plan = draw_liveness_plan(327, Limit.FAR_HOLDER)
     assert plan.fault is Fault.LARGE_WRITES
-    with pytest.raises(Violation, match=r"90: program C\d+ has lost"):
-        LivenessRun(plan).to_the_end()
-
     run = LivenessRun(attrs.evolve(plan, prove="ping"))
     run.to_the_end()
     assert run.world.counts["premise 90"] == 30

@@ -9,7 +9,7 @@ import attrs
 import trio
 
 from coord import client
-from tests.simulation.invariants import require
+from tests.simulation.invariants import Violation, require
 from tests.simulation.liveness.clients import PROGRAM, ClientMachine
 from tests.simulation.liveness.plan import Fault
 from tests.simulation.liveness.world import LivenessWorld
@@ -17,6 +17,7 @@ from tests.simulation.liveness.world import LivenessWorld
 RECIPES = ("lock", "election", "shards", "reservation", "release_on_crash")
 SHARDS = 2
 """The holder and the waiter share these. The waiter has entered when it owns all."""
+DEFAULT_SESSION_S = 10
 STEP_S = 6
 """A holder moves within this time after the fault's start, and dies within as long again."""
 
@@ -35,6 +36,8 @@ class Succession:
     """Until when the dead holder would have relied on its lock."""
     has_lost_host: bool = False
     """Whether the holder's host has died with it, so that its connection stays open."""
+    has_moved: bool = False
+    """Whether the run has forced the holder to reconnect."""
     has_passed: bool = False
 
 
@@ -94,12 +97,37 @@ class Deaths:
         )
         with succession.life, suppress(client.ClientClosed):
             async with connecting as zk:
-                with suppress(client.LockLost):  # a short timeout does not survive every fault
-                    await self._take(zk, succession.recipe, entered)
+                with suppress(client.LockLost):  # `_take` has judged the loss
+                    await self._take(zk, succession, entered)
                 await trio.sleep_forever()
 
-    async def _take(self, zk: client.Client, recipe: str, entered: Callable[[list], None]) -> None:
+    def _judge_loss(self, succession: Succession) -> None:
+        if cause := self._cause_of_loss(succession):
+            self._world.excuses[f"90, {cause}"] += 1
+        else:
+            name = succession.program.machine.name
+            self._world.clock.fail(Violation(f"90: {name} has lost its lock before its death"))
+
+    def _cause_of_loss(self, succession: Succession) -> str | None:
+        """Return why the manual's promise to living holders does not cover a doomed one."""
+        plan = self._plan
+        if plan.fault is Fault.NONE:
+            return None
+        if plan.timeout_s < DEFAULT_SESSION_S:
+            return "a short timeout"
+        if succession.has_moved:
+            return "a reset beside the fault"
+        if plan.recurrence is not None:
+            return "a recurring fault"
+        if succession.recipe == "reservation":
+            return "a renewal is a write"
+        return None
+
+    async def _take(
+        self, zk: client.Client, succession: Succession, entered: Callable[[list], None]
+    ) -> None:
         """Take a recipe's locks, pass the holds to `entered`, and keep them."""
+        recipe = succession.recipe
         path = f"/{recipe}"
         holds = []
 
@@ -111,6 +139,8 @@ class Deaths:
                 await trio.sleep_forever()
             finally:
                 holds.remove(held)
+                if held.lost and zk is succession.zk and succession.died_at == math.inf:
+                    self._judge_loss(succession)
 
         if recipe == "shards":
             await zk.run_shards(path, SHARDS, keep, grace=0)
@@ -143,8 +173,12 @@ class Deaths:
 
         with trio.CancelScope() as scope:
             while True:
-                with suppress(client.LockLost):  # an outage may outlast a new reservation
-                    await self._take(zk, succession.recipe, entered)
+                try:
+                    await self._take(zk, succession, entered)
+                except client.LockLost:
+                    if succession.recipe != "reservation":
+                        raise
+                    self._world.excuses["96, an outage outlasts a new reservation"] += 1
 
     def _trusted_until(self, succession: Succession) -> float:
         if succession.died_at < math.inf:
@@ -160,6 +194,7 @@ class Deaths:
         await trio.sleep(rng.uniform(0, STEP_S))
         if rng.random() < 0.5:
             world.counts["a doomed holder moves"] += 1
+            succession.has_moved = True
             program.unreachable = home
             program.reset_connections()
         # `release_on_crash` needs a connection, so without a fault the move ends first.
@@ -192,6 +227,9 @@ class Deaths:
             f"{number}: a dead holder has /{succession.recipe} for over {bound_s:.1f} s",
         )
         self._world.counts[f"premise {number}"] += 1
+        if trio.current_time() - succession.died_at > self._bound_s(succession, succession.died_at):
+            cause = "a major fault" if self.bounded_from > succession.died_at else "an election"
+            self._world.excuses[f"95 or 96, {cause}"] += 1
 
     def _bound_s(self, succession: Succession, since: float) -> float:
         plan, recipe = self._plan, succession.recipe

@@ -65,8 +65,6 @@ class Elections:
         if world.timeline.now - self._resigned_at < STEADY_US:
             world.counts["hand-over"] += 1  # invariant 100 has judged it
             return
-        if world.timeline.now < self._excused_until:
-            return
         # A leader rightly stops serving if its data arrive, but the answers do not (L4).
         hearing = {
             number
@@ -74,8 +72,12 @@ class Elections:
             if self._hears(number, leader.machine)
             and self._hears(leader.id, world.machines[number])
         }
+        has_quorum = world.system.is_replication_quorum({leader.id, *hearing})
+        if has_quorum and world.timeline.now < self._excused_until:
+            world.excuses["93, a needed link was closed"] += 1
+            return
         require(
-            not world.system.is_replication_quorum({leader.id, *hearing}),
+            not has_quorum,
             f"93: replica {candidate} begins an election, while data keep arriving in both"
             f" directions between leader {leader.id} and {sorted(hearing)}",
         )

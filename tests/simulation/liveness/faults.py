@@ -1,12 +1,12 @@
 """Injects the fault of a liveness run, and makes its planned stop."""
 
 import random
-from contextlib import nullcontext
 
 import trio
 
 from tests.simulation.clock import MS
 from tests.simulation.flavours import SECOND
+from tests.simulation.liveness.limits import Limit
 from tests.simulation.liveness.plan import (
     SILENT_SERVER_BOUND_S,
     SLOW_LINKS_MS,
@@ -39,6 +39,9 @@ class FaultInjector:
         """Return when the fault has lasted as long as the plan says."""
         rng = self._random
         await trio.sleep(rng.uniform(0, 4))
+        if self.plan.meets in (Limit.RESTART_AS_A_FAULT_BEGINS, Limit.RESTART_DURING_A_LARGE_WRITE):
+            await self._restart_too_early(nursery)
+            return
         stops_first = self.plan.fault is Fault.ONE_SERVER or rng.random() < 0.5
         if stops_first:
             await self._restart_one(nursery)
@@ -51,6 +54,12 @@ class FaultInjector:
                     await self._restart_one(nursery)
                 fault.deadline = max(fault.deadline, trio.current_time() + APART_S - SETTLE_S)
             await trio.sleep_forever()
+
+    async def _restart_too_early(self, nursery: trio.Nursery) -> None:
+        self._begin_fault(nursery)
+        await trio.sleep(self._random.uniform(0, APART_S / 2))
+        await self._stop_and_start(nursery)
+        await trio.sleep(APART_S)
 
     def _begin_fault(self, nursery: trio.Nursery) -> None:
         world = self.world
@@ -103,7 +112,7 @@ class FaultInjector:
 
     async def _restart_one(self, nursery: trio.Nursery) -> None:
         """Make the planned stop, between two large writes: to resume a session is a write too."""
-        async with self._programs.lines_in_use if self.plan.avoids_limits else nullcontext():
+        async with self._programs.lines_in_use:
             await self._stop_and_start(nursery)
             await trio.sleep(SETTLE_S)
 

@@ -11,6 +11,7 @@ REASONS = {
     "links are slow": "slow links",
     "links lose packets": "lossy links",
     "times as fast": "narrow links",
+    "a client asked": "a request",
 }
 """By a phrase of the announcement."""
 
@@ -50,7 +51,7 @@ class HandOvers:
     def _is_true(self, reason: str, leader: int, successor: int) -> bool:
         if reason == "a site":
             return self._rank(successor) < self._rank(leader)
-        if not self._are_lines_equal():
+        if reason == "a request" or not self._are_lines_equal():
             return True
         # Distance makes links slow, but neither narrow nor lossy.
         return reason == "slow links" and self._quorum_us(successor) < self._quorum_us(leader)

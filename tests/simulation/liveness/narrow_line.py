@@ -16,6 +16,7 @@ from coord.wire.requests import ReconfigRequest
 from tests.simulation.invariants import require
 from tests.simulation.liveness.clients import PROGRAM, SUPER_USER, ClientMachine
 from tests.simulation.liveness.faults import SETTLE_S, FaultInjector
+from tests.simulation.liveness.limits import Limit
 
 UNNOTICED_S = 2
 """The operator waits this long: the leader cannot foresee the lag of a burst that just began."""
@@ -44,16 +45,23 @@ class NarrowLine(FaultInjector):
                     values = iter(range(int(size / burst.value_bytes) + 1))
                     for _ in range(burst.writers):
                         writing.start_soon(self._write, near, values)
-                    await trio.sleep(UNNOTICED_S + rng.uniform(0, 0.6 * burst.seconds))
-                    if burst.changes_members:
-                        await self._change_members(zk)
-                    else:
-                        await self._restart(rng.choice(behind), nursery)
+                    await self._operate(zk, behind, nursery)
                 await self._until(self._are_all_current, "a replica is behind")
                 if not burst.changes_members:
                     await self._stop_and_start(nursery)
                 await trio.sleep(SETTLE_S)
                 tasks.cancel_scope.cancel()
+
+    async def _operate(self, zk, behind: list[int], nursery: trio.Nursery) -> None:
+        burst = self.plan.narrowing
+        if self.plan.meets is not Limit.CHANGE_AS_A_BURST_BEGINS:
+            await trio.sleep(UNNOTICED_S + self._random.uniform(0, 0.6 * burst.seconds))
+        if burst.changes_members:
+            await self._change_members(zk)
+        elif self.plan.meets is Limit.RESTART_WHILE_ANOTHER_LAGS:
+            await self._restart(self.plan.sites.index("C") + 1, nursery)
+        else:
+            await self._restart(self._random.choice(behind), nursery)
 
     def _narrow(self, near: str, far: str) -> None:
         world = self.world
@@ -90,6 +98,7 @@ class NarrowLine(FaultInjector):
         world.trace("change:", joining, leaving, refusal or "is made")
         world.counts["change during lag"] += 1
         world.counts["change during lag: refused"] += bool(refusal)
+        world.excuses["92, a change would leave only quorums that lag"] += bool(refusal)
 
     def _are_all_current(self) -> bool:
         """Whether `coord status --strict` would exit with 0."""

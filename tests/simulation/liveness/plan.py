@@ -8,31 +8,17 @@ The class of faults, which `docs/operating/sites.md` also states:
 - Before or after it, one replica is stopped as planned and started again, if the others can serve
   every program meanwhile. With a narrow line, the restarts or a change of members come during it.
 
-A holder survives an outage of 4.4 s. These combinations take longer, and are left out:
-
-- A cut between continents, with packet loss. To notice the cut and resume the session in the third
-  site takes up to 4.1 s, and TCP repeats a lost SYN only after 1 s.
-- A restart during a large write. To resume a session is a write, which waits up to 10 s behind it.
-- A default holder that writes during a large write. If its replica lags, it needs a `sync`, and
-  replies come in order. Such holders use `prove="ping"` here. While a line is narrow, none writes.
-- A default holder in C during large writes. Its replica may still lack one such write when the next
-  begins. The holder then leaves that replica, and its resume waits behind the next write.
-- A narrow line with packet loss, with several large writes at once between continents, or with a
-  restart that leaves only quorums with a replica that lags. Writes are then slow, and so is
-  resuming a session.
-
 Seeds 10 to 19, 30 to 39 and so on have a `Recurrence` instead, which may stop all writes. Their
 only programs are a writer, the doomed holders and their waiter.
 
-Seeds 50 to 59 and 90 to 99 of each hundred have a `DiskStall` instead, with all programs. They have
-no restart, and no packet loss while writes wait: a holder that reconnects needs a write. No stall
-begins during a hand-over, which needs the disks.
+Seeds 50 to 59 and 90 to 99 of each hundred have a `DiskStall` instead, with all programs.
 
 The LOSSY_SEEDS of each hundred have a lossy leader instead, and no restart. TCP can stall for any
 time at such loss, so the manual promises nothing to holders, and none of them dies here. Most seeds
 give them the default session all the same, and the others one of LOSSY_SESSION_S.
 
 Each fault also meets other quorums, observers and users: see `_combined`. The PINNED seeds do not.
+`limits` lists the combinations that are left out.
 """
 
 import random
@@ -42,6 +28,7 @@ import attrs
 
 from coord.config import Config
 from coord.consensus.settings import Limits
+from tests.simulation.liveness.limits import Limit
 from tests.simulation.plan import Faults, Plan
 
 DELAYS_MS = {
@@ -183,8 +170,8 @@ class LivenessPlan(Plan):
     narrowing: Burst | None = None
     recurrence: Recurrence | None = None
     disk_stall: DiskStall | None = None
-    avoids_limits: bool = True
-    """Whether events and holders keep clear of the combinations that are left out."""
+    meets: Limit | None = None
+    """The one limit that this run does not avoid."""
     has_users: bool = False
     """Whether access is closed, and each program logs in."""
     session_s: int | None = None
@@ -227,8 +214,8 @@ class LivenessPlan(Plan):
         return usual_s
 
 
-def draw_liveness_plan(seed: int) -> LivenessPlan:
-    plan = _plain_plan(seed)
+def draw_liveness_plan(seed: int, meets: Limit | None = None) -> LivenessPlan:
+    plan = _plain_plan(seed, meets)
     return plan if seed in PINNED else _combined(plan)
 
 
@@ -239,8 +226,8 @@ def _combined(plan: LivenessPlan) -> LivenessPlan:
         (quorums,) = rng.choices(list(QUORUMS), weights=(4, 3, 3, 1))
         sites = QUORUMS[quorums]
         plan = attrs.evolve(plan, quorums=quorums, sites=sites, voters=len(sites))
-    if plan.fault is Fault.LOSSY_LEADER and plan.voters == 3:
-        plan = attrs.evolve(plan, leader_sites="")  # see `_with_lossy_leader`
+    if plan.fault is Fault.LOSSY_LEADER:
+        plan = _with_a_successor(plan)
     observers = rng.choice(("A", "B", "AB")) if rng.random() < 0.3 else ""
     return attrs.evolve(
         plan,
@@ -251,7 +238,7 @@ def _combined(plan: LivenessPlan) -> LivenessPlan:
     )
 
 
-def _plain_plan(seed: int) -> LivenessPlan:
+def _plain_plan(seed: int, meets: Limit | None) -> LivenessPlan:
     rng = random.Random(f"liveness {seed}")
     faults = FAULTS + RECURRING_FAULTS
     fault = faults[seed % len(faults)]
@@ -284,6 +271,8 @@ def _plain_plan(seed: int) -> LivenessPlan:
         has_tls=rng.random() < 0.75,
         crowd=rng.choice((0, 150, 900, 900)),
         timeout_s=round(4 * 10 ** random.Random(f"timeout {seed}").random()),  # 4 to 40
+        holder_sites=10 * "C" if meets is Limit.FAR_HOLDER else "AB",
+        meets=meets,
     )
     if seed % 100 // 10 in (5, 9):
         return _with_disk_stall(plan, rng)
@@ -292,30 +281,42 @@ def _plain_plan(seed: int) -> LivenessPlan:
     if fault in RECURRING_FAULTS:
         return _with_recurrence(plan, rng)
     if fault is Fault.NARROW_LINE:
-        burst = Burst(
-            narrow_mbit=rng.choice((1, 2, 4)),
-            seconds=rng.choice((8, 25, 40)),
-            value_bytes=rng.choice((30_000, 200_000, LARGE_BYTES)),
-            writers=rng.choice((1, 3, 8)),
-            changes_members=rng.random() < 0.5,
-        )
-        if plan.distance == "continents" and burst.value_bytes == LARGE_BYTES:
-            burst = attrs.evolve(burst, writers=1)
-        return attrs.evolve(plan, loss=0.0, narrowing=burst)
-    is_tight = fault is Fault.SITES_CUT and plan.distance == "continents"
-    return attrs.evolve(plan, loss=0.0) if is_tight else plan
+        return _with_narrow_line(plan, rng)
+    if fault is Fault.SITES_CUT and plan.distance == "continents":
+        return _without_loss(plan, unless=Limit.LOSS_BESIDE_A_FAR_CUT)
+    return plan
+
+
+def _without_loss(plan: LivenessPlan, *, unless: Limit) -> LivenessPlan:
+    return attrs.evolve(plan, loss=LOSS_MAX if plan.meets is unless else 0.0)
+
+
+def _with_narrow_line(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
+    burst = Burst(
+        narrow_mbit=rng.choice((1, 2, 4)),
+        seconds=rng.choice((8, 25, 40)),
+        value_bytes=rng.choice((30_000, 200_000, LARGE_BYTES)),
+        writers=rng.choice((1, 3, 8)),
+        changes_members=rng.random() < 0.5,
+    )
+    plan = attrs.evolve(plan, narrowing=burst)
+    return _without_loss(plan, unless=Limit.LOSS_BESIDE_A_NARROW_LINE)
 
 
 def _with_lossy_leader(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
     return attrs.evolve(
-        plan,
+        _with_a_successor(plan),
         fault=Fault.LOSSY_LEADER,
         session_s=LOSSY_SESSION_S,
         distance=rng.choice(("zones", "regions")),
         loss=rng.choice((0.0, LOSS_MAX / 10)),
-        # The only voter of the preferred site would keep the lead.
-        leader_sites=plan.leader_sites if plan.voters == 5 else "",
     )
+
+
+def _with_a_successor(plan: LivenessPlan) -> LivenessPlan:
+    if plan.voters > 3 or plan.meets is Limit.LOSSY_LEADER_ALONE_IN_ITS_SITE:
+        return plan
+    return attrs.evolve(plan, leader_sites="")
 
 
 def _with_disk_stall(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
@@ -327,8 +328,9 @@ def _with_disk_stall(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
         pause_s=rng.choice((2, 6)),
         busy_holders=rng.choice((0, 3)),
     )
-    loss = 0.0 if stall.stops_writes else plan.loss
-    return attrs.evolve(plan, fault=Fault.STALLED_DISKS, disk_stall=stall, loss=loss)
+    if stall.stops_writes and plan.seed in PINNED:
+        plan = attrs.evolve(plan, loss=0.0)
+    return attrs.evolve(plan, fault=Fault.STALLED_DISKS, disk_stall=stall)
 
 
 def _with_recurrence(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:

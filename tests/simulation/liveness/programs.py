@@ -21,6 +21,7 @@ from tests.simulation.liveness.clients import (
     ClientMachine,
     add_users,
 )
+from tests.simulation.liveness.limits import Limit
 from tests.simulation.liveness.plan import (
     LARGE_BYTES,
     LARGE_EVERY_S,
@@ -121,11 +122,12 @@ class Programs:
         name = program.machine.name
         pause_s = self._random.choice(HOLDERS_WRITE_EVERY_S)
         prove = self.plan.prove
-        # A sync waits behind the holder's own write, and so behind any large one. A ping does not.
-        if self.plan.fault is Fault.LARGE_WRITES and pause_s < math.inf and self.plan.avoids_limits:
+        is_at_risk = pause_s < math.inf and self.plan.meets is not Limit.WRITING_HOLDER
+        if self.plan.fault is Fault.LARGE_WRITES and is_at_risk:
             prove = "ping"
         if self.plan.fault is Fault.NARROW_LINE:
-            pause_s = math.inf
+            if is_at_risk:
+                pause_s = math.inf
             # A late sync makes its client leave. A client that only pings has to be sent away.
             prove = self._random.choice((None, "ping"))
             self._nursery.start_soon(self.watched.watch, name, zk)
@@ -202,6 +204,7 @@ class Programs:
             await zk.put(f"/{name}", bytes(size), idempotent=True)
         seconds = trio.current_time() - began
         if began < self.silent_until.get(program.machine, 0):
+            world.excuses["92, its own connection is cut"] += seconds > bound_s
             bound_s = SILENT_SERVER_BOUND_S
         require(seconds <= bound_s, f"92: a write of {name} takes {seconds:.1f} s, not {bound_s} s")
         if seconds > 1:

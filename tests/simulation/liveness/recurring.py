@@ -5,7 +5,6 @@ import random
 
 import trio
 
-from coord import client
 from tests.simulation.flavours import SECOND
 from tests.simulation.liveness.clients import PROGRAM, ClientMachine
 from tests.simulation.liveness.deaths import STEP_S, Deaths
@@ -98,10 +97,6 @@ class RecurringFault:
             task_status.started()
             await has_fault.wait()
             while True:
-                try:
-                    await zk.put("/long", bytes(2 * SEGMENT_BYTES), idempotent=True)
-                    world.answered += 1
-                except (client.ConnectionLoss, client.SessionExpired):
-                    if self._is_minor():
-                        raise
+                await zk.put("/long", bytes(2 * SEGMENT_BYTES), idempotent=True)
+                world.answered += 1
                 await trio.sleep(pause_s)

@@ -2,7 +2,7 @@
 
 Under the lasting faults that `plan` states:
 
-90. No hold is lost.
+90. No hold is lost. `deaths` names the causes for which a doomed holder may lose its own.
 91. No program's session expires.
 92. Every write of a program is answered within the plan's bound. At the end every program writes.
 93. No election but a hand-over begins while data keep arriving in both directions between the
@@ -118,7 +118,7 @@ class LivenessRun(Run):
     async def _inject(self, nursery: trio.Nursery) -> None:
         if self.plan.disk_stall is not None:
             await self._deaths.start(nursery, self._programs.has_fault, faulty=set())
-            await StalledDisks(self.world, self._programs, self._deaths).inject()
+            await StalledDisks(self.world, self._programs, self._deaths).inject(nursery)
         elif self.plan.fault is Fault.LOSSY_LEADER:
             await self._injector.inject(nursery)
         elif self.plan.recurrence is None:

@@ -8,6 +8,8 @@ import trio
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariants import require
 from tests.simulation.liveness.deaths import Deaths
+from tests.simulation.liveness.faults import FaultInjector
+from tests.simulation.liveness.limits import Limit
 from tests.simulation.liveness.programs import Programs
 from tests.simulation.liveness.world import LivenessWorld
 
@@ -15,39 +17,39 @@ AFTER_ELECTION_S = 3
 """No stall begins this soon after a hand-over, which needs the disks."""
 
 
-class StalledDisks:
+class StalledDisks(FaultInjector):
     def __init__(self, world: LivenessWorld, programs: Programs, deaths: Deaths) -> None:
-        self._world = world
+        super().__init__(world, programs, random.Random(f"stalled disks {world.plan.seed}"))
         self._stall = world.plan.disk_stall
-        self._programs = programs
         self._deaths = deaths
-        self._random = random.Random(f"stalled disks {world.plan.seed}")
 
-    async def inject(self) -> None:
+    async def inject(self, nursery: trio.Nursery) -> None:
         """Return when the last stall has ended."""
-        world = self._world
+        world = self.world
         await trio.sleep(self._random.uniform(0, 12))
         world.counts[f"fault {world.plan.fault.value}"] += 1
         self._programs.has_fault.set()
         for _ in range(self._stall.times):
             await self._until_settled()
             self._programs.is_busy_time = True
-            await self._strike()
+            await self._strike(nursery)
             self._programs.is_busy_time = False
             await trio.sleep(self._stall.pause_s)
 
     async def _until_settled(self) -> None:
-        while self._world.plan.avoids_limits and self._is_electing():  # noqa: ASYNC110 - no event
+        if self.plan.meets is Limit.STALL_DURING_A_HAND_OVER:
+            return
+        while self._is_electing():  # noqa: ASYNC110 - the world has no event for it
             await trio.sleep(0.2)
 
     def _is_electing(self) -> bool:
-        world = self._world
+        world = self.world
         if world.leader is None or world.hosts[world.leader].life.node.is_resigning:
             return True
         return trio.current_time() < world.elections.led_at + AFTER_ELECTION_S
 
-    async def _strike(self) -> None:
-        world, stall = self._world, self._stall
+    async def _strike(self, nursery: trio.Nursery) -> None:
+        world, stall = self.world, self._stall
         if stall.stops_writes:
             self._deaths.bounded_from = math.inf
         for number in self._victims():
@@ -55,6 +57,8 @@ class StalledDisks:
             await self._until_settled()
             world.trace("the disk of replica", number, "stalls for", stall.lasts_s)
             world.hosts[number].stall_disk(int(stall.lasts_s * SECOND))
+        if self.plan.meets is Limit.RESTART_WHILE_DISKS_STALL:
+            await self._restart_one(nursery)
         with trio.move_on_after(stall.lasts_s):
             while True:
                 await trio.sleep(0.2)
@@ -63,16 +67,19 @@ class StalledDisks:
             self._deaths.bounded_from = trio.current_time()
 
     def _check_leases(self) -> None:
-        world = self._world
-        if world.plan.loss or (self._is_electing() and not self._stall.stops_writes):
-            return
+        world = self.world
         for number, host in world.hosts.items():
-            has_lease = host.life.replica.lease.holds(host.clock.now_ms())
-            require(has_lease, f"98: replica {number} has no lease while disks stall")
+            if host.life.replica.lease.holds(host.clock.now_ms()):
+                continue
+            if self._is_electing() and not self._stall.stops_writes:
+                world.excuses["98, an election while writes commit"] += 1
+            else:
+                require(self.plan.loss > 0, f"98: replica {number} has no lease while disks stall")
+                world.excuses["98, lost packets"] += 1
         world.counts["premise 98"] += 1
 
     def _victims(self) -> list[int]:
-        world = self._world
+        world = self.world
         shuffled = self._random.sample(list(world.replicas), len(world.replicas))
         match self._stall.disks:
             case "a follower's":
