@@ -326,32 +326,26 @@ class Janitor:
         seconds: the earlier client's session timeout; that of the resumed session may differ.
         """
         calls = self._calls
-        held: list[str] | None = None
         with self._inheriting:
-            while True:
-                try:
-                    if held is None:
-                        held = await once_permitted(partial(_held, calls, session))
-                        calls.loop.own(session)
-                    if held:
-                        await _outlast(calls, session, seconds)
-                    for path in held:
-                        place = OwnedName(session, path, set())
-                        place.token = calls.loop.zxid  # see `_was_never_created`
-                        self.remove_soon(place)
-                except ReplyLost:
-                    continue
-                except (SessionExpired, ClientClosed, Unimplemented):
-                    pass  # ZooKeeper before 3.6 cannot list a session's znodes
-                except ZooKeeperError as error:
-                    _log.warning(
-                        "cannot release the locks that an earlier client left in this resumed"
-                        " session: %r. They stay held until the session ends or you delete their"
-                        " znodes",
-                        error,
-                    )
+            try:
+                held = await once_permitted(partial(_held, calls, session))
                 calls.loop.own(session)
-                return
+                if held:
+                    await _outlast(calls, session, seconds)
+                for path in held:
+                    place = OwnedName(session, path, set())
+                    place.token = calls.loop.zxid  # see `_was_never_created`
+                    self.remove_soon(place)
+            except (SessionExpired, ClientClosed, Unimplemented):
+                pass  # ZooKeeper before 3.6 cannot list a session's znodes
+            except ZooKeeperError as error:
+                _log.warning(
+                    "cannot release the locks that an earlier client left in this resumed"
+                    " session: %r. They stay held until the session ends or you delete their"
+                    " znodes",
+                    error,
+                )
+            calls.loop.own(session)
 
     async def _remove_by(self, until: float, place: Place, *, is_first: bool) -> None:
         with trio.CancelScope(deadline=until, shield=True):
