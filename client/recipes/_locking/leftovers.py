@@ -449,11 +449,12 @@ def _warn_of_leftover(place: Place, why: str) -> None:
 
 def _was_never_created(place: Place, error: ZooKeeperError) -> bool:
     """Whether a cleanup's access error implies that the create failed too, and left no znode."""
-    if place.token or place.has_lost_reply or place.detached.is_set():
+    if place.token or place.has_lost_reply:
         return False
     if isinstance(error, NoAuth):
         lacks_grant = error.reason != ""
-        return lacks_grant or not place.path
+        return (lacks_grant or not place.path) and not place.detached.is_set()
+    # This refusal itself ends the connection, so `detached` says nothing about a lost reply.
     return isinstance(error, SessionClosedRequireSaslAuth)
 
 
