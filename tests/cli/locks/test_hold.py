@@ -288,6 +288,22 @@ async def test_a_timeout_below_one_round_trip_takes_a_free_lock(stage, capsys, a
     assert (run._status, capsys.readouterr().err) == (3, "")
 
 
+async def test_a_short_timeout_leaves_a_second_for_the_first_renewal(stage, nursery, capsys):
+    async def delay_its_reply():
+        while not far.requests[OpCode.CHANGE_RESERVATION]:  # noqa: ASYNC110 - there is no event
+            await trio.sleep(0.001)
+        far.partition(zk)
+        await trio.sleep(0.9)
+        far.heal()
+
+    stage.children.append(ScriptedChild(1, status=3))
+    run = holding(at_least=60, timeout=0.001)
+    async with testing.ensemble(1, latency=0.02) as far, far.connect() as zk:
+        nursery.start_soon(delay_its_reply)
+        await run._work(zk)
+    assert (run._status, capsys.readouterr().err) == (3, "")
+
+
 @pytest.mark.parametrize("unanswered", [OpCode.RESERVE, OpCode.CHANGE_RESERVATION])
 async def test_a_silent_server_is_not_taken_for_another_client(stage, servers, capsys, unanswered):
     async def fall_silent(ignored):
