@@ -129,11 +129,13 @@ class _Watches:
 class WatcherGroup:
     """The watchers of one path that an event triggers, oldest first."""
 
-    __slots__ = ("is_large", "path", "watchers")
+    __slots__ = ("is_large", "path", "used_up", "watchers")
 
     def __init__(self, path: bytes) -> None:
         self.path = path
         self.watchers: list[Hashable] = []
+        self.used_up: set[Hashable] = set()
+        """The watchers whose one-shot watches the event has consumed."""
         self.is_large = False
         """Whether the path has more watchers than `WatchTable.few_watchers`."""
 
@@ -303,6 +305,7 @@ class WatchTable:
                 if own is not None and (heard := own.kinds[path] & _TRIGGERED_BY[event]):
                     group.watchers.append(own.watcher)
                     if heard & _ONE_SHOT:
+                        group.used_up.add(own.watcher)
                         self._take_away(own, path, heard & _ONE_SHOT)
         if group.watchers:
             groups.append(group)

@@ -5,7 +5,10 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import trio
 
-from tests.support.processes import PATIENCE_S, wait_for
+from coord.client import OPEN_ACL
+from tests.client.acls import ANN, MINE
+from tests.client.waiting import until_contended
+from tests.support.processes import PATIENCE_S, stretched, wait_for
 
 WAITS_S = 0.3
 """A contender counts as blocked if it lacks the lock this many seconds after joining the queue."""
@@ -51,3 +54,19 @@ def take_turns_with_reservations(zk, path, hold):
         theirs.result()
         with zk.reservation(path, ours.result().id):
             pass
+
+
+def release_unseen(zk, path, acquire):
+    """Release a lock while ACLs hide that from a foreign waiter; return what `acquire` returns."""
+    zk.add_auth(*ANN[0])
+    with ThreadPoolExecutor() as threads:
+        with zk.lock(path):
+            ours = zk.get_children(path)
+            waiting = threads.submit(acquire)
+            until_contended(zk, path)
+            assert not wait([waiting], stretched(3 * WAITS_S)).done
+            for each in (path, *(f"{path}/{name}" for name in ours)):
+                zk.set_acls(each, MINE)
+        assert not wait([waiting], WAITS_S).done
+        zk.set_acls(path, OPEN_ACL)
+        return waiting.result(PATIENCE_S)

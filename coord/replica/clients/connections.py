@@ -105,6 +105,7 @@ class Connection(Outbox):
 
         self.caller = Caller(0, identities, watcher=self, deliver=self.deliver)
         self.caller.count_hidden = self.count_hidden
+        self.caller.lose_watch = self.lose_watch
         self.session_id = self.attachment = self.timeout_ms = 0
         self.resumed_id = self.resumed_zxid = 0
         """The session that the client resumes, and the newest zxid that it has seen in it."""
@@ -500,7 +501,7 @@ class Connection(Outbox):
         self._woken = NOWHERE.woken
         self.caller.watcher = None
         self.caller.deliver = _unheard
-        self.caller.count_hidden = None
+        self.caller.count_hidden = self.caller.lose_watch = None
 
 
 class SessionActivity:

@@ -20,6 +20,7 @@ from coord.operations.slices import Slices
 from coord.state.access import AccessTable
 from coord.state.permissions import may_read
 from coord.state.record import OPEN_ACL
+from coord.state.watches import WATCH_BYTES, WatcherGroup
 from coord.wire.errors import ZooKeeperError
 from coord.wire.frames import encode_notification, encode_reply, encode_reply_header
 from coord.wire.numbers import EventType
@@ -39,6 +40,8 @@ SLICED_MAX: Final = 4
 COMMAND_VISITS: Final = 4000
 """Answering a four-letter word visits every connection. One round of the loop makes about this many
 visits, and answers 20 words at most."""
+LOST_WATCHES_BYTES_MAX: Final = 256 << 10
+"""A connection remembers about 1,000 lost watches. Any one of them makes it catch up with all."""
 _NUMBER: Final = attrgetter("number")
 
 
@@ -121,6 +124,8 @@ class WatchEvent:
         self.kind = kind
         self.frame = frame
         self.acl = acl
+        self.group: WatcherGroup | None = None
+        """The first group that it has triggered. Only that can have one-shot watches."""
 
 
 class EventFeed:
@@ -144,7 +149,9 @@ class Outbox:
         """Each feed with events for this client, and the position of the first one."""
         self.notified = 0
         """The number of the last event taken."""
-        self._hidden_count = 0
+        self._hidden_count = self._lost_bytes = 0
+        self.has_missed = False
+        self.lost_watches: dict[bytes, tuple[Id, ...]] = {}
         self.sent_count = 0
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0
@@ -207,8 +214,19 @@ class Outbox:
                 return
             if event.acl == OPEN_ACL or may_read(event.acl, self.identities):
                 self.write(event.frame)
-            elif event.kind in (EventType.NODE_CREATED, EventType.NODE_DELETED):
+                return
+            self.has_missed = True
+            if event.group is not None and self in event.group.used_up:
+                self.lose_watch(event.group.path)
+            if event.kind in (EventType.NODE_CREATED, EventType.NODE_DELETED):
                 self._hidden_count += 1
+
+    def lose_watch(self, path: bytes, identities: tuple[Id, ...] = ()) -> None:
+        """Note a used-up watch for `hidden_events`, which goes by `identities` if there are any."""
+        self.has_missed = True
+        if path not in self.lost_watches and self._lost_bytes < LOST_WATCHES_BYTES_MAX:
+            self._lost_bytes += len(path) + WATCH_BYTES
+            self.lost_watches[path] = identities
 
     def count_hidden(self) -> int:
         """Return how many create and delete events the client did not get because of ACLs."""

@@ -39,6 +39,7 @@ from coord.replica.audit import Audit, AuditedRequest, entries
 from coord.replica.clients.admission import Admission
 from coord.replica.clients.back_pressure import PORTION_BYTES, BackPressure
 from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of
+from coord.replica.clients.hidden_events import HiddenEvents
 from coord.replica.clients.leases import NEVER, ReadBarriers, ReplicaLease
 from coord.replica.clients.load_sample import LoadSample
 from coord.replica.clients.logins import Logins
@@ -163,6 +164,7 @@ class Clients:
         self.commands = CommandQueue(self.back_pressure.sliced)
         self.pending_changes = PendingChanges()
         self.endings = Endings()
+        self.hidden_events = HiddenEvents()
         self.ungranted = UngrantedWrites()
         self.logins = logins = Logins(origin, warn, clock)
         self.revocation = RevocationScanner(
@@ -682,6 +684,7 @@ class Clients:
             self.activity.keep_alive(session_id, now_ms)
         if self._late_pings and self.lease.holds(now_ms):
             self._answer_late_pings()
+        self.hidden_events.tick(self.connections, self.machine.store, now_ms)
         self._close_overdue(now_ms)
 
     def _answer_late_pings(self) -> None:

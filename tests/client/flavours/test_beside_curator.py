@@ -9,7 +9,7 @@ import pytest
 
 from tests.client.flavours.obedient import obedient
 from tests.client.flavours.trying import is_taken
-from tests.client.pairs import OURS, is_kept_out, take_turns_with_reservations
+from tests.client.pairs import OURS, is_kept_out, release_unseen, take_turns_with_reservations
 from tests.client.waiting import until_contended
 from tests.support.other_clients import CLASSPATH, JVM, require_curator
 
@@ -129,3 +129,8 @@ def test_curators_locks_and_reservations_exclude_each_other(zk, curator, recipe)
         assert curator("give back") == "given back"
 
     take_turns_with_reservations(zk, "/x", hold)
+
+
+@pytest.mark.coord_only
+def test_curators_waiter_gets_a_lock_whose_release_an_acl_has_hidden(zk, curator):
+    assert release_unseen(zk, "/x", lambda: curator("acquire")) == "acquired"

@@ -13,7 +13,7 @@ from kazoo.recipe.lock import Lock, ReadLock, Semaphore, WriteLock
 from coord import client
 from tests.client.conftest import SESSION_SECONDS
 from tests.client.flavours.trying import is_taken
-from tests.client.pairs import OURS, is_kept_out, take_turns_with_reservations
+from tests.client.pairs import OURS, is_kept_out, release_unseen, take_turns_with_reservations
 from tests.client.waiting import until_contended
 from tests.support.servers import kazoo as connected_kazoo
 
@@ -208,3 +208,8 @@ def test_kazoos_locks_and_reservations_exclude_each_other(zk, kazoo, recipe):
 
     theirs = recipe(kazoo, "/x")
     take_turns_with_reservations(zk, "/x", theirs.run if recipe is Election else hold)
+
+
+@pytest.mark.coord_only
+def test_kazoos_waiter_gets_a_lock_whose_release_an_acl_has_hidden(zk, kazoo):
+    assert release_unseen(zk, "/x", partial(Lock(kazoo, "/x").acquire, timeout=60))

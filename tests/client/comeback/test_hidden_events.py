@@ -1,0 +1,70 @@
+"""Holders and waiters catch up with an event that an ACL has hidden from them."""
+
+import pytest
+import trio
+
+from coord import client
+from tests.client.comeback.mistakes import CLOSED, SHOP, closed_acls, set_acls
+from tests.client.waiting import enter
+
+PATH = "/shop/x"
+HOLDS = {
+    "lock": lambda zk: zk.lock(PATH),
+    "lock with pings": lambda zk: zk.lock(PATH, prove="ping"),
+    "lead": lambda zk: zk.lead(PATH),
+    "semaphore": lambda zk: zk.semaphore(PATH, 1),
+}
+
+
+@pytest.fixture
+async def shop(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        yield zk
+
+
+@pytest.mark.parametrize("recipe", HOLDS)
+async def test_a_holder_stops_when_its_closed_subtree_is_deleted(root, shop, recipe):
+    async def hold():
+        async with HOLDS[recipe](shop):
+            await trio.sleep(3)
+            await set_acls(root, "/shop", CLOSED)
+            await root.delete(PATH, recursive=True)
+            await trio.sleep(2)
+
+    with pytest.raises(client.LockLost):
+        await hold()
+
+
+@pytest.mark.parametrize("recipe", HOLDS)
+async def test_a_waiter_enters_after_a_hidden_release(servers, root, shop, recipe):
+    with trio.fail_after(25):
+        async with trio.open_nursery() as waiters:
+            async with HOLDS[recipe](root):
+                waiters.start_soon(enter, HOLDS[recipe](shop))
+                await trio.sleep(3)
+                await set_acls(root, "/shop", CLOSED)
+            async with closed_acls(servers, root):
+                await trio.sleep(20)
+                assert waiters.child_tasks
+
+
+async def test_a_queues_worker_gets_an_item_that_came_unseen(servers, root, shop):
+    with trio.fail_after(25):
+        async with trio.open_nursery() as workers:
+            workers.start_soon(enter, shop.queue(PATH).claim())
+            await trio.sleep(3)
+            async with closed_acls(servers, root):
+                await root.queue(PATH).put(b"")
+                await trio.sleep(20)
+                assert workers.child_tasks
+
+
+async def test_a_holder_keeps_its_lock_if_a_rival_has_joined_unseen(servers, root, shop):
+    async with trio.open_nursery() as rivals, shop.lock(PATH) as held:
+        await trio.sleep(3)
+        async with closed_acls(servers, root):
+            rivals.start_soon(enter, root.lock(PATH))
+            await trio.sleep(20)
+        await trio.sleep(20)
+        held.check()
+        assert rivals.child_tasks
