@@ -54,6 +54,15 @@ def _restoring_namespace() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def own_loopback() -> Iterator[None]:
+    """Give this thread, and all that it starts, a network that has only a loopback device."""
+    with _restoring_namespace():
+        _call_libc("unshare", CLONE_NEWNET)
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        yield
+
+
 def _create_host(host: Host, stack: ExitStack) -> tuple[int, int]:
     """Return the file descriptors of a new namespace and of its TUN device."""
     with _restoring_namespace():

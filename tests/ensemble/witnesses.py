@@ -12,6 +12,7 @@ from kazoo.client import KazooState
 from kazoo.exceptions import KazooException
 
 from coord.client import LockLost, blocking
+from coord.client.session import Prove
 from tests.support.processes import wait_for
 from tests.support.servers import kazoo
 
@@ -40,8 +41,10 @@ class Witnesses(ExitStack):
         """The reason for each lost lock."""
         return [held.lost for held in self.holds if held.lost]
 
-    def add_holder(self, hosts: str, *, writes: bool = False, prefer_near: bool = True) -> None:
-        """Hold a lock with coord's client, which proves it in the default way."""
+    def add_holder(
+        self, hosts: str, *, writes: bool = False, prefer_near: bool = True, prove: Prove = "sync"
+    ) -> None:
+        """Hold a lock with coord's client."""
         path, count = f"/{uuid.uuid4()}", len(self.holds)
         zk = self.enter_context(
             blocking.connect(hosts, session_timeout=self._session_s, prefer_near=prefer_near)
@@ -49,7 +52,7 @@ class Witnesses(ExitStack):
         self._turns.append(turn := threading.Lock())
 
         def hold() -> None:
-            with suppress(LockLost), zk.lock(path) as held:
+            with suppress(LockLost), zk.lock(path, prove=prove) as held:
                 self.holds.append(held)
                 while not self._is_over.wait(REST_S):
                     if writes:
