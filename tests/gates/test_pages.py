@@ -139,3 +139,12 @@ def test_the_table_of_versions_has_this_version_and_every_release():
     assert re.search(rf"^\| {__version__} \| .* \| {FORMAT_LEVEL} \|", versions, re.MULTILINE)
     assert [commit for commit in RELEASES if f"`{commit}`" not in versions] == []
     assert f"This is version {__version__}." in PAGES["README.md"]
+
+
+def test_the_table_of_lost_locks_quotes_the_clients_own_words():
+    section = page("operating/failures").partition("### A program loses its lock")[2]
+    cells = re.findall(r"^\| (`.*?) \|", section.partition("###")[0], re.MULTILINE)
+    quoted = re.findall(r"`(.*?)`", "".join(cells))
+    source = "".join(path.read_text() for path in (ROOT / "client").rglob("*.py"))
+    assert quoted
+    assert [words for words in quoted if words not in source] == []
