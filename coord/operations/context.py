@@ -100,7 +100,7 @@ class Caller:
     """A cache for `grant_checks.rights_of`."""
     count_hidden: Callable[[], int] | None = None
     """Returns how many create and delete events the client did not get because of ACLs."""
-    lose_watch: Callable[[bytes, tuple[Id, ...]], None] | None = None
+    lose_watch: Callable[[bytes, int], None] | None = None
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

@@ -158,9 +158,9 @@ def _setting(
         # An event about a znode that the caller may not read is dropped, as at any delivery.
         elif record is None or may_read(znode.acl_of(record), caller.identities):
             caller.deliver(event, path, _CAUGHT_UP)
-        elif caller.lose_watch is not None:
-            # Later logins do not count, or a client that sends them last would reconnect for ever.
-            caller.lose_watch(path or ROOT, caller.identities)
+        # A creation is missed at each reconnect, so a client that logs in last would never rest.
+        elif caller.lose_watch is not None and named_in is not _List.EXIST:
+            caller.lose_watch(path or ROOT, event)
         if place % SLICE_PATHS == 0:
             yield
     return []

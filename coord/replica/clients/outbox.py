@@ -151,7 +151,7 @@ class Outbox:
         """The number of the last event taken."""
         self._hidden_count = self._lost_bytes = 0
         self.has_missed = False
-        self.lost_watches: dict[bytes, tuple[Id, ...]] = {}
+        self.lost_watches: dict[bytes, bool] = {}
         self.sent_count = 0
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0
@@ -217,16 +217,16 @@ class Outbox:
                 return
             self.has_missed = True
             if event.group is not None and self in event.group.used_up:
-                self.lose_watch(event.group.path)
+                self.lose_watch(event.group.path, event.kind)
             if event.kind in (EventType.NODE_CREATED, EventType.NODE_DELETED):
                 self._hidden_count += 1
 
-    def lose_watch(self, path: bytes, identities: tuple[Id, ...] = ()) -> None:
-        """Note a used-up watch for `hidden_events`, which goes by `identities` if there are any."""
+    def lose_watch(self, path: bytes, event: int) -> None:
+        """Note for `hidden_events` a used-up watch, and whether the client has known its znode."""
         self.has_missed = True
-        if path not in self.lost_watches and self._lost_bytes < LOST_WATCHES_BYTES_MAX:
-            self._lost_bytes += len(path) + WATCH_BYTES
-            self.lost_watches[path] = identities
+        if self._lost_bytes < LOST_WATCHES_BYTES_MAX:
+            self._lost_bytes += 0 if path in self.lost_watches else len(path) + WATCH_BYTES
+            self.lost_watches[path] = event != EventType.NODE_CREATED
 
     def count_hidden(self) -> int:
         """Return how many create and delete events the client did not get because of ACLs."""

@@ -71,7 +71,7 @@ class Replies(Audience):
         if self._clients.machine.session(owner) is not None:
             self._activity.unlocked_ms[owner] = self._clients.now_ms
         if (connection := self._activity.connections.get(owner)) is not None:
-            self._clients.hidden_events.unlocked.add(connection)
+            self._clients.hidden_events.due_ms[connection] = self._clients.now_ms
 
     def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
         """Log that a path is over its quota, or that a write was refused for it."""

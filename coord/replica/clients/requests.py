@@ -684,7 +684,7 @@ class Clients:
             self.activity.keep_alive(session_id, now_ms)
         if self._late_pings and self.lease.holds(now_ms):
             self._answer_late_pings()
-        self.hidden_events.tick(self.connections, self.machine.store, now_ms)
+        self.hidden_events.tick(self.connections, self.machine, now_ms)
         self._close_overdue(now_ms)
 
     def _answer_late_pings(self) -> None:

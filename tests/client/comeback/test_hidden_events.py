@@ -37,7 +37,7 @@ async def test_a_holder_stops_when_its_closed_subtree_is_deleted(root, shop, rec
 
 @pytest.mark.parametrize("recipe", HOLDS)
 async def test_a_waiter_enters_after_a_hidden_release(servers, root, shop, recipe):
-    with trio.fail_after(25):
+    with trio.fail_after(30):
         async with trio.open_nursery() as waiters:
             async with HOLDS[recipe](root):
                 waiters.start_soon(enter, HOLDS[recipe](shop))
@@ -49,7 +49,7 @@ async def test_a_waiter_enters_after_a_hidden_release(servers, root, shop, recip
 
 
 async def test_a_queues_worker_gets_an_item_that_came_unseen(servers, root, shop):
-    with trio.fail_after(25):
+    with trio.fail_after(30):
         async with trio.open_nursery() as workers:
             workers.start_soon(enter, shop.queue(PATH).claim())
             await trio.sleep(3)
@@ -65,6 +65,21 @@ async def test_a_holder_keeps_its_lock_if_a_rival_has_joined_unseen(servers, roo
         async with closed_acls(servers, root):
             rivals.start_soon(enter, root.lock(PATH))
             await trio.sleep(20)
+            await root.set_acls(PATH, client.OPEN_ACL)  # its own znode stays closed for now
+            await trio.sleep(20)
         await trio.sleep(20)
         held.check()
         assert rivals.child_tasks
+
+
+async def test_a_holder_keeps_its_lock_if_another_path_is_reopened_just_before(servers, root, shop):
+    async with trio.open_nursery() as workers, shop.lock(PATH) as held:
+        workers.start_soon(enter, shop.queue("/shop/queue").claim())
+        await trio.sleep(3)
+        async with closed_acls(servers, root):
+            await root.queue("/shop/queue").put(b"")
+            await set_acls(root, "/shop/queue", client.OPEN_ACL)
+            await trio.sleep(2)
+        await trio.sleep(5)
+        held.check()
+        assert not workers.child_tasks

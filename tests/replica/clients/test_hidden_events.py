@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.replica.clients.hidden_events import LOOKUPS_PER_TICK, SCAN_EVERY_MS
+from coord.replica.clients.hidden_events import GRACE_MS, LOOKUPS_PER_TICK, SCAN_EVERY_MS
 from coord.replica.clients.outbox import LOST_WATCHES_BYTES_MAX
 from coord.state.passwords import digest_id
 from coord.wire import requests as r
@@ -14,13 +14,17 @@ from tests.support import frames
 CLOSED = (Acl(30, Id("world", "anyone")), Acl(31, Id("digest", digest_id(b"amy:secret"))))
 """Anybody may write, and only amy may read."""
 EPHEMERAL = 1
+EVENT_XID = -1
 
 
 def settle(served):
     served.commit()
     while served.clients.back_pressure.can_go_on:
         served.clients.go_on()
-    served.pass_time(SCAN_EVERY_MS, is_led=True)
+    for _ in range(1 + GRACE_MS // SCAN_EVERY_MS):
+        served.pass_time(SCAN_EVERY_MS, is_led=True)
+        for connection in served.clients.connections:
+            connection.transport.send(OpCode.PING, xid=-2)
 
 
 def set_acl(client, path, acl):
@@ -72,7 +76,7 @@ def test_a_client_is_cut_once_it_may_read_at_any_used_up_watch(served, client, o
     miss_change(client, "/b", *watchers)
     assert not any(each.is_cut for each in watchers)
     set_acl(client, opened, OPEN)
-    assert all(each.is_cut and each.xids() == [1, 2] for each in watchers)
+    assert all(each.is_cut and EVENT_XID not in each.xids() for each in watchers)
     assert not client.is_cut
 
 
@@ -82,11 +86,12 @@ def test_a_login_that_lets_it_read_counts_too(client, watcher):
     assert watcher.is_cut
 
 
-def test_a_hidden_creation_uses_up_a_watch_too(client, watcher):
+def test_a_hidden_creation_counts_only_once_there_is_a_readable_znode(client, watcher):
     watcher.exists("/a", watch=True)
     create(client, "/a", CLOSED)
+    delete(client, "/a")
     assert not watcher.is_cut
-    set_acl(client, "/a", OPEN)
+    create(client, "/a")
     assert watcher.is_cut
 
 
@@ -101,11 +106,16 @@ def test_the_nearest_ancestor_decides_for_a_deleted_znode(client, watcher):
     assert watcher.is_cut
 
 
-def test_a_restored_watch_that_misses_its_event_awaits_a_new_acl_and_not_a_login(client, watcher):
+def test_a_client_that_logs_in_after_restoring_its_watch_for_a_creation_stays(client, watcher):
     create(client, "/a", CLOSED)
     watcher.send(OpCode.SET_WATCHES, r.SetWatchesRequest(0, (), ("/a",), ()))
     log_in(watcher)
     assert not watcher.is_cut
+
+
+def test_a_restored_watch_can_be_used_up_too(client, watcher):
+    create(client, "/a", CLOSED)
+    watcher.send(OpCode.SET_WATCHES, r.SetWatchesRequest(0, ("/a",), (), ()))
     set_acl(client, "/a", OPEN)
     assert watcher.is_cut
 
