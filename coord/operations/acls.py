@@ -56,7 +56,7 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     )
     if not is_password:
         return b""
-    proof = proof_of(request.auth or b"")
+    proof = caller.tried = proof_of(request.auth or b"")
     if (proven := access.prove(proof)) is not None:
         is_super = [SUPER] if SUPER in shown else []
         caller.identities = gathered(with_login(caller.identities, proven), *is_super)
@@ -66,7 +66,7 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     if access.is_used and SUPER not in shown and not is_super_again:
         view.refusals.unproven_logins += 1
         if knows_name(view, proof.name):
-            caller.wrong_name = proof.name
+            caller.is_wrong = True
             view.refusals.wrong_password(proof.name, caller.identities, is_refused=access.is_closed)
             if access.is_closed:
                 raise AuthFailed

@@ -94,8 +94,10 @@ class Caller:
     unproven: tuple[Proof, ...] = ()
     """The passwords that the client has sent and that match no user. They are kept because an
     operator may add such a user later."""
-    wrong_name: str = ""
-    """The user name of the client's last login, if that user exists and the password was wrong."""
+    tried: Proof | None = None
+    """The password of the client's last login, until the replica has noted the result."""
+    is_wrong: bool = False
+    """Whether the user of `tried` exists, and the password was wrong."""
     rights: Rights | None = None
     """A cache for `grant_checks.rights_of`."""
     count_hidden: Callable[[], int] | None = None

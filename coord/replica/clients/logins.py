@@ -5,6 +5,7 @@ Rules
 1. After a wrong password, each login of that name from that host waits before it is verified, right
    or wrong: otherwise the delay itself would reveal a wrong guess. The wait grows up to
    `WAIT_MS_MAX`. Logins wait concurrently, so a guesser cannot queue up in front of the real user.
+   A repeated wrong password is no new guess: it waits `WAIT_MS_MAX`, and delays no other login.
 2. A password that has not matched before may take a slow hash. A replica verifies one such login in
    `HASH_EVERY_MS`, after a burst of `HASHES_AT_ONCE`; the others wait, those from throttled hosts
    last.
@@ -40,7 +41,7 @@ RESET_AFTER_MS: Final = 60_000
 """A host's wrong passwords are forgotten after this long without another."""
 GUESSERS_MAX: Final = 10_000
 """The most (user, host) pairs tracked for failed logins. When the table is full, logins of existing
-users from all other hosts are delayed too."""
+users from all other hosts are delayed too. Also the most wrong passwords that are remembered."""
 HASH_EVERY_MS: Final = 4
 HASHES_AT_ONCE: Final = 10
 
@@ -56,6 +57,8 @@ class Logins:
         self._log = RefusalLog(warn, clock, KINDS_MAX)
         self._guessers: dict[tuple[str, str], tuple[int, int]] = {}
         """Maps (user, host) to its login delay and the time of its last failure, oldest first."""
+        self._wrong: dict[tuple[bytes, str], int] = {}
+        """Maps (secret, host) of a wrong password to the time of its last use, oldest first."""
         self._waiting: list[tuple[int, int, Connection, bool]] = []
         """A heap of delayed logins: (due time, tie-breaker, connection, needs a slow hash)."""
         self._slow: deque[Connection] = deque()
@@ -79,7 +82,8 @@ class Logins:
         is_slow = proof.name in machine.access.passwords and not machine.access.recognise(proof)
         if not wait_ms and (not is_slow or (not self._slow and self._may_hash())):
             return False
-        if is_slow:  # count a failure now: a guesser may disconnect before the verification
+        if is_slow and (proof.secret, host) not in self._wrong:
+            # Count a failure now: a guesser may disconnect before the verification.
             self._note_failure(proof.name, host)
         if wait_ms:
             self._numbered += 1
@@ -90,11 +94,18 @@ class Logins:
         return True
 
     def wait_ms(self, credential: bytes, host: str, machine: StateMachine) -> int:
-        """Return how long to delay a login because of earlier wrong passwords from its host."""
-        guessers = self._guessers
-        name = proof_of(credential).name
+        """Note that a login has arrived; return its delay for earlier wrong passwords (rule 1)."""
+        guessers, wrong = self._guessers, self._wrong
+        proof = proof_of(credential)
+        name = proof.name
+        while wrong and self._clock() - next(iter(wrong.values())) > RESET_AFTER_MS:
+            del wrong[next(iter(wrong))]
         while guessers and self._clock() - next(iter(guessers.values()))[1] > RESET_AFTER_MS:
             del guessers[next(iter(guessers))]
+        if (proof.secret, host) in wrong:
+            if not machine.access.recognise(proof):  # an operator may have restored the password
+                self._note_use(proof.secret, host)
+            return WAIT_MS_MAX
         if (name, host) in guessers:
             return guessers[name, host][0]
         return WAIT_MS_MAX if len(guessers) >= GUESSERS_MAX and machine.knows_name(name) else 0
@@ -122,10 +133,22 @@ class Logins:
                 self._released = None
 
     def note_result(self, caller: Caller) -> None:
-        """If the caller's login had a wrong password, increase the delay for that user and host."""
-        if caller.wrong_name:
-            self._note_failure(caller.wrong_name, host_in(caller.identities))
-            caller.wrong_name = ""
+        """If the caller's login was a new wrong guess, increase the delay of its user and host."""
+        if (proof := caller.tried) is None:
+            return
+        host = host_in(caller.identities)
+        is_new = self._wrong.pop((proof.secret, host), None) is None
+        if caller.is_wrong:
+            self._note_use(proof.secret, host)
+            if is_new:
+                self._note_failure(proof.name, host)
+        caller.tried, caller.is_wrong = None, False
+
+    def _note_use(self, secret: bytes, host: str) -> None:
+        self._wrong.pop((secret, host), None)
+        self._wrong[secret, host] = self._clock()
+        if len(self._wrong) > GUESSERS_MAX:
+            del self._wrong[next(iter(self._wrong))]
 
     def _note_failure(self, name: str, host: str) -> None:
         wait_ms = 2 * self._guessers.pop((name, host), (0, 0))[0]

@@ -53,6 +53,13 @@ async def test_concurrent_password_guesses_get_the_same_backoff_as_sequential_gu
     assert [each >= 1000 for each in times] == [False] * 4 + [True] * 4
 
 
+@pytest.mark.parametrize("name", ["shop", "super"])
+async def test_a_repeated_wrong_password_waits_itself_and_adds_to_no_delay(autojump_clock, name):
+    logins = ConsoleLogins(TwoTeams().replica)
+    waits = [(await try_login(logins, f"digest {name}:{each}"))[1] for each in "aaab"]
+    assert waits == pytest.approx([0, 1000, 1000, 125], abs=4)
+
+
 async def test_password_hashing_is_rate_limited_across_all_hosts(autojump_clock):
     logins = ConsoleLogins(TwoTeams().replica)
     async with trio.open_nursery() as nursery:

@@ -49,7 +49,7 @@ def waited_ms(served, client):
 
 
 def test_each_wrong_password_increases_the_login_delay_up_to_one_second(served):
-    waits = [waited_ms(served, logging_in(served, b"wrong")) for _ in range(6)]
+    waits = [waited_ms(served, logging_in(served, b"%d" % number)) for number in range(6)]
     assert waits == [0, 125, 500, 1000, 1000, 1000]
     assert len(served.warnings) == 1
     assert "10.0.0.1 has sent a wrong password for shop, and is refused" in served.warnings[0]
@@ -70,6 +70,47 @@ def test_the_login_delay_applies_per_host_and_expires_after_a_minute(served):
     assert logging_in(served, b"right", "10.0.0.2").replies() == OK
     served.pass_time(logins.RESET_AFTER_MS + 1, is_led=True)
     assert logging_in(served, b"right").replies() == OK
+
+
+def waits_ms(served, *passwords):
+    return [waited_ms(served, logging_in(served, each)) for each in passwords]
+
+
+@pytest.mark.parametrize("mode", ["closed", "warn"])
+def test_a_repeated_wrong_password_waits_itself_and_delays_nobody_else(served, mode):
+    served.machine.configure(configuration(SETTINGS.with_access(mode), (1,)), 0)
+    assert waits_ms(served, b"dropped") == [0]
+    for _ in range(2):
+        served.pass_time(logins.RESET_AFTER_MS - 500, is_led=True)
+        assert waits_ms(served, b"dropped", b"right") == [1000, 0]
+
+
+def test_a_client_that_repeats_a_wrong_password_and_disconnects_delays_nobody(served):
+    logging_in(served, b"dropped")
+    for _ in range(3):
+        served.pass_time(40_000, is_led=True)
+        served.clients.closed(logging_in(served, b"dropped").connection)
+    assert waits_ms(served, b"right") == [0]
+
+
+def test_a_wrong_password_is_a_new_guess_a_minute_after_its_last_use(served):
+    assert waits_ms(served, b"dropped", b"dropped") == [0, 1000]
+    served.pass_time(logins.RESET_AFTER_MS + 1, is_led=True)
+    assert waits_ms(served, b"dropped", b"right") == [0, 125]
+
+
+def test_a_wrong_password_of_another_host_is_a_new_guess(served):
+    logging_in(served, b"dropped", "10.0.0.2")
+    assert waits_ms(served, b"dropped", b"right") == [0, 125]
+
+
+def test_repeats_between_guesses_do_not_shorten_the_delays(served):
+    assert waits_ms(served, b"0", b"0", b"1", b"0", b"2", b"0", b"3")[::2] == [0, 125, 500, 1000]
+
+
+def test_only_the_latest_wrong_passwords_are_remembered(served, monkeypatch):
+    monkeypatch.setattr(logins, "GUESSERS_MAX", 1)
+    assert waits_ms(served, b"0", b"1", b"0") == [0, 125, 500]
 
 
 def test_concurrent_guesses_cause_few_slow_hashes_and_do_not_lock_out_the_real_user(
