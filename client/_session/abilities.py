@@ -18,7 +18,7 @@ from coord import jute
 from coord.client._network.distances import Route
 from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._session.session_loop import SessionLoop
-from coord.client.connection import FAILURES, SessionConnection, attach, log_in
+from coord.client.connection import FAILURES, SessionConnection, attach
 from coord.client.errors import ReplyLost
 from coord.client.instruments import State
 from coord.frozen import frozen
@@ -166,22 +166,22 @@ async def visit_by(
 ) -> AsyncIterator[ServerVisit]:
     """Open a temporary session, as `visit` does, over the stream that `connect` returns."""
     seconds = loop.config.session_timeout
-    with trio.fail_after(seconds / 2):
-        stream = await connect()
-    connection = SessionConnection(stream, 0, 1, loop.clock, lambda _event: None, lambda: None)
     is_attached = False
-    try:
+    while not is_attached:  # a replaced password is refused only once
         with trio.fail_after(seconds / 2):
-            session = await attach(connection, None, loop.config, loop.clock)
-            assert session is not None
-            for each in loop.identities:
-                await log_in(connection, each.scheme, each.credential)
-        is_attached = True
-        yield ServerVisit(loop, connection, session.id)
-    finally:
+            stream = await connect()
+        connection = SessionConnection(stream, 0, 1, loop.clock, lambda _event: None, lambda: None)
         try:
-            if is_attached:  # without a goodbye, the session expires
-                with trio.move_on_after(GOODBYE_SECONDS), suppress(*VISIT_FAILURES):
-                    await connection.ask_first(OpCode.CLOSE_SESSION, CloseSessionRequest())
+            with trio.fail_after(seconds / 2):
+                session = await attach(connection, None, loop.config, loop.clock)
+                assert session is not None
+                is_attached = await loop.send_logins(connection, is_visit=True)
+            if is_attached:
+                yield ServerVisit(loop, connection, session.id)
         finally:
-            await connection.aclose()
+            try:
+                if is_attached:  # without a goodbye, the session expires
+                    with trio.move_on_after(GOODBYE_SECONDS), suppress(*VISIT_FAILURES):
+                        await connection.ask_first(OpCode.CLOSE_SESSION, CloseSessionRequest())
+            finally:
+                await connection.aclose()

@@ -75,6 +75,7 @@ from coord.wire.requests import (
     SyncRequest,
 )
 
+REPLACED = "the server refused a password that add_auth has replaced, so the client forgets it"
 LASTING_SECONDS = 1.0
 """A connection that lasts this long resets the backoff. Also the interval of `tidy`."""
 
@@ -92,6 +93,10 @@ _PASSING = (NotReadOnly.code, ThrottledOp.code)
 LOGGED = 10
 _UNOBSERVED = nullcontext()
 _log = LibraryLog("keeper")
+
+
+def _user_of(login: Auth) -> tuple[str, bytes]:
+    return login.scheme, bytes(login.credential or b"").partition(b":")[0]
 
 
 def _unless_throttled(then: Callable[[Reply], None], reply: Reply) -> None:
@@ -127,6 +132,7 @@ class SessionLoop(Sender[SessionConnection]):
         )
         self._identities = list(config.auth)
         """Sent on every connection; `add_auth` appends to it."""
+        self._last_added: dict[tuple[str, bytes], Auth] = {}  # by scheme and user
         shows = config.tls is not None and config.tls.certificate is not None
         shows = shows and all(each.scheme != ANONYMOUS for each in config.auth)
         self.user_path = ErrorContext(
@@ -244,8 +250,9 @@ class SessionLoop(Sender[SessionConnection]):
                 'add_auth() cannot add the scheme "anonymous", which must begin a connection: pass'
                 ' auth=[("anonymous", "")] to connect()'
             )
+        login = Auth(scheme, credential)
         if self.is_refused:
-            self._drop_added_logins(but=Auth(scheme, credential))
+            self._drop_added_logins(but=login)
         post = partial(SessionConnection.post_auth, scheme=scheme, credential=credential)
         reply = None
         while reply is None:
@@ -254,11 +261,22 @@ class SessionLoop(Sender[SessionConnection]):
         if reply.error:
             is_refused = reply.error == AuthFailed.code
             raise refused_identity(scheme, credential) if is_refused else error_for(reply.error)
-        self._identities.append(Auth(scheme, credential))
+        self._identities.append(login)
+        self._last_added[_user_of(login)] = login
+
+    def _is_replaced(self, login: Auth) -> bool:
+        last = self._last_added.get(_user_of(login), login)
+        return last != login and last in self._identities
+
+    def _forget_replaced(self, refused: Auth) -> None:
+        """Forget a user's replaced passwords. Until one is refused, a digest ACL may need them."""
+        for each in self._identities.copy():
+            if _user_of(each) == _user_of(refused) and self._is_replaced(each):
+                self._identities.remove(each)
 
     def _drop_added_logins(self, *, but: Auth) -> None:
         """Try without earlier logins of `add_auth`: an outdated one would bar its successor."""
-        for each in self._identities[len(self.config.auth) :]:
+        for each in self._identities.copy():
             if each != but and each not in self.config.auth:
                 self._identities.remove(each)
                 self._hurried.set()
@@ -655,7 +673,7 @@ class SessionLoop(Sender[SessionConnection]):
         return None if stale_since == self._moved_at and self.has_just_moved else stale_since
 
     def unpause(self, connection: SessionConnection) -> None:
-        """Resume requests on a connection that was paused for a switch of servers."""
+        """Resume requests on a connection that was paused for its logins or a move."""
         connection.is_paused = False
         self._wake()
 
@@ -839,10 +857,12 @@ class SessionLoop(Sender[SessionConnection]):
             self._accepted.set()
             self._handshakes.login_seconds = 0
             self._failure, self._hurried, self._accepted = None, trio.Event(), trio.Event()
-        for identity in self._identities:
-            if identity.scheme not in FIRST_SCHEMES:
-                posted = connection.post_auth(identity.scheme, identity.credential)
-                posted.then = partial(self._check_credential, connection, identity)
+        logins = [each for each in self._identities if each.scheme not in FIRST_SCHEMES]
+        for identity in logins:
+            posted = connection.post_auth(identity.scheme, identity.credential)
+            posted.then = partial(self._check_credential, connection, identity, logins[-1])
+        # A write behind a refused login would end with an unknown outcome.
+        connection.is_paused = any(map(self._is_replaced, self._identities))
         connection.on_abilities = self.user_path.learn
         self._connection = connection
         self._was_connected = True
@@ -854,18 +874,37 @@ class SessionLoop(Sender[SessionConnection]):
         self._wake()
 
     async def _log_in(self, connection: SessionConnection) -> None:
+        try:
+            if not await self.send_logins(connection, is_visit=False):
+                raise ConnectionBroken(REPLACED)
+        except AuthFailed as error:
+            raise ConnectionBroken(self._give_up_session(error)) from None
+
+    async def send_logins(self, connection: SessionConnection, *, is_visit: bool) -> bool:
+        """Log in, or raise AuthFailed. Return False if a replaced password was refused."""
         for identity in self.identities:
-            if identity.scheme in FIRST_SCHEMES or self.is_refused:
+            if identity.scheme in FIRST_SCHEMES or self.is_refused or is_visit:
                 try:
                     await log_in(connection, identity.scheme, identity.credential)
-                except AuthFailed as error:
-                    raise ConnectionBroken(self._give_up_session(error)) from None
+                except AuthFailed:
+                    if not self._is_replaced(identity):
+                        raise
+                    self._forget_replaced(identity)
+                    return False
+        return True
 
-    def _check_credential(self, connection: SessionConnection, login: Auth, reply: Reply) -> None:
-        if reply.error:
+    def _check_credential(
+        self, connection: SessionConnection, login: Auth, last: Auth, reply: Reply
+    ) -> None:
+        if reply.error and self._is_replaced(login):
+            self._forget_replaced(login)
+            connection.drop(REPLACED)
+        elif reply.error:
             error = refused_identity(login.scheme, login.credential)
             connection.refused = error.reason
             self._give_up_session(error)
+        elif connection.is_paused and login is last:
+            self.unpause(connection)
 
     def _give_up_session(self, error: AuthFailed) -> str:
         """Tell all holders and callers of a refused login; return the reason that holders get."""

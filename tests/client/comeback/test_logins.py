@@ -6,8 +6,10 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
-from tests.client.comeback.mistakes import SHOP, dropped_password
+from coord.client._session.abilities import visit
+from coord.state.passwords import digest_id
+from coord.wire.numbers import OpCode, UserAction
+from tests.client.comeback.mistakes import SHOP, change_user, dropped_password
 
 with_three = pytest.mark.parametrize("servers", [3], indirect=True)
 
@@ -122,6 +124,102 @@ async def test_add_auth_replaces_its_earlier_logins_during_a_refusal(servers, ro
             await trio.to_thread.run_sync(added.put, "/shop/x", b"")
         await trio.to_thread.run_sync(added.add_auth, "digest", "shop:new")
         await trio.to_thread.run_sync(added.put, "/shop/x", b"")
+
+
+async def test_a_restored_password_waits_only_once(servers, root):
+    async def seconds_to_log_in():
+        began = trio.current_time()
+        async with servers.connect(auth=SHOP) as zk:
+            await zk.sync()
+            return round(trio.current_time() - began)
+
+    async with dropped_password(servers, root):
+        with pytest.raises(client.AuthFailed):
+            await seconds_to_log_in()
+    assert [await seconds_to_log_in() for _ in range(2)] == [1, 0]
+
+
+async def change_password(root, zk, password):
+    await change_user(root, UserAction.ADD_PASSWORD, password=password)
+    await zk.add_auth("digest", f"shop:{password}")
+    await change_user(root, UserAction.DROP_OLD_PASSWORDS)
+
+
+@pytest.mark.parametrize("auth", [[], SHOP], ids=["added", "configured"])
+@pytest.mark.parametrize("passwords", ["new", "a b c d e f g h", "new hush"])
+async def test_replaced_passwords_cost_one_reconnect_and_no_lock(
+    servers, root, auth, passwords, caplog
+):
+    caplog.set_level("INFO")
+    async with servers.connect(auth=auth, release_on_crash=True) as zk:
+        if not auth:
+            await zk.add_auth("digest", "shop:hush")
+        async with zk.lock("/shop/job") as held:
+            for each in passwords.split():
+                await change_password(root, zk, each)
+            servers.disconnect(zk)
+            await trio.sleep(30)
+            held.check()
+    assert caplog.text.count("a password that add_auth has replaced") == 1
+
+
+async def test_a_waiting_write_is_not_lost_behind_a_replaced_password(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        await zk.ensure_path("/shop")
+        await change_password(root, zk, "new")
+        servers.disconnect(zk)
+        await zk.session.detached.wait()
+        await zk.create("/shop/order-", sequence=True)
+
+
+async def test_a_replaced_password_that_is_not_refused_still_matches_its_acl(servers, root):
+    async with servers.connect(auth=[*SHOP, "digest:ann:old"]) as zk:
+        acl = [client.Acl(client.Permission.ALL, client.Id("digest", digest_id(b"ann:old")))]
+        await zk.ensure_path("/shop")
+        await zk.create("/shop/anns", acl=acl)
+        await zk.add_auth("digest", "ann:new")
+        await change_password(root, zk, "new")
+        servers.disconnect(zk)
+        with trio.fail_after(5):
+            await zk.get("/shop/anns")
+
+
+async def test_a_session_that_has_sent_both_passwords_again_outlives_the_old_one(servers, root):
+    async with servers.connect(auth=SHOP) as zk, zk.lock("/shop/job") as held:
+        await change_user(root, UserAction.ADD_PASSWORD, password="new")
+        await zk.add_auth("digest", "shop:new")
+        servers.disconnect(zk)
+        await trio.sleep(2)
+        await change_user(root, UserAction.DROP_OLD_PASSWORDS)
+        await trio.sleep(10)
+        held.check()
+
+
+async def test_a_replaced_password_does_not_prolong_the_refusal_of_another_login(servers, root):
+    async with servers.connect(auth=["digest:ann:secret", *SHOP]) as zk:
+        await change_password(root, zk, "new")
+        refuse_logins(servers, zk, 1)
+        await trio.sleep(45)
+        await zk.put("/shop/x", b"")
+
+
+async def test_a_replaced_password_does_not_fail_a_visit_to_a_server(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        await change_password(root, zk, "new")
+        loop = zk._calls.loop
+        async with visit(loop, loop.servers.reached) as server:
+            assert await server.zxid()
+
+
+async def test_the_last_password_is_not_forgotten_until_add_auth_gives_another(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        await change_password(root, zk, "second")
+        async with dropped_password(servers, root):
+            await trio.sleep(30)
+            with pytest.raises(client.AuthFailed):
+                await zk.sync()
+            await zk.add_auth("digest", "shop:new")
+            await zk.put("/shop/x", b"")
 
 
 async def test_a_client_still_follows_the_members_after_a_refusal(servers, root):
