@@ -5,8 +5,8 @@ into a program of any release, so it imports no other part of the client.
 """
 
 import re
-import sys
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 
 import coord
@@ -18,7 +18,8 @@ def refuse_after_upgrade() -> None:
     with suppress(OSError):  # a frozen program has no sources, and is not upgraded in place
         installed = re.search(rb'__version__ = "(.+)"', Path(coord.__file__).read_bytes())
     is_replaced = installed is not None and installed[1].decode() != coord.__version__
-    predates_this_check = not hasattr(sys.modules["coord.client"], "_LOADED_LATE")
+    # `import_module` waits if another thread is still importing the package.
+    predates_this_check = not hasattr(import_module("coord.client"), "_LOADED_LATE")
     if is_replaced or predates_this_check:
         raise ImportError(
             "another release of coord was installed while this program ran: restart the program."
