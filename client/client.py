@@ -598,7 +598,7 @@ class Client(Operations):
         # `self.lead` would count as a call by the program at each new candidacy.
         election = self._queue(path, layout_of(ELECTIONS, layout, "election"), data, prove)
         lead = partial(hold, Term, path, election, wait=True, timeout=seconds)
-        return await run_leader(lead, work, restart)
+        return await run_leader(path, lead, work, restart)
 
     async def run_shards(  # noqa: PLR0913
         self,

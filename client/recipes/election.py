@@ -12,6 +12,7 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from inspect import isawaitable
 from itertools import takewhile
+from traceback import format_exception
 from typing import Any, TypeVar, cast
 
 import attrs
@@ -293,6 +294,7 @@ def _succession(contenders: list[Contender]) -> deque[Contender]:
 
 
 async def run_leader(
+    path: str,
     lead: Callable[[], AbstractAsyncContextManager[Term]],
     work: Callable[[Term], Awaitable[Result]],
     restart: Backoff | None,
@@ -304,6 +306,7 @@ async def run_leader(
     term. Raise the error when no pause is left, the client is closed, or the candidacy times out.
     """
     pauses = None if restart is None else restart.pauses()
+    logged: set[str] = set()  # a set, because an error that is raised again repeats its frames
     while True:
         term: Term | None = None
         began = math.inf
@@ -320,11 +323,15 @@ async def run_leader(
             pause = None if pauses is None else next(pauses, None)
             if pause is None or (term is None and isinstance(error, ClientClosed | TimedOut)):
                 raise
+            trace = logged if term is None else set(format_exception(error))
             _log.warning(
-                "the leader's work failed, so run_leader joins the election again in %.1f s: %r",
+                "the leader's work failed, so run_leader joins the election %s again in %.1f s: %r",
+                path,
                 pause,
                 error,
+                exc_info=None if trace == logged else error,
             )
+            logged = trace
             await trio.sleep(pause)
         else:
             pauses = renewed_pauses(pauses, restart, began)

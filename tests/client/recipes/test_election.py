@@ -8,9 +8,11 @@ import trio
 import trio.testing
 
 from coord import client
+from coord.client import testing
 from coord.client.recipes._locking.layouts import ELECTIONS
 from coord.wire.numbers import OpCode, WatcherType
 from tests.client.conftest import at_real_servers, layouts
+from tests.client.flavours.clients import in_asyncio
 from tests.client.waiting import contenders, says_nothing, until_quiet
 
 OTHERS = [f"{'0' * 32}-{99:016x}-{number:010d}" for number in (1, 2)]
@@ -196,6 +198,43 @@ async def test_an_error_of_the_work_is_followed_by_another_term_after_a_pause(zk
     assert len(pauses) == 3
     assert 0.5 <= pauses[0] <= 1.1
     assert all(1 <= each <= 2.1 for each in pauses[1:])
+
+
+def in_trio(program):
+    async def main():
+        async with testing.ensemble(replicas=1) as servers, servers.connect() as zk:
+            await program(zk)
+
+    trio.run(main)
+
+
+def in_threads(program):
+    with client.blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect() as zk:
+        program(zk)
+
+
+@pytest.mark.parametrize("run", [in_trio, in_asyncio, in_threads])
+def test_each_failure_logs_the_path_and_a_new_error_logs_its_traceback(run, caplog):
+    def charge(order):
+        return order["price"]
+
+    def refund(order):
+        return -order["price"]
+
+    steps = [charge, charge, refund, refund, charge, len]
+
+    def work(_term):
+        steps.pop(0)({})
+
+    async def async_work(term):
+        work(term)
+
+    chosen = work if run is in_threads else async_work
+    run(lambda zk: zk.run_leader("/svc", chosen, restart=client.Backoff(longest=0.001)))
+    lines = [each for each in caplog.records if "KeyError('price')" in each.message]
+    assert all("/svc" in each.message for each in lines)
+    assert [bool(each.exc_info) for each in lines] == [True, False, True, False, True]
+    assert "in refund" in caplog.text
 
 
 async def test_the_pauses_start_over_after_a_term_that_has_lasted(zk):
