@@ -462,3 +462,22 @@ def test_asyncio_gets_taken():
                 assert isinstance(caught.value, TimeoutError) == ("timeout" in limit)
 
     in_asyncio(program)
+
+
+async def test_a_reader_behind_a_writer_of_its_client_can_get_taken_beside_readers(pair):
+    zk, _other = pair
+
+    async def write():
+        async with zk.write_lock("/a"):
+            pass
+
+    async def read():
+        with pytest.raises(client.Taken):
+            async with zk.read_lock("/a", timeout=0):
+                pass
+
+    async with trio.open_nursery() as tasks, zk.read_lock("/a"):
+        tasks.start_soon(write)
+        await trio.testing.wait_all_tasks_blocked()
+        tasks.start_soon(read)
+        await trio.sleep(5)
