@@ -454,10 +454,12 @@ def test_on_lost_is_called_even_if_a_log_handler_calls_sys_exit(hosts, other, mo
     told = threading.Event()
     exiting.emit = sys.exit
     monkeypatch.setattr(logging.root, "handlers", [exiting])
-    with pytest.raises(client.LockLost), blocking.shared(hosts).lock("/lock") as held:
+    zk = blocking.shared(hosts)
+    with pytest.raises(client.LockLost), zk.lock("/lock") as held:
         held.on_lost(told.set)
         bridge.trio_thread().soon(bug)
         wait_for(told.is_set, "on_lost")
+    zk.close()
 
 
 def test_a_login_rejected_at_reconnect_loses_locks_and_the_shared_client_recovers(hosts, other):

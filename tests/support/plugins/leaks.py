@@ -53,7 +53,7 @@ def descendants(pid: int, depth: int = 0) -> Iterator[tuple[int, str]]:
 def running() -> dict[Running, str]:
     """Describe what runs and is not accounted for."""
     found: dict[Running, str] = {each: f"thread {each.name}" for each in threading.enumerate()}
-    if bridge._thread is not None:
+    if bridge._thread is not None and not bridge._thread.has_failed:  # a crash abandons its tasks
         found |= {each: f"task {each.name}" for each in bridge._thread._nursery.child_tasks}
     found.update(descendants(os.getpid()))
     return {
