@@ -167,9 +167,15 @@ async def test_a_waiting_write_is_not_lost_behind_a_replaced_password(servers, r
     async with servers.connect(auth=SHOP) as zk:
         await zk.ensure_path("/shop")
         await change_password(root, zk, "new")
+        with pytest.raises(client.AuthFailed):  # so that the next refusal takes a while
+            async with servers.connect(auth=SHOP) as outdated:
+                await outdated.sync()
         servers.disconnect(zk)
         await zk.session.detached.wait()
-        await zk.create("/shop/order-", sequence=True)
+        async with trio.open_nursery() as tasks:
+            tasks.start_soon(zk.set, "/shop", b"ours")
+            await trio.sleep(0.5)
+            await root.set("/shop", b"theirs")  # now nothing would show whether a lost write ran
 
 
 async def test_a_replaced_password_that_is_not_refused_still_matches_its_acl(servers, root):
