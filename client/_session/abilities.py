@@ -18,13 +18,13 @@ from coord import jute
 from coord.client._network.distances import Route
 from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._session.session_loop import SessionLoop
-from coord.client.connection import FAILURES, SessionConnection, attach
+from coord.client.connection import FAILURES, SessionConnection, attach, log_in
 from coord.client.errors import ReplyLost
 from coord.client.instruments import State
 from coord.frozen import frozen
 from coord.wire.address import Address
 from coord.wire.connection import Reply
-from coord.wire.errors import NoAuth, NoNode, error_for
+from coord.wire.errors import AuthFailed, NoAuth, NoNode, error_for
 from coord.wire.numbers import ABILITIES_PATH, OpCode
 from coord.wire.requests import CloseSessionRequest, GetDataReply, GetDataRequest, SyncRequest
 
@@ -166,22 +166,28 @@ async def visit_by(
 ) -> AsyncIterator[ServerVisit]:
     """Open a temporary session, as `visit` does, over the stream that `connect` returns."""
     seconds = loop.config.session_timeout
+    with trio.fail_after(seconds / 2):
+        stream = await connect()
+    connection = SessionConnection(stream, 0, 1, loop.clock, lambda _event: None, lambda: None)
     is_attached = False
-    while not is_attached:  # a replaced password is refused only once
+    try:
         with trio.fail_after(seconds / 2):
-            stream = await connect()
-        connection = SessionConnection(stream, 0, 1, loop.clock, lambda _event: None, lambda: None)
+            session = await attach(connection, None, loop.config, loop.clock)
+            assert session is not None
+            for each in loop.identities:
+                try:
+                    await log_in(connection, each.scheme, each.credential)
+                except AuthFailed as error:
+                    if not loop.is_replaced(each):
+                        raise
+                    loop.forget_replaced(each)
+                    raise ConnectionBroken(error.reason) from None  # the caller asks another server
+        is_attached = True
+        yield ServerVisit(loop, connection, session.id)
+    finally:
         try:
-            with trio.fail_after(seconds / 2):
-                session = await attach(connection, None, loop.config, loop.clock)
-                assert session is not None
-                is_attached = await loop.send_logins(connection, is_visit=True)
-            if is_attached:
-                yield ServerVisit(loop, connection, session.id)
+            if is_attached:  # without a goodbye, the session expires
+                with trio.move_on_after(GOODBYE_SECONDS), suppress(*VISIT_FAILURES):
+                    await connection.ask_first(OpCode.CLOSE_SESSION, CloseSessionRequest())
         finally:
-            try:
-                if is_attached:  # without a goodbye, the session expires
-                    with trio.move_on_after(GOODBYE_SECONDS), suppress(*VISIT_FAILURES):
-                        await connection.ask_first(OpCode.CLOSE_SESSION, CloseSessionRequest())
-            finally:
-                await connection.aclose()
+            await connection.aclose()

@@ -24,7 +24,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from copy import copy
 from functools import partial
-from itertools import chain, count
+from itertools import chain, count, filterfalse
 from typing import Any
 
 import trio
@@ -75,7 +75,6 @@ from coord.wire.requests import (
     SyncRequest,
 )
 
-REPLACED = "the server refused a password that add_auth has replaced, so the client forgets it"
 LASTING_SECONDS = 1.0
 """A connection that lasts this long resets the backoff. Also the interval of `tidy`."""
 
@@ -264,14 +263,14 @@ class SessionLoop(Sender[SessionConnection]):
         self._identities.append(login)
         self._last_added[_user_of(login)] = login
 
-    def _is_replaced(self, login: Auth) -> bool:
-        last = self._last_added.get(_user_of(login), login)
-        return last != login and last in self._identities
+    def is_replaced(self, login: Auth) -> bool:
+        """Whether `add_auth` has since given the same scheme and user another password."""
+        return self._last_added.get(_user_of(login), login) != login
 
-    def _forget_replaced(self, refused: Auth) -> None:
+    def forget_replaced(self, refused: Auth) -> None:
         """Forget a user's replaced passwords. Until one is refused, a digest ACL may need them."""
         for each in self._identities.copy():
-            if _user_of(each) == _user_of(refused) and self._is_replaced(each):
+            if _user_of(each) == _user_of(refused) and self.is_replaced(each):
                 self._identities.remove(each)
 
     def _drop_added_logins(self, *, but: Auth) -> None:
@@ -673,7 +672,7 @@ class SessionLoop(Sender[SessionConnection]):
         return None if stale_since == self._moved_at and self.has_just_moved else stale_since
 
     def unpause(self, connection: SessionConnection) -> None:
-        """Resume requests on a connection that was paused for its logins or a move."""
+        """Resume requests on a connection that was paused for a switch of servers."""
         connection.is_paused = False
         self._wake()
 
@@ -857,12 +856,10 @@ class SessionLoop(Sender[SessionConnection]):
             self._accepted.set()
             self._handshakes.login_seconds = 0
             self._failure, self._hurried, self._accepted = None, trio.Event(), trio.Event()
-        logins = [each for each in self._identities if each.scheme not in FIRST_SCHEMES]
-        for identity in logins:
-            posted = connection.post_auth(identity.scheme, identity.credential)
-            posted.then = partial(self._check_credential, connection, identity, logins[-1])
-        # A write behind a refused login would end with an unknown outcome.
-        connection.is_paused = any(map(self._is_replaced, self._identities))
+        for identity in self._identities:
+            if identity.scheme not in FIRST_SCHEMES:
+                posted = connection.post_auth(identity.scheme, identity.credential)
+                posted.then = partial(self._check_credential, connection, identity)
         connection.on_abilities = self.user_path.learn
         self._connection = connection
         self._was_connected = True
@@ -874,37 +871,21 @@ class SessionLoop(Sender[SessionConnection]):
         self._wake()
 
     async def _log_in(self, connection: SessionConnection) -> None:
-        try:
-            if not await self.send_logins(connection, is_visit=False):
-                raise ConnectionBroken(REPLACED)
-        except AuthFailed as error:
-            raise ConnectionBroken(self._give_up_session(error)) from None
-
-    async def send_logins(self, connection: SessionConnection, *, is_visit: bool) -> bool:
-        """Log in, or raise AuthFailed. Return False if a replaced password was refused."""
-        for identity in self.identities:
-            if identity.scheme in FIRST_SCHEMES or self.is_refused or is_visit:
+        for identity in filterfalse(self.is_replaced, self.identities):  # `_install` sends all
+            if identity.scheme in FIRST_SCHEMES or self.is_refused:
                 try:
                     await log_in(connection, identity.scheme, identity.credential)
-                except AuthFailed:
-                    if not self._is_replaced(identity):
-                        raise
-                    self._forget_replaced(identity)
-                    return False
-        return True
+                except AuthFailed as error:
+                    raise ConnectionBroken(self._give_up_session(error)) from None
 
-    def _check_credential(
-        self, connection: SessionConnection, login: Auth, last: Auth, reply: Reply
-    ) -> None:
-        if reply.error and self._is_replaced(login):
-            self._forget_replaced(login)
-            connection.drop(REPLACED)
+    def _check_credential(self, connection: SessionConnection, login: Auth, reply: Reply) -> None:
+        if reply.error and self.is_replaced(login):
+            self.forget_replaced(login)
+            connection.drop("the server refused a password that add_auth has replaced")
         elif reply.error:
             error = refused_identity(login.scheme, login.credential)
             connection.refused = error.reason
             self._give_up_session(error)
-        elif connection.is_paused and login is last:
-            self.unpause(connection)
 
     def _give_up_session(self, error: AuthFailed) -> str:
         """Tell all holders and callers of a refused login; return the reason that holders get."""

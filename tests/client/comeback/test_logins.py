@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client._session.abilities import visit
+from coord.client._session.abilities import VISIT_FAILURES, visit
 from coord.state.passwords import digest_id
 from coord.wire.numbers import OpCode, UserAction
 from tests.client.comeback.mistakes import SHOP, change_user, dropped_password
@@ -163,7 +163,7 @@ async def test_replaced_passwords_cost_one_reconnect_and_no_lock(
     assert caplog.text.count("a password that add_auth has replaced") == 1
 
 
-async def test_a_waiting_write_is_not_lost_behind_a_replaced_password(servers, root):
+async def test_a_waiting_write_runs_once_behind_a_replaced_password(servers, root):
     async with servers.connect(auth=SHOP) as zk:
         await zk.ensure_path("/shop")
         await change_password(root, zk, "new")
@@ -172,10 +172,8 @@ async def test_a_waiting_write_is_not_lost_behind_a_replaced_password(servers, r
                 await outdated.sync()
         servers.disconnect(zk)
         await zk.session.detached.wait()
-        async with trio.open_nursery() as tasks:
-            tasks.start_soon(zk.set, "/shop", b"ours")
-            await trio.sleep(0.5)
-            await root.set("/shop", b"theirs")  # now nothing would show whether a lost write ran
+        await zk.create("/shop/order-", sequence=True)
+        assert len(await zk.get_children("/shop")) == 1
 
 
 async def test_a_replaced_password_that_is_not_refused_still_matches_its_acl(servers, root):
@@ -209,10 +207,13 @@ async def test_a_replaced_password_does_not_prolong_the_refusal_of_another_login
         await zk.put("/shop/x", b"")
 
 
-async def test_a_replaced_password_does_not_fail_a_visit_to_a_server(servers, root):
+async def test_a_replaced_password_fails_only_one_visit_to_a_server(servers, root):
     async with servers.connect(auth=SHOP) as zk:
         await change_password(root, zk, "new")
         loop = zk._calls.loop
+        with pytest.raises(VISIT_FAILURES):
+            async with visit(loop, loop.servers.reached):
+                pass
         async with visit(loop, loop.servers.reached) as server:
             assert await server.zxid()
 
