@@ -33,13 +33,19 @@ def find(number: int) -> dict[str, int | str] | None:
         return dict(row) if row else None
 
 
-def unshipped() -> list[int]:
+@contextmanager
+def fenced_transaction(token: int) -> Iterator[sqlite3.Connection]:
     with transaction() as db:
+        if db.execute(FENCE, {"token": token}).rowcount == 0:
+            raise RuntimeError(f"the token {token} is stale: the lock has a later holder")
+        yield db
+
+
+def unshipped(token: int) -> list[int]:
+    with fenced_transaction(token) as db:
         return [row["number"] for row in db.execute("SELECT * FROM orders WHERE state = 'paid'")]
 
 
 def mark_shipped(number: int, token: int) -> None:
-    with transaction() as db:
-        if db.execute(FENCE, {"token": token}).rowcount == 0:
-            raise RuntimeError(f"the token {token} is stale: a later holder has shipped orders")
+    with fenced_transaction(token) as db:
         db.execute("UPDATE orders SET state = 'shipped' WHERE number = ?", [number])

@@ -12,9 +12,15 @@ from tasks import ship_orders
 
 async def send_jobs(term: client.asyncio.Term) -> None:
     sent = None
+    if record := await term.client.exists("/shop/sent"):
+        age = max(0, time.time() - record.mtime.timestamp())  # the servers' clock may be ahead
+        sent = time.monotonic() - age
     while True:
-        if sent is None or time.monotonic() - sent >= config.current.ship_every.total_seconds():
-            await asyncio.to_thread(ship_orders.apply_async, expires=60)
+        interval = config.current.ship_every.total_seconds()
+        if sent is None or time.monotonic() - sent >= interval:
+            # If Celery is down, the job stays valid until the next one is due.
+            await asyncio.to_thread(ship_orders.apply_async, expires=max(60, interval))
+            await term.client.put("/shop/sent", label())  # fails once the lead is lost
             sent = time.monotonic()
         await asyncio.sleep(0.1)  # one long sleep would miss a change of the setting
 

@@ -24,7 +24,9 @@ class Settings:
 
 
 zk = client.blocking.shared(wait=False)
-config = zk.config("/shop/settings", Settings, cache_file="settings.cache", name="shop")
+config = zk.config(
+    "/shop/settings", Settings, cache_file="settings.cache", name="shop", ignore_unknown=True
+)
 
 
 def label() -> bytes:

@@ -25,7 +25,10 @@ if BROKER == "filesystem://":  # the messages are files in the folder `queue`
 
 @signals.worker_init.connect
 def wait_for_settings(**_: object) -> None:
-    config.ready()  # in Celery's main process, before it forks the workers
+    try:
+        config.ready()  # in Celery's main process, before it forks the workers
+    except Exception as error:  # Celery would only log it, and then take jobs
+        raise SystemExit(f"cannot read the shop's settings: {error!r}") from error
 
 
 @app.task
@@ -36,7 +39,7 @@ def ship_orders() -> str:
             held = stack.enter_context(zk.lock("/shop/locks/shipping", label(), timeout=0))
         except client.Taken:
             return "skipped"
-        numbers = database.unshipped()
+        numbers = database.unshipped(held.token)
         for number in numbers:
             held.check()  # raises if the lock is lost
             print(f"packing order {number}")

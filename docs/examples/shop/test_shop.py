@@ -31,9 +31,9 @@ def test_the_job_fails_in_an_outage_instead_of_skipping(servers):
 
 
 def test_the_database_refuses_an_earlier_holder():
-    database.mark_shipped(7, token=34)
+    database.unshipped(token=34)
     with pytest.raises(RuntimeError, match="stale"):
-        database.mark_shipped(8, token=33)
+        database.mark_shipped(7, token=33)
 
 
 def test_a_web_worker_leads_until_it_stops(monkeypatch):

@@ -1,6 +1,9 @@
 """The shop's HTTP interface."""
 
+import asyncio
+import time
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 
 from fastapi import FastAPI, HTTPException
@@ -19,6 +22,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
 
 
 app = FastAPI(lifespan=lifespan)
+order_threads = ThreadPoolExecutor(40)
 
 
 @app.get("/orders/{number}")
@@ -30,10 +34,18 @@ def show_order(number: int) -> dict[str, int | str]:
 
 
 @app.put("/orders/{number}")
-def place_order(number: int) -> dict[str, int | str]:
+async def place_order(number: int) -> dict[str, int | str]:
+    deadline = time.monotonic() + 3  # for getting both a thread and the lock
+    return await asyncio.wrap_future(order_threads.submit(charge, number, deadline))
+
+
+def charge(number: int, deadline: float) -> dict[str, int | str]:
+    timeout = deadline - time.monotonic()
+    if timeout <= 0:  # the lock would still try once, which takes 10 s in an outage
+        raise HTTPException(503, "please try again")
     price = config.current.price
     try:
-        with zk.lock(f"/shop/locks/orders/{number}", label(), timeout=3) as held:
+        with zk.lock(f"/shop/locks/orders/{number}", label(), timeout=timeout) as held:
             if database.find(number) is None:
                 held.check()
                 print(f"charging {price} for order {number}", flush=True)  # your payment goes here

@@ -1,0 +1,168 @@
+"""The tutorial's shop through pauses, outages and deploys."""
+
+import json
+import shutil
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
+from multiprocessing.connection import wait
+
+import pytest
+
+from coord.client import blocking
+from tests.client.acls import PRIVATE
+from tests.support.commands import ENVIRONMENT, Background, run_python
+from tests.support.pages import EXAMPLES
+from tests.support.processes import PATIENCE_S, ServerProcess, reserve_ports, stretched, wait_for
+from tests.support.servers import CoordEnsemble
+
+SETTINGS = {"price": 250, "ship_every": "24h", "packing_time": "0s"}
+JOB = """
+import types, tasks
+tasks.time = types.SimpleNamespace(sleep=lambda _: input())  # packs until the test sends a line
+tasks.config.ready()
+print(tasks.ship_orders())
+"""
+ORDERS_IN_A_RECONNECT = """
+import asyncio, sys
+from coord import client
+from tests.support.processes import wait_for
+
+async def main():
+    await web.place_order(0)
+    servers.partition(*servers.replicas)
+    servers.disconnect()
+    wait_for(lambda: web.zk.state is not client.State.CONNECTED, "the client notices")
+    asyncio.get_running_loop().call_later(1, servers.heal)
+    print([order["state"] for order in await asyncio.gather(*map(web.place_order, [1, 2]))])
+
+with client.blocking.entered(client.testing.ensemble(1)) as servers, servers.intercept():
+    import web
+    web.zk.put("/shop/settings", sys.argv[1].encode())
+    web.config.ready()
+    asyncio.run(main())
+"""
+FOUR_TERMS = """
+import asyncio, contextlib, glob, os
+from coord import client
+from scheduler import config, send_jobs
+
+async def lead():
+    async with client.asyncio.connect() as zk, zk.lead("/shop/scheduler") as term:
+        sending = asyncio.create_task(send_jobs(term))
+        while not (sending.done() or await zk.exists("/shop/sent")):
+            await asyncio.wait([sending], timeout=0.1)
+        with contextlib.suppress(Exception):  # the timeout, or the broker's error
+            await asyncio.wait_for(sending, 0.5)
+    return len(glob.glob("queue/*.msg"))
+
+config.ready()
+os.rmdir("queue")
+open("queue", "x").close()  # the broker fails in the first term
+counts = [asyncio.run(lead())]
+os.remove("queue")
+os.mkdir("queue")
+print("jobs:", counts + [asyncio.run(lead()) for _ in range(3)])
+"""
+
+
+@pytest.fixture
+def ensemble(tmp_path, monkeypatch):
+    with CoordEnsemble(tmp_path / "replicas", 1) as ensemble:
+        monkeypatch.setenv("COORD_HOSTS", ensemble.hosts)
+        monkeypatch.setitem(ENVIRONMENT, "COORD_HOSTS", ensemble.hosts)
+        publish()
+        yield ensemble
+
+
+@pytest.fixture
+def shop(tmp_path, monkeypatch):
+    pytest.importorskip("celery")
+    pytest.importorskip("fastapi")
+    monkeypatch.delenv("CELERY_BROKER_URL", raising=False)
+    monkeypatch.delitem(ENVIRONMENT, "CELERY_BROKER_URL", raising=False)
+    (folder := tmp_path / "shop").mkdir()
+    for source in EXAMPLES.glob("shop/*.py"):
+        shutil.copy(source, folder)
+    return folder
+
+
+def publish(**added):
+    with blocking.connect() as zk:
+        zk.put("/shop/settings", json.dumps(SETTINGS | added).encode())
+
+
+@contextmanager
+def running(command, shop):
+    server = ServerProcess([sys.executable, "-m", *command.split()], shop)
+    server.start()
+    try:
+        yield server
+    finally:
+        server.kill()
+
+
+@contextmanager
+def packing(shop):
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    command = [sys.executable, "-uc", JOB]
+    with Background(command, cwd=shop, env=ENVIRONMENT, text=True, **pipes) as job:
+        assert "packing order 1\n" in job.stdout
+        yield job
+
+
+def test_the_old_holder_cannot_ship_an_order_that_the_new_holder_has_read(shop, ensemble):
+    run_python("-c", "import database; database.add(1, 250)", folder=shop)
+    with blocking.connect() as zk, packing(shop) as old:
+        zk.delete("/shop/locks/shipping", recursive=True)
+        with packing(shop) as new:
+            assert "is stale" in old.communicate("\n")[0]
+            assert "shipped 1" in new.communicate("\n")[0]
+
+
+def test_in_an_outage_orders_fail_by_their_deadline_and_delay_no_other_page(shop, ensemble):
+    [port] = reserve_ports(1)
+
+    def send(method, number):
+        connection = HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)
+        stack.enter_context(closing(connection)).request(method, f"/orders/{number}")
+        return connection
+
+    with running(f"uvicorn web:app --port {port}", shop) as web, ExitStack() as stack:
+        wait_for(lambda: "Uvicorn running" in web.output, "it serves")
+        wait_for(lambda: send("PUT", 0).getresponse().status == 200, "it takes an order")
+        ensemble.stop()
+        orders = [send("PUT", number) for number in range(1, 321)]  # eight for each thread
+        sent = time.monotonic()
+        assert send("GET", 0).getresponse().status == 200
+        assert not wait([orders[-80].sock], timeout=0), "the page has queued behind the orders"
+        assert {order.getresponse().status for order in orders} == {503}
+        assert time.monotonic() - sent < min(stretched(7), 20)  # eight waits in turn take 24 s
+
+
+def test_a_reconnect_of_one_second_fails_no_order(shop):
+    said = run_python("-c", ORDERS_IN_A_RECONNECT, json.dumps(SETTINGS), folder=shop)
+    assert "['paid', 'paid']" in said
+
+
+def test_a_new_leader_sends_a_daily_job_only_if_no_earlier_leader_has_sent_it(shop, ensemble):
+    assert "jobs: [0, 1, 1, 1]" in run_python("-c", FOUR_TERMS, folder=shop)
+
+
+def test_after_a_setting_is_added_the_old_code_starts_with_or_without_servers(shop, ensemble):
+    start = "from settings import config; print('price', config.ready(timeout=30).price)"
+    publish(discount=10)
+    assert "price 250" in run_python("-c", start, folder=shop)
+    ensemble.stop()
+    assert "price 250" in run_python("-c", start, folder=shop)
+
+
+def test_celery_exits_if_it_may_not_read_the_settings(shop, ensemble):
+    with blocking.connect() as zk:
+        zk.set_acls("/shop/settings", PRIVATE)
+    with running("celery --app tasks worker --pool solo --loglevel info", shop) as celery:
+        wait_for(lambda: not celery.running or " ready." in celery.output, "it exits or starts")
+        assert celery.status == 1
+        assert "cannot read the shop's settings: NoAuth" in celery.output
