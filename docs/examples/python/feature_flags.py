@@ -22,9 +22,10 @@ class Flags:
 
 async def main() -> None:
     async with client.asyncio.connect() as zk:
-        await zk.put("/flags", b'{"testers": ["ann"]}')
-        async with zk.config("/flags", Flags) as flags:
-            await flags.ready()
+        await zk.put("/flags", b'{"testers": ["ann"]}')  # for this example; it replaces all flags
+        # ignore_unknown skips the flags of newer programs, but also a misspelt flag.
+        async with zk.config("/flags", Flags, ignore_unknown=True) as flags:
+            await flags.ready(timeout=10)  # raises if the flags stay missing or invalid
             print(flags.current.checkout("ann"))
 
 

@@ -3,6 +3,9 @@
 Each `RateLimit` takes ten permits at a time, so nine calls of ten need no request. The process
 whose clock is furthest ahead starts each new minute for all.
 
+During an outage, a call of `allows` that needs new permits blocks until the servers are back. To
+get a TimeoutError instead, call it inside `with client.blocking.fail_after(1):`.
+
 Output:
     25 allowed
 """
