@@ -7,7 +7,6 @@ import sys
 import time
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
-from multiprocessing.connection import wait
 
 import pytest
 
@@ -24,25 +23,6 @@ import types, tasks
 tasks.time = types.SimpleNamespace(sleep=lambda _: input())  # packs until the test sends a line
 tasks.config.ready()
 print(tasks.ship_orders())
-"""
-ORDERS_IN_A_RECONNECT = """
-import asyncio, sys
-from coord import client
-from tests.support.processes import wait_for
-
-async def main():
-    await web.place_order(0)
-    servers.partition(*servers.replicas)
-    servers.disconnect()
-    wait_for(lambda: web.zk.state is not client.State.CONNECTED, "the client notices")
-    asyncio.get_running_loop().call_later(1, servers.heal)
-    print([order["state"] for order in await asyncio.gather(*map(web.place_order, [1, 2]))])
-
-with client.blocking.entered(client.testing.ensemble(1)) as servers, servers.intercept():
-    import web
-    web.zk.put("/shop/settings", sys.argv[1].encode())
-    web.config.ready()
-    asyncio.run(main())
 """
 FOUR_TERMS = """
 import asyncio, contextlib, glob, os
@@ -113,16 +93,8 @@ def packing(shop):
         yield job
 
 
-def test_the_old_holder_cannot_ship_an_order_that_the_new_holder_has_read(shop, ensemble):
-    run_python("-c", "import database; database.add(1, 250)", folder=shop)
-    with blocking.connect() as zk, packing(shop) as old:
-        zk.delete("/shop/locks/shipping", recursive=True)
-        with packing(shop) as new:
-            assert "is stale" in old.communicate("\n")[0]
-            assert "shipped 1" in new.communicate("\n")[0]
-
-
-def test_in_an_outage_orders_fail_by_their_deadline_and_delay_no_other_page(shop, ensemble):
+@contextmanager
+def serving(shop):
     [port] = reserve_ports(1)
 
     def send(method, number):
@@ -133,18 +105,39 @@ def test_in_an_outage_orders_fail_by_their_deadline_and_delay_no_other_page(shop
     with running(f"uvicorn web:app --port {port}", shop) as web, ExitStack() as stack:
         wait_for(lambda: "Uvicorn running" in web.output, "it serves")
         wait_for(lambda: send("PUT", 0).getresponse().status == 200, "it takes an order")
+        yield send
+
+
+def test_the_old_holder_cannot_ship_an_order_that_the_new_holder_has_read(shop, ensemble):
+    run_python("-c", "import database; database.add(1, 250)", folder=shop)
+    with blocking.connect() as zk, packing(shop) as old:
+        zk.delete("/shop/locks/shipping", recursive=True)
+        with packing(shop) as new:
+            assert "is stale" in old.communicate("\n")[0]
+            assert "shipped 1" in new.communicate("\n")[0]
+
+
+def test_in_an_outage_orders_fail_at_their_deadline(shop, ensemble):
+    with serving(shop) as send:
         ensemble.stop()
+        began = time.monotonic()
         orders = [send("PUT", number) for number in range(1, 321)]  # eight for each thread
         sent = time.monotonic()
-        assert send("GET", 0).getresponse().status == 200
-        assert not wait([orders[-80].sock], timeout=0), "the page has queued behind the orders"
         assert {order.getresponse().status for order in orders} == {503}
-        assert time.monotonic() - sent < min(stretched(7), 20)  # eight waits in turn take 24 s
+        assert began + 3 <= time.monotonic() < sent + 20  # eight waits in turn take 24 s
 
 
-def test_a_reconnect_of_one_second_fails_no_order(shop):
-    said = run_python("-c", ORDERS_IN_A_RECONNECT, json.dumps(SETTINGS), folder=shop)
-    assert "['paid', 'paid']" in said
+def test_orders_wait_for_a_reconnect_and_delay_no_other_page(shop, ensemble):
+    before, after = (shop / "web.py").read_text().split("time.monotonic() + 3")
+    seconds = stretched(30)  # a busy machine alone can use up 3 s
+    (shop / "web.py").write_text(f"{before}time.monotonic() + {seconds}{after}")
+    with serving(shop) as send:
+        ensemble.stop()
+        orders = [send("PUT", number) for number in range(1, 51)]  # FastAPI has 40 threads
+        for _ in range(2):  # the first may overtake the orders
+            assert send("GET", 0).getresponse().status == 200
+        ensemble.start()
+        assert {order.getresponse().status for order in orders} == {200}
 
 
 def test_a_new_leader_sends_a_daily_job_only_if_no_earlier_leader_has_sent_it(shop, ensemble):
