@@ -545,7 +545,8 @@ def load(path: Path) -> Config:
 
 def _translated(found: ZooCfg) -> Config:
     if found.faults:
-        raise ConfigError([f"read as a zoo.cfg of ZooKeeper: {each}" for each in found.faults])
+        faults = [f"read as a zoo.cfg of ZooKeeper: {each}" for each in found.faults]
+        raise ConfigError(faults + found.flag_advice)
     if found.unused:
         ignored = ", ".join(sorted(found.unused))
         LOG.warning(
@@ -564,7 +565,8 @@ def _translated(found: ZooCfg) -> Config:
     try:
         config = structure(found.settings)
     except ConfigError as error:
-        raise ConfigError([*dict.fromkeys(map(with_store_names, error.faults))]) from None
+        faults = [*dict.fromkeys(map(with_store_names, error.faults))]
+        raise ConfigError(faults + found.flag_advice) from None
     facts = FileFacts(
         is_zoo_cfg=True,
         console_refusal=found.console_refusal,

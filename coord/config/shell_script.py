@@ -7,6 +7,8 @@
 3. Only `$NAME` and `${NAME}` expand to something certain. An unknown variable stays as written.
 4. Other commands are not understood. Their words are kept, because they may set anything.
 5. The script behind a `source` may change any variable, so earlier assignments are uncertain.
+
+This reader is frozen: add no grammar. For any other script, a message names the key of zoo.cfg.
 """
 
 import re
@@ -15,10 +17,14 @@ from typing import Final, NamedTuple
 
 _GAP: Final = re.compile(r"(?:[^\S\n]|\\\n|#.*)*")
 _COMMENT: Final = re.compile(r"(?<!\S)#.*")
+_INNER_COMMENTS: Final = {
+    ")": re.compile(r"(?:(?<=[\s;])#|(?<=\$\()#|(?<=[(&|])# )(?<!\\.#).*"),
+    "`": re.compile(r"(?<=[\s`;])#(?:\\.|[^`\n])*"),
+}
 _OPTION: Final = re.compile(r"(?<!\w)-D")
 _OPERATOR: Final = re.compile(r"&&|\|\||<<[<-]?|[\n;&|()]")
-_QUOTES: Final = {"'": "'", '"': '"', "`": "`", "$(": ")", "${": "}", "(": ")"}
-_PART: Final = re.compile(r"\\.|\$[({]|[<>]&|.", re.DOTALL)
+_QUOTES: Final = {"'": "'", '"': '"', "`": "`", "$(": ")", "${": "}", "$[": "]", "(": ")"}
+_PART: Final = re.compile(r"\\.|\$[({[]|[<>]&|.", re.DOTALL)
 _ASSIGNMENT: Final = re.compile(r"(\w+)(\+?)=")
 _VARIABLE: Final = re.compile(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}|\$\{(\w+)\b(?!:?\+)")
 _BLOCKS: Final = {"if": "fi", "case": "esac", "{": "}", "(": ")"} | dict.fromkeys(
@@ -105,7 +111,7 @@ class Shell:
                     written = blanked(_COMMENT, word)
                     argument = written if command in _LOOKING else self._expanded(word)
                     self.arguments.append(uncertain(argument))
-                    yield "", written
+                    yield "", argument if "=" in plain(written) else written
 
     def _assign(self, name: str, value: Text, *, is_certain: bool) -> None:
         if not is_certain:
@@ -147,7 +153,7 @@ def _placed(file: str, script: str) -> Text:
 def _tokens(script: Text) -> Iterator[Text]:
     """Yield the words and operators. A here-document is one uncertain word."""
     text = plain(script)
-    at = 0
+    at = arithmetic_depth = 0
     previous = delimiter = ""
     while (gap := _GAP.match(text, at)) and (at := gap.end()) < len(text):
         operator = _OPERATOR.match(text, at)
@@ -156,9 +162,14 @@ def _tokens(script: Text) -> Iterator[Text]:
             last = re.compile(rf"\n\t*{re.escape(delimiter)}(?=\n)").search(text, at)
             token = uncertain(script[at : last.end() if last else len(text)])
             delimiter = ""
-        elif previous in ("<<", "<<-"):
+        elif previous in ("<<", "<<-") and not arithmetic_depth:
             delimiter = plain(token).strip("\\\"'")
+        if at + len(token) == len(text):  # never closed, so probably misread: go on in doubt
+            script = uncertain(script)
+            token = token[: plain(token).index("\n") or 1]
         previous = plain(token)
+        if arithmetic_depth or text.startswith("((", at):
+            arithmetic_depth += (previous == "(") - (previous == ")")
         at += len(token)
         yield token
 
@@ -167,10 +178,13 @@ def _word(script: Text, text: str, start: int) -> Text:
     """Return the word that begins at `start`. What the shell computes in it is uncertain."""
     word: Text = []
     closers: list[str] = []
-    for part in _PART.finditer(text, start):
+    while part := _PART.match(text, start + len(word)):
         inner = closers[-1] if closers else ""
         if not inner and (part[0].isspace() or _OPERATOR.match(text, part.start())):
             break
+        if inner in _INNER_COMMENTS and (found := _INNER_COMMENTS[inner].match(text, part.start())):
+            word += (each._replace(text=" ") for each in script[found.start() : found.end()])
+            continue
         is_computed = not {"`", ")", "}"}.isdisjoint(closers)
         is_quoted_dollar = part[0] == "\\$" or (inner == "'" and "$" in part[0])
         characters = script[part.start() : part.end()]

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.config import load
+from coord.config import ConfigError, load
 from coord.config.security_warnings import warnings_for_file
 from tests.support.certificates import Authority
 from tests.support.commands import run
@@ -51,6 +51,13 @@ def read(tmp_path, monkeypatch):
         "TLS=-Dzookeeper.ssl.trustStore.type=JKS\nCLIENT_JVMFLAGS=$TLS",
         f': <<END\nexport CLIENT_JVMFLAGS="-Xmx1g {NONE}"\n# JVMFLAGS={NONE}\nEND',
         f'JVMFLAGS="{NONE} #1"\nJVMFLAGS="$JVMFLAGS {AUTH}=need"',
+        f"((M = 1 << 10))\nJVMFLAGS={NONE}",
+        f"((M = (2 * (1)) << 9))\n: <<END\nit's\nEND\nJVMFLAGS={NONE}",
+        f"M=$[1 << 10]\nJVMFLAGS={NONE}",
+        f"M=$(\n # the host's (half\n echo 1\n)\nJVMFLAGS={NONE}",
+        f"M=$(# it's\n echo $# a#b \\ #)\nJVMFLAGS={NONE}",
+        f"M=`\n # it's\n echo 1`\nJVMFLAGS={NONE}",
+        f'JVMFLAGS="-Xmx`echo 1 # it\'s`g {NONE}"',
         f". /dev/null\nJVMFLAGS={NONE}",
         "TLS=-Dzookeeper.ssl.ocsp=true\nCLIENT_JVMFLAGS=$TLS",
     ],
@@ -143,3 +150,51 @@ def test_a_branch_does_not_lift_a_restriction_silently(read, key):
     flag = f"-Dzookeeper.{key}"
     _config, [warning] = read(f"SERVER_JVMFLAGS={flag}=true\ntest -f a && JVMFLAGS={flag}=false")
     assert f"line 2: coord obeys {flag}," in warning
+
+
+@pytest.mark.parametrize("array", ['A=("{}")', "A=(-Xmx1g)\nA+=({})", 'declare -a A=(\n"{}"\n)'])
+def test_a_variable_in_an_array_is_expanded(read, array):
+    flags = array.format(f"-Dzookeeper.{TRUST}=$PEMS/authority.pem")
+    config, [warning] = read(f'PEMS=.\n{flags}\nJVMFLAGS="${{A[*]}}"', "")
+    assert (config.tls_authority.name, "coord obeys" in warning) == ("authority.pem", True)
+
+
+@pytest.mark.parametrize("line", ["M[1<<2]=3", "M=$'it\\'s'", "M=$(cat <<END\nit's\nEND\n)"])
+def test_the_lines_after_a_misread_one_count_with_a_warning(read, line):
+    config, [warning] = read(f"{line}\nWHO=want\nJVMFLAGS={AUTH}=$WHO")
+    assert (config.tls_client_auth, "coord obeys" in warning) == ("want", True)
+
+
+@pytest.mark.parametrize("folder", ["$(pwd)", "`pwd`", "${PEMS[0]}", "${PEMS%/*}"])
+def test_a_refusal_names_the_key_that_settles_a_computed_flag(read, folder):
+    script = f'JVMFLAGS="-Dzookeeper.{TRUST}={folder}/authority.pem"'
+    with pytest.raises(ConfigError, match=f"write the key {TRUST} into the zoo"):
+        read(script, "")
+    assert read(script)[1] == []
+
+
+SASL = "-Dzookeeper.sessionRequireClientSASLAuth=true"
+THROUGH_FUNCTIONS = [
+    'add() { JVMFLAGS="$JVMFLAGS $BOTH"; }\nBOTH=FLAG\nCLIENT_JVMFLAGS=$BOTH\nadd',
+    'BOTH=FLAG\nflags() { echo "$BOTH"; }\nJVMFLAGS=$(flags)\nCLIENT_JVMFLAGS=$BOTH',
+]
+
+
+@pytest.mark.parametrize(
+    "script", [*THROUGH_FUNCTIONS, "f() { JVMFLAGS=$CLIENT_JVMFLAGS; }\nCLIENT_JVMFLAGS=FLAG\nf"]
+)
+def test_a_demand_for_logins_counts_though_zkcli_shares_it(read, script):
+    config, _warnings = read(script.replace("FLAG\n", f"{SASL}\n"))
+    assert "demands a login" in config.file.login_flags[0]
+
+
+def test_a_demand_that_only_zkcli_seems_to_get_is_warned_of(read):
+    config, [warning] = read(f"BOTH={SASL}\nCLIENT_JVMFLAGS=$BOTH\n. ./site")
+    assert (config.file.login_flags, "coord ignores" in warning) == ((), True)
+
+
+@pytest.mark.parametrize("script", THROUGH_FUNCTIONS)
+@pytest.mark.parametrize("flag", ["-Dzookeeper.ssl.crl", "-Djava.security.auth.login.config"])
+def test_another_restriction_that_zkcli_shares_is_warned_of(read, script, flag):
+    _config, [warning] = read(script.replace("FLAG\n", f"{flag}=true\n"))
+    assert f"coord ignores {flag}," in warning
