@@ -48,6 +48,8 @@ from coord.status.sites import (
 from coord.status.status import Status
 
 BESIDE_HUNG_DISK = "While a disk hangs, writes could stop, and holders could lose their locks."
+_NO_WARNINGS: Final = ("writes and reads work", "these members were not asked", "automatic hand-")
+"""How the findings begin that a healthy ensemble can have."""
 _UNASKED: Final = Report({})
 QUORUMS_SHOWN: Final = 20
 QUORUMS_COUNTED: Final = 1000
@@ -74,6 +76,8 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     by_id = _rows(status, members, others.rows)
     rows = [by_id[each] for each in sorted(by_id)]
     diagnosis = diagnose(rows)
+    findings = [*diagnosis.findings, *leader_notes(rows)]
+    has_warning = not all(each.startswith(_NO_WARNINGS) for each in findings)
     up = frozenset(counting(rows))
     pairs = unlinked(rows)
     is_any_hung = any(
@@ -93,8 +97,8 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
         "epoch": {"round": epoch >> 16, "owner": owner_of(epoch)},
         "committed": newest,
         "missing": status.missing,
-        "is_well": diagnosis.exit_status == WELL and not pairs,
-        "findings": [*diagnosis.findings, *leader_notes(rows)],
+        "is_well": diagnosis.exit_status == WELL and not has_warning,
+        "findings": findings,
         "sites": _sites(rows),
         "warnings": [*filter(None, [releases(rows)]), *(t for r in rows for t in remarks(r, rows))],
         "sessions": status.session_count,

@@ -154,3 +154,20 @@ def test_an_observer_whose_disk_hangs_puts_no_voter_in_doubt():
     rows[4] |= {"coord_disk_hangs": "1"}
     members = shown_at(ensemble, ensemble.leader, rows)["members"]
     assert not any("disk hangs" in each["without"] for each in members)
+
+
+@pytest.mark.parametrize(
+    ("figure", "value", "finding", "is_well"),
+    [
+        ("starved", "1", "starved", False),
+        ("disk_slow", "1", "very slow", False),
+        ("writes_held_back", "1", "held back", False),
+        ("lossy", "1_2 1_3", "packets are lost", False),
+        ("leader_pinned", "1", "hand-overs are suspended", True),
+    ],
+)
+def test_all_is_well_only_if_no_finding_is_a_warning(three, figure, value, finding, is_well):
+    rows = {each: row(three, each) | {f"coord_{figure}": value} for each in three.followers}
+    shown = shown_at(three, three.leader, rows)
+    assert finding in shown["findings"][-1]
+    assert shown["is_well"] == is_well

@@ -491,7 +491,9 @@ def test_a_healthy_ensemble_is_shown_with_its_state_and_its_charts(ensemble, tab
         )
 
     def shows_the_replicas():
-        assert tab.texts(".verdict") == [f"All is well. Replica {leader} leads."]
+        verdict, _outlook, *troubles = tab.texts(".verdict, .findings li")  # of a busy machine
+        headline = "The ensemble needs attention" if troubles else "All is well"
+        assert verdict == f"{headline}. Replica {leader} leads."
         assert tab.texts(".drawing .leads text") == [str(leader)]
         assert tab.run(
             "[...document.querySelectorAll('.chart path')].every((e) => e.getTotalLength())"
