@@ -1,11 +1,17 @@
-"""Turns an error of the servers into a line that says what happened and what to do."""
+"""Turns the servers' error or absence into a line that says what happened and what to do."""
 
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Final
 
+import trio
+
 from coord.cli.output import with_reasons
-from coord.client import NoAuth, ZooKeeperError
+from coord.client import Client, ConnectionLoss, NoAuth, ZooKeeperError
 from coord.text.difference import visible
 
+CHECK_S: Final = 1.0
+"""How often a command checks that it is still connected."""
 _MEANINGS: Final = {
     "NoNode": "the znode does not exist. Check the path with `coord ls`",
     "NoAuth": "an ACL does not allow this",
@@ -44,3 +50,35 @@ def refusal_text(error: ZooKeeperError, path: str) -> str:
     elif isinstance(error, NoAuth):
         meaning = f"{meaning}. {access_advice(error)}"
     return visible(with_reasons(": ".join(filter(None, (name, path, meaning))), error))
+
+
+@asynccontextmanager
+async def connection_watch(
+    client: Callable[[], Client | None], written: str, limit_s: float = 60.0
+) -> AsyncIterator[Callable[[], None]]:
+    """End the block with a plain ConnectionLoss once the client has been away for `limit_s`.
+
+    `written` says what the block may have done. Yields a function that restarts the time.
+    """
+    away_s = 0.0
+
+    def restart() -> None:
+        nonlocal away_s
+        away_s = 0.0
+
+    async def watch() -> None:
+        nonlocal away_s
+        while away_s < limit_s:
+            await trio.sleep(CHECK_S)
+            zk = client()
+            seconds = 0 if zk is None or zk.standing.is_connected else zk.standing.seconds
+            away_s = min(seconds, away_s + CHECK_S)  # a blocked process cannot reconnect
+        raise ConnectionLoss(f"no connection for {limit_s:g} s; {written}. See `coord status`")
+
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch)
+            yield restart
+            nursery.cancel_scope.cancel()
+    except BaseExceptionGroup as group:
+        raise group.exceptions[0] from None

@@ -45,9 +45,10 @@ async def _run(
 ) -> int:
     async with trio.open_nursery() as nursery:
         opened = Shell(nursery, COMMANDS, hosts, output)
+        opened.is_interactive = not command and sys.stdin.isatty()
         await opened.connection.open(hosts)
         if command:
-            await opened.run(command)
+            await opened.run(command, follows_watches=True)
             if opened.status == DONE:
                 await opened.watches.wait_until_none()
         elif sys.stdin.isatty() and sys.stdout.isatty():

@@ -1,6 +1,7 @@
 """The shell's state (session, watches, history), and how it runs a command."""
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Final
 
 import trio
@@ -13,6 +14,7 @@ from coord.cli.connecting import (
     say_if_guessed,
 )
 from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, failed_output, first_error, with_reasons
+from coord.cli.server_errors import connection_watch
 from coord.cli.shell.output import Output
 from coord.cli.shell.syntax import ShellCommand, UsageError, split
 from coord.cli.shell.watches import Watches
@@ -126,6 +128,7 @@ class Shell:
         self.connection = ShellSession(nursery, self._tell_state)
         self.watches = Watches(nursery, output)
         self.history: list[str] = []
+        self.is_interactive = False
         self.has_quit = False
         self.status = DONE
         """The exit status of the last command."""
@@ -151,7 +154,7 @@ class Shell:
         """Print a usage error, and set `status`."""
         self._fail(WRONG, "UsageError", sentence)
 
-    async def run(self, words: Sequence[str]) -> None:
+    async def run(self, words: Sequence[str], *, follows_watches: bool = False) -> None:
         """Run a command. An error is printed, and sets `status`."""
         name = words[0]
         before = self.status
@@ -165,20 +168,19 @@ class Shell:
             if name in WRITES and is_guessed(self.connection.hosts):
                 await self.zk()
                 await say_if_guessed()
-            await self.commands[name].action(self, arguments)
-            if self.has_quit:
+            sets_watch = name == "addWatch" or "w" in arguments.flags
+            is_endless = self.is_interactive or name == "watch" or (follows_watches and sets_watch)
+            written = "it may have made changes" if name in WRITES else "it changed nothing"
+            watch = connection_watch(lambda: self.connection.client_nowait, written)
+            # The line that `redo` repeats gets a watch of its own.
+            async with nullcontext() if is_endless or name == "redo" else watch:
+                await self.commands[name].action(self, arguments)
+            if self.has_quit and self.status == DONE:
                 self.status = before
         except* UsageError as group:
             self.refuse(str(first_error(group)))
         except* ZooKeeperError as group:
-            error = first_error(group)
-            kind = type(error).__name__
-            is_secret = name in ("create", "set", "addauth")  # their words are data or a password
-            about = " ".join(map(str, error.args if is_secret else words[1:]))
-            sentence = f"{name}: {kind}: {about}"
-            if kind != "NotEmpty":  # the library's note names an argument of Python
-                sentence = with_reasons(sentence, error)
-            self._fail(REFUSED, kind, sentence)
+            self._fail_by_servers(name, words[1:], first_error(group))
         except* (NotConnected, ClientClosed):
             sentence = f"{name}: there is no session; open one with `connect`"
             self._fail(REFUSED, "NotConnected", sentence)
@@ -187,6 +189,17 @@ class Shell:
             self._fail(UNAVAILABLE, "ConnectionLoss", no_answer(hosts))
         except* (ValueError, OSError) as group:
             self._fail_by(first_error(group))
+
+    def _fail_by_servers(self, name: str, words: Sequence[str], error: Exception) -> None:
+        kind = type(error).__name__
+        is_lost = kind == "ConnectionLoss" and not self.is_interactive
+        self.has_quit |= is_lost  # a script's later lines may rely on this one
+        is_secret = name in ("create", "set", "addauth")  # their words are data or a password
+        about = " ".join(map(str, error.args if is_secret or is_lost else words))
+        sentence = f"{name}: {kind}: {about}"
+        if kind != "NotEmpty":  # the library's note names an argument of Python
+            sentence = with_reasons(sentence, error)
+        self._fail(UNAVAILABLE if is_lost else REFUSED, kind, sentence)
 
     def _fail_by(self, error: Exception) -> None:
         if failed_output(error):

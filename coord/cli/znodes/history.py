@@ -91,6 +91,7 @@ from coord.storage.errors import StorageError
 from coord.text.difference import difference, first_few, visible
 from coord.text.duration import seconds_of
 
+_IN_DOUBT: Final = "some or all of the revert may have been written, as `coord history` will show"
 GIVEN_UP: Final = "coord.history.given_up"
 """The key in click's context for the replicas that this command no longer waits for."""
 ENDS: Final[Ends] = {
@@ -343,7 +344,7 @@ def revert(
     if not yes:
         confirm("Revert?")
     edit = ZnodeEdit(path, live, wanted.data, acl)
-    in_session(hosts, settings, lambda zk: commit(zk, [edit]))
+    in_session(hosts, settings, lambda zk: commit(zk, [edit]), written=_IN_DOUBT)
     version = 0 if live is None else next_version(live.stat.version)
     show(f"reverted: {path} is at version {version}")
 
@@ -385,7 +386,7 @@ def _revert_subtree(
         return
     if not flags["yes"]:
         confirm("Revert?")
-    in_session(source["hosts"], settings, plan.write)
+    in_session(source["hosts"], settings, plan.write, written=_IN_DOUBT)
     show(f"reverted: {len(edits)} znode{'s' * (len(edits) > 1)}")
 
 

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Awaitable, Callable
-from typing import Final, NoReturn
+from typing import NoReturn
 
 import trio
 
@@ -24,14 +24,11 @@ from coord.cli.output import (
     first_error,
     warn,
 )
-from coord.cli.server_errors import refusal_text
+from coord.cli.server_errors import CHECK_S, connection_watch, refusal_text
 from coord.cli.shell import walks
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record, print_bytes, stat_record
 from coord.client import Client, ConnectionLoss, NoNode, NotEmpty, State, ZooKeeperError
-
-CHECK_S: Final = 1.0
-"""How often a command checks that it is still connected."""
 
 
 class Access:
@@ -119,15 +116,19 @@ class Access:
         """
 
         async def watched(zk: Client) -> None:
+            async with connection_watch(lambda: zk, "", CONNECTED_WITHIN_S):
+                await work(zk)
+
+        async def endless(zk: Client) -> None:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._watch_connection, zk, is_endless)
+                nursery.start_soon(self._warn_of_outages, zk)
                 await work(zk)
                 nursery.cancel_scope.cancel()
 
         is_interrupted = False
         error = None
         try:
-            run_connected(client_config(self.hosts), watched)
+            run_connected(client_config(self.hosts), endless if is_endless else watched)
         except* KeyboardInterrupt:
             is_interrupted = True
         except* (ZooKeeperError, trio.TooSlowError, ValueError, OSError) as group:
@@ -141,13 +142,11 @@ class Access:
         await say_if_guessed()
         self._writes = True
 
-    async def _watch_connection(self, zk: Client, is_endless: bool) -> None:  # noqa: FBT001
+    async def _warn_of_outages(self, zk: Client) -> None:
         was_away = False
         while True:
             await trio.sleep(CHECK_S)
             is_away = not zk.standing.is_connected and zk.standing.seconds >= CONNECTED_WITHIN_S
-            if is_away and not is_endless:
-                raise ConnectionLoss
             if is_away and not was_away:
                 warn(
                     "the connection is lost, and this command keeps reconnecting; the lines above"

@@ -20,7 +20,7 @@ from coord.cli.output import (
     warn,
     with_reasons,
 )
-from coord.cli.server_errors import refusal_text
+from coord.cli.server_errors import connection_watch, refusal_text
 from coord.client import (
     Acl,
     Client,
@@ -155,11 +155,17 @@ def in_session(
     config: ClientConfig,
     work: Callable[[Client], Awaitable[Result]],
     refused: int = REFUSED,
+    written: str = "nothing was written",
 ) -> Result:
     """Run `work` in its own session, so that no session is open while the user decides.
 
     An error exits with one line. `refused` is the exit status if the servers refuse.
     """
+
+    async def watched(zk: Client) -> Result:
+        async with connection_watch(lambda: zk, written):
+            return await work(zk)
+
     ends: Ends = {
         trio.TooSlowError: (UNAVAILABLE, lambda error: no_answer(hosts, error)),
         ConnectionLoss: (UNAVAILABLE, error_text),
@@ -167,4 +173,4 @@ def in_session(
         (PublishError, ValueError): (WRONG, error_text),
     }
     with explained(ends):
-        return run_connected(config, work)
+        return run_connected(config, watched)

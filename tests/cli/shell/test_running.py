@@ -84,3 +84,34 @@ async def test_a_script_can_stop_at_its_first_failure(shell, capfd, line, status
 async def test_a_single_command_that_fails_does_not_wait_for_its_watch(shell):
     with trio.fail_after(60):
         assert await _run(HOSTS, shell.output, None, ("stat", "-w", "/none")) == 1
+
+
+async def lose_servers(shell, fake):
+    await shell.run_line("ls /")
+    fake.down = {-1}
+    fake.cut()
+    await trio.sleep(1)
+
+
+@pytest.mark.parametrize(
+    ("line", "written"),
+    [("set /a 1", "may have made changes"), ("get -w /a", "nothing"), ("redo 0", "nothing")],
+)
+async def test_a_script_ends_a_minute_after_its_servers(shell, fake, capfd, line, written):
+    await lose_servers(shell, fake)
+    with trio.fail_after(62):
+        await run_script(shell, io.BytesIO(f"{line}\nversion\n".encode()))
+    assert shell.status == UNAVAILABLE
+    assert written in capfd.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("line", "is_interactive"),
+    [("ls /", True), ("get -w /", False), ("addWatch /", False), ("watch /", False)],
+)
+async def test_the_prompt_and_a_following_command_keep_waiting(shell, fake, line, is_interactive):
+    await lose_servers(shell, fake)
+    shell.is_interactive = is_interactive
+    with trio.move_on_after(90) as waiting:
+        await shell.run(line.split(), follows_watches=True)
+    assert waiting.cancelled_caught

@@ -101,9 +101,9 @@ def test_revert_hides_acl_protected_values_in_piped_output_without_show_values(
 
 
 def test_a_revert_reads_and_writes_outside_the_chroot_of_the_hosts(kit, night, monkeypatch):
-    def noted(hosts, settings, *rest):
+    def noted(hosts, settings, *rest, **options):
         chroots.append(settings.hosts.chroot)
-        return in_session(hosts, settings, *rest)
+        return in_session(hosts, settings, *rest, **options)
 
     chroots = []
     monkeypatch.setattr("coord.cli.znodes.history.in_session", noted)

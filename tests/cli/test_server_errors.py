@@ -1,0 +1,78 @@
+"""A command that should end by itself gives up after 60 s without a connection."""
+
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.cli.main import main
+from coord.cli.server_errors import connection_watch
+from coord.client import ConnectionLoss
+from tests.cli.in_memory import KitCommands
+
+
+@pytest.mark.parametrize(
+    ("words", "written"),
+    [
+        ("backup old", "old was not written"),
+        ("backup -", "the backup is incomplete"),
+        ("config apply . /app --yes", "changes may have been written"),
+        ("config diff . /app", "nothing was written"),
+        ("config fetch . /app --yes", "nothing was written"),
+        ("config status /app", "nothing was written"),
+        ("unlock /app --yes", "nothing was written"),
+    ],
+)
+def test_a_command_whose_servers_go_away_says_what_it_wrote(monkeypatch, tmp_path, words, written):
+    async def stop(_zk):
+        kit.servers.stop(1)
+        await trio.sleep(1)
+
+    kit = KitCommands(monkeypatch)
+    kit.preparations = [stop]
+    monkeypatch.setattr("coord.cli.data.backup.run_connected", kit._run_connected)
+    monkeypatch.chdir(tmp_path)
+    Path("old").write_text("earlier")
+    status, lines = kit.run(main, words)
+    assert status == 69
+    assert "no connection for 60 s" in lines[-1]
+    assert written in lines[-1]
+    assert [each.read_text() for each in tmp_path.iterdir()] == ["earlier"]
+
+
+async def test_slow_work_and_shorter_outages_do_not_add_up(servers):
+    async with servers.connect() as zk, connection_watch(lambda: zk, ""):
+        await trio.sleep(70)
+        for _ in range(2):
+            servers.partition(zk)
+            await trio.sleep(50)
+            servers.heal()
+            await zk.sync()
+
+
+async def test_the_minute_counts_from_the_last_progress(servers):
+    async with servers.connect() as zk:
+        for replica in servers.replicas:
+            servers.stop(replica)
+        began = trio.current_time()
+        with suppress(ConnectionLoss):
+            async with connection_watch(lambda: zk, "") as restart:
+                await trio.sleep(50)
+                restart()
+                await trio.sleep(100)
+        assert trio.current_time() - began == pytest.approx(110, abs=2)
+
+
+async def test_a_write_whose_reply_is_lost_does_not_delay_the_end(servers, nursery):
+    async def cut_off(dropped):
+        await dropped.wait()
+        servers.partition(zk)
+
+    began = trio.current_time()
+    with suppress(ConnectionLoss):
+        async with servers.connect() as zk, connection_watch(lambda: zk, ""):
+            await zk.sync()
+            nursery.start_soon(cut_off, servers.drop_next_reply(zk))
+            await zk.put("/a", b"1", idempotent=True)
+    assert 60 <= trio.current_time() - began < 80
