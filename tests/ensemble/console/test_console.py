@@ -491,6 +491,7 @@ def test_a_healthy_ensemble_is_shown_with_its_state_and_its_charts(ensemble, tab
         )
 
     def shows_the_replicas():
+        tab.shows(".findings", "Writes and reads work")
         verdict, _outlook, *troubles = tab.texts(".verdict, .findings li")  # of a busy machine
         headline = "The ensemble needs attention" if troubles else "All is well"
         assert verdict == f"{headline}. Replica {leader} leads."
