@@ -546,7 +546,7 @@ def load(path: Path) -> Config:
 def _translated(found: ZooCfg) -> Config:
     if found.faults:
         faults = [f"read as a zoo.cfg of ZooKeeper: {each}" for each in found.faults]
-        raise ConfigError(faults + found.flag_advice)
+        raise ConfigError(faults + found.flag_doubts)
     if found.unused:
         ignored = ", ".join(sorted(found.unused))
         LOG.warning(
@@ -566,7 +566,7 @@ def _translated(found: ZooCfg) -> Config:
         config = structure(found.settings)
     except ConfigError as error:
         faults = [*dict.fromkeys(map(with_store_names, error.faults))]
-        raise ConfigError(faults + found.flag_advice) from None
+        raise ConfigError(faults + found.flag_doubts) from None
     facts = FileFacts(
         is_zoo_cfg=True,
         console_refusal=found.console_refusal,

@@ -7,7 +7,7 @@ Most flags count wherever they are written. These rules hold for those that deci
 3. A flag in another variable counts only if Java gets none for its key, since a service unit may
    pass that variable. It never names a super user, and it waives clients' certificates only if the
    replica could not start otherwise. Of the flags for zkCli.sh, only those count without which
-   the replica could not start, and a demand for logins whose variable has an unexpanded use.
+   the replica could not start. A demand for logins is never for zkCli.sh, which has no use for it.
 4. Unless a key's value is certain, a warning names the place of its flag.
 """
 
@@ -43,7 +43,7 @@ _OF_ACCESS: Final = re.compile(
     r"ssl\.|admin\.|4lw\.|enforce\.auth\.|sessionRequire|authProvider\.|quorum\.auth\.|clientPort"
     rf"|client\.portUnification|\w+AuthenticationProvider\.(enabled|super)|{JAAS}|{JAVAS_TLS}"
 )
-_OF_LOGINS: Final = ("sessionRequire", "enforce.auth.", "DigestAuthenticationProvider.enabled")
+_OF_LOGINS: Final = re.compile(r"sessionRequire|(enforce|quorum)\.auth\.|Digest\w+\.enabled")
 _HARMLESS: Final = re.compile(r"Store\.(type|password)|\.hostnameVerification")
 """The keys of `_OF_ACCESS` that need no warning."""
 _CLIENT_AUTH: Final = "ssl.clientAuth"
@@ -91,13 +91,12 @@ class JavaFlags:
             own += self._read(folder / script, _OF_OTHER_STARTERS)
         self._passed = self._held_by(_PASSED)
         self._in_commands = _flags(self._shell.arguments)
-        self._for_clients = {*self._held_by([_CLIENTS_VARIABLE])} - {*self._in_commands}
-        shared = [flag for flag in self._held_by(self._unexpanded()) if flag in self._for_clients]
-        demands = [flag for flag in shared if flag.key.startswith(_OF_LOGINS)]
-        own += demands
-        self._for_clients -= {*demands}
-        suspect = {flag for flag in own if flag in shared or flag.key.startswith(_OF_LOGINS)}
-        self._only_for_clients = self._for_clients - suspect
+        of_clients = self._held_by([_CLIENTS_VARIABLE])
+        demands = [flag for flag in of_clients if _OF_LOGINS.match(flag.key)]
+        self._for_clients = {*of_clients} - {*self._in_commands, *demands}
+        uses = map(plain, [*map(self._shell.value, _PASSED), *self._shell.arguments])
+        if re.search(rf"\$\{{?{_CLIENTS_VARIABLE}", " ".join(uses)):  # a function may pass it on
+            own += demands
         self.doubts: dict[str, str] = {}
         """The warning for each key whose value is not certain (rule 4)."""
         self._chosen = self._choose_all(general + own, written)
@@ -112,11 +111,6 @@ class JavaFlags:
         return _flags(
             uncertain(shell.value(name)) if name in hidden else shell.value(name) for name in names
         )
-
-    def _unexpanded(self) -> list[str]:
-        """Return the variables that may reach Java unseen, as through a function."""
-        texts = [*map(self._shell.value, _PASSED), *self._shell.arguments]
-        return re.findall(r"\$\{?(\w+)", " ".join(map(plain, texts)))
 
     def _read(self, path: Path, doubted: tuple[str, ...] = ()) -> list[_Flag]:
         try:
@@ -158,11 +152,12 @@ class JavaFlags:
         certain = [at for at, flag in enumerate(passed) if flag.is_certain]
         possible = passed[max(certain, default=0) :]
         elsewhere = _with_key(last.key, self._held_by(self._shell.assigned) + self._in_commands)
-        possible += [flag for flag in elsewhere if flag not in {*passed, *self._only_for_clients}]
+        possible += [flag for flag in elsewhere if flag not in {*passed, *self._for_clients}]
         # Debian's service passes only its own variable, so no other is sure to override that.
         possible += _with_key(last.key, self._held_by([DEBIANS_VARIABLE]))[-1:]
         rivals = [flag for flag in possible if flag.value != last.value]
-        if rivals or not (certain or _is_default(last)):
+        is_missing = last.key.endswith("Store.location") and not os.path.isfile(last.value)
+        if rivals or is_missing or "$" in last.value or not (certain or _is_default(last)):
             self._doubt(last, rivals, is_obeyed=True)
         return last
 
@@ -177,10 +172,8 @@ class JavaFlags:
             is_obeyed = may_be_passed
         elif for_servers or last.key.endswith("Store.location"):
             is_obeyed = True
-        elif last in self._only_for_clients:
-            return None
         else:
-            is_obeyed = False
+            return None
         rivals = [flag for flag in for_servers if flag.value != last.value]
         if rivals or not _is_default(last):
             self._doubt(last, rivals, is_obeyed=is_obeyed)
@@ -193,7 +186,7 @@ class JavaFlags:
         verdict = (
             f"coord obeys {shown}, but cannot tell whether ZooKeeper did, because it runs no script"
             if is_obeyed
-            else f"coord ignores {shown}, because it sees no script pass it to the server"
+            else f"coord ignores {shown}, because ZooKeeper's scripts do not pass it to the server"
         )
         places = " and in ".join(dict.fromkeys(each.place for each in rivals))
         others = f" Another value is in {places}." if rivals else ""

@@ -23,8 +23,8 @@ _INNER_COMMENTS: Final = {
 }
 _OPTION: Final = re.compile(r"(?<!\w)-D")
 _OPERATOR: Final = re.compile(r"&&|\|\||<<[<-]?|[\n;&|()]")
-_QUOTES: Final = {"'": "'", '"': '"', "`": "`", "$(": ")", "${": "}", "$[": "]", "(": ")"}
-_PART: Final = re.compile(r"\\.|\$[({[]|[<>]&|.", re.DOTALL)
+_QUOTES: Final = {"'": "'", '"': '"', "`": "`", "$(": ")", "${": "}", "(": ")"}
+_PART: Final = re.compile(r"\\.|\$[({]|[<>]&|.", re.DOTALL)
 _ASSIGNMENT: Final = re.compile(r"(\w+)(\+?)=")
 _VARIABLE: Final = re.compile(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}|\$\{(\w+)\b(?!:?\+)")
 _BLOCKS: Final = {"if": "fi", "case": "esac", "{": "}", "(": ")"} | dict.fromkeys(

@@ -12,7 +12,6 @@ A zoo.cfg need not give the other servers' client addresses. /zookeeper/config t
 in ZooKeeper. coord does not guess them, because all replicas must derive the same list of members.
 """
 
-import os
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -127,8 +126,6 @@ class ZooCfg:
         """The keys that only Java's flags set. Their values may be passwords."""
         self.flag_doubts: list[str] = []
         """A warning for each flag that decides who is admitted, if its effect is not certain."""
-        self.flag_advice: list[str] = []
-        """For a refusal: the key that settles each flag whose value coord may have misread."""
         if folder is not None:
             self._heed(JavaFlags(folder, self.unused))
         self._drop_tls_without_peers()
@@ -156,8 +153,7 @@ class ZooCfg:
         deciding = {*self.unused, *_LOGIN_SWITCHES, _DIGEST_LOGINS}
         if self._has_secure_port:
             deciding |= {"ssl.clientAuth", X509_SUPER}
-            deciding |= {key for key in flags.doubts if re.fullmatch(f"{JAAS}|{JAVAS_TLS}", key)}
-            deciding.update(filter(_SECURITY_KEY.fullmatch, flags.doubts.keys() - all_flags.keys()))
+            deciding |= {key for key in all_flags if re.fullmatch(f"{JAAS}|{JAVAS_TLS}", key)}
         self.flag_doubts = [doubt for key, doubt in flags.doubts.items() if key in deciding]
 
     def _not_in_file(self, flags: str) -> dict[str, str]:
@@ -183,12 +179,6 @@ class ZooCfg:
                 continue
             elif key == X509_SUPER or key.startswith("admin.") or _SECURITY_KEY.fullmatch(key):
                 self.unused[key] = value
-                is_missing = key.endswith("Store.location") and not os.path.isfile(value)
-                if is_missing or re.search("[$`]", value):
-                    self.flag_advice.append(
-                        f"coord runs no script, and may have misread -Dzookeeper.{key}: write the"
-                        f" key {key} into the zoo.cfg, with the value that you want"
-                    )
 
     def _refuse_untranslated(self, names: str) -> None:
         self.faults.append(

@@ -53,7 +53,6 @@ def read(tmp_path, monkeypatch):
         f'JVMFLAGS="{NONE} #1"\nJVMFLAGS="$JVMFLAGS {AUTH}=need"',
         f"((M = 1 << 10))\nJVMFLAGS={NONE}",
         f"((M = (2 * (1)) << 9))\n: <<END\nit's\nEND\nJVMFLAGS={NONE}",
-        f"M=$[1 << 10]\nJVMFLAGS={NONE}",
         f"M=$(\n # the host's (half\n echo 1\n)\nJVMFLAGS={NONE}",
         f"M=$(# it's\n echo $# a#b \\ #)\nJVMFLAGS={NONE}",
         f"M=`\n # it's\n echo 1`\nJVMFLAGS={NONE}",
@@ -159,13 +158,15 @@ def test_a_variable_in_an_array_is_expanded(read, array):
     assert (config.tls_authority.name, "coord obeys" in warning) == ("authority.pem", True)
 
 
-@pytest.mark.parametrize("line", ["M[1<<2]=3", "M=$'it\\'s'", "M=$(cat <<END\nit's\nEND\n)"])
+@pytest.mark.parametrize("line", ["M=$[1 << 10]", "M=$'it\\'s'", "M=$(cat <<END\nit's\nEND\n)"])
 def test_the_lines_after_a_misread_one_count_with_a_warning(read, line):
     config, [warning] = read(f"{line}\nWHO=want\nJVMFLAGS={AUTH}=$WHO")
     assert (config.tls_client_auth, "coord obeys" in warning) == ("want", True)
 
 
-@pytest.mark.parametrize("folder", ["$(pwd)", "`pwd`", "${PEMS[0]}", "${PEMS%/*}"])
+@pytest.mark.parametrize(
+    "folder", ["$(pwd)", "`pwd`", "${PEMS[0]}", "${PEMS%/*}", "$UNKNOWN", '"."']
+)
 def test_a_refusal_names_the_key_that_settles_a_computed_flag(read, folder):
     script = f'JVMFLAGS="-Dzookeeper.{TRUST}={folder}/authority.pem"'
     with pytest.raises(ConfigError, match=f"write the key {TRUST} into the zoo"):
@@ -188,13 +189,11 @@ def test_a_demand_for_logins_counts_though_zkcli_shares_it(read, script):
     assert "demands a login" in config.file.login_flags[0]
 
 
-def test_a_demand_that_only_zkcli_seems_to_get_is_warned_of(read):
-    config, [warning] = read(f"BOTH={SASL}\nCLIENT_JVMFLAGS=$BOTH\n. ./site")
-    assert (config.file.login_flags, "coord ignores" in warning) == ((), True)
+def test_a_demand_that_is_written_only_for_zkcli_is_ignored(read):
+    assert read(f'CLIENT_JVMFLAGS="$CLIENT_JVMFLAGS {SASL}"\nexport CLIENT_JVMFLAGS')[1] == []
 
 
 @pytest.mark.parametrize("script", THROUGH_FUNCTIONS)
-@pytest.mark.parametrize("flag", ["-Dzookeeper.ssl.crl", "-Djava.security.auth.login.config"])
-def test_another_restriction_that_zkcli_shares_is_warned_of(read, script, flag):
-    _config, [warning] = read(script.replace("FLAG\n", f"{flag}=true\n"))
-    assert f"coord ignores {flag}," in warning
+def test_the_key_settles_a_shared_demand(read, script):
+    lines = f"{TRUST}=authority.pem\nsessionRequireClientSASLAuth=false"
+    assert read(script.replace("FLAG\n", f"{SASL}\n"), lines)[1] == []
