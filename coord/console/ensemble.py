@@ -77,7 +77,8 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     rows = [by_id[each] for each in sorted(by_id)]
     diagnosis = diagnose(rows)
     findings = [*diagnosis.findings, *leader_notes(rows)]
-    has_warning = not all(each.startswith(_NO_WARNINGS) for each in findings)
+    is_leader_chosen = leader_sites_of(rows) or any(row.is_pinned for row in rows)
+    harmless = (*_NO_WARNINGS, "the leader's links") if is_leader_chosen else _NO_WARNINGS
     up = frozenset(counting(rows))
     pairs = unlinked(rows)
     is_any_hung = any(
@@ -97,7 +98,7 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
         "epoch": {"round": epoch >> 16, "owner": owner_of(epoch)},
         "committed": newest,
         "missing": status.missing,
-        "is_well": diagnosis.exit_status == WELL and not has_warning,
+        "is_well": diagnosis.exit_status == WELL and all(f.startswith(harmless) for f in findings),
         "findings": findings,
         "sites": _sites(rows),
         "warnings": [*filter(None, [releases(rows)]), *(t for r in rows for t in remarks(r, rows))],

@@ -171,3 +171,15 @@ def test_all_is_well_only_if_no_finding_is_a_warning(three, figure, value, findi
     shown = shown_at(three, three.leader, rows)
     assert finding in shown["findings"][-1]
     assert shown["is_well"] == is_well
+
+
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_a_distant_leader_is_well_if_the_operator_chose_it(three, is_pinned):
+    first, second, leader = sorted([*three.followers, three.leader])
+    assert leader == three.leader  # the last row's round trips count
+    figures = {f"coord_round_trip_ms_{leader}_{each}": "500" for each in (first, second)}
+    figures[f"coord_round_trip_ms_{first}_{second}"] = "1"
+    figures["coord_leader_pinned"] = str(int(is_pinned))
+    shown = shown_at(three, first, {each: row(three, each) | figures for each in (second, leader)})
+    assert "links are slow" in shown["findings"][1]
+    assert shown["is_well"] == is_pinned
