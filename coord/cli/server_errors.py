@@ -1,11 +1,11 @@
 """Turns the servers' error or absence into a line that says what happened and what to do."""
 
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import trio
 
+from coord.cli.connecting import Result
 from coord.cli.output import with_reasons
 from coord.client import Client, ConnectionLoss, NoAuth, ZooKeeperError
 from coord.text.difference import visible
@@ -52,33 +52,28 @@ def refusal_text(error: ZooKeeperError, path: str) -> str:
     return visible(with_reasons(": ".join(filter(None, (name, path, meaning))), error))
 
 
-@asynccontextmanager
-async def connection_watch(
-    client: Callable[[], Client | None], written: str, limit_s: float = 60.0
-) -> AsyncIterator[Callable[[], None]]:
-    """End the block with a plain ConnectionLoss once the client has been away for `limit_s`.
-
-    `written` says what the block may have done. Yields a function that restarts the time.
-    """
-    away_s = 0.0
-
-    def restart() -> None:
-        nonlocal away_s
-        away_s = 0.0
+async def while_connected(
+    client: Callable[[], Client | None], work: Awaitable[Result], written: str, limit_s: float = 60
+) -> Result:
+    """Await `work`. After `limit_s` without a connection, raise ConnectionLoss with `written`."""
 
     async def watch() -> None:
-        nonlocal away_s
+        away_s = 0.0
         while away_s < limit_s:
             await trio.sleep(CHECK_S)
             zk = client()
             seconds = 0 if zk is None or zk.standing.is_connected else zk.standing.seconds
             away_s = min(seconds, away_s + CHECK_S)  # a blocked process cannot reconnect
-        raise ConnectionLoss(f"no connection for {limit_s:g} s; {written}. See `coord status`")
+        loss = ConnectionLoss("see `coord status`")
+        loss.reason = f"there was no connection for {limit_s:g} s, and {written}"
+        raise loss
 
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch)
-            yield restart
+            result = await work
             nursery.cancel_scope.cancel()
+            return result
     except BaseExceptionGroup as group:
-        raise group.exceptions[0] from None
+        error = group.exceptions[0]
+    raise error  # outside the handler, so that the error keeps its cause and context

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord.cli.main import main
-from coord.cli.server_errors import connection_watch
+from coord.cli.server_errors import while_connected
 from coord.client import ConnectionLoss
 from tests.cli.in_memory import KitCommands
 
@@ -42,7 +42,7 @@ def test_a_command_whose_servers_go_away_says_what_it_wrote(monkeypatch, tmp_pat
 
 
 async def test_slow_work_and_shorter_outages_do_not_add_up(servers):
-    async with servers.connect() as zk, connection_watch(lambda: zk, ""):
+    async def work():
         await trio.sleep(70)
         for _ in range(2):
             servers.partition(zk)
@@ -50,18 +50,18 @@ async def test_slow_work_and_shorter_outages_do_not_add_up(servers):
             servers.heal()
             await zk.sync()
 
-
-async def test_the_minute_counts_from_the_last_progress(servers):
     async with servers.connect() as zk:
-        for replica in servers.replicas:
-            servers.stop(replica)
-        began = trio.current_time()
-        with suppress(ConnectionLoss):
-            async with connection_watch(lambda: zk, "") as restart:
-                await trio.sleep(50)
-                restart()
-                await trio.sleep(100)
-        assert trio.current_time() - began == pytest.approx(110, abs=2)
+        await while_connected(lambda: zk, work(), "")
+
+
+@pytest.mark.parametrize("kind", [ValueError, KeyboardInterrupt, SystemExit])
+async def test_an_error_of_the_work_passes_with_its_cause(kind):
+    async def work():
+        raise kind from OSError()
+
+    with pytest.raises(kind) as raised:
+        await while_connected(lambda: None, work(), "")
+    assert isinstance(raised.value.__cause__, OSError)
 
 
 async def test_a_write_whose_reply_is_lost_does_not_delay_the_end(servers, nursery):
@@ -71,8 +71,8 @@ async def test_a_write_whose_reply_is_lost_does_not_delay_the_end(servers, nurse
 
     began = trio.current_time()
     with suppress(ConnectionLoss):
-        async with servers.connect() as zk, connection_watch(lambda: zk, ""):
+        async with servers.connect() as zk:
             await zk.sync()
             nursery.start_soon(cut_off, servers.drop_next_reply(zk))
-            await zk.put("/a", b"1", idempotent=True)
+            await while_connected(lambda: zk, zk.put("/a", b"1", idempotent=True), "")
     assert 60 <= trio.current_time() - began < 80

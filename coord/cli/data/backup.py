@@ -5,7 +5,7 @@ import sys
 import time
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 import attrs
 import click
@@ -35,11 +35,11 @@ from coord.cli.output import (
     warn,
     with_reasons,
 )
-from coord.cli.server_errors import connection_watch
-from coord.client import Client, ClientConfig, NoAuth, OperationTimeout, ZooKeeperError
+from coord.cli.server_errors import while_connected
+from coord.client import ClientConfig, NoAuth, OperationTimeout, ZooKeeperError
 from coord.state.genesis import NewerReleaseError
 from coord.storage.errors import DataFolderError, StorageError
-from coord.wire.errors import ConnectionLoss, Unimplemented
+from coord.wire.errors import Unimplemented
 
 
 @click.group(cls=DefaultGroup)
@@ -75,20 +75,14 @@ def take(file: str, hosts: str, data: Path | None) -> None:
 
 def _download(config: ClientConfig, file: str, advance: Advance) -> BackupSummary:
     """Download a backup. If it is damaged, as from a stale replica, ask each server in turn."""
-
-    async def watched_copy(zk: Client, target: BinaryIO) -> BackupSummary:
-        def note_piece(done: int, total: int) -> None:
-            restart_watch()  # another replica may send pieces while the session's own is away
-            advance(done, total)
-
-        written = "the backup is incomplete" if is_stream(file) else f"{file} was not written"
-        async with connection_watch(lambda: zk, written) as restart_watch:
-            return await copy(zk, target, note_piece)
+    written = "the backup is incomplete" if is_stream(file) else f"{file} was not written"
 
     def download_from(addresses: tuple[tuple[str, int], ...]) -> BackupSummary:
         chosen = attrs.evolve(config, hosts=attrs.evolve(config.hosts, addresses=addresses))
         with opened(file) as target:
-            return run_connected(chosen, lambda zk: watched_copy(zk, target))
+            return run_connected(
+                chosen, lambda zk: while_connected(lambda: zk, copy(zk, target, advance), written)
+            )
 
     try:
         return download_from(config.hosts.addresses)
@@ -121,7 +115,6 @@ def _ends(file: str, hosts: str) -> Ends:
     )
     return {
         trio.TooSlowError: (UNAVAILABLE, lambda error: no_answer(hosts, error)),
-        ConnectionLoss: (UNAVAILABLE, lambda error: f"the backup failed: {error}"),
         NoAuth: (REFUSED, no_super),
         Unimplemented: (REFUSED, another),
         OperationTimeout: (UNAVAILABLE, stuck),

@@ -44,8 +44,7 @@ def unlock(*, hosts: str, path: str, token: int | None, yes: bool) -> None:
         warn(f"warning: this holder may still be working, and {sequel}. End its process first")
     if not yes:
         confirm("Unlock?")
-    doubt = "the holder may or may not have lost the lock, as `coord locks` will show"
-    if not in_session(hosts, config, lambda zk: evict(zk, path, holder), written=doubt):
+    if not in_session(hosts, config, lambda zk: evict(zk, path, holder), writes=True):
         give_up(
             f"that holder has left {visible(path)} meanwhile, so nothing was deleted. {_see(path)}",
             REFUSED,

@@ -1,7 +1,6 @@
 """The shell's state (session, watches, history), and how it runs a command."""
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import nullcontext
 from typing import Final
 
 import trio
@@ -14,7 +13,7 @@ from coord.cli.connecting import (
     say_if_guessed,
 )
 from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, failed_output, first_error, with_reasons
-from coord.cli.server_errors import connection_watch
+from coord.cli.server_errors import while_connected
 from coord.cli.shell.output import Output
 from coord.cli.shell.syntax import ShellCommand, UsageError, split
 from coord.cli.shell.watches import Watches
@@ -170,11 +169,11 @@ class Shell:
                 await say_if_guessed()
             sets_watch = name == "addWatch" or "w" in arguments.flags
             is_endless = self.is_interactive or name == "watch" or (follows_watches and sets_watch)
-            written = "it may have made changes" if name in WRITES else "it changed nothing"
-            watch = connection_watch(lambda: self.connection.client_nowait, written)
-            # The line that `redo` repeats gets a watch of its own.
-            async with nullcontext() if is_endless or name == "redo" else watch:
-                await self.commands[name].action(self, arguments)
+            work = self.commands[name].action(self, arguments)
+            if not is_endless and name != "redo":  # the repeated line has its own limit
+                written = "changes may have been made" if name in WRITES else "nothing was written"
+                work = while_connected(lambda: self.connection.client_nowait, work, written)
+            await work
             if self.has_quit and self.status == DONE:
                 self.status = before
         except* UsageError as group:
@@ -195,7 +194,7 @@ class Shell:
         is_lost = kind == "ConnectionLoss" and not self.is_interactive
         self.has_quit |= is_lost  # a script's later lines may rely on this one
         is_secret = name in ("create", "set", "addauth")  # their words are data or a password
-        about = " ".join(map(str, error.args if is_secret or is_lost else words))
+        about = " ".join(map(str, error.args if is_secret else words))
         sentence = f"{name}: {kind}: {about}"
         if kind != "NotEmpty":  # the library's note names an argument of Python
             sentence = with_reasons(sentence, error)

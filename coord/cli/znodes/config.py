@@ -68,7 +68,6 @@ SECRET_MODE: Final = 0o600
 _ERASES: Final = (
     "{}, so this would erase {}; nothing was written. If you want that, add --allow-empty"
 )
-_IN_DOUBT: Final = "some or all changes may have been written, as `coord config diff` will show"
 ENDS: Final[Ends] = {
     ChangedMeanwhile: (REFUSED, lambda error: visible(f"{error}; nothing was written")),
     (PublishError, UsageError, ValueError, OSError): (WRONG, error_text),
@@ -193,12 +192,12 @@ def apply(folders: Sequence[Path], path: str, hosts: str, acl: str | None, **fla
             if flags["dry_run"] or not plan.edits:
                 return
         else:
-            plan, outcome = in_session(hosts, job.settings, review_and_publish, written=_IN_DOUBT)
+            plan, outcome = in_session(hosts, job.settings, review_and_publish, writes=True)
     if outcome is None:
         if objection := _objection(job, plan):
             give_up(objection, REFUSED)
         confirm("Apply?")
-        outcome = in_session(hosts, job.settings, publish, written=_IN_DOUBT)
+        outcome = in_session(hosts, job.settings, publish, writes=True)
     if flags["wait"]:
         require_taken(outcome.rows, flags["readers"], outcome.why_incomplete)
 

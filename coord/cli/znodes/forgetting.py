@@ -1,7 +1,6 @@
 """`coord history forget`: removes the past values of a znode or a subtree from every replica."""
 
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -80,8 +79,9 @@ def forget(path: str, hosts: str, *, is_recursive: bool, yes: bool) -> None:
     if not yes:
         show(f"This removes all past values of {named}, for good. {OLDER}")
         confirm("Forget?")
-    work = partial(_forget, path=path, full=full, is_recursive=is_recursive)
-    outcome = in_session(hosts, settings, work, written="the values may or may not be forgotten")
+    outcome = in_session(
+        hosts, settings, lambda zk: _forget(zk, path, full, is_recursive=is_recursive), writes=True
+    )
     if isinstance(outcome, str):
         give_up(outcome, REFUSED)
     _report_older(outcome)

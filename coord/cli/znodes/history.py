@@ -91,7 +91,6 @@ from coord.storage.errors import StorageError
 from coord.text.difference import difference, first_few, visible
 from coord.text.duration import seconds_of
 
-_IN_DOUBT: Final = "some or all of the revert may have been written, as `coord history` will show"
 GIVEN_UP: Final = "coord.history.given_up"
 """The key in click's context for the replicas that this command no longer waits for."""
 ENDS: Final[Ends] = {
@@ -344,7 +343,7 @@ def revert(
     if not yes:
         confirm("Revert?")
     edit = ZnodeEdit(path, live, wanted.data, acl)
-    in_session(hosts, settings, lambda zk: commit(zk, [edit]), written=_IN_DOUBT)
+    in_session(hosts, settings, lambda zk: commit(zk, [edit]), writes=True)
     version = 0 if live is None else next_version(live.stat.version)
     show(f"reverted: {path} is at version {version}")
 
@@ -386,7 +385,7 @@ def _revert_subtree(
         return
     if not flags["yes"]:
         confirm("Revert?")
-    in_session(source["hosts"], settings, plan.write, written=_IN_DOUBT)
+    in_session(source["hosts"], settings, plan.write, writes=True)
     show(f"reverted: {len(edits)} znode{'s' * (len(edits) > 1)}")
 
 

@@ -24,7 +24,7 @@ from coord.cli.output import (
     first_error,
     warn,
 )
-from coord.cli.server_errors import CHECK_S, connection_watch, refusal_text
+from coord.cli.server_errors import CHECK_S, refusal_text, while_connected
 from coord.cli.shell import walks
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record, print_bytes, stat_record
@@ -116,19 +116,17 @@ class Access:
         """
 
         async def watched(zk: Client) -> None:
-            async with connection_watch(lambda: zk, "", CONNECTED_WITHIN_S):
-                await work(zk)
-
-        async def endless(zk: Client) -> None:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._warn_of_outages, zk)
-                await work(zk)
+                if is_endless:
+                    nursery.start_soon(self._warn_of_outages, zk)
+                limit_s = float("inf") if is_endless else CONNECTED_WITHIN_S
+                await while_connected(lambda: zk, work(zk), "", limit_s)
                 nursery.cancel_scope.cancel()
 
         is_interrupted = False
         error = None
         try:
-            run_connected(client_config(self.hosts), endless if is_endless else watched)
+            run_connected(client_config(self.hosts), watched)
         except* KeyboardInterrupt:
             is_interrupted = True
         except* (ZooKeeperError, trio.TooSlowError, ValueError, OSError) as group:

@@ -20,7 +20,7 @@ from coord.cli.output import (
     warn,
     with_reasons,
 )
-from coord.cli.server_errors import connection_watch, refusal_text
+from coord.cli.server_errors import refusal_text, while_connected
 from coord.client import (
     Acl,
     Client,
@@ -155,22 +155,19 @@ def in_session(
     config: ClientConfig,
     work: Callable[[Client], Awaitable[Result]],
     refused: int = REFUSED,
-    written: str = "nothing was written",
+    *,
+    writes: bool = False,
 ) -> Result:
     """Run `work` in its own session, so that no session is open while the user decides.
 
     An error exits with one line. `refused` is the exit status if the servers refuse.
     """
-
-    async def watched(zk: Client) -> Result:
-        async with connection_watch(lambda: zk, written):
-            return await work(zk)
-
     ends: Ends = {
         trio.TooSlowError: (UNAVAILABLE, lambda error: no_answer(hosts, error)),
         ConnectionLoss: (UNAVAILABLE, error_text),
         (ZooKeeperError, ChangedMeanwhile): (refused, error_text),
         (PublishError, ValueError): (WRONG, error_text),
     }
+    written = "some or all changes may have been written" if writes else "nothing was written"
     with explained(ends):
-        return run_connected(config, watched)
+        return run_connected(config, lambda zk: while_connected(lambda: zk, work(zk), written))

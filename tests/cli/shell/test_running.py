@@ -95,7 +95,7 @@ async def lose_servers(shell, fake):
 
 @pytest.mark.parametrize(
     ("line", "written"),
-    [("set /a 1", "may have made changes"), ("get -w /a", "nothing"), ("redo 0", "nothing")],
+    [("set /a 1", "may have been made"), ("get -w /a", "nothing"), ("redo 0", "nothing")],
 )
 async def test_a_script_ends_a_minute_after_its_servers(shell, fake, capfd, line, written):
     await lose_servers(shell, fake)
