@@ -194,20 +194,24 @@ def test_saving_room_does_not_write_a_few_large_records_twice(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("space", "open_reader", "waits"),
+    ("grows_in", "grown_bytes", "space", "open_reader", "waits"),
     [
-        (NEARLY_FULL, TreeStore.moment, True),
-        (NEARLY_FULL, SnapshotReader.begin, False),
-        (ROOMY, TreeStore.moment, False),
+        (NEARLY_FULL, 600_000, NEARLY_FULL, TreeStore.moment, True),
+        (NEARLY_FULL, 600_000, NEARLY_FULL, SnapshotReader.begin, False),
+        (NEARLY_FULL, 100_000, NEARLY_FULL, TreeStore.moment, False),
+        (NEARLY_FULL, 600_000, ROOMY, TreeStore.moment, False),
+        (ROOMY, 600_000, NEARLY_FULL, TreeStore.moment, False),
     ],
 )
-def test_only_a_nearly_full_disk_waits_for_listings_and_for_at_most_10_s(
-    tmp_path, space, open_reader, waits
+def test_only_a_file_that_grows_into_the_reserve_waits_for_listings_and_for_at_most_10_s(
+    tmp_path, grows_in, grown_bytes, space, open_reader, waits
 ):
     with closing(Twins(tmp_path / "tree.1")) as twins, closing(open_reader(twins.real.tree)):
         real = twins.real
-        real.disk_reserve.measured(space)
+        real.disk_reserve.measured(grows_in)
+        twins.ask(create("/large", bytes(grown_bytes)))
         real.checkpoint()
+        real.disk_reserve.measured(space)
         twins.ask(create("/a"))
         real.checkpoint(9000 // STEP_MS)
         assert bool(real.tree.unflushed_bytes) == waits

@@ -70,11 +70,10 @@ class Checkpointer(Checkpoints):
         self._replay_bytes = 0
         """Bytes of the entries that were applied since the last checkpoint began."""
         self.applied_index = storage.tree.point.index
-        self.applied_bytes = 0
+        self.applied_bytes = self._segment_after_bytes = 0
         self._retention = LogRetention(storage.folder.log_path)
         self._segment_after = self.applied_index
         """The index after which the newest segment begins. The log is trimmed in whole segments."""
-        self._segment_after_bytes = 0
         self._needed = (0, 0)
         self.history_index = sys.maxsize
         """The last log index whose changes are in the history files. A checkpoint beyond this index
@@ -83,6 +82,7 @@ class Checkpointer(Checkpoints):
         self._frozen_index = 0
         self._pinning_view: TreeView | None = None
         self._pinned_since_ms = 0
+        self._roomy_file_bytes = self._file_bytes()
         self.log_tail: Callable[[], Sequence[LogEntry]] = tuple
         """Returns the entries that the replica has in memory. The server sets it."""
         self.disk_reserve = DiskReserve()
@@ -182,12 +182,21 @@ class Checkpointer(Checkpoints):
         return self.history_index < self._frozen_index and not (is_late or self._is_memtable_full())
 
     def _awaits_listings(self, view: TreeView | None, now_ms: int) -> bool:
-        """While they read an older view, each copied page would come out of the reserve."""
-        if view is None or view.exports or self.disk_reserve.data.fits_file(0, reserves=1):
+        """While they read an older view, LMDB cannot reuse the pages that the checkpoint frees."""
+        if view is None or view.exports or not self._has_grown_into_reserve():
             return False
         if view is not self._pinning_view:
             self._pinning_view, self._pinned_since_ms = view, now_ms
         return now_ms - self._pinned_since_ms < LISTING_WAIT_MS
+
+    def _has_grown_into_reserve(self) -> bool:
+        """Whether the tree's file has taken an eighth of the reserve since that was last free."""
+        volume = self.disk_reserve.data
+        has_grown = self._file_bytes() - self._roomy_file_bytes > volume.under_way_bytes_max
+        return has_grown and not volume.fits_file(0, reserves=1)
+
+    def _file_bytes(self) -> int:
+        return self._storage.tree.file.used_bytes + self._storage.tree.file.reusable_bytes
 
     def _is_due(self, tree: TreeStore, now_ms: int, applied: LogPosition) -> bool:
         if applied.index == tree.point.index:
@@ -219,6 +228,8 @@ class Checkpointer(Checkpoints):
         else:
             self._storage.tree.advance(checkpoint)
             self._is_filling = True
+        if self.disk_reserve.data.fits_file(0, reserves=1):
+            self._roomy_file_bytes = self._file_bytes()
 
     def stop(self) -> None:
         """Abort the running checkpoint. The log still holds its changes."""
@@ -233,6 +244,7 @@ class Checkpointer(Checkpoints):
         # Wait for an abandoned import to end before its folder is removed.
         self._writer.run(lambda: None)
         self._storage.install()
+        self._roomy_file_bytes = self._file_bytes()
         self.applied_index = self._segment_after = self._storage.tree.point.index
 
     def export(self, least_index: int) -> TreeExport | None:

@@ -107,7 +107,7 @@ def test_on_a_nearly_full_disk_deletes_are_checkpointed_soon(checkpointer):
 
 
 RISING = dict.fromkeys(
-    ["applied_index", "applied_bytes", "commits", "Checkpointer.<number>*5"], "it follows the log"
+    ["applied_index", "applied_bytes", "commits", "Checkpointer.<number>*6"], "it follows the log"
 )
 STORED = {"<Storage>": "it has its own tests", "<LogRetention>": "it keeps the newest entries"}
 
@@ -239,3 +239,16 @@ def test_a_reader_of_the_log_gets_applied_entries_that_the_disk_has_not_stored(h
     found = [held.entries(after, MIB) for after in range(5)]
     assert found == [stored[:1], unstored[:2], unstored[1:2], [], []]
     assert held.entries(1, bytes_max=1) == unstored[:1]
+
+
+def test_the_growth_of_a_received_tree_counts_from_its_own_size(held):
+    fill(held._storage.tree, 100, value=bytes(10_000))
+    apply(held, CHECKPOINT_BYTES + 1)
+    finish(held)
+    held.disk_reserve.measured(Space(32 * MIB, MIB, 0, 0))
+    install_tree(held)
+    assert not held._has_grown_into_reserve()
+    fill(held._storage.tree, 70, value=bytes(10_000))
+    apply(held, CHECKPOINT_BYTES + 1)
+    finish(held)
+    assert held._has_grown_into_reserve()
