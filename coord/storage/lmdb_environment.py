@@ -7,7 +7,7 @@ Rules
    quarter of the largest free range, which leaves room for a second tree while a snapshot arrives.
    The file is only as long as what was written. `writemap` stays off: it would turn a full disk
    into a crash.
-2. A failed commit raises `StorageFailed`. It is not retried, and nothing is written after it.
+2. A failed commit raises `StorageFailed`. It is not retried, and nothing is stored after it.
 3. A new file or folder is durable only after its parent folder is flushed.
 4. A truncated file is extended with zeros to its recorded length, because reading a missing page
    would raise SIGBUS. LMDB rejects a page of zeros, and so do the checksums.
@@ -282,6 +282,21 @@ def is_below_reserve(path: Path) -> bool:
     return free < reserve_of(total)
 
 
+def trial_write_errno(folder: Path) -> int | None:
+    """Return why a trial write fails, or None. Free space does not show a used-up quota."""
+    try:
+        with tempfile.TemporaryFile(prefix=".", dir=folder) as trial:
+            trial.write(os.urandom(_ROOM_BYTES_MIN))
+    except OSError as error:
+        return error.errno
+    return None
+
+
+def inodes_of(folder: Path) -> bytes:
+    """Tell an environment from its copies. One inode alone could recur on another volume."""
+    return b"%d %d" % (folder.stat().st_ino, (folder / DATA).stat().st_ino)
+
+
 def _allocate_lock_file(folder: Path) -> None:
     """LMDB would create it without blocks, and write through a map: SIGBUS on a full volume."""
     file = folder / "lock.mdb"
@@ -324,6 +339,7 @@ class Environment:
                 meminit=True,
                 **_format(),
             )
+            self.inodes = inodes_of(path)
         except lmdb.Error as error:
             raise self.failure(error) from error
         except OSError as error:
@@ -384,8 +400,10 @@ class Environment:
         try:
             transaction.commit()
         except lmdb.Error as error:
-            if os.strerror(errno.EIO) in str(error) and (was_short or is_below_reserve(self.path)):
-                raise _no_room(f"{error}, on a nearly full volume", self.path) from error
+            if os.strerror(errno.EIO) in str(error) and (
+                was_short or is_below_reserve(self.path) or trial_write_errno(self.path) in _NO_ROOM
+            ):
+                raise _no_room(f"{error}, on a nearly full volume or quota", self.path) from error
             raise self.failure(error) from error
 
     @contextmanager

@@ -15,6 +15,8 @@ Rules
    Readers cannot tell frames from transactions.
 5. Readers see the log up to the first damaged entry (`find_damage`). The hidden entries stay on
    disk until new entries replace them, because the disk may be repaired.
+6. The first write after `write_ahead` is a transaction, which stores the *stamp*. It tells the next
+   start that the write-ahead file must exist, and no frame precedes it.
 
 A write has three steps. The event loop calls `stage`, which does the puts in memory. A thread calls
 `commit`, which writes and flushes. The loop then calls `finish`, which makes the write visible. The
@@ -129,6 +131,7 @@ class DurableLog(WritableLog):
         """Why a commit has failed, in case the loop writes again before its thread has told it."""
 
         self.writes_ahead = False
+        self._is_stamped = False
         cycle = Cycle(self._reader.id(), os.urandom(SECRET_BYTES))
         self._ahead = WriteAhead(environment.path, cycle)
         self._ends_ahead: deque[tuple[HardState, int]] = deque()
@@ -207,7 +210,8 @@ class DurableLog(WritableLog):
         """
         self.finish()
         has_backlog = trim_to is not None and trim_to - self.base.index > 2 * TRIM_MAX
-        if self.writes_ahead and not has_backlog and self._stage_ahead(persists):
+        may_be_frame = self.writes_ahead and self._is_stamped and not has_backlog
+        if may_be_frame and self._stage_ahead(persists):
             return True
         if self.under_way:
             return False
@@ -424,6 +428,9 @@ class DurableLog(WritableLog):
         self._next_state = self._state.copy()
         self._transaction = transaction = self._environment.write()
         self._transaction_number = transaction.id()
+        if self.writes_ahead and not self._is_stamped:
+            self._put(transaction, b"stamp", self._ahead.cycle.secret + self._environment.inodes)
+            self._is_stamped = True  # if this transaction fails, no write follows it
         if self._ahead.entries:
             with self._environment.failing():
                 _append(transaction, self._entries, self._ahead.entries)

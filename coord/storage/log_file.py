@@ -155,6 +155,14 @@ class LogFile:
         """Return the random bytes that identify frames of the newest state; b"" if it has none."""
         return self._records(self.states()[1]).get(b"ahead", b"")
 
+    def is_stamped(self, inodes: bytes) -> bool:
+        """Tell whether the last run may have written frames beside this very file.
+
+        Any release's next start takes over the frames and draws a new secret, which voids the
+        stamp. A copy has other inodes, so the manual's salvage can leave the frames out.
+        """
+        return self._records(self.states()[1]).get(b"stamp") == self.secret() + inodes
+
     def disk_and_hard_state(self) -> tuple[int, HardState]:
         """Return the disk id and the hard state of the newest state, without later frames."""
         values = self._records(self.states()[1])

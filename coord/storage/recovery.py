@@ -31,6 +31,7 @@ from coord.storage.lmdb_environment import (
     DATA,
     FOLDER_MODE,
     Environment,
+    inodes_of,
     refuse_other_formats,
     sync_folder,
 )
@@ -89,9 +90,9 @@ def open_log(path: Path, *, may_create: bool = True) -> DurableLog:
                 file.unlink(missing_ok=True)
             if not _is_empty(file):
                 ahead = write_ahead.read_file(path)
-                if marked == _ALL_FLUSHED:
-                    _refuse_cut_frames(path, ahead)
                 with closing(LogFile(file)) as found:
+                    if marked == _ALL_FLUSHED and len(ahead) < write_ahead.FILE_BYTES:
+                        _refuse_lost_frames(path, found)
                     number = _choose_transaction(found, max(marked, write_ahead.proven_in(ahead)))
                     if number:
                         frames = write_ahead.frames_in(ahead, Cycle(number, found.secret()))
@@ -116,18 +117,18 @@ def open_log(path: Path, *, may_create: bool = True) -> DurableLog:
     return log
 
 
-def _refuse_cut_frames(path: Path, ahead: bytes) -> None:
-    """Without a mark, nothing tells how many frames a short write-ahead file has lost.
+def _refuse_lost_frames(path: Path, file: LogFile) -> None:
+    """Without a mark, nothing tells how many frames a short or missing write-ahead file has lost.
 
     No power cut leaves this state: every release flushes the mark before it creates that file. A
-    missing file proves nothing, because the first release and a rescue's kept folder have neither.
+    missing file counts only with a stamp: the first release and a rescue's kept folder have none.
     This check precedes all writes, since a new mark would hide the loss from the next start.
     """
-    if len(ahead) < write_ahead.FILE_BYTES and (path / AHEAD).exists():
+    if (path / AHEAD).exists() or file.is_stamped(inodes_of(path)):
         raise DamagedLog(
-            f"the write-ahead file {path / AHEAD} is cut short, and {path / FLUSHED} is damaged or"
-            " gone: the newest writes may be missing from this replica's disk; check what has"
-            " changed these files"
+            f"the write-ahead file {path / AHEAD} is cut short or gone, and {path / FLUSHED} is"
+            " damaged or gone: the newest writes may be missing from this replica's disk; check"
+            " what has changed these files"
         )
 
 

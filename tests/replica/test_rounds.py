@@ -120,6 +120,7 @@ def start(tmp_path):
     def started_with(*, writes_ahead=True, **options):
         if writes_ahead:
             storage.write_ahead()
+            storage.log.write([])  # the first write is no frame
         started.append(Alone(storage, **options))
         return started[-1]
 

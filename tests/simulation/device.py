@@ -21,6 +21,7 @@ from typing import Any
 import lmdb
 import pytest
 
+from coord.storage import lmdb_environment, recovery
 from tests.simulation.disk import Crash
 from tests.support.systems.stubs import LIKE
 
@@ -298,6 +299,9 @@ class Devices:
             replace(os, "fsync", devices._flush)
             replace(os, "fdatasync", devices._flush)
             replace(lmdb, "open", devices._watch)
+            # No seed decides the real inodes, and `remount` changes them.
+            for module in (lmdb_environment, recovery):
+                replace(module, "inodes_of", lambda _folder: b"1 2")
             try:
                 yield devices
             finally:

@@ -1,7 +1,9 @@
 """Entries, Persists and trees to store, and a view of all that a store holds."""
 
 import os
+import resource
 import shutil
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -54,6 +56,21 @@ def opened_log(path: Path) -> DurableLog:
         return open_log(folder.log_path)
     finally:
         folder.close()
+
+
+def begin_frames(log: DurableLog) -> None:
+    """Open the write-ahead file and store the stamp, so that the next small write is a frame."""
+    log.write_ahead()
+    log.write([])
+
+
+@contextmanager
+def files_up_to(size):
+    """Let no file be longer, as where a disk has no more room."""
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size, limits[1]))
+    yield
+    resource.setrlimit(resource.RLIMIT_FSIZE, limits)
 
 
 def plant(store: Store) -> None:

@@ -37,8 +37,8 @@ def served(request, tmp_path_factory):
         storage.log.write([ending_with(*ENTRIES[:3])])
         StateMachine(storage.tree).configure(CONFIGURATION, TIME_MS)
         write_checkpoint(storage.tree, CHECKPOINT, CONFIGURATION)
-        storage.log.write([ending_with(ENTRIES[3])], request.param, CONFIGURATION)
         storage.write_ahead()
+        storage.log.write([ending_with(ENTRIES[3])], request.param, CONFIGURATION)
         for entry in ENTRIES[4:]:
             storage.log.write([ending_with(entry, promised=entry.index)])
         assert {*filter(os.path.isfile, folder.rglob("*"))} == {folder / name for name in FILES}

@@ -12,7 +12,7 @@ from coord.storage.lmdb_environment import Environment
 from coord.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
 from coord.storage.write_ahead import AHEAD, PAGE_BYTES
 from tests.storage import ahead_flips
-from tests.storage.samples import flip_bit, history, persist, plant
+from tests.storage.samples import begin_frames, flip_bit, history, persist, plant
 
 ENTRIES = history(9)
 
@@ -34,8 +34,8 @@ def folder(tmp_path):
 def storage(start):
     """Entries 1 and 2 are in LMDB, and the next write is frame 0."""
     storage = start()
-    storage.log.write(appending(1, 2))
     storage.write_ahead()
+    storage.log.write(appending(1, 2))
     return storage
 
 
@@ -212,7 +212,7 @@ def test_a_repair_that_lacks_one_committed_entry_goes_on_after_a_restart(storage
     storage.log.write([persist(ENTRIES[3], hard=attrs.evolve(hard_at(4), commit_index=4))])
     damage(folder, 0)
     storage = start(may_lack_tree=True)
-    storage.write_ahead()
+    begin_frames(storage.log)
     storage.log.write([persist(ENTRIES[2])])
     assert start(may_lack_tree=True).damaged_index == 4
 

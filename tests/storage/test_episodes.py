@@ -15,6 +15,7 @@ from coord.storage.log_file import LARGE_BYTES
 from coord.storage.snapshots import IDLE_SECONDS_MAX, SnapshotReader
 from tests.backups.followed import Followed
 from tests.storage.samples import (
+    begin_frames,
     everything,
     fill,
     flip_bit,
@@ -67,7 +68,7 @@ def test_staged_frames_leave_nothing_once_a_transaction_has_taken_them_over(open
         return staged, len(shown), log.base == end
 
     log = open_log()
-    log.write_ahead()
+    begin_frames(log)
     assert twice(log, fill_the_file, may_differ=LOG_MOVES_ON) == (
         write_ahead.UNDER_WAY_MAX,
         8,

@@ -3,6 +3,7 @@
 import errno
 import os
 import resource
+from contextlib import closing
 
 import lmdb
 import pytest
@@ -13,7 +14,7 @@ from coord.storage.folder import IDENTITY, DataFolder
 from coord.storage.lmdb_environment import DATA, Environment, failure
 from coord.storage.log_file import FlushMark
 from coord.storage.snapshots import SnapshotWriter
-from tests.storage.samples import history, persist
+from tests.storage.samples import begin_frames, files_up_to, history, persist
 
 ENTRIES = history(3)
 
@@ -120,7 +121,7 @@ def test_a_short_write_of_the_write_ahead_file_is_a_full_disk(open_log, monkeypa
     log = open_log()
     refuses_short_writes(log.write_ahead)
     assert not log.writes_ahead
-    log.write_ahead()
+    begin_frames(log)
     refuses_short_writes(log.write, [persist(*ENTRIES)])
     assert log.last_index == open_log().last_index == 0
 
@@ -194,6 +195,23 @@ def test_a_short_write_of_lmdb_is_a_full_disk_below_the_reserve(
     assert raised.type is wanted
 
 
+@pytest.mark.parametrize(
+    ("code", "wanted"),
+    [(errno.EDQUOT, DiskFull), (errno.ENOSPC, DiskFull), (errno.EIO, StorageFailed)],
+)
+def test_a_trial_write_tells_a_quota_from_a_failing_disk(tmp_path, monkeypatch, code, wanted):
+    monkeypatch.setattr(lmdb_environment, "volume_bytes", lambda _path: (1 << 40, 1 << 40))
+    monkeypatch.setattr("tempfile.TemporaryFile", failing_with(code))
+    with closing(opened(tmp_path)) as environment:
+        transaction = environment.write()
+        transaction.put(b"key", bytes(200_000))
+        with files_up_to(100_000), pytest.raises(StorageFailed) as raised:
+            environment.commit(transaction)
+        assert raised.type is wanted
+        failed_flush = environment.failure(lmdb.Error(os.strerror(errno.EIO)))
+        assert type(failed_flush) is StorageFailed
+
+
 def test_a_limit_of_the_process_names_no_volume_to_wait_for(tmp_path):
     assert failure(lmdb.Error(os.strerror(errno.EDQUOT)), tmp_path).path == tmp_path
     assert failure(lmdb.Error(os.strerror(errno.EFBIG)), tmp_path).path is None
@@ -202,7 +220,7 @@ def test_a_limit_of_the_process_names_no_volume_to_wait_for(tmp_path):
 
 def test_a_write_after_one_without_room_names_the_same_cause(open_log, monkeypatch):
     log = open_log()
-    log.write_ahead()
+    begin_frames(log)
     with monkeypatch.context() as patch:
         patch.setattr(os, "pwrite", failing_with(errno.ENOSPC))
         with pytest.raises(DiskFull):

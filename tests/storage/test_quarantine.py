@@ -32,6 +32,7 @@ def promise(folder, *, as_frame=False):
     with closing(Storage.open(folder, 1)) as storage:
         if as_frame:
             storage.write_ahead()
+            storage.log.write([])  # the first write is no frame
         hard = storage.log.hard
         storage.log.write([persist(hard=attrs.evolve(hard, promised=hard.promised + (1 << 16)))])
 

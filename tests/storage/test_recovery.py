@@ -21,7 +21,7 @@ from tests.storage.power_cuts import (
     play,
     writes,
 )
-from tests.storage.samples import flip_bit, history, persist
+from tests.storage.samples import begin_frames, flip_bit, history, persist
 
 
 @pytest.fixture(autouse=True)
@@ -123,7 +123,7 @@ def test_a_write_whose_flush_failed_is_gone_after_a_restart(open_log, failing_di
     log = open_log()
     entries = history(3)
     if ahead:
-        log.write_ahead()
+        begin_frames(log)
     log.write([persist(*entries[:2])])
     log.stage([persist(entries[2])])
     with failing_disk():

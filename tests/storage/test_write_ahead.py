@@ -3,8 +3,7 @@
 import errno
 import json
 import os
-import resource
-from contextlib import contextmanager, nullcontext
+from contextlib import nullcontext
 
 import pytest
 
@@ -14,7 +13,7 @@ from coord.storage.errors import StorageError
 from coord.storage.log import TRIM_MAX
 from coord.storage.log_file import FLUSHED
 from coord.storage.write_ahead import AHEAD, FRAME_BYTES_MAX, PAGE_BYTES, Cycle
-from tests.storage.samples import history, persist
+from tests.storage.samples import begin_frames, files_up_to, history, persist
 
 ENTRIES = history(9)
 
@@ -24,21 +23,12 @@ def log(open_log, monkeypatch):
     """It has room for four small writes."""
     monkeypatch.setattr(write_ahead, "FILE_BYTES", 4 * PAGE_BYTES)
     log = open_log()
-    log.write_ahead()
+    begin_frames(log)
     return log
 
 
 def write(log, *entries, **more):
     log.write([persist(*entries, hard=HardState(1, 1, 0, 0, position_after(entries[-1])))], **more)
-
-
-@contextmanager
-def files_up_to(size):
-    """Let no file be longer, as where a disk has no more room."""
-    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (size, limits[1]))
-    yield
-    resource.setrlimit(resource.RLIMIT_FSIZE, limits)
 
 
 def test_small_writes_reach_lmdb_when_the_write_ahead_file_is_full(log, open_log, tmp_path):

@@ -6,7 +6,6 @@ asks for, and frees what an unfinished snapshot has taken.
 """
 
 import os
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -15,7 +14,7 @@ import trio
 
 from coord.replica.disk_reserve import MIB, reserve_of
 from coord.status.event_log import Level, Line
-from coord.storage.lmdb_environment import is_below_reserve, volume_bytes
+from coord.storage.lmdb_environment import is_below_reserve, trial_write_errno, volume_bytes
 
 WAIT_S: Final = 30
 LOOK_EVERY_S: Final = 0.5
@@ -51,11 +50,4 @@ def _described(folder: Path) -> str:
 
 def _has_room(folder: Path) -> bool:
     """Free space is not enough: only a write shows that a quota and the inodes are not used up."""
-    if is_below_reserve(folder):
-        return False
-    try:
-        with tempfile.TemporaryFile(prefix=".", dir=folder) as probe:
-            probe.write(os.urandom(MIB))
-    except OSError:
-        return False
-    return True
+    return not is_below_reserve(folder) and trial_write_errno(folder) is None

@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, build_opener
@@ -14,7 +15,12 @@ import pytest
 import coord
 from coord.console.pages import FILES
 from coord.status.diagnosis import VOTER_LOST
+from coord.storage.errors import DamagedLog
 from coord.storage.file_systems import SCRATCH, kind_of
+from coord.storage.storage import Storage
+from tests.ensemble.upgrade import RELEASES, has, unpack
+from tests.storage.power_cuts import ending_with
+from tests.storage.samples import history
 from tests.support.commands import coord_here
 from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.servers import WORDS, CoordEnsemble, kazoo
@@ -203,3 +209,36 @@ def test_a_fault_in_one_answer_ends_that_answer_alone(tmp_path):
         assert ensemble.get("/health")
         assert ensemble.processes[1].terminate() == 0
         assert ensemble.processes[1].output.count("has failed with an internal error in") == 4
+
+
+OPEN_FOLDER = """
+from pathlib import Path
+from coord.storage import storage
+assert Path(storage.__file__).is_relative_to(Path.cwd())
+storage.Storage.open(Path("../data"), 1).close()
+"""
+
+
+@pytest.mark.parametrize("revision", RELEASES[1:])  # the first refuses a folder with frames
+def test_a_downgrade_voids_the_stamp_and_an_upgrade_renews_it(tmp_path, revision):
+    def write(entries):
+        with closing(Storage.open(tmp_path / "data", 1)) as storage:
+            assert storage.log.last_index == entries[0].index - 1
+            storage.write_ahead()
+            for entry in entries:
+                storage.log.write([ending_with(entry)])
+
+    def lose_both():
+        for name in ("ahead", "flushed"):
+            (tmp_path / "data/log" / name).unlink()
+
+    if not has(revision):
+        pytest.skip(f"this clone has no history: {revision} is not in it")
+    entries, release = history(4), unpack(revision, tmp_path / "release")
+    write(entries[:2])
+    subprocess.run([sys.executable, "-c", OPEN_FOLDER], cwd=release, check=True)
+    lose_both()
+    write(entries[2:])
+    lose_both()
+    with pytest.raises(DamagedLog, match="cut short or gone"):
+        Storage.open(tmp_path / "data", 1)
