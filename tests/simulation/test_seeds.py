@@ -135,6 +135,15 @@ def test_a_waiter_that_is_cancelled_during_its_create_and_then_refused_leaves_no
 
 
 @needs_device
+def test_a_run_whose_stamped_logs_rot_replays_on_other_inodes():
+    first, second = (LibraryRun.of(1008) for _ in range(2))
+    first.to_the_end()
+    second.to_the_end()
+    assert first.world.counts["fault rotten page"] > 0 < first.world.counts["log writes ahead"]
+    assert first.world.counts == second.world.counts
+
+
+@needs_device
 def test_a_run_with_real_storage_and_trio_and_asyncio_clients_replays_exactly():
     run = LibraryRun.of(3, is_traced=True)
     run.to_the_end()
