@@ -43,7 +43,7 @@ SLICE_S: Final = 0.001
 class Checkpointer(Checkpoints):
     """Checkpoints one replica's tree, and opens it for snapshots and backups."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - one for each field
         self,
         storage: Storage,
         writer: JobRunner,
@@ -70,10 +70,11 @@ class Checkpointer(Checkpoints):
         self._replay_bytes = 0
         """Bytes of the entries that were applied since the last checkpoint began."""
         self.applied_index = storage.tree.point.index
-        self.applied_bytes = self._segment_after_bytes = 0
+        self.applied_bytes = 0
         self._retention = LogRetention(storage.folder.log_path)
         self._segment_after = self.applied_index
         """The index after which the newest segment begins. The log is trimmed in whole segments."""
+        self._segment_after_bytes = 0
         self._needed = (0, 0)
         self.history_index = sys.maxsize
         """The last log index whose changes are in the history files. A checkpoint beyond this index
@@ -83,6 +84,7 @@ class Checkpointer(Checkpoints):
         self._pinning_view: TreeView | None = None
         self._pinned_since_ms = 0
         self._roomy_file_bytes = self._file_bytes()
+        """The size of the tree's file when the reserve was last free, or when it was opened."""
         self.log_tail: Callable[[], Sequence[LogEntry]] = tuple
         """Returns the entries that the replica has in memory. The server sets it."""
         self.disk_reserve = DiskReserve()
@@ -192,8 +194,11 @@ class Checkpointer(Checkpoints):
     def _has_grown_into_reserve(self) -> bool:
         """Whether the tree's file has taken an eighth of the reserve since that was last free."""
         volume = self.disk_reserve.data
-        has_grown = self._file_bytes() - self._roomy_file_bytes > volume.under_way_bytes_max
-        return has_grown and not volume.fits_file(0, reserves=1)
+        if volume.space is None:
+            return False
+        grown_bytes = self._file_bytes() - self._roomy_file_bytes
+        missing_bytes = volume.space.reserve_bytes - volume.space.free_bytes
+        return min(grown_bytes, missing_bytes) > volume.under_way_bytes_max
 
     def _file_bytes(self) -> int:
         return self._storage.tree.file.used_bytes + self._storage.tree.file.reusable_bytes
