@@ -66,14 +66,20 @@ def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, un
         release("")
 
 
-@pytest.mark.parametrize("revision", RELEASES)
-def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
-    real_server, hosts, zk, unpacked, revision
-):
-    if not isinstance(real_server, CoordEnsemble):
+def test_only_coords_servers_keep_reservations(real_server, zk):
+    if isinstance(real_server, CoordEnsemble):
+        with zk.reservation("/x", zk.reserve("/x", 600).id):
+            assert zk.describe_lock("/x").holders
+    else:
         with pytest.raises(Unimplemented, match="keep no reservations"):
             zk.reserve("/x", 1)
-        return
+
+
+@pytest.mark.coord_only
+@pytest.mark.parametrize("revision", RELEASES)
+def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
+    hosts, zk, unpacked, revision
+):
     with obedient([sys.executable, "-c", PROGRAM], unpacked(revision)) as release:
         release(hosts)
         for theirs in ("lock", "read_lock", "lead"):
