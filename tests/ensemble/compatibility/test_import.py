@@ -144,7 +144,7 @@ def imported(folder, *more):
     return done.stdout.partition(": ")[2] + done.stderr
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def new(disk, tmp_path_factory):
     imported(disk.folder)
     with restored(tmp_path_factory.mktemp("new"), disk.folder / "backup") as made:

@@ -18,10 +18,10 @@ FETCHED = "the state is fetched from the leader anew"
 VICTIM = "/victim"
 
 
-@pytest.fixture(scope="module")
-def ensemble(tmp_path_factory):
+@pytest.fixture
+def ensemble(tmp_path):
     """Three replicas whose trees are flushed: on each disk is a znode to be spoilt."""
-    with CoordEnsemble(tmp_path_factory.mktemp("reload")) as ensemble:
+    with CoordEnsemble(tmp_path) as ensemble:
         with kazoo(ensemble.hosts) as client:
             client.create(VICTIM, b"value")
             for number in range(12):  # more than is kept in memory
@@ -105,7 +105,7 @@ def test_a_damaged_record_that_is_read_is_never_answered(ensemble):
     flip_bit(path, b"nodes", key, 3)
     before = fetched(ensemble, replica)
     ensemble.restart(replica)
-    assert read(ensemble, replica) == b"after"
+    assert read(ensemble, replica) == b"value"
     assert has_fetched_once(ensemble, replica, before)
     ensemble.agree()
 
@@ -124,7 +124,7 @@ def test_a_tree_that_cannot_be_opened_is_fetched_anew(ensemble, is_gone):
     ensemble.restart(replica)
     assert has_fetched_once(ensemble, replica, before)
     ensemble.agree()
-    assert read(ensemble, replica) == b"after"
+    assert read(ensemble, replica) == b"value"
 
 
 def test_a_single_replica_takes_a_later_start_by_itself_but_ends_without_its_tree(tmp_path):

@@ -10,7 +10,7 @@ from tests.support.servers import kazoo
 FOUNDERS = (1, 2, 3)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def ensemble(tmp_path_factory):
     folder = tmp_path_factory.mktemp("changes")
     with ChangingEnsemble(folder, 3, 6) as changing, pytest.MonkeyPatch.context() as patch:
