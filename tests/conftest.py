@@ -21,7 +21,7 @@ from xdist.scheduler import LoadScopeScheduling
 
 from tests.support.plugins.selection import is_long, names_no_tests
 from tests.support.pure import run_sources
-from tests.support.source_only import SOURCE_ONLY_FILES, SOURCE_ONLY_TESTS
+from tests.support.source_only import SOURCE_ONLY_FILES, needs_sources
 from tests.support.systems.stubs import LIKE, SYSTEMS, environment_like, is_like_windows
 
 TESTS_COMPILED_CODE = bool(os.environ.get("COORD_TEST_COMPILED"))
@@ -45,6 +45,7 @@ pytest.register_assert_rewrite("tests.ensemble")
 pytest_plugins = [
     "coord.client.testing.pytest_plugin",
     "tests.support.plugins.selection",
+    "tests.support.plugins.compiled",
     "tests.support.plugins.stalls",
     "tests.support.plugins.chance",
     "tests.support.plugins.leaks",
@@ -141,6 +142,8 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
     cores = os.cpu_count() or 1
     if hasattr(os, "sched_getaffinity"):
         cores = len(os.sched_getaffinity(0))
+    if config.option.markexpr == "compiled":  # none of these waits
+        return min(cores, WORKERS_MAX)
     few_wait = names_no_tests(config) or config.option.markexpr == "short" or config.option.sample
     return min(cores + 1 if few_wait else 2 * cores, WORKERS_MAX)
 
@@ -152,15 +155,17 @@ def shares_servers(test: str) -> bool:
 def order_for_workers(items: list[pytest.Item]) -> None:
     """Keep the cores busy: mix the slow files that wait for servers with those that compute.
 
-    The largest unit of work, the tests that share servers, comes first. Quick files come last,
-    and fill the gaps at the end.
+    The largest unit of work, the tests that share servers, comes first. Half of the quick files
+    join the mix. The others come last, and fill the gaps at the end.
     """
     waiting = sorted({item.path for item in items if item.nodeid.startswith(WAITING)})
     slow = [item.path for item in items if is_long(item.nodeid)]
     slow += [item.path for item in items if item.get_closest_marker("costly")]
     computing = [path for path in dict.fromkeys(slow) if path not in waiting]
     place = {path: at / len(kind) for kind in (waiting, computing) for at, path in enumerate(kind)}
-    items.sort(key=lambda item: -1 if shares_servers(item.nodeid) else place.get(item.path, 1))
+    quick = dict.fromkeys(item.path for item in items if item.path not in place)
+    place |= {path: 2 * at / len(quick) for at, path in enumerate(quick)}
+    items.sort(key=lambda item: -1 if shares_servers(item.nodeid) else place[item.path])
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -170,8 +175,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if is_long(item.nodeid) and config.getoption("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
     if TESTS_COMPILED_CODE:
-        omitted = tuple(f"tests/client/{test}" for test in SOURCE_ONLY_TESTS)
-        items[:] = [item for item in items if not item.nodeid.startswith(omitted)]
+        items[:] = [item for item in items if not needs_sources(item.nodeid)]
 
 
 class Scopes(LoadScopeScheduling):
@@ -180,6 +184,8 @@ class Scopes(LoadScopeScheduling):
     def _split_scope(self, nodeid: str) -> str:
         if self.config.getoption("--servers") or shares_servers(nodeid):
             return "servers"
+        if self.config.option.markexpr == "compiled":  # one file would outlast all the others
+            return nodeid
         return nodeid.partition("::")[0]
 
 

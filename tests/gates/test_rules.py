@@ -13,7 +13,7 @@ import pytest
 from coord import jute
 from tests.support.commands import run
 from tests.support.pages import ROOT, blocks, linked_programs, page
-from tests.support.source_only import SOURCE_ONLY_FILES, SOURCE_ONLY_TESTS
+from tests.support.source_only import SOURCE_ONLY
 
 SOURCES = sorted(
     path for folder in ("coord", "client", "benchmarks") for path in (ROOT / folder).rglob("*.py")
@@ -183,9 +183,9 @@ def test_no_compiled_module_declares_a_field_with_a_jute_wire_type():
 
 
 def test_each_test_that_is_excluded_from_the_compiled_run_exists():
-    for listed in (*SOURCE_ONLY_FILES, *SOURCE_ONLY_TESTS):
+    for listed in SOURCE_ONLY:
         file, _, prefix = listed.partition("::")
-        assert f"def {prefix}" in (ROOT / "tests/client" / file).read_text("utf-8"), listed
+        assert f"def {prefix}" in (ROOT / file).read_text("utf-8"), listed
 
 
 def test_the_top_level_holds_the_named_things_only():

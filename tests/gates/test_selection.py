@@ -15,10 +15,12 @@ COPIED = (
     "pyproject.toml",
     "tests/faults/catalog.py",
     "tests/support/pages.py",
+    "tests/support/plugins/compiled.py",
     "tests/support/plugins/selection.py",
+    "tests/support/source_only.py",
 )
 CONFTEST = """
-pytest_plugins = ["tests.support.plugins.selection"]
+pytest_plugins = ["tests.support.plugins.selection", "tests.support.plugins.compiled"]
 def pytest_addoption(parser):
     parser.addoption("--servers")
     parser.addoption("--seed", default=0)
@@ -65,6 +67,25 @@ pytestmark = pytest.mark.parametrize("number", range(100))
 def test_any(number): pass
 @pytest.mark.sampled
 def test_version(number): pass
+"""
+
+SIMULATIONS = """
+import pytest
+def test_run(): pass
+def test_patching(monkeypatch): pass
+@pytest.fixture
+def patched(monkeypatch): pass
+def test_patched(patched): pass
+@pytest.mark.short
+def test_short(): pass
+"""
+HIDDEN_PATCHES = """
+import importlib.machinery, pytest
+from coord import frozen, lazy
+lazy.__file__ += importlib.machinery.EXTENSION_SUFFIXES[0]
+def test_source(): pytest.MonkeyPatch().setattr(frozen, "__doc__", "")
+def test_compiled(): pytest.MonkeyPatch().setattr(lazy, "__doc__", "")
+def test_by_name(): pytest.MonkeyPatch().setattr("coord.lazy.__doc__", "")
 """
 
 LIBRARY = """
@@ -128,6 +149,24 @@ def test_a_sample_has_a_tenth_of_the_tests_and_all_with_the_mark_sampled(tmp_pat
     passed, output = passing(tmp_path, files, "-m", "short", "--sample")
     assert 5 <= sum(name.startswith("any[") for name in passed) <= 20, output
     assert sum(name.startswith("version[") for name in passed) == 100
+
+
+def test_a_simulation_runs_compiled_unless_it_patches_or_another_step_runs_it(tmp_path):
+    files = FILES | {
+        "tests/simulation/test_runs.py": SIMULATIONS,
+        "tests/simulation/bank/test_bank.py": "def test_bug(): pass",
+    }
+    passed, output = passing(tmp_path, files, "-m", "compiled")
+    assert passed == {"run"}, output
+    passed, output = passing(tmp_path, files, "-m", "not compiled")
+    assert passed == ALL | {"patching", "patched", "short", "bug"}, output
+
+
+def test_a_simulation_fails_if_it_patches_a_compiled_module(tmp_path):
+    files = FILES | {"tests/simulation/test_runs.py": HIDDEN_PATCHES}
+    passed, output = passing(tmp_path, files, "-m", "compiled")
+    assert passed == {"source"}, output
+    assert output.count("Failed: The test patches __doc__ in coord.lazy") == 2
 
 
 def test_the_short_selection_has_tests_of_every_package_and_of_nine_in_ten_faults():

@@ -1,8 +1,8 @@
 """Makes this process run coord's sources, even where compiled modules stand beside them.
 
 Tests then see the current source files, and can patch functions, which compiled code does not
-allow. `tests/gates/test_compiled.py` and `.ci/run client` test the compiled modules. Processes that
-a test starts use the compiled modules if they are installed.
+allow. `tests/gates/test_compiled.py` and `.ci/run client virtual` test the compiled modules.
+Processes that a test starts use the compiled modules if they are installed.
 """
 
 import sys

@@ -1,4 +1,4 @@
-"""The tests in tests/client that cannot run on compiled modules. COORD_TEST_COMPILED=1 omits them.
+"""The tests of the client and the simulation that COORD_TEST_COMPILED=1 omits.
 
 They patch a method or a constant, list an object's fields, or need source text, stack frames or
 weak references. Compiled code supports none of these. A test is listed by a prefix of its name.
@@ -21,3 +21,18 @@ SOURCE_ONLY_TESTS = (
     "test_changes.py::test_an_older_replica_is_never_sent_the_request",
     "test_episodes.py::test_a_client_is_as_new_after",
 )
+SOURCE_ONLY_SIMULATIONS = (
+    "bank/test_bank.py",
+    # These compare a run of the sources with a run of the compiled modules in a subprocess.
+    "test_seeds.py::test_a_seeds_trace_is_independent_of_the_hash_seed_and_of_compilation",
+    "test_seeds.py::test_a_run_with_real_storage_and_trio_and_asyncio_clients_replays_exactly",
+    "test_seeds.py::test_a_run_on_simulated_tcp_replays_exactly",
+)
+SOURCE_ONLY = (
+    *(f"tests/client/{test}" for test in SOURCE_ONLY_FILES + SOURCE_ONLY_TESTS),
+    *(f"tests/simulation/{test}" for test in SOURCE_ONLY_SIMULATIONS),
+)
+
+
+def needs_sources(test: str) -> bool:
+    return test.startswith(SOURCE_ONLY)

@@ -19,6 +19,7 @@ import pytest
 
 from tests.faults.catalog import listed_faults
 from tests.support.pages import ROOT, page
+from tests.support.plugins.compiled import IN_VIRTUAL_TIME, runs_compiled
 
 LONG = ("ensemble", "gates", "exploration", "models", "simulation")
 """The folders of tests/ whose files take many seconds each."""
@@ -104,7 +105,10 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     """Leave out the files without a selected test, because every worker would import them."""
     if not (collection_path.match("test_*.py") and collection_path.is_relative_to(ROOT)):
         return None
-    long = is_long(collection_path.relative_to(ROOT).as_posix())
+    file = collection_path.relative_to(ROOT).as_posix()
+    if config.option.markexpr == "compiled" and not file.startswith(IN_VIRTUAL_TIME):
+        return True
+    long = is_long(file)
     if long and config.option.quick:
         return True
     if config.option.markexpr == "short" and (long or collection_path not in named_files()):
@@ -121,6 +125,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker("quick")
             if is_named(item) and not item.get_closest_marker("costly"):
                 item.add_marker("short")
+        if runs_compiled(item):
+            item.add_marker("compiled")
     if config.option.quick:
         items[:] = filter(is_quick, items)
     if config.option.sample:
