@@ -33,8 +33,8 @@ from benchmarks.etcd import EtcdEnsemble, etcd_missing
 from benchmarks.sites.network import namespaces_missing, own_loopback
 from benchmarks.stalls import SESSION_S, SPREAD_S, print_line, servers_of
 from coord.client.session import Prove
-from tests.ensemble.crashes import filtered
 from tests.ensemble.witnesses import Witnesses
+from tests.support.packet_filter import filtered
 from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.runs import options
 from tests.support.servers import ProcessEnsemble, kazoo, zookeeper_missing

@@ -1,15 +1,15 @@
 """Turns the servers' error or absence into a line that says what happened and what to do."""
 
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, TypeVar
 
 import trio
 
-from coord.cli.connecting import Result
 from coord.cli.output import with_reasons
 from coord.client import Client, ConnectionLoss, NoAuth, ZooKeeperError
 from coord.text.difference import visible
 
+Result = TypeVar("Result")
 CHECK_S: Final = 1.0
 """How often a command checks that it is still connected."""
 _MEANINGS: Final = {

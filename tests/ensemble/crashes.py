@@ -30,6 +30,7 @@ import attrs
 from coord.client import blocking
 from tests.support.certificates import Authority
 from tests.support.commands import ENVIRONMENT, ROOT
+from tests.support.packet_filter import filtered
 from tests.support.processes import LAUNCHER, ServerProcess, reserve_ports, wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble
 
@@ -227,24 +228,6 @@ class FaultSite:
         with self.zk.transaction() as transaction:
             for _ in range(count):
                 transaction.create(f"/poked/{'x' * 1000}", sequence=True)
-
-
-@contextmanager
-def filtered(rule):
-    """Let a rule of nftables judge all packets but resets."""
-    table = f"inet t{next(_numbers)}"
-    match, _, verdict = rule.partition(" => ")
-    nft(f"add table {table}")
-    nft(f"add chain {table} c {{ type filter hook input priority 0; }}")
-    nft(f"add rule {table} c {match} tcp flags & rst == 0 {verdict}")
-    try:
-        yield
-    finally:
-        nft(f"delete table {table}")
-
-
-def nft(command):
-    subprocess.run(["nft", command], check=True)
 
 
 # A fault lasts while its generator is suspended. The first holder runs, and the second is paused.
