@@ -12,6 +12,8 @@ The model moves *bursts* of segments, not single packets, so a short message cos
    stops after one retransmission timeout. A cut never heals.
 5. A connection takes a round trip to open. TLS takes another, which the server's process answers.
 6. Where long packets vanish, as with a wrong MTU, a stream stops at its first full segment.
+7. A machine that is offline loses all its packets. Each stream goes on at its first retransmission
+   after that time.
 
 The receive window is unlimited. Times are in microseconds.
 """
@@ -69,6 +71,7 @@ class Machine:
     ports: dict[int, Callable[["Socket"], None]] = attrs.field(factory=dict)
     """The functions that accept its connections."""
     on_arrival: Callable[["Machine"], None] = lambda _sender: None
+    offline_until: int = 0
 
 
 class TcpNetwork:
@@ -163,6 +166,8 @@ class TcpNetwork:
         return here, there
 
     def _passes(self, sender: Machine, receiver: Machine) -> bool:
+        if self.timeline.now < max(sender.offline_until, receiver.offline_until):
+            return False
         loss = self.loss(sender, receiver)
         return (sender, receiver) not in self.cuts and self.random.random() >= loss
 
@@ -304,10 +309,22 @@ class Sender:
         self._segments += segments
         self._bytes += len(data)
         arrival = line.free_at + self._network.delay_us(*self._way)
+        arrival += self._offline_us(round_trip_us)
         if has_loss:
             arrival += self._stall_us(round_trip_us)
         self._last_arrival = max(self._last_arrival, arrival)
         self._timeline.at(self._last_arrival, self._socket.other.arrived, data)
+
+    def _offline_us(self, round_trip_us: int) -> int:
+        """Return the time until a retransmission finds both machines online (rule 7)."""
+        sender, receiver = self._way
+        online_at = max(sender.offline_until, receiver.offline_until)
+        if self._last_arrival >= online_at:
+            return 0  # the burst follows one that gets through
+        waited_us = 0
+        while self._timeline.now + waited_us < online_at:
+            waited_us = 2 * waited_us + round_trip_us + RETRANSMIT_US
+        return waited_us
 
     def _stall_us(self, round_trip_us: int) -> int:
         """Return how much later a lost segment arrives (rule 2)."""
