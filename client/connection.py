@@ -5,8 +5,13 @@ never waits for the tasks that it wakes, so user tasks cannot delay pings or eac
 
 Some replies are *proofs*: they show that the session was alive when the request was sent. The
 client keeps its locks only while it has a recent proof; see `proofs`.
+
+A holder with a younger proof outlasts a longer outage, so it pings *early*, before a ping is due.
+That must not make it leave a silent server sooner, because leaving loses the replies to its writes.
+The time limits of an early ping therefore begin only when a ping is due.
 """
 
+import math
 import os
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
@@ -128,6 +133,10 @@ class SessionConnection(Pipeline):
         self._asked: Pending | None = None
         """The latest ping or sync that is to give holders their proof."""
         self._asked_at = 0.0
+        self._early_ping: Pending | None = None
+        self._early_ping_due_at = math.inf
+        self._early_proof_at = -math.inf
+        """When the latest answered early ping was sent."""
         self._throttled = trio.Event()
         self._early: list[Any] = []
         self._scope = trio.CancelScope()
@@ -220,6 +229,19 @@ class SessionConnection(Pipeline):
         for pending in (*self._auths, *self._pending):
             yield seen(pending, now - pending.sent_at, self.session, is_sent=True)
 
+    def post_ping(self) -> Pending:
+        """Send a ping that is due. If an early ping is on its way, that one becomes due instead."""
+        if self._pings and not self._has_due_ping():
+            self._early_ping_due_at = self._clock()
+            return self._pings[0]
+        return super().post_ping()
+
+    def _has_due_ping(self) -> bool:
+        return bool(self._pings) and self._due_at(self._pings[0]) < math.inf
+
+    def _due_at(self, pending: Pending) -> float:
+        return self._early_ping_due_at if pending is self._early_ping else pending.sent_at
+
     async def _until_lost(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
             await work()
@@ -276,8 +298,10 @@ class SessionConnection(Pipeline):
         while True:
             timeout = self.session.timeout
             almost = timeout / 100
-            with trio.move_on_after(self._until_next_look(self.session)):
-                await self._insist()
+            look_at = trio.current_time() + self._until_next_look(self.session)
+            while (now := trio.current_time()) < look_at:
+                with trio.move_on_at(min(look_at, now + self._ping_early())):
+                    await self._insist()
             if self.lost is not None:
                 return
             silent_for = trio.current_time() - self.heard_at
@@ -287,10 +311,30 @@ class SessionConnection(Pipeline):
                 )
             if self._needs_syncs():
                 self._keep_proving(self.session, almost)
-            elif not self._pings and (
+            elif not self._has_due_ping() and (
                 self._clock() - self.session.proofs.heard >= timeout / 3 - almost
             ):
                 self.post_ping()
+
+    def _ping_early(self) -> float:
+        """Keep the proof young while pings prove the holds; return the time until the next call."""
+        session = self.session
+        assert session is not None
+        if not session.holds or (self._ping_answer != PROOF and self._needs_syncs()):
+            return math.inf
+        pace = session.timeout / 12
+        left = session.proofs.heard + pace - self._clock()
+        if left > session.timeout / 100:
+            return left
+        if not self._pings and self.lost is None:
+            self._early_ping, self._early_ping_due_at = self.post_ping(), math.inf
+            self._early_ping.then = self._after_early_ping
+        return pace
+
+    def _after_early_ping(self, reply: Reply) -> None:
+        if self._early_ping is not None and not reply.error:
+            self._early_proof_at = self._early_ping.sent_at
+            self._ping_early()  # a late reply gives a proof that is old already
 
     def _keep_proving(self, session: Session, almost: float) -> None:
         """Ask for a holder's next proof if it is due; raise if the last request is overdue."""
@@ -313,7 +357,7 @@ class SessionConnection(Pipeline):
             self._post_sync()
             return
         # A replica that has waited for its lease answers several pings only once.
-        ping = self._pings[-1] if self._pings else self.post_ping()
+        ping = self._pings[-1] if self._has_due_ping() else self.post_ping()
         if self._ping_answer == NO_PROOF:  # it will probably say so again: save a round trip
             self._post_sync()
         else:
@@ -323,6 +367,8 @@ class SessionConnection(Pipeline):
     def _sync_unless_proved(self, reply: Reply) -> None:
         if reply.body != PROOF:
             self._post_sync()
+        else:
+            self._ping_early()  # as in `_after_early_ping`, which this callback may have replaced
 
     def _post_sync(self) -> None:
         self._asked = new_sync()
@@ -341,12 +387,14 @@ class SessionConnection(Pipeline):
         """Return a sixth of the timeout, or less if a holder's next proof is due earlier.
 
         Any write is a proof. At a fixed pace, the proof after a write could come a whole look
-        late, and the holder would survive only a much shorter outage.
+        late, and the holder would survive only a much shorter outage. Without syncs, the looks
+        keep in step with the pings, or an idle holder would leave a silent server a look late.
         """
         pace = session.timeout / 6
-        due_in = session.proofs.ordered + pace - self._clock()
+        proved_at = session.proofs.ordered if self._needs_syncs() else self._early_proof_at
+        due_in = proved_at + pace - self._clock()
         is_asked = due_in <= session.timeout / 100  # `_ping` asks that much early
-        return min(pace, due_in) if self._needs_syncs() and not is_asked else pace
+        return pace if is_asked else min(pace, due_in)
 
     async def _insist(self) -> None:
         """Repeat the sync for a proof whenever the server throttles it, until cancelled."""
@@ -365,7 +413,7 @@ class SessionConnection(Pipeline):
                 await trio.sleep(min(left, UNANSWERED_SECONDS))
                 continue
             heard_at = self.heard_at
-            if not self._pings:
+            if not self._has_due_ping():
                 self.post_ping()
             await trio.sleep(UNANSWERED_SECONDS)
             # If the whole process was paused, the reply may be unread: let the reader run first.
@@ -379,14 +427,14 @@ class SessionConnection(Pipeline):
         firsts = [queue[0] for queue in (self._pending, self._pings, self._auths) if queue]
         if not firsts:
             return 0.0
-        oldest = min(firsts, key=lambda each: each.sent_at)
-        waited = min(self._clock() - oldest.sent_at, trio.current_time() - self.heard_at)
+        oldest = min(firsts, key=self._due_at)
+        waited = min(self._clock() - self._due_at(oldest), trio.current_time() - self.heard_at)
         return waited - oldest.size / SLOWEST_BYTES_PER_SECOND
 
     def _is_overdue(self, patience: float) -> bool:
         if not self._pings or self._is_behind_replies(self._pings[0], patience):
             return False
-        return self._clock() - self._pings[0].sent_at > patience
+        return self._clock() - self._due_at(self._pings[0]) > patience
 
     def _is_behind_replies(self, asked: Pending, patience: float) -> bool:
         """Whether earlier replies are still arriving, which takes long on a slow network."""
@@ -394,7 +442,7 @@ class SessionConnection(Pipeline):
             return True
         if not self._pending or self._pending[0] is asked:
             return False
-        is_behind = self._pending[0].sent_at <= asked.sent_at
+        is_behind = self._pending[0].sent_at <= self._due_at(asked)
         return is_behind and trio.current_time() - self.heard_at <= patience
 
 
