@@ -2,7 +2,8 @@
 
 A far server needs several long round trips for TCP and TLS, while a near one without a leader
 accepts and refuses a client within milliseconds. So a *dial* goes on when another one wins, and its
-connection is there for the next attempt.
+connection is there for the next attempt. If a later attempt relies on a dial that then times out,
+the client dials again at once, because a lock may be in its last second.
 
 A client's only address may be a balancer, which leads each TCP connection to another server. There
 one dial consists of several TCP connects: see `connect_repeatedly`.
@@ -48,6 +49,11 @@ class _Dial:
     """The connection, from when it is open until it is taken."""
     seconds: float = 0.0
     """How long the connection took to open."""
+    is_awaited: bool = True
+    """False for a redial that no attempt relies on yet. Waiting for it would keep the client from
+    the servers that have refused it, and from read-only ones."""
+    redial_seconds: float = 0.0
+    """The time limit of a later attempt that relies on this dial; 0 if there is none."""
 
 
 class Dials:
@@ -64,10 +70,18 @@ class Dials:
         The dial has the caller's time limit, but at least DIAL_SECONDS.
         """
         now = trio.current_time()
-        if not any(each.address == address and each.limit.deadline > now for each in self._dials):
-            deadline = max(now + DIAL_SECONDS, trio.current_effective_deadline())
-            self._dials.append(dial := _Dial(address, trio.CancelScope(deadline=deadline)))
-            spawn(self._nursery, self._run, dial, connect)
+        deadline = max(now + DIAL_SECONDS, trio.current_effective_deadline())
+        for each in self._dials:
+            if each.address == address:
+                if each.limit.deadline > now:
+                    each.is_awaited, each.redial_seconds = True, deadline - now
+                    return
+                each.redial_seconds = 0.0  # it is just ending, and this call replaces it
+        self._begin(_Dial(address, trio.move_on_at(deadline)), connect)
+
+    def _begin(self, dial: _Dial, connect: Connect) -> None:
+        self._dials.append(dial)
+        spawn(self._nursery, self._run, dial, connect)
 
     async def _run(self, dial: _Dial, connect: Connect) -> None:
         began = trio.current_time()
@@ -79,6 +93,10 @@ class Dials:
                     dial.limit.deadline = trio.current_time() + DIAL_SECONDS
                     self._changed.set()
                     await trio.sleep_forever()
+            is_silent = dial.limit.cancelled_caught and dial.stream is None and dial in self._dials
+            if is_silent and dial.redial_seconds:
+                limit = trio.move_on_at(trio.current_time() + dial.redial_seconds)
+                self._begin(_Dial(dial.address, limit, is_awaited=False), connect)
         finally:
             self._end(dial)
             if dial.stream is not None:
@@ -96,7 +114,9 @@ class Dials:
 
     async def wait(self, address: HostPort | None = None) -> None:
         """Wait until any connection is open, or the dial to `address` has failed; None: all."""
-        while not self.has_connection and any(address in (None, e.address) for e in self._dials):
+        while not self.has_connection and any(
+            each.is_awaited and address in (None, each.address) for each in self._dials
+        ):
             self._changed = trio.Event()
             await self._changed.wait()
 
