@@ -20,7 +20,7 @@ from coord.client.znodes import read_stat, read_znode
 from coord.wire.connection import Reply, ServerConnection
 from coord.wire.digest_md5 import REALM
 from coord.wire.frames import FrameBuffer, encode_frame, encode_notification, encode_reply
-from coord.wire.numbers import OpCode
+from coord.wire.numbers import OpCode, Xid
 from coord.wire.pings import NO_PROOF, PROOF
 from coord.wire.records import ConnectResponse
 from coord.wire.requests import (
@@ -255,7 +255,7 @@ async def test_a_holder_whose_syncs_hang_stays_only_while_its_pings_are_proofs(
 @pytest.mark.parametrize(
     ("body", "asked"),
     [
-        (PROOF, "ping ping ping ping"),
+        (PROOF, 6 * "ping "),
         (NO_PROOF, "ping ping sync ping sync ping sync"),
         (b"", "ping sync sync sync"),
     ],
@@ -280,6 +280,130 @@ async def test_a_holder_leaves_a_server_that_answers_no_ping_for_a_sixth_of_the_
     connection.session.holds.add(Rest("sync"))
     await connection.run()
     assert trio.current_time() == pytest.approx(connection.session.timeout / 3)
+
+
+async def answer_until(attached, seconds, body=PROOF):
+    """Run the connection until it is lost. Return when each ping or sync was sent.
+
+    The server answers for so many seconds, and then falls silent.
+    """
+    connection, theirs = attached
+    times = []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(connection.run)
+        async for xid, _opcode in requests_on(theirs):
+            times.append(trio.current_time())
+            if trio.current_time() < seconds:
+                await theirs.send_all(encode_reply(xid, 7, 0, body))
+    return times
+
+
+@pytest.mark.parametrize(
+    ("proves", "waiters", "body", "per_timeout"),
+    [
+        ("sync", 0, PROOF, 12),
+        ("sync ping", 1, PROOF, 12),
+        ("ping", 0, NO_PROOF, 12),
+        ("ping", 0, b"", 12),
+        ("sync ping", 0, b"", 6),
+        ("", 1, PROOF, 6),
+        ("", 0, PROOF, 3),
+    ],
+)
+async def test_a_client_asks_early_only_while_pings_prove_its_holds(
+    attached, proves, waiters, body, per_timeout
+):
+    session = attached[0].session
+    session.holds.update(map(Rest, proves.split()))
+    session.syncing = waiters
+    times = await answer_until(attached, 20, body)
+    assert sum(2 < each < 12 for each in times) == per_timeout
+
+
+@pytest.mark.parametrize("body", [PROOF, NO_PROOF, b""], ids=["a proof", "no proof", "ZooKeeper"])
+@pytest.mark.parametrize(("prove", "parts"), [("sync", 6), ("ping", 3)])
+@pytest.mark.parametrize("timeout", [4, 10, 40])
+@pytest.mark.parametrize("twelfths", [4.5, 5.5])
+async def test_a_silent_server_is_timed_from_when_a_ping_is_due(
+    attached, body, prove, parts, timeout, twelfths
+):
+    session = attached[0].session
+    session.proofs.timeout = timeout
+    session.holds.add(Rest(prove))
+    await answer_until(attached, timeout * twelfths / 12, body)
+    due_at = session.proofs.heard + timeout / parts
+    assert trio.current_time() == pytest.approx(due_at + min(timeout / parts, 5.1))
+
+
+async def test_a_silent_server_is_timed_from_the_look_at_which_a_writers_ping_is_due(attached):
+    """With prove="ping", a write does not move the looks, which are a sixth of 10 s apart."""
+    session = attached[0].session
+    session.holds.add(Rest("ping"))
+    session.proofs.add(0.5, ordered=True)
+    attached[0].heard_at = 0.5
+    await answer_until(attached, 0)
+    assert trio.current_time() == pytest.approx(10 * 5 / 6)
+
+
+async def test_a_silent_server_is_timed_from_a_request_behind_an_early_ping(attached, nursery):
+    async def write():
+        await trio.sleep(5)
+        connection.post(Pending(OpCode.SET_DATA, SetDataRequest("/a", b"", -1)))
+
+    connection, _theirs = attached
+    connection.session.proofs.timeout = 40
+    connection.session.holds.add(Rest("ping"))
+    nursery.start_soon(write)
+    await connection.run()
+    assert trio.current_time() == pytest.approx(5 + 5.1, abs=0.01)
+
+
+@pytest.fixture(params=["sync", "ping"])
+async def pinged_early(request, attached, nursery):
+    """A holder's running connection after 1 s, with an early ping that has no reply yet."""
+    connection, theirs = attached
+    connection._ping_answer = PROOF
+    connection.session.holds.add(Rest(request.param))
+    nursery.start_soon(connection.run)
+    await trio.sleep(1)
+    await theirs.receive_some()
+    return attached
+
+
+async def answer_ping(theirs, error=0):
+    await theirs.send_all(encode_reply(Xid.PING, 7, error, PROOF))
+    await wait_all_tasks_blocked()
+
+
+async def test_a_late_reply_to_an_early_ping_is_followed_by_the_next_ping_at_once(pinged_early):
+    connection, theirs = pinged_early
+    await trio.sleep_until(3)
+    await answer_ping(theirs)
+    await answer_ping(theirs)
+    assert connection.session.proofs.ordered == 3
+
+
+async def test_a_refused_early_ping_is_not_repeated_at_once(pinged_early):
+    connection, theirs = pinged_early
+    await answer_ping(theirs, client.NoAuth.code)
+    assert not connection._pings
+
+
+async def test_a_callers_ping_shares_the_reply_to_an_early_one(pinged_early):
+    """A replica that has waited for its lease answers several pings only once."""
+    connection, theirs = pinged_early
+    ping = connection.post_ping()
+    await answer_ping(theirs)
+    assert ping.is_settled
+
+
+async def test_a_process_that_pauses_after_an_early_ping_keeps_its_connection(
+    pinged_early, autojump_clock
+):
+    connection, _theirs = pinged_early
+    autojump_clock.jump(4.5)
+    await trio.sleep(1)
+    assert connection.lost is None
 
 
 @pytest.mark.parametrize(("size", "least", "most"), [(1, 5, 6), (500_000, 20, 21)])

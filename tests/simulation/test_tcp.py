@@ -93,6 +93,15 @@ def test_a_cut_in_one_direction_stops_the_other_soon_and_the_user_timeout_ends_t
     assert sites.here.has_ended
 
 
+def test_a_stream_goes_on_at_the_first_retransmission_after_its_machine_was_offline():
+    sites = TwoSites(delay_ms=1)
+    sites.a.offline_until = 2 * SECOND
+    for data in b"first", b"second":
+        sites.here.send_all(data)
+        sites.wait(0.5)
+    assert sites.seconds_until_received(11) == pytest.approx(0.2 + 0.4 + 0.8 + 1.6, abs=0.05)
+
+
 def test_a_connection_takes_one_round_trip_to_open_and_tls_another():
     sites = TwoSites(delay_ms=50)
 

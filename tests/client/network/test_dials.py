@@ -1,15 +1,17 @@
-"""A client's only address may be a balancer, so the client repeats an unanswered TCP connect."""
+"""The client repeats an unanswered TCP connect to its only address, and a dial that times out."""
 
 import errno
 import math
 import socket
+from contextlib import suppress
 
 import pytest
 import trio
 
-from coord.client import ClientConfig, Tls
+from coord.client import Away, ClientConfig, Tls, connect
+from coord.client._network.dials import DIAL_SECONDS, Dials
 from coord.client._network.near_servers import servers_for
-from coord.client._network.server_choice import Unreachable, open_any
+from coord.client._network.server_choice import ServerList, Unreachable, open_any
 
 SILENT = (math.inf, None)
 QUICK = (0.001, None)
@@ -28,7 +30,6 @@ class Socket(trio.socket.SocketType):
 
     def __init__(self, balancer):
         self._balancer = balancer
-        self.is_open = True
         self.has_sent = False
 
     async def connect(self, _address):
@@ -48,7 +49,7 @@ class Socket(trio.socket.SocketType):
         await trio.sleep_forever()
 
     def close(self):
-        self.is_open = False
+        self._balancer.open = [each for each in self._balancer.open if each is not self]
 
     def setsockopt(self, *_option):
         pass
@@ -67,6 +68,7 @@ class Balancer(trio.abc.SocketFactory, trio.abc.HostnameResolver):
         """For each connect: how long it takes, and its error number."""
         self.answers_together = False
         self.dialed = []
+        self.open = []
         self.open_max = 0
 
     def socket(self, *_kind):
@@ -80,12 +82,9 @@ class Balancer(trio.abc.SocketFactory, trio.abc.HostnameResolver):
 
     def answer_for(self, sock):
         self.dialed.append(sock)
+        self.open.append(sock)
         self.open_max = max(self.open_max, len(self.open))
         return self.answers[min(len(self.dialed), len(self.answers)) - 1]
-
-    @property
-    def open(self):
-        return [each for each in self.dialed if each.is_open]
 
 
 @pytest.fixture
@@ -237,3 +236,69 @@ async def test_a_custom_open_stream_is_not_repeated_because_it_may_do_more_than_
     with trio.move_on_after(3):
         await servers_at("192.0.2.1", trio.open_tcp_stream).reach()
     assert len(balancer.dialed) == 1
+
+
+# A dial may outlast its attempt.
+
+THREE = "192.0.2.1,192.0.2.2,192.0.2.3"
+
+
+async def attempt(servers, dials, seconds):
+    with trio.move_on_after(seconds), suppress(Unreachable):
+        await servers.reach(dials)
+
+
+@pytest.fixture
+def server():
+    return ServerList((("192.0.2.1", 2181),), trio.open_tcp_stream)
+
+
+@pytest.mark.parametrize("attempts", [1, 2])
+async def test_a_dial_that_times_out_is_repeated_once_if_a_later_attempt_relies_on_it(
+    balancer, server, nursery, attempts
+):
+    dials = Dials(nursery)
+    for _ in range(attempts):
+        await attempt(server, dials, 1.5)
+    await trio.sleep_until(DIAL_SECONDS + 0.01)
+    assert len(balancer.dialed) == attempts
+    await trio.sleep(60)
+    assert (len(balancer.dialed), balancer.open) == (attempts, [])
+
+
+async def test_a_redial_prolongs_no_attempt_but_has_its_time_limit(balancer, server, nursery):
+    balancer.answers = [SILENT, (4, None)]
+    dials = Dials(nursery)
+    await attempt(server, dials, 1)
+    await attempt(server, dials, 5)
+    assert trio.current_time() == DIAL_SECONDS
+    await server.reach(dials)
+    assert trio.current_time() == DIAL_SECONDS + 4
+
+
+@pytest.mark.parametrize("answer", [SILENT, (1.2, None), (1.2, errno.ECONNREFUSED)])
+async def test_a_cancelled_or_answered_dial_is_not_repeated(balancer, server, nursery, answer):
+    balancer.answers = [answer]
+    dials = Dials(nursery)
+    for _ in range(2):
+        await attempt(server, dials, 0.5)
+    if answer is SILENT:
+        dials.cancel()
+    await trio.sleep(60)
+    assert (len(balancer.dialed), balancer.open) == (1, [])
+
+
+@pytest.mark.parametrize(
+    ("hosts", "timeout", "read_only", "sockets"),
+    [(THREE, 10, False, 3), ("192.0.2.1", 3, True, 4 + 4)],
+)
+async def test_dials_do_not_pile_up_in_an_outage_of_an_hour(
+    balancer, hosts, timeout, read_only, sockets
+):
+    options = {"session_timeout": timeout, "read_only": read_only, "prefer_near": False}
+    with pytest.raises(Away):
+        async with connect(hosts, connect_timeout=3600, **options):
+            pass
+    assert balancer.open_max <= sockets
+    assert len(balancer.dialed) <= 3600 / DIAL_SECONDS * sockets
+    assert balancer.open == []

@@ -12,6 +12,8 @@ TRUSTED = 1 - 0.06 - 1 / 3
 """The share of the session timeout for which a proof is trusted."""
 SURVIVED = TRUSTED - 1 / 6
 """The share that is left if the outage begins just before the next proof."""
+SURVIVED_BY_PINGS = {"sync": TRUSTED - 1 / 12, "ping": 1 - 0.06 - 1 / 12}
+"""The same for a hold that is older than a sixth of the timeout, and whose pings are proofs."""
 RETRY_SECONDS = 1.0
 """The longest pause of a client that all servers refuse."""
 NEARLY = 0.02
@@ -46,8 +48,8 @@ class Network:
         self._is_refusing = False
 
 
-async def phases_that_lose(outage, timeout, seconds, *, prove="sync"):
-    """Return the phases in which an outage of so many seconds costs the lock."""
+async def phases_that_lose(outage, timeout, seconds, *, prove="sync", age=1 / 6):
+    """Return the phases in which an outage costs a lock that is `age` timeouts old."""
     lost = []
     async with testing.ensemble(replicas=1) as servers:
         network = Network(servers)
@@ -56,7 +58,7 @@ async def phases_that_lose(outage, timeout, seconds, *, prove="sync"):
             async with servers.connect(**options) as zk, trio.open_nursery() as nursery:
                 try:
                     async with zk.lock("/x"):
-                        await trio.sleep(timeout * (1 + phase) / 6)
+                        await trio.sleep(timeout * (age + phase / 12))
                         nursery.start_soon(outage, network, seconds)
                         await trio.sleep(timeout)
                 except LockLost:
@@ -67,6 +69,7 @@ async def phases_that_lose(outage, timeout, seconds, *, prove="sync"):
 def test_the_manual_states_these_bounds():
     text = " ".join(page("guarantees").split())
     assert f"{SURVIVED:.0%} of the session timeout" in text
+    assert all(f"{int(100 * share)}%" in text for share in SURVIVED_BY_PINGS.values())
     for timeout in (4, 10, 30):
         bounds = (SURVIVED * timeout, SURVIVED * timeout - RETRY_SECONDS, TRUSTED * timeout)
         assert " | ".join(f"{seconds:.3g} s" for seconds in bounds) in text
@@ -76,18 +79,26 @@ def test_the_manual_states_these_bounds():
 @pytest.mark.parametrize("prove", ["sync", "ping"])
 async def test_an_outage_within_the_bound_costs_no_lock(autojump_clock, timeout, prove):
     seconds = (SURVIVED - NEARLY) * timeout
+    lost = await phases_that_lose(Network.fall_silent, timeout, seconds, prove=prove, age=1 / 12)
+    assert lost == []
+
+
+@timeouts
+@pytest.mark.parametrize("prove", ["sync", "ping"])
+async def test_an_older_hold_outlasts_a_longer_outage(autojump_clock, timeout, prove):
+    seconds = (SURVIVED_BY_PINGS[prove] - NEARLY) * timeout
     assert await phases_that_lose(Network.fall_silent, timeout, seconds, prove=prove) == []
 
 
 @timeouts
 async def test_a_client_that_is_refused_needs_up_to_a_second_more(autojump_clock, timeout):
     seconds = (SURVIVED - NEARLY) * timeout - RETRY_SECONDS
-    assert await phases_that_lose(Network.refuse, timeout, seconds) == []
+    assert await phases_that_lose(Network.refuse, timeout, seconds, age=1 / 12) == []
 
 
 @timeouts
 async def test_a_longer_outage_costs_the_lock_if_the_last_proof_is_old(autojump_clock, timeout):
-    seconds = (SURVIVED + NEARLY) * timeout
+    seconds = (SURVIVED_BY_PINGS["sync"] + NEARLY / 2) * timeout
     assert await phases_that_lose(Network.fall_silent, timeout, seconds) == [PHASES[-1]]
 
 
