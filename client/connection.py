@@ -135,8 +135,7 @@ class SessionConnection(Pipeline):
         self._asked_at = 0.0
         self._early_ping: Pending | None = None
         self._early_ping_due_at = math.inf
-        self._early_proof_at = -math.inf
-        """When the latest answered early ping was sent."""
+        self._look = trio.CancelScope()
         self._throttled = trio.Event()
         self._early: list[Any] = []
         self._scope = trio.CancelScope()
@@ -298,10 +297,10 @@ class SessionConnection(Pipeline):
         while True:
             timeout = self.session.timeout
             almost = timeout / 100
-            look_at = trio.current_time() + self._until_next_look(self.session)
-            while (now := trio.current_time()) < look_at:
-                with trio.move_on_at(min(look_at, now + self._ping_early())):
-                    await self._insist()
+            with trio.move_on_after(self._until_next_look(self.session)) as self._look:
+                while True:
+                    with trio.move_on_after(self._ping_early()):
+                        await self._insist()
             if self.lost is not None:
                 return
             silent_for = trio.current_time() - self.heard_at
@@ -320,7 +319,8 @@ class SessionConnection(Pipeline):
         """Keep the proof young while pings prove the holds; return the time until the next call."""
         session = self.session
         assert session is not None
-        if not session.holds or (self._ping_answer != PROOF and self._needs_syncs()):
+        proves = self._ping_answer == PROOF or all(each.prove == "ping" for each in session.holds)
+        if not (session.holds and proves):
             return math.inf
         pace = session.timeout / 12
         left = session.proofs.heard + pace - self._clock()
@@ -332,8 +332,12 @@ class SessionConnection(Pipeline):
         return pace
 
     def _after_early_ping(self, reply: Reply) -> None:
-        if self._early_ping is not None and not reply.error:
-            self._early_proof_at = self._early_ping.sent_at
+        """Keep the looks in step with the proofs, or the client would leave a server late."""
+        assert self.session is not None
+        if not reply.error and (reply.body == PROOF or not self._needs_syncs()):
+            age, pace = self._clock() - self.session.proofs.heard, self.session.timeout / 6
+            passed = min(age, pace) if self._needs_syncs() else age % pace
+            self._look.deadline = trio.current_time() + pace - passed
             self._ping_early()  # a late reply gives a proof that is old already
 
     def _keep_proving(self, session: Session, almost: float) -> None:
@@ -368,7 +372,7 @@ class SessionConnection(Pipeline):
         if reply.body != PROOF:
             self._post_sync()
         else:
-            self._ping_early()  # as in `_after_early_ping`, which this callback may have replaced
+            self._after_early_ping(reply)
 
     def _post_sync(self) -> None:
         self._asked = new_sync()
@@ -387,14 +391,12 @@ class SessionConnection(Pipeline):
         """Return a sixth of the timeout, or less if a holder's next proof is due earlier.
 
         Any write is a proof. At a fixed pace, the proof after a write could come a whole look
-        late, and the holder would survive only a much shorter outage. Without syncs, the looks
-        keep in step with the pings, or an idle holder would leave a silent server a look late.
+        late, and the holder would survive only a much shorter outage.
         """
         pace = session.timeout / 6
-        proved_at = session.proofs.ordered if self._needs_syncs() else self._early_proof_at
-        due_in = proved_at + pace - self._clock()
+        due_in = session.proofs.ordered + pace - self._clock()
         is_asked = due_in <= session.timeout / 100  # `_ping` asks that much early
-        return pace if is_asked else min(pace, due_in)
+        return min(pace, due_in) if self._needs_syncs() and not is_asked else pace
 
     async def _insist(self) -> None:
         """Repeat the sync for a proof whenever the server throttles it, until cancelled."""

@@ -383,6 +383,17 @@ async def test_a_late_reply_to_an_early_ping_is_followed_by_the_next_ping_at_onc
     assert connection.session.proofs.ordered == 3
 
 
+async def test_a_slow_reply_does_not_delay_leaving_a_server_that_then_falls_silent(pinged_early):
+    connection, theirs = pinged_early
+    await trio.sleep_until(2)
+    await answer_ping(theirs)
+    [hold] = connection.session.holds
+    await trio.sleep_until(connection.session.proofs.heard + {"sync": 3.3, "ping": 6.6}[hold.prove])
+    assert connection.lost is None
+    await trio.sleep(0.1)
+    assert connection.lost is not None
+
+
 async def test_a_refused_early_ping_is_not_repeated_at_once(pinged_early):
     connection, theirs = pinged_early
     await answer_ping(theirs, client.NoAuth.code)

@@ -23,7 +23,7 @@ pytestmark = needs_device
         (Run, 52, {"no exit, a peer has left too"}),
         (Run, 173, {"29, a local session has moved"}),
         (LibraryRun, 281, {"no exit, it has never joined", "no exit, faults go on"}),
-        (LibraryRun, 540, {"50, a cancellation is ignored"}),
+        (LibraryRun, 350, {"50, a cancellation is ignored"}),
         (ReservingRun, 25, {"60, a znode without a label", "82, no leader or quorum"}),
         (ReservingRun, 65, {"82, a new leader"}),
         (ImpatientRun, 710070, {"60, a locked-out session"}),

@@ -112,7 +112,8 @@ async def test_expiry_cancels_the_body_and_raises(fake, zk):
 
 
 @pytest.mark.parametrize(
-    ("prove", "syncs", "pings"), [("ping", range(1), range(25, 50)), ("sync", range(50, 99), None)]
+    ("prove", "syncs", "pings"),
+    [("ping", range(1), range(110, 125)), ("sync", range(50, 99), None)],
 )
 async def test_a_hold_is_proved_again_and_again(fake, prove, syncs, pings):
     async with fake.connect(prove=prove) as zk:

@@ -6,6 +6,7 @@ import trio
 
 from coord import client
 from coord.replica.peers.placement import leader_choice, trickle
+from tests.simulation.flavours import SECOND
 from tests.simulation.invariants import Violation
 from tests.simulation.liveness.elections import Elections
 from tests.simulation.liveness.limits import Limit
@@ -27,12 +28,12 @@ MANY = 3 * "AB"
 KNOWN_FAILURES = [
     known(Limit.LOSS_BESIDE_A_FAR_CUT, 71329, 90, holder_sites=MANY),
     known(Limit.RESTART_AS_A_FAULT_BEGINS, 5989, 90, holder_sites=MANY),
-    known(Limit.RESTART_DURING_A_LARGE_WRITE, 860, 90),
+    known(Limit.RESTART_DURING_A_LARGE_WRITE, 5020, 90),
     known(Limit.WRITING_HOLDER, 6948, 90, holder_sites=MANY),
     known(Limit.FAR_HOLDER, 327, 90),
-    known(Limit.LOSS_BESIDE_A_NARROW_LINE, 288, 92),
+    known(Limit.LOSS_BESIDE_A_NARROW_LINE, 288, 94),
     known(Limit.RESTART_WHILE_ANOTHER_LAGS, 3808, 94, holder_sites="ABC"),
-    known(Limit.CHANGE_AS_A_BURST_BEGINS, 1708, 94),
+    known(Limit.CHANGE_AS_A_BURST_BEGINS, 21228, 92),
     known(Limit.STALL_DURING_A_HAND_OVER, 152, 98, loss=0.0),
     known(Limit.RESTART_WHILE_DISKS_STALL, 53, 90),
     known(Limit.LOSSY_LEADER_ALONE_IN_ITS_SITE, 969, 99, leader_sites="A"),
@@ -59,7 +60,6 @@ def test_a_seed_that_meets_a_known_limit(plan, invariant):
     [
         (12, {"90, a short timeout", "95 or 96, a major fault"}),
         (9213, {"90, a recurring fault", "90, a reset beside the fault"}),
-        (150999, {"90, a renewal is a write"}),
         (121, {"92, its own connection is cut"}),
         (1708, {"92, a change would leave only quorums that lag"}),
         (17051, {"98, lost packets"}),
@@ -131,6 +131,16 @@ def test_a_follower_whose_disk_stalls_has_no_lease_after_a_hand_over():
 
     stall = DiskStall(disks="a follower's", lasts_s=8, stagger_s=0, times=1, pause_s=2)
     assert "98, an election while writes commit" in excuses_of(story, disk_stall=stall)
+
+
+def test_a_reservation_is_lost_while_all_disks_stall():
+    async def story(run):
+        await run._deaths.start(run._nursery, trio.Event(), faulty=set())
+        for host in run.world.hosts.values():
+            host.stall_disk(11 * SECOND)
+        await trio.sleep(10)
+
+    assert "90, a renewal is a write" in excuses_of(story, timeout_s=10)
 
 
 def test_a_doomed_holder_that_loses_its_lock_without_a_cause_is_a_fault():
