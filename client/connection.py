@@ -371,7 +371,7 @@ class SessionConnection(Pipeline):
     def _sync_unless_proved(self, reply: Reply) -> None:
         if reply.body != PROOF:
             self._post_sync()
-        else:
+        elif self._asked is self._early_ping:
             self._after_early_ping(reply)
 
     def _post_sync(self) -> None:

@@ -1,10 +1,13 @@
 """What the liveness run excuses or leaves out, each with its cause and a seed that shows it."""
 
+import math
+
 import attrs
 import pytest
 import trio
 
 from coord import client
+from coord.client.connection import SessionConnection
 from coord.replica.peers.placement import leader_choice, trickle
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariants import Violation
@@ -174,6 +177,8 @@ def test_an_election_is_right_if_the_leaders_data_arrive_but_the_answers_do_not(
 
 
 def test_a_far_leader_does_not_leave_equal_lossy_lines_as_too_narrow(monkeypatch):
+    # Early pings would change which packets this rare seed loses.
+    monkeypatch.setattr(SessionConnection, "_ping_early", lambda _connection: math.inf)
     LivenessRun.of(440187).to_the_end()
 
     monkeypatch.setattr(trickle, "ORDINARY_LOSS", 0)
