@@ -1,7 +1,7 @@
 """The combinations that a liveness run leaves out, because coord does not survive them.
 
 A holder survives an outage of 4.4 to 5.2 s, and resuming its session is a write. Most limits follow
-from these two facts. The manual names each, and `test_excuses.py` has a seed that fails at each.
+from these two facts. The manual names each, and `test_excuses.py` has a run that fails at each.
 """
 
 from enum import Enum, auto

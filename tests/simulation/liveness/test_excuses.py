@@ -1,19 +1,23 @@
-"""What the liveness run excuses or leaves out, each with its cause and a seed that shows it."""
-
-import math
+"""What the liveness run excuses or leaves out, each with its cause and a run that shows it."""
 
 import attrs
 import pytest
 import trio
 
 from coord import client
-from coord.client.connection import SessionConnection
 from coord.replica.peers.placement import leader_choice, trickle
+from tests.simulation.clock import MS
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariants import Violation
 from tests.simulation.liveness.elections import Elections
 from tests.simulation.liveness.limits import Limit
-from tests.simulation.liveness.plan import DiskStall, Fault, draw_liveness_plan
+from tests.simulation.liveness.plan import (
+    LARGE_BYTES,
+    LOSS_MAX,
+    DiskStall,
+    Fault,
+    draw_liveness_plan,
+)
 from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.liveness.stalled_disks import StalledDisks
 from tests.simulation.liveness.story import Story
@@ -29,23 +33,97 @@ def known(cause, seed, invariant, **changes):
 MANY = 3 * "AB"
 """More holders make a rare loss likelier."""
 KNOWN_FAILURES = [
-    known(Limit.LOSS_BESIDE_A_FAR_CUT, 71329, 90, holder_sites=MANY),
     known(Limit.RESTART_AS_A_FAULT_BEGINS, 5989, 90, holder_sites=MANY),
-    known(Limit.RESTART_DURING_A_LARGE_WRITE, 5020, 90),
     known(Limit.WRITING_HOLDER, 6948, 90, holder_sites=MANY),
-    known(Limit.FAR_HOLDER, 327, 90),
-    known(Limit.LOSS_BESIDE_A_NARROW_LINE, 288, 94),
+    known(Limit.LOSS_BESIDE_A_NARROW_LINE, 288, 90),
     known(Limit.RESTART_WHILE_ANOTHER_LAGS, 3808, 94, holder_sites="ABC"),
     known(Limit.CHANGE_AS_A_BURST_BEGINS, 21228, 92),
-    known(Limit.STALL_DURING_A_HAND_OVER, 152, 98, loss=0.0),
     known(Limit.RESTART_WHILE_DISKS_STALL, 53, 90),
     known(Limit.LOSSY_LEADER_ALONE_IN_ITS_SITE, 969, 99, leader_sites="A"),
-    known("over 1% of the packets are lost", 24359, 90, loss=0.05, holder_sites="ABC"),
+    known("over 1% of the packets are lost", 24359, 90, loss=0.1, holder_sites="ABC"),
 ]
+FAR = {"distance": "continents", "crowd": 0}
 
 
-def test_each_limit_has_a_seed():
-    assert {case.values[0].meets for case in KNOWN_FAILURES} >= set(Limit)
+def lose_packets_on_all_lines(run):
+    for site in "ABC":
+        run.change_lines(site, loss=LOSS_MAX)
+
+
+async def start_programs(run):
+    assert await run.within(60, lambda: run.leader_site == run.plan.leader_sites)
+    run._programs.has_fault = run._programs.is_over  # only the story makes large writes
+    await run._programs.start(run._nursery)
+    await trio.sleep(3)
+
+
+def far_cut(meets):
+    async def story(run):
+        world = run.world
+        await start_programs(run)
+        if meets:  # at LOSS_MAX, a holder very seldom loses enough packets in a row
+            for program in world.programs:
+                world.tcp.losses[program.machine, world.machines[3]] = 0.3
+        run._injector._cut(world.machines_in("A"), world.machines_in("B"))
+        await trio.sleep(8)
+
+    return Story(story, fault=Fault.SITES_CUT, preferred="B", holder_sites=10 * "A", **FAR)
+
+
+def restart_beside_a_large_write(meets):
+    async def story(run):
+        lose_packets_on_all_lines(run)
+        await start_programs(run)
+        run.write("C", LARGE_BYTES, per_second=0.01)
+        await trio.sleep(1)
+        if not meets:
+            assert await run.within(30, lambda: run.longest_write_s)
+        await run._injector._restart(1, run._nursery)
+        await trio.sleep(8)
+
+    return Story(story, preferred="C", holder_sites="AA", seed=1, **FAR)
+
+
+def holders_beside_large_writes(meets):
+    async def story(run):
+        lose_packets_on_all_lines(run)
+        await start_programs(run)
+        run.write("A", LARGE_BYTES, per_second=1, at_once=1)
+        await trio.sleep(30)
+
+    return Story(story, preferred="A", holder_sites="CCCC" if meets else "AABB", **FAR)
+
+
+def stall_beside_a_hand_over(meets):
+    async def story(run):
+        world = run.world
+        run._nursery.start_soon(world.hosts[world.leader].life.prepare_stop)
+        await trio.sleep(0.05)
+        await StalledDisks(world, run._programs, run._deaths)._strike(run._nursery)
+
+    stall = DiskStall(disks="all", lasts_s=5, stagger_s=0, times=1, pause_s=2)
+    return Story(story, disk_stall=stall, meets=meets, **FAR)
+
+
+STAGED_FAILURES = {
+    Limit.LOSS_BESIDE_A_FAR_CUT: (90, far_cut),
+    Limit.RESTART_DURING_A_LARGE_WRITE: (90, restart_beside_a_large_write),
+    Limit.FAR_HOLDER: (90, holders_beside_large_writes),
+    Limit.STALL_DURING_A_HAND_OVER: (98, stall_beside_a_hand_over),
+}
+"""For the limits that seeds meet too seldom: the invariant that breaks, and the story."""
+
+
+def test_each_limit_has_a_seed_or_a_story():
+    assert {case.values[0].meets for case in KNOWN_FAILURES} | set(STAGED_FAILURES) >= set(Limit)
+
+
+@pytest.mark.parametrize("limit", STAGED_FAILURES)
+def test_a_story_fails_only_if_it_meets_its_limit(limit):
+    invariant, story = STAGED_FAILURES[limit]
+    story(meets=None).to_the_end()
+    with pytest.raises(Violation, match=f"^{invariant}:"):
+        story(meets=limit).to_the_end()
 
 
 @pytest.mark.parametrize(("plan", "invariant"), KNOWN_FAILURES)
@@ -65,7 +143,6 @@ def test_a_seed_that_meets_a_known_limit(plan, invariant):
         (9213, {"90, a recurring fault", "90, a reset beside the fault"}),
         (121, {"92, its own connection is cut"}),
         (1708, {"92, a change would leave only quorums that lag"}),
-        (17051, {"98, lost packets"}),
     ],
 )
 def test_a_seed_needs_its_excuses(seed, excuses):
@@ -136,6 +213,13 @@ def test_a_follower_whose_disk_stalls_has_no_lease_after_a_hand_over():
     assert "98, an election while writes commit" in excuses_of(story, disk_stall=stall)
 
 
+def test_lost_packets_end_a_lease_while_disks_stall():
+    plan = attrs.evolve(draw_liveness_plan(17051), loss=0.06, holder_sites="")
+    run = LivenessRun(plan)
+    run.to_the_end()
+    assert run.world.excuses["98, lost packets"] > 0
+
+
 def test_a_reservation_is_lost_while_all_disks_stall():
     async def story(run):
         await run._deaths.start(run._nursery, trio.Event(), faulty=set())
@@ -177,13 +261,18 @@ def test_an_election_is_right_if_the_leaders_data_arrive_but_the_answers_do_not(
 
 
 def test_a_far_leader_does_not_leave_equal_lossy_lines_as_too_narrow(monkeypatch):
-    # Early pings would change which packets this rare seed loses.
-    monkeypatch.setattr(SessionConnection, "_ping_early", lambda _connection: math.inf)
-    LivenessRun.of(440187).to_the_end()
+    async def story(run):
+        assert await run.within(60, lambda: run.leader_site == "C")
+        run.change_lines("C", delay_us=110 * MS)
+        lose_packets_on_all_lines(run)
+        run.write("C", LARGE_BYTES, per_second=1, at_once=1)
+        await trio.sleep(30)
+
+    Story(story, preferred="C").to_the_end()
 
     monkeypatch.setattr(trickle, "ORDINARY_LOSS", 0)
     with pytest.raises(Violation, match=r"^100: .* for narrow links"):
-        LivenessRun.of(440187).to_the_end()
+        Story(story, preferred="C").to_the_end()
 
 
 @pytest.mark.parametrize("reason", ["this leader's links are slow", "its links lose packets"])
