@@ -184,7 +184,7 @@ def test_leadership_moves_to_a_preferred_site_and_away_from_slow_links_under_fau
         (25, Fault.SLOW_LINKS, {"hand-over for links"}),
         (46, Fault.ONE_SERVER, {"drain"}),
         (48, Fault.NARROW_LINE, {"far behind", "planned stop", "premise 94"}),
-        (88, Fault.NARROW_LINE, {"far behind", "change during lag", "premise 94"}),
+        (828, Fault.NARROW_LINE, {"far behind", "change during lag", "premise 94"}),
     ],
 )
 def test_nobody_loses_a_lock_under_a_fault_that_never_heals(seed, fault, met):
@@ -199,7 +199,7 @@ def test_nobody_loses_a_lock_under_a_fault_that_never_heals(seed, fault, met):
     ("seed", "fault", "met"),
     [
         (19, Fault.NONE, set()),
-        (73, Fault.FOLLOWER_STALLS, {"fault one replica down", "released on a crash"}),
+        (1973, Fault.FOLLOWER_STALLS, {"fault one replica down", "released on a crash"}),
         (11, Fault.LEADER_STALLS, {"fault one replica down"}),
         (72, Fault.LONG_PACKETS, {"a doomed holder moves"}),
         (12, Fault.LONG_PACKETS, {"fault one replica down", "a lock outlasts the fault"}),

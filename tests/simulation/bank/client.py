@@ -61,7 +61,8 @@ def an_export_leaves_the_lifeline_armed(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_guard_guards_nothing(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(client.Held, "guard", lambda _held: client.Guard("/"))
+    """The proxies for asyncio keep the public methods that they saw first."""
+    patch.setattr(client.Held, "_guard", lambda _held: client.Guard("/"))
 
 
 def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:

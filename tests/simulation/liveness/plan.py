@@ -61,7 +61,7 @@ QUORUMS = {
 }
 """The further quorum systems, each with the sites of its voters."""
 COMBINATIONS = ("L=4 R=2", "a grid", "the fast path", "observers", "users", "lossy leader at 10 s")
-PINNED = frozenset({*range(100), 108, 194, 327, 815, 440187, 500068})
+PINNED = frozenset({*range(100), 108, 194, 327, 815, 500068})
 """Tests and the bank rely on what happens in these seeds."""
 _DEFAULTS = attrs.fields(Config)
 
