@@ -1,8 +1,17 @@
 """Calls a hook of the build backend in a process of its own."""
 
 import sys
+from importlib.metadata import distributions
+
+import pytest
 
 from tests.support.commands import run
+
+
+def require_setuptools():
+    """Ask without an import, which fails in a process that has already looked for pip."""
+    if not any(int(each.version.split(".")[0]) >= 77 for each in distributions(name="setuptools")):
+        pytest.skip("setuptools 77 or later is not installed")
 
 
 def build(project, hook, **environment):

@@ -8,7 +8,7 @@ from importlib.machinery import EXTENSION_SUFFIXES
 
 import pytest
 
-from tests.gates.builds import build
+from tests.gates.builds import build, require_setuptools
 from tests.support.commands import ROOT, committed, run
 
 PROJECT = """
@@ -35,7 +35,7 @@ SUFFIX = EXTENSION_SUFFIXES[0]
 
 @pytest.fixture
 def project(tmp_path):
-    pytest.importorskip("setuptools", minversion="77")
+    require_setuptools()
     (tmp_path / "coord").mkdir()
     shutil.copytree(
         ROOT / ".build", tmp_path / ".build", ignore=shutil.ignore_patterns("__pycache__")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.gates.builds import build
+from tests.gates.builds import build, require_setuptools
 from tests.support.commands import ROOT, run
 
 OLDER_PROGRAM = r"""
@@ -59,7 +59,7 @@ class VirtualEnvironment:
 
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory):
-    pytest.importorskip("setuptools", minversion="77")
+    require_setuptools()
     pytest.importorskip("pip")
     copy = tmp_path_factory.mktemp("checkout")
     made = shutil.ignore_patterns("*.so", "__pycache__")

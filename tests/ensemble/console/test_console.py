@@ -589,7 +589,7 @@ def test_a_reservation_shows_its_time_left(ensemble, tab):
             own.delete("/reserved", recursive=True)
 
 
-def test_a_folder_of_many_locks_is_summarised_by_holder_and_listed_on_request(ensemble, tab):
+def test_a_folder_of_many_locks_is_summarised_by_holder_and_listed_on_request(ensemble, tab, zk):
     paths = [f"/sharded/locks/{number}" for number in range(20)]
     with (
         blocking.connect(ensemble.hosts) as blue,
@@ -608,3 +608,5 @@ def test_a_folder_of_many_locks_is_summarised_by_holder_and_listed_on_request(en
         tab.check_layout("lock-folder")
         tab.run(f"document.querySelector('{card} .note a').click()")
         tab.shows(".uncontended", paths[-1])
+    zk.sync("/")
+    zk.delete("/sharded", recursive=True)  # the page would show its vacant shards in later tests

@@ -19,7 +19,7 @@ from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, kazoo
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def ensemble(tmp_path_factory):
     with EditableEnsemble(tmp_path_factory.mktemp("coord"), 1) as it:
         yield it
