@@ -111,7 +111,7 @@ class Shell:
                     written = blanked(_COMMENT, word)
                     argument = written if command in _LOOKING else self._expanded(word)
                     self.arguments.append(uncertain(argument))
-                    yield "", argument if "=" in plain(written) else written
+                    yield "", argument if _builds_flag(written, argument) else written
 
     def _assign(self, name: str, value: Text, *, is_certain: bool) -> None:
         if not is_certain:
@@ -136,6 +136,13 @@ class Shell:
                 result += value if word[use.start()].is_certain else uncertain(value)
                 end = use.end()
         return result + word[end:]
+
+
+def _builds_flag(word: Text, expanded: Text) -> bool:
+    """Whether a word may hold a new flag. A lone variable only repeats what was read before."""
+    text = plain(_unquoted(word))
+    is_one_flag = re.fullmatch(r"-D\S+", plain(expanded)) is not None
+    return "=" in text or (is_one_flag and not _VARIABLE.fullmatch(text))
 
 
 def _unquoted(word: Text) -> Text:

@@ -158,6 +158,15 @@ def test_a_variable_in_an_array_is_expanded(read, array):
     assert (config.tls_authority.name, "coord obeys" in warning) == ("authority.pem", True)
 
 
+@pytest.mark.parametrize(
+    "item", ['"$KEY$PEMS/authority.pem"', "${KEY}authority.pem", '"$KEY$FILE"']
+)
+def test_a_flag_that_an_array_joins_from_variables_counts(read, item):
+    variables = f"KEY=-Dzookeeper.{TRUST}=\nPEMS=.\nFILE=authority.pem"
+    config, [warning] = read(f'{variables}\nA=({item})\nJVMFLAGS="${{A[*]}}"', "")
+    assert (config.tls_authority.name, "coord obeys" in warning) == ("authority.pem", True)
+
+
 @pytest.mark.parametrize("line", ["M=$[1 << 10]", "M=$'it\\'s'", "M=$(cat <<END\nit's\nEND\n)"])
 def test_the_lines_after_a_misread_one_count_with_a_warning(read, line):
     config, [warning] = read(f"{line}\nWHO=want\nJVMFLAGS={AUTH}=$WHO")
