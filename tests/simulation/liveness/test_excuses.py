@@ -16,6 +16,7 @@ from tests.simulation.liveness.plan import (
     LOSS_MAX,
     DiskStall,
     Fault,
+    LivenessPlan,
     draw_liveness_plan,
 )
 from tests.simulation.liveness.run import LivenessRun
@@ -84,14 +85,14 @@ def restart_beside_a_large_write(meets):
     return Story(story, preferred="C", holder_sites="AA", seed=1, **FAR)
 
 
-def holders_beside_large_writes(meets):
+def holders_beside_large_writes(meets, **plan):
     async def story(run):
         lose_packets_on_all_lines(run)
         await start_programs(run)
         run.write("A", LARGE_BYTES, per_second=1, at_once=1)
         await trio.sleep(30)
 
-    return Story(story, preferred="A", holder_sites="CCCC" if meets else "AABB", **FAR)
+    return Story(story, preferred="A", holder_sites="CCCC" if meets else "AABB", **FAR, **plan)
 
 
 def stall_beside_a_hand_over(meets):
@@ -124,6 +125,14 @@ def test_a_story_fails_only_if_it_meets_its_limit(limit):
     story(meets=None).to_the_end()
     with pytest.raises(Violation, match=f"^{invariant}:"):
         story(meets=limit).to_the_end()
+
+
+def test_far_holders_outlast_the_same_large_writes_with_pings(monkeypatch):
+    """The manual names this remedy. It bounds no write's time under such load."""
+    monkeypatch.setattr(LivenessPlan, "bound_s", 120)
+    run = holders_beside_large_writes(Limit.FAR_HOLDER, prove="ping")
+    run.to_the_end()
+    assert run.world.counts["premise 90"] == 12
 
 
 @pytest.mark.parametrize(("plan", "invariant"), KNOWN_FAILURES)
