@@ -103,6 +103,7 @@ class Caller:
     count_hidden: Callable[[], int] | None = None
     """Returns how many create and delete events the client did not get because of ACLs."""
     lose_watch: Callable[[bytes, int], None] | None = None
+    """Takes the path and the event of a one-shot watch that a hidden event has used up."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

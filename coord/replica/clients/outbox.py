@@ -151,7 +151,9 @@ class Outbox:
         """The number of the last event taken."""
         self._hidden_count = self._lost_bytes = 0
         self.has_missed = False
+        """Whether an ACL has hidden any event from the client."""
         self.lost_watches: dict[bytes, bool] = {}
+        """The path of each watch that a hidden event has used up, and whether its znode existed."""
         self.sent_count = 0
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0

@@ -29,9 +29,9 @@ async def test_a_holder_stops_when_its_closed_subtree_is_deleted(root, shop, rec
             await trio.sleep(3)
             await set_acls(root, "/shop", CLOSED)
             await root.delete(PATH, recursive=True)
-            await trio.sleep(2)
+            await trio.sleep_forever()  # a release would notice the loss by itself
 
-    with pytest.raises(client.LockLost):
+    with trio.fail_after(5), pytest.raises(client.LockLost):
         await hold()
 
 
