@@ -35,7 +35,7 @@ def show_order(number: int) -> dict[str, int | str]:
 
 @app.put("/orders/{number}")
 async def place_order(number: int) -> dict[str, int | str]:
-    deadline = time.monotonic() + 3  # for getting both a thread and the lock
+    deadline = time.monotonic() + 8  # for getting both a thread and the lock
     return await asyncio.wrap_future(order_threads.submit(charge, number, deadline))
 
 

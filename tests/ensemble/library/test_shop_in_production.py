@@ -46,6 +46,24 @@ os.remove("queue")
 os.mkdir("queue")
 print("jobs:", counts + [asyncio.run(lead()) for _ in range(3)])
 """
+LATE_CANCELLATION = """
+import asyncio, glob
+from coord import client
+from scheduler import config, send_jobs
+
+async def lead():
+    async with client.asyncio.connect() as zk:
+        async with zk.lead("/shop/scheduler") as term:
+            sending = asyncio.create_task(send_jobs(term))  # so no cancellation reaches it
+            while not await zk.exists("/shop/sent"):
+                await asyncio.wait([sending], timeout=0.1)
+        await zk.put("/shop/settings", b'{"price": 1, "ship_every": "1ms", "packing_time": "0s"}')
+        await asyncio.gather(sending, return_exceptions=True)
+
+config.ready()
+asyncio.run(lead())
+print("jobs:", len(glob.glob("queue/*.msg")))
+"""
 
 
 @pytest.fixture
@@ -124,12 +142,12 @@ def test_in_an_outage_orders_fail_at_their_deadline(shop, ensemble):
         orders = [send("PUT", number) for number in range(1, 321)]  # eight for each thread
         sent = time.monotonic()
         assert {order.getresponse().status for order in orders} == {503}
-        assert began + 3 <= time.monotonic() < sent + 20  # eight waits in turn take 24 s
+        assert began + 8 <= time.monotonic() < sent + 30  # eight waits in turn take 64 s
 
 
 def test_orders_wait_for_a_reconnect_and_delay_no_other_page(shop, ensemble):
-    before, after = (shop / "web.py").read_text().split("time.monotonic() + 3")
-    seconds = stretched(30)  # a busy machine alone can use up 3 s
+    before, after = (shop / "web.py").read_text().split("time.monotonic() + 8")
+    seconds = stretched(30)  # a busy machine alone can use up 8 s
     (shop / "web.py").write_text(f"{before}time.monotonic() + {seconds}{after}")
     with serving(shop) as send:
         ensemble.stop()
@@ -142,6 +160,10 @@ def test_orders_wait_for_a_reconnect_and_delay_no_other_page(shop, ensemble):
 
 def test_a_new_leader_sends_a_daily_job_only_if_no_earlier_leader_has_sent_it(shop, ensemble):
     assert "jobs: [0, 1, 1, 1]" in run_python("-c", FOUR_TERMS, folder=shop)
+
+
+def test_a_former_leader_sends_no_job_before_its_cancellation_arrives(shop, ensemble):
+    assert "jobs: 1" in run_python("-c", LATE_CANCELLATION, folder=shop)
 
 
 def test_after_a_setting_is_added_the_old_code_starts_with_or_without_servers(shop, ensemble):
