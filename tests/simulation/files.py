@@ -33,7 +33,7 @@ from tests.storage.samples import write_without_flush
 JOURNALED = CheckpointLimits(pages=2, records=4, piece_bytes=300, turn=2)
 """So small that a flush of the tree writes a journal, and takes several transactions."""
 FIRST_STAMPED_SEED = 1000
-PINNED = (710070, 820003, 820134, 820229)
+PINNED = (710070, 820003, 820229)
 """Tests and the bank rely on rare events in these seeds, and in those below FIRST_STAMPED_SEED.
 Their logs skip the transaction with the stamp, whose pages would change what a power cut draws."""
 

@@ -127,13 +127,6 @@ def test_clients_come_back_after_a_dropped_password_and_a_revoked_grant(kind):
 
 
 @needs_device
-def test_a_waiter_that_is_cancelled_during_its_create_and_then_refused_leaves_no_znode():
-    run = ShardingRun.of(820134)
-    run.to_the_end()
-    assert run.world.counts["fault revoked grant"] > 0 < run.world.counts["premise 89"]
-
-
-@needs_device
 def test_a_run_whose_stamped_logs_rot_replays_on_other_inodes():
     first, second = (LibraryRun.of(1008) for _ in range(2))
     first.to_the_end()

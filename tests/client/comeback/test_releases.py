@@ -102,6 +102,20 @@ class TestWithLatency:
             async with block(root):
                 pass
 
+    @pytest.mark.parametrize("name", ["lock", "lead"])
+    async def test_a_waiter_that_gives_up_during_its_create_and_is_then_refused_leaves_no_znode(
+        self, zk, root, name
+    ):
+        may_only_join = [client.Acl(client.Permission.CREATE, client.Id("world", "anyone"))]
+        await root.ensure_path("/shop/x")
+        await root.set_acls("/shop/x", may_only_join)
+        await enter(BLOCKS[name](zk), trio.move_on_after(0.005))
+        await trio.sleep(1)
+        assert await root.get_children("/shop/x")
+        await root.set_acls("/shop/x", client.OPEN_ACL)
+        await trio.sleep(6)
+        assert not await root.get_children("/shop/x")
+
     @pytest.mark.parametrize("name", ["lock", "barrier"])
     async def test_many_refused_callers_that_gave_up_cost_no_more_than_one(
         self, servers, zk, root, caplog, name
