@@ -164,7 +164,9 @@ async def test_a_waiter_gets_the_lock_after_the_acls_were_opened_from_the_top(
         await trio.sleep(1)
         await set_acls(root, "/shop/x", CLOSED)
     await root.set_acls("/shop/x", client.OPEN_ACL)
+    closed = await root.get_children("/shop/x")
     await trio.sleep(6)
+    assert await root.get_children("/shop/x") == closed  # ZooKeeper would hide a delete for good
     await set_acls(root, "/shop/x", client.OPEN_ACL)
     with trio.fail_after(30):
         await ended.wait()
