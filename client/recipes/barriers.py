@@ -155,7 +155,7 @@ class Barrier:
         try:
             if not await self._close(znode.marker):
                 raise NodeExists(self.path)
-            znode.token = self._calls.loop.zxid  # tells the janitor that the znode exists
+            znode.note_created()
             yield
         finally:
             await self._janitor.remove(znode)
