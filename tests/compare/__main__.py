@@ -5,7 +5,8 @@
 
 A workload is KIND:A:B, which runs the seeds A to B - 1, or a path of tests. KIND is `stories`
 (tests/compare/stories.py), or a run of `python -m tests.simulation`. Of the tests, only those in
-virtual time run. Each side runs its own tests and simulations, but the work tree's stories.
+virtual time run, and those with the mark `costly` only if you name their file. Each side runs its
+own tests and simulations, but the work tree's stories.
 
 Each seed or test gives a trace. The trace has a line, with the virtual time, for all bytes that a
 client or a server sends, each close, each log line of the client, and the outcome.
@@ -19,7 +20,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.compare.checkouts import CannotRunError, Checkout, record_both
+from tests.compare.checkouts import ROOT, CannotRunError, Checkout, record_both
 from tests.compare.differences import report
 
 DEFAULT_WORKLOADS = (
@@ -33,6 +34,10 @@ DEFAULT_WORKLOADS = (
 )
 
 
+def relative_to_checkout(workload: str) -> str:
+    return workload.removeprefix(f"{ROOT}/")
+
+
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         "python -m tests.compare",
@@ -41,7 +46,8 @@ def parse_options() -> argparse.Namespace:
     )
     add = parser.add_argument
     add("revision", help="a commit, branch or tag")
-    add("workloads", nargs="*", default=[], help=f"default: {' '.join(DEFAULT_WORKLOADS)}")
+    default = f"default: {' '.join(DEFAULT_WORKLOADS)}"
+    add("workloads", nargs="*", type=relative_to_checkout, default=[], help=default)
     add("--cover", metavar="FILES", help="list the unreached lines of these: 'client/*,coord/a.py'")
     add("--keep", type=Path, metavar="FOLDER", help="keep the traces there, and use them again")
     return parser.parse_intermixed_args()
@@ -67,7 +73,7 @@ def main() -> int:
     try:
         with tempfile.TemporaryDirectory(prefix="coord-compare-") as scratch:
             is_same = compare(options, Path(scratch).resolve())
-    except CannotRunError as error:
+    except (CannotRunError, OSError) as error:
         print(error, file=sys.stderr)
         return 2
     except KeyboardInterrupt:

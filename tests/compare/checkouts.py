@@ -104,7 +104,8 @@ class Checkout:
         return [sys.executable]
 
     def print_coverage(self) -> None:
-        subprocess.run([*coverage("report"), "--show-missing"], cwd=self.root, check=False)
+        if subprocess.call([*coverage("report"), "--show-missing"], cwd=self.root):
+            raise CannotRunError(f"No file that has run matches {self._covered}: see --help")
 
 
 def coverage(command: str) -> list[str]:

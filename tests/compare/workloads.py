@@ -32,7 +32,10 @@ def record_seeds(kind, seeds, write):
         with recorder.tracing(f"{kind}:{seed}:{seed + 1}", timeline):
             try:
                 run.to_the_end()
-            except Exception as error:  # noqa: BLE001 - whatever ends a seed is its outcome
+            except Exception as error:
+                if kind == "stories":  # it checks nothing, so it has crashed
+                    error.add_note(f"in stories:{seed}:{seed + 1}")
+                    raise
                 recorder.note_outcome(f"failed, {error!r}", has_failed=True)
             else:
                 recorder.note_outcome(f"passed, {run}", has_failed=False)
@@ -72,7 +75,9 @@ def is_in_virtual_time(test):
 
 
 def record_tests(path, write):
-    options = ["-n0", "--assert=plain", "--tb=line", "-m", "not costly"]
+    options = ["-n0", "--assert=plain", "--tb=line"]
+    if Path(path).is_dir():
+        options += ["-m", "not costly"]
     status = pytest.main([path, *options], plugins=[RecordedTests(write)])
     if status not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
         sys.exit("A workload is KIND:A:B, or a path with tests that use `autojump_clock`")
