@@ -24,6 +24,7 @@ MAY_DIFFER = {
     "since": "a clock",
     "heard_at": "a clock",
     "Session.proofs": "clocks",
+    "Prover.<Proofs>": "the same object",
     "Session.id": "a new session has its own",
     "Session.password": "a new session has its own",
     "<running>": "zxids and xids",
