@@ -3,6 +3,9 @@
 from coord.status.four_letter_words import answer
 from coord.status.report import Report, report_in
 
+PORT_CLOSED = "Connection refused"
+"""The fault that stands for a closed port in a row."""
+
 
 def row_of(status):
     return dict(report_in(answer("tell", status).decode()).raw)
@@ -10,11 +13,11 @@ def row_of(status):
 
 def report(row):
     """None stands for a server that was not reached."""
-    return None if row is None else Report(row)
+    return None if row is None else Report(row, is_port_closed=row.get("fault") == PORT_CLOSED)
 
 
 def reports(rows):
-    return [*map(Report, rows)]
+    return [*map(report, rows)]
 
 
 def replica(number, state="follower", counting="1 2 3", **more):

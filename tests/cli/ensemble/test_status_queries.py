@@ -8,8 +8,9 @@ from coord.cli import connecting
 from coord.cli.ensemble import status_queries
 from coord.cli.ensemble.status_queries import one_per_replica
 from coord.host.dns import served_family
+from coord.status.diagnosis import diagnose
 from coord.wire.address import Address
-from tests.status.rows import report, reports
+from tests.status.rows import replica, report, reports
 
 MEMBERS = {1: "zk-1:2181", 2: "zk-2:2181", 3: "zk-3:2181"}
 OWNERS = {"a": 1, "b": 2, "c": 3, "also a": 1}
@@ -79,6 +80,29 @@ def replying(*answers):
 def test_a_failed_query_is_reported_in_plain_words(monkeypatch, answer, fault):
     monkeypatch.setattr(status_queries, "monitor", replying(answer))
     assert status_queries._answer(Address("a", 1), "", None).fault == fault
+
+
+def refused_certificate():
+    error = ssl.SSLCertVerificationError()
+    error.reason, error.verify_code = "CERTIFICATE_VERIFY_FAILED", 20
+    error.verify_message = "unable to get local issuer certificate"
+    return error
+
+
+@pytest.mark.parametrize(
+    ("error", "is_stopped"),
+    [
+        (refused_certificate(), False),
+        (ConnectionRefusedError(10061, "Verbindung verweigert"), True),
+    ],
+)
+def test_only_a_closed_port_means_a_stopped_replica(monkeypatch, error, is_stopped):
+    monkeypatch.setattr(status_queries, "monitor", replying(error))
+    second = status_queries._answer(Address("c2", 2181), "", None).at("c2:2181")
+    others = reports([replica(1, "leader", "1 3"), replica(3, "follower", "1 3")])
+    findings = diagnose([second, *others]).findings
+    assert ("not running: replica 2. Start it again" in findings) == is_stopped
+    assert second.raw.keys() == {"address", "fault"}
 
 
 @pytest.mark.parametrize(
