@@ -55,7 +55,7 @@ def from_toml(data: bytes) -> Any:
     try:
         return toml_of(decoded(data), _finite)
     except ValueError as error:
-        raise ValueError(str(error).removeprefix("not TOML: ")) from None
+        raise ValueError(str(error)) from None
 
 
 def is_blank(data: bytes) -> bool:
