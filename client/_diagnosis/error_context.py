@@ -64,6 +64,7 @@ class ErrorContext:
         error.lacks_login = not (names or self._has_certificate)
         if not self.is_closed:
             return error
+        error.lacks_grant = True
         if names:
             who = " and ".join(dict.fromkeys(names))
             advice = "Check the path and that the user exists, or ask a super user for that right"

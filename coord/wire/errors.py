@@ -105,6 +105,8 @@ class NoAuth(ZooKeeperError):
     code = -102
     lacks_login = False
     """True if the client library knows that it has shown neither a password nor a certificate."""
+    lacks_grant = False
+    """True if the client library knows that the ensemble demands grants, so one may be missing."""
 
 
 class BadVersion(ZooKeeperError):
