@@ -34,6 +34,16 @@ async def test_the_session_of_a_refused_holder_is_neither_closed_nor_resumed(ser
         await zk.sync()
 
 
+@pytest.mark.parametrize("auth", [SHOP, ["anonymous:", *SHOP]], ids=["digest", "handshake"])
+async def test_the_list_of_servers_knows_of_a_refused_login(servers, root, auth):
+    """That decides the log's advice, and keeps the client from trying read-only service."""
+    async with servers.connect(auth=auth) as zk:
+        await zk.sync()
+        refuse_logins(servers, zk, 1)
+        await trio.sleep(2)
+        assert zk._calls.loop.servers.refuse_login
+
+
 async def test_a_close_during_a_refusal_is_quick_and_leaves_the_session_to_expire(servers, root):
     async with servers.connect(auth=SHOP) as zk:
         await zk.create("/shop/mine", ephemeral=True)
