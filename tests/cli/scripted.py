@@ -80,6 +80,12 @@ class ScriptedChild(nullcontext):
     def describe_unkillable(self):
         return ""
 
+    def describe_leftovers(self):
+        return "process 8 (tar)" if self.status is not None and self.has_left_some else ""
+
+    def return_terminal(self):
+        pass
+
     def spare_daemons(self):
         self.spares = True
 
@@ -87,6 +93,13 @@ class ScriptedChild(nullcontext):
         with trio.move_on_at(self.exits_at):
             await self._killed.wait()
         return self.status
+
+
+class FrailChild(ScriptedChild):
+    """Its processes handle no signal, so each one ends them."""
+
+    def signal(self, _number):
+        super().signal(signal.SIGKILL)
 
 
 class ForeignChild(ScriptedChild):

@@ -132,12 +132,17 @@ def is_forbidden(pid: int) -> bool:
 
 
 def describe_unkillable(pids: Iterable[int]) -> str:
-    """Describe the live processes among `pids` that this user lacks the permission to signal.
+    """Describe the live processes among `pids` that this user lacks the permission to signal."""
+    return describe(filter(is_forbidden, pids))
+
+
+def describe(pids: Iterable[int]) -> str:
+    """Describe the live processes among `pids`.
 
     The result is part of a message, such as "process 8 (tar)". It is "" if there are none.
     """
     names = []
-    for pid in sorted(filter(is_forbidden, pids)):
+    for pid in sorted(pids):
         try:
             with open(f"/proc/{pid}/stat", "rb") as file:
                 name, _, rest = file.read().partition(b"(")[2].rpartition(b")")

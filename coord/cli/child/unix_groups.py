@@ -80,7 +80,12 @@ class GroupChild(AbstractContextManager["GroupChild"]):
             self.signal(signal.SIGCONT)  # it may have been stopped for using the terminal too early
 
     def __exit__(self, *_exception: object) -> None:
+        self.return_terminal()
+
+    def return_terminal(self) -> None:
+        """Give the terminal back to this process, which then gets Ctrl-C again."""
         if self._has_terminal:
+            self._has_terminal = False
             _give_terminal(os.getpgrp())
 
     @property
@@ -93,6 +98,14 @@ class GroupChild(AbstractContextManager["GroupChild"]):
     def has_left_some(self) -> bool:
         """Whether any process of the group still runs."""
         return self.status is None or descendants.has_members(self.group)
+
+    def describe_leftovers(self) -> str:
+        """Describe the group's processes that have outlived the child; "" if there are none."""
+        if self.status is None or not descendants.has_members(self.group):
+            return ""
+        if descendants.can_be_found() and (members := [*descendants.members(self.group)]):
+            return descendants.describe(members)
+        return f"process group {self.group}" if descendants.has_members(self.group) else ""
 
     def describe_unkillable(self) -> str:
         """Describe the group's processes that this user may not signal; "" if there are none."""

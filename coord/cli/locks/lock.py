@@ -128,9 +128,10 @@ def lock(**options: Any) -> None:
 
     If the lock is lost, or `coord lock` is told to end, stopped or killed, all descendants of
     COMMAND are ended before the lock passes on; on macOS and BSD, only its group. If COMMAND ends
-    by itself, only its group is ended, and daemons that have left the group stay. A
-    process of another user cannot be ended, so write `sudo coord lock`, not `-- sudo COMMAND`.
-    After `coord unlock` the lock passes on at once, while COMMAND may still run.
+    by itself, the rest of its group gets 4 s to finish under the lock, and is then ended with a
+    warning. Daemons that have left the group stay. A process of another user cannot be ended, so
+    write `sudo coord lock`, not `-- sudo COMMAND`. After `coord unlock` the lock passes on at once,
+    while COMMAND may still run.
 
     Exit status: that of COMMAND, or 128 + n after signal n; 1 the servers refuse; 2 wrong usage, or
     PATH has another limit or kind of holder; 69 the lock was lost, or no server answers; 75 the
@@ -152,7 +153,7 @@ def elect(**options: Any) -> None:
 
     COMMAND's environment has COORD_TERM_TOKEN (greater than that of every earlier leader),
     COORD_TERM_PATH, COORD_TERM_ZNODE (the znode that a transaction should check) and COORD_HOSTS.
-    The term ends when COMMAND exits. Signals, a lost term and the exit status are handled as in
-    `coord lock`.
+    The term ends when COMMAND exits: the rest of its process group is ended at once, with a
+    warning. Signals, a lost term and the exit status are handled as in `coord lock`.
     """
     _hold("lead", options)

@@ -9,13 +9,14 @@ import trio
 import trio.testing
 
 from coord.cli.child import guardian
-from coord.cli.locks.hold import SAME_STOP_S, Holding
+from coord.cli.locks.hold import FINISH_S, SAME_STOP_S, Holding
 from coord.client import testing
 from coord.wire.numbers import OpCode
 from tests.cli.scripted import (
     GRACE_S,
     TIMEOUT_S,
     ForeignChild,
+    FrailChild,
     NotedChild,
     ScriptedChild,
     ScriptedGuardian,
@@ -28,6 +29,7 @@ from tests.support.episodes import twice_async
 __all__ = ["stage"]
 
 RUNNING = {"hosts": "one:1", "path": "/a", "command": ["true"]}
+ENDED = "coord: ended process 8 (tar), which job had left running. Check for unfinished work"
 
 
 @pytest.fixture
@@ -57,7 +59,7 @@ async def test_lock_tells_what_the_servers_confirm_and_kills_if_the_guardian_is_
     told = []
     left_s = iter([5, 4, 6])
     held = SimpleNamespace(seconds_left=lambda: next(left_s))
-    await noted_holding._prolong(held, child, SimpleNamespace(tell=tell), 1)
+    await noted_holding._prolong(held, child, SimpleNamespace(tell=tell, grace_s=2), 1)
     assert (told, child.signals) == ([5, 5, 8], [signal.SIGKILL])
     assert trio.current_time() <= 3
 
@@ -85,7 +87,7 @@ async def test_a_client_with_the_same_hosts_finds_the_znode_of_the_lock(noted_ho
             assert stat.ephemeral_owner == zk.session.id
 
 
-@pytest.mark.parametrize(("rest_s", "released_s"), [(0, 0), (1, 1), (inf, GRACE_S)])
+@pytest.mark.parametrize(("rest_s", "released_s"), [(0, 0), (1, 1), (inf, FINISH_S + GRACE_S)])
 async def test_the_lock_is_released_when_nothing_of_the_command_is_left(stage, rest_s, released_s):
     async def take_over():
         [name] = await stage.zk.get_children("/a")
@@ -101,8 +103,8 @@ async def test_the_lock_is_released_when_nothing_of_the_command_is_left(stage, r
 @pytest.mark.parametrize(
     ("number", "status", "spares", "ended_s"),
     [
-        (None, 3, True, GRACE_S),
-        (signal.SIGUSR1, 0, True, GRACE_S),
+        (None, 3, True, FINISH_S + GRACE_S),
+        (signal.SIGUSR1, 0, True, FINISH_S + GRACE_S),
         (None, 128 + signal.SIGINT, False, GRACE_S),
         (signal.SIGINT, 0, False, GRACE_S),
         (signal.SIGTERM, 0, False, TIMEOUT_S / 2),
@@ -129,6 +131,84 @@ async def test_a_supervisors_signal_may_reach_the_command_first(stage, status):
     stage.children.append(child := ScriptedChild(5, status, inf))
     assert (await status_of(holding(), send), child.spares) == (status, False)
     assert trio.current_time() - child.exits_at == pytest.approx(TIMEOUT_S / 2, abs=0.2)
+
+
+@pytest.mark.parametrize("options", [{}, {"at_least": 1}, {"limit": 2}])
+async def test_leftovers_may_finish_in_silence_for_four_seconds(stage, capsys, options):
+    stage.children.append(child := ScriptedChild(2, 3, rest_s=3.9))
+    assert await status_of(holding(**options)) == 3
+    assert (child.signals, capsys.readouterr().err) == ([], "")
+
+
+@pytest.mark.parametrize(
+    ("what", "status", "waited_s"), [("lock", 0, 4), ("lead", 0, 0), ("lock", 141, 0)]
+)
+async def test_leftovers_are_ended_with_a_warning(stage, capsys, what, status, waited_s):
+    stage.children.append(child := ScriptedChild(2, status, inf))
+    assert await status_of(holding(what=what)) == status
+    assert trio.current_time() - child.exits_at == pytest.approx(waited_s + GRACE_S, abs=0.2)
+    [line] = capsys.readouterr().err.splitlines()
+    assert line.startswith(ENDED)
+    assert ("setsid" in line) == child.spares
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize(
+    ("kind", "after_s", "ended_s"),
+    [(FrailChild, SAME_STOP_S / 2, 0), (FrailChild, 1, 1), (ScriptedChild, 1, 1 + GRACE_S)],
+)
+async def test_a_signal_ends_the_wait_for_leftovers(stage, capsys, number, kind, after_s, ended_s):
+    async def send():
+        await trio.sleep_until(child.exits_at + after_s)
+        stage.send(number)
+
+    stage.children.append(child := kind(2, 3, inf))
+    assert await status_of(holding(), send) == 3
+    assert trio.current_time() - child.exits_at == pytest.approx(ended_s, abs=0.2)
+    assert capsys.readouterr().err.count(ENDED) == 1
+
+
+@pytest.mark.parametrize("number", [signal.SIGUSR1, signal.SIGHUP])
+async def test_a_signal_to_reload_does_not_reach_leftovers(stage, number):
+    async def send():
+        stage.send(number)
+
+    run = holding()
+    run._hangups = SimpleNamespace(take=lambda: False)  # the SIGHUP is logrotate's
+    stage.children.append(child := FrailChild(0, 0, rest_s=3))
+    assert (await status_of(run, send), child.signals) == (0, [])
+
+
+@pytest.mark.parametrize("after_s", [SAME_STOP_S / 2, 1])
+async def test_a_loss_ends_the_wait_for_leftovers_and_keeps_the_status(stage, capsys, after_s):
+    async def delete():
+        await trio.sleep_until(child.exits_at + after_s)
+        await stage.zk.delete(child.variables["COORD_LOCK_ZNODE"])
+
+    stage.children.append(child := ScriptedChild(2, 3, inf))
+    assert await status_of(holding(), delete) == 3
+    assert trio.current_time() - child.exits_at == pytest.approx(after_s + GRACE_S, abs=0.2)
+    ended, lost = capsys.readouterr().err.splitlines()
+    assert ended.startswith(ENDED)
+    assert lost.startswith("coord: /a was lost: ")
+    assert "had already exited" in lost
+
+
+async def test_leftovers_that_the_guardian_has_ended_are_named(stage, monkeypatch, capsys):
+    monkeypatch.setattr(ScriptedGuardian, "loss", "no server confirmed it")
+    stage.children.append(ScriptedChild(2, 3, rest_s=1))
+    assert await status_of(holding()) == 3
+    assert ENDED in capsys.readouterr().err
+
+
+async def test_leftovers_do_not_hide_that_the_command_has_obeyed_the_guardian(stage, monkeypatch):
+    async def stand_still():
+        """The guardian's deadline passes, but the next one is far away again."""
+        monkeypatch.setattr(guardian, "clock", lambda: trio.current_time() + TIMEOUT_S)
+        monkeypatch.setattr(ScriptedGuardian, "loss", "no server confirmed it")
+
+    stage.children.append(ScriptedChild(2.5, 0, rest_s=1))
+    assert await status_of(holding(), stand_still) == 69
 
 
 async def test_a_lost_lock_ends_the_command(stage, capsys):

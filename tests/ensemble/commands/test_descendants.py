@@ -254,6 +254,34 @@ def test_a_daemon_stays_when_the_command_ends_by_itself(brisk):
         assert rest_of(holder) == b"stayed\n"
 
 
+def test_a_process_substitution_finishes_after_its_script(brisk):
+    late = "while kill -0 $$ 2>&-; do :; done; sleep 0.3; cat"
+    words = "lock", f"--hosts={brisk.hosts}", "/dump", "--", "bash", "-c"
+    done = run(*COORD, *words, f"echo whole > >({late})")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "whole\n", "")
+
+
+def test_a_job_that_leaves_only_a_daemon_gets_no_warning(brisk):
+    words = "lock", f"--hosts={brisk.hosts}", "/silent", "--", "sh", "-c"
+    done = run(*COORD, *words, "echo $(setsid sh -c 'echo $$; exec sleep 300 >&- 2>&-' &)")
+    os.kill(int(done.stdout), signal.SIGKILL)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.parametrize(
+    ("command", "system", "status"),
+    [("lock", "linux", 0), ("lock", "linux", 141), ("elect", "linux", 3), ("elect", "darwin", 0)],
+)
+def test_a_leftover_is_named_where_the_system_tells(brisk, tmp_path, command, system, status):
+    like = {} if system == "linux" else environment_like(system, tmp_path)
+    script = f"sleep 300 & until grep -q sleep /proc/$!/comm; do :; done; echo $$ $!; exit {status}"
+    done = run(*COORD, command, f"--hosts={brisk.hosts}", "/left", "--", "sh", "-c", script, **like)
+    group, pid = done.stdout.split()
+    name = f"{pid} (sleep)" if system == "linux" else f"group {group}"
+    assert f"coord: ended process {name}, which sh had left running." in done.stderr
+    assert done.returncode == status
+
+
 @pytest.mark.parametrize("system", ["linux", "darwin"])
 @pytest.mark.parametrize("name", ["SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT"])
 def test_a_signal_to_every_process_lets_the_command_save_its_work(brisk, tmp_path, name, system):

@@ -22,6 +22,17 @@ for line in sys.stdin:
     print("read", line.strip(), flush=True)
     sys.exit(7)
 """
+LEAVING = """
+import os, sys, time
+while os.tcgetpgrp(0) != os.getpgrp():
+    time.sleep(0.01)
+if os.fork():
+    sys.exit(3)
+while os.tcgetpgrp(0) == os.getpgrp():
+    time.sleep(0.01)
+print(os.getpid(), "is in the background", flush=True)
+time.sleep(300)
+"""
 
 
 def test_the_prompt_completes_prints_events_and_keeps_its_history(coord, base, tmp_path):
@@ -102,6 +113,18 @@ def test_ctrl_c_and_ctrl_z_reach_a_locked_command_once_and_keys_a_pager(coord, b
         terminal.read_until("<held first>")
         terminal.type("second\n")
         terminal.read_until("second\nsecond")
+
+
+def test_ctrl_c_ends_the_wait_for_a_locked_commands_leftovers(coord, base, tmp_path):
+    script = tmp_path / "leaving.py"
+    script.write_text(LEAVING)
+    patient = coord_after("from coord.cli.locks import hold; hold.FINISH_S = 600")
+    words = "lock", f"--hosts={coord.hosts}", f"{base}/lock", "--", sys.executable, str(script)
+    with PseudoTerminal(*patient, *words, home=tmp_path) as terminal:
+        pid = terminal.read_until(r"(\d+) is in the background")[1]
+        terminal.type(CTRL_C)
+        terminal.read_until(f"ended process ({pid}|group) ")
+        assert terminal.end() == 3
 
 
 def test_a_command_beside_dev_gets_ctrl_c_once_and_ends_with_the_terminal(tmp_path):
