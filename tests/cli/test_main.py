@@ -1,5 +1,6 @@
 """The command `coord` loads each of its subcommands, and passes their arguments on."""
 
+import io
 import re
 from contextlib import nullcontext
 
@@ -80,3 +81,14 @@ def test_an_unknown_command_suggests_the_right_one(typed, advice):
 
 def test_no_guess_is_a_command():
     assert {word for words in GUESSES.values() for word in words.split()} & {*COMMANDS} == set()
+
+
+def test_ctrl_c_while_a_command_reads_its_input_is_no_refusal():
+    class Interrupted(io.BytesIO):
+        def read(self, size=-1):
+            if size != 0:
+                raise KeyboardInterrupt
+            return b""
+
+    done = CliRunner().invoke(main, ["put", "--hosts=127.0.0.1:1", "/a"], Interrupted())
+    assert (done.exit_code, done.output) == (130, "")

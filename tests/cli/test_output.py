@@ -15,6 +15,13 @@ def test_ctrl_c_ends_a_command_silently(capsys):
     assert capsys.readouterr().err == ""
 
 
+def test_ctrl_c_inside_nurseries_ends_a_command_silently(capsys):
+    inner = BaseExceptionGroup("", [KeyboardInterrupt()])
+    with pytest.raises(SystemExit, match="130"), explained({Exception: (1, str)}):
+        raise BaseExceptionGroup("", [OSError(), inner])
+    assert capsys.readouterr().err == ""
+
+
 def test_an_unexpected_error_keeps_its_traceback():
     with pytest.raises(KeyError), explained({ValueError: (1, str)}):
         raise KeyError

@@ -10,7 +10,7 @@ from typing import BinaryIO, NoReturn
 
 import trio
 
-from coord.cli.output import INTERRUPTED
+from coord.cli.output import explained
 from coord.cli.shell.output import Output
 from coord.cli.shell.shell import DONE, Shell
 from coord.cli.shell.table import COMMANDS
@@ -23,16 +23,10 @@ def run_shell(
     """Run the shell, and exit with its status."""
     colours = sys.stdout.isatty() and not command and not os.environ.get("NO_COLOR")
     output = Output(as_json=as_json, colours=colours)
-    try:
+    with explained({}):
         # Ctrl-C must not hit one of the client's tasks: the session could not be closed then.
         run = partial(_run, hosts, output, history, command, stop_on_error=stop_on_error)
         sys.exit(trio.run(run, restrict_keyboard_interrupt_to_checkpoints=True))
-    except KeyboardInterrupt:
-        sys.exit(INTERRUPTED)
-    except BaseExceptionGroup as group:
-        if group.subgroup(KeyboardInterrupt) is None:
-            raise
-        sys.exit(INTERRUPTED)
 
 
 async def _run(
