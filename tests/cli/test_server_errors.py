@@ -9,6 +9,7 @@ import trio
 from coord.cli.main import main
 from coord.cli.server_errors import while_connected
 from coord.client import ConnectionLoss
+from coord.publishing.reader_reports import await_readers
 from tests.cli.in_memory import KitCommands
 
 
@@ -39,6 +40,20 @@ def test_a_command_whose_servers_go_away_says_what_it_wrote(monkeypatch, tmp_pat
     assert "no connection for 60 s" in lines[-1]
     assert written in lines[-1]
     assert [each.read_text() for each in tmp_path.iterdir()] == ["earlier"]
+
+
+@pytest.mark.parametrize("approval", ["--yes", ""])
+def test_an_outage_after_applying_leaves_only_the_readers_in_doubt(monkeypatch, tmp_path, approval):
+    async def stop_and_wait(*arguments, **options):
+        kit.servers.stop(1)
+        return await await_readers(*arguments, **options)
+
+    kit = KitCommands(monkeypatch)
+    monkeypatch.setattr("coord.cli.znodes.apply_job.await_readers", stop_and_wait)
+    (tmp_path / "rate").write_text("5")
+    status, lines = kit.run(main, f"config apply {tmp_path} /app --wait {approval}", "y\n")
+    assert (status, "applied" in lines) == (69, True)
+    assert "is applied, but its readers were not checked" in lines[-1]
 
 
 async def test_slow_work_and_shorter_outages_do_not_add_up(servers):
