@@ -6,7 +6,8 @@ import pytest
 from tests.simulation.device import needs_device
 from tests.simulation.impatience import ImpatientRun
 from tests.simulation.library import PROGRAMS, LibraryRun
-from tests.simulation.liveness.plan import Fault
+from tests.simulation.liveness.limits import Limit
+from tests.simulation.liveness.plan import Fault, draw_liveness_plan
 from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.plan import Faults, access_only_plan
 from tests.simulation.reserving import ReservingRun
@@ -211,6 +212,15 @@ def test_a_lossy_leader_hands_over_while_clients_work(kind, seed):
     run = kind.of(seed)
     run.to_the_end()
     assert run.world.counts["fault lossy leader"] > 0 < run.world.counts["hand-over for loss"]
+
+
+def test_holders_in_the_farthest_site_outlast_large_writes_on_lossy_lines_with_pings():
+    """The manual names this limit and its remedy. About one such seed in 15 meets the limit."""
+    plan = draw_liveness_plan(327, Limit.FAR_HOLDER)
+    assert plan.fault is Fault.LARGE_WRITES
+    run = LivenessRun(attrs.evolve(plan, prove="ping"))
+    run.to_the_end()
+    assert run.world.counts["premise 90"] == 30
 
 
 @pytest.mark.parametrize("seed", [50, 52, 53, 194])
