@@ -90,8 +90,10 @@ export function signIn(name, password) {
 }
 
 // Say that a view may be incomplete. `reasons` has a text for each value of `limited_by` that affects the view.
-// ACLs apply to nearly every visitor, so their notice is a quiet one.
-export const partial = ({ limited_by: limit }, reasons) => reasons[limit]
+// ACLs apply to nearly every visitor, so their notice is a quiet one. Where nobody needs to sign in, as under
+// `coord dev`, a visitor without a login gets that notice only if the view lists something unreadable.
+export const partial = ({ limited_by: limit, anybody_edits: isOpen }, reasons, hasUnreadable) => reasons[limit]
+  && (limit !== "acls" || !isOpen || Boolean(user.name) || hasUnreadable)
   && el("p", { class: `partial ${limit === "acls" ? "note" : "warning"}`, role: "note" },
     `This page may show only a part. ${reasons[limit]} `, user.name ? "A super user sees everything." : "Sign in to use your own rights.");
 

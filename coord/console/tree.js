@@ -52,7 +52,7 @@ export async function draw(root, rest, again) {
     versions = [...versions, told].slice(-2);
   show(root,
     bar(path, again),
-    partial(told, LIMITS),
+    partial(told, LIMITS, search?.closed > 0 || told.children?.some((each) => each.children === null)),
     told.error
       ? el("section", { class: "card heading" }, el("p", { class: "bad" }, told.error), told.isGone && editor.buttons(path, null, again))
       : el("div", { class: `columns ${search || (!told.bytes && told.children.length) ? "children-first" : ""}` },

@@ -28,7 +28,8 @@ MISFITS = """[...document.querySelectorAll("body *")].filter((each) => {
     const isCut = getComputedStyle(each).overflowX !== "visible" && !each.matches("input")
         && each.scrollWidth > each.clientWidth + 1;
     const isSliver = box.width < 60 && box.height > 60 && each.textContent.length > 8;
-    return box.right > %d + 1 || box.left < -1 || isCut || isSliver;
+    const spills = each.matches(".locks th") && each.scrollWidth > each.clientWidth + 1;
+    return box.right > %d + 1 || box.left < -1 || isCut || isSliver || spills;
 }).map((each) => each.outerHTML.slice(0, 150))"""
 
 
