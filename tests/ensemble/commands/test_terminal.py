@@ -22,6 +22,14 @@ for line in sys.stdin:
     print("read", line.strip(), flush=True)
     sys.exit(7)
 """
+SLOW_BACKUP = """
+import trio
+from coord.cli.data import backup_file, backup_source
+async def download(_first, _fetch):
+    print("downloading", flush=True)
+    await trio.sleep_forever()
+backup_file.with_backup = lambda zk, _download: backup_source.with_backup(zk, download)
+"""
 LEAVING = """
 import os, sys, time
 while os.tcgetpgrp(0) != os.getpgrp():
@@ -88,6 +96,16 @@ def test_a_long_command_shows_a_bar_except_with_json_and_ends_at_ctrl_c(
         assert zk.get_all_children_number(base) > 0
         zk.delete(base, recursive=True)
         zk.create(base)
+
+
+def test_ctrl_c_during_a_backup_is_silent_and_leaves_no_file(coord, tmp_path):
+    (folder := tmp_path / "backups").mkdir()
+    words = "backup", str(folder / "new"), f"--hosts={coord.hosts}"
+    with PseudoTerminal(*coord_after(SLOW_BACKUP), *words, home=tmp_path) as terminal:
+        terminal.read_until("downloading")
+        terminal.type(CTRL_C)
+        assert (terminal.end(), [*folder.iterdir()]) == (130, [])
+        assert "Traceback" not in terminal.screen
 
 
 def test_ctrl_c_and_ctrl_z_reach_a_locked_command_once_and_keys_a_pager(coord, base, tmp_path):
