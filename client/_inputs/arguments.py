@@ -75,6 +75,16 @@ def refuse_no_function(name: str, given: object) -> None:
         )
 
 
+def refuse_odd_codec(codec: object) -> None:
+    """Raise ValueError for a format's name or module. A program's own codec need not be a Codec."""
+    has_member = any(hasattr(codec, name) for name in ("encode", "decode", "converter"))
+    if isinstance(codec, str | bytes) or not has_member:
+        raise ValueError(
+            "codec must be client.JSON, client.TOML, client.YAML or a client.Codec(), not"
+            f" {codec!r:.40}"
+        )
+
+
 def refuse_odd_session(session: object) -> None:
     """Raise ValueError for a wrong type. The value may be secret, so the error omits it."""
     if not isinstance(session, ExportedSession | None):

@@ -256,3 +256,20 @@ async def test_a_duration_may_be_a_timedelta(autojump_clock):
         await trio.sleep(80)
         assert not await zk.exists("/timed")
     assert client.Backoff(minute, 2 * minute) == client.Backoff(60, 120)
+
+
+@pytest.mark.parametrize("odd", ["yaml", None, pickle])
+async def test_a_formats_name_or_module_is_no_codec(zk, odd):
+    for method in (zk.config, zk.typed):
+        with pytest.raises(ValueError, match=r"codec must be .*client\.YAML"):
+            method("/a", dict, codec=odd)
+
+
+@pytest.mark.parametrize("odd", [True, False, 5, client.Backoff])
+async def test_a_leaders_restart_must_be_a_backoff(zk, odd):
+    async def work(_term):
+        pass
+
+    with pytest.raises(ValueError, match=r"restart must be a client\.Backoff\(\) or None"):
+        await zk.run_leader("/a", work, restart=odd)
+    assert not await zk.exists("/a")
