@@ -1,10 +1,12 @@
 """What all commands share: exit statuses, error lines and progress bars."""
 
+from contextlib import redirect_stderr
+
 import pytest
 import trio
 import trio.testing
 
-from coord.cli.output import explained
+from coord.cli.output import explained, warn
 from coord.cli.shell import output
 from tests.support.episodes import twice_async
 
@@ -39,3 +41,9 @@ async def test_each_progress_bar_is_erased_at_its_end(capfd, autojump_clock):
 
     before, drawn, after = await twice_async(bar, count)
     assert (before, drawn[:12], after) == ("", "deleting 1/2", "")
+
+
+def test_a_warning_stays_out_of_the_output_if_standard_error_is_closed(capsys):
+    with redirect_stderr(None):
+        warn("ended process 8 (sleep)")
+    assert capsys.readouterr().out == ""
