@@ -95,6 +95,12 @@ def test_the_summary_stays_out_of_a_backup_on_standard_output_by_any_name(capsys
     assert "zxid 0x7" in capsys.readouterr().err
 
 
+def test_the_summary_stays_out_of_a_backup_if_standard_error_is_closed(capsys):
+    with redirect_stderr(None):
+        backup_file.report("-", BackupSummary(7, "", "", 0, 0, 0, 0))
+    assert capsys.readouterr().out == ""
+
+
 def test_a_backup_is_refused_if_messages_would_land_in_it(tmp_path):
     refused = pytest.raises(ValueError, match="send standard error elsewhere")
     with (
