@@ -25,6 +25,7 @@ JOURNALED = CheckpointLimits(pages=12, records=3, step_bytes=30_000, run=8, turn
 NAMES = ("a", "b", "long" * 150)
 NEARLY_FULL = Space(total_bytes=32 * MIB, free_bytes=2 * MIB, reusable_bytes=0, unflushed_bytes=0)
 """Half of the reserve is free, which the manual calls enough for deletes."""
+LAST_ROOM = Space(32 * MIB, 4 * MIB // 7, 0, 0)
 AT_THE_RESERVE = Space(32 * MIB, 4 * MIB - 4096, 0, unflushed_bytes=MIB)
 ROOMY = Space(1 << 40, 1 << 40, 0, 0)
 
@@ -200,6 +201,7 @@ def test_saving_room_does_not_write_a_few_large_records_twice(tmp_path):
         (NEARLY_FULL, 600_000, NEARLY_FULL, TreeStore.moment, True),
         (NEARLY_FULL, 600_000, NEARLY_FULL, SnapshotReader.begin, False),
         (NEARLY_FULL, 100_000, NEARLY_FULL, TreeStore.moment, False),
+        (LAST_ROOM, 100_000, LAST_ROOM, TreeStore.moment, True),
         (AT_THE_RESERVE, 600_000, AT_THE_RESERVE, TreeStore.moment, False),
         (NEARLY_FULL, 600_000, ROOMY, TreeStore.moment, False),
         (ROOMY, 600_000, NEARLY_FULL, TreeStore.moment, False),
