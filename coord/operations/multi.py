@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from struct import Struct
 from typing import Final
 
-from coord.operations.context import Apply, Change, Context
+from coord.operations.context import Apply, Change, Context, ForeignDelete
 from coord.operations.grant_checks import check_write
 from coord.operations.nodes import DEFERRABLE
 from coord.operations.request_fields import Fields
@@ -46,7 +46,7 @@ def applying(parts: Mapping[int, tuple[Apply, int, int]]) -> Apply:
         """Apply all parts or none. A failure is in the results; the reply has no error."""
         undo_log = context.tree.begin()
         is_bounded = context.settings.format_level >= BOUNDED_ENTRIES_LEVEL
-        held: list[Change] = []
+        held: list[Change | ForeignDelete] = []
         context.held = held
         results = []
         try:

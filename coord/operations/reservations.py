@@ -24,7 +24,7 @@ from typing import Final
 
 from coord import jute
 from coord.operations import nodes
-from coord.operations.context import Caller, Change, Context, ReadView
+from coord.operations.context import Caller, Change, Context, ForeignDelete, ReadView
 from coord.operations.queries import readable
 from coord.operations.request_fields import BODY_AT, Fields, RequestLayout
 from coord.state import record as znode
@@ -109,7 +109,7 @@ def _are_valid_ttls(one_ms: int, other_ms: int) -> bool:
 def _create(context: Context, needs: int, row: ReservationRow, data: bytes, acl: bytes) -> None:
     """Create all znodes of a reservation and their missing parent, or nothing."""
     tree = context.tree
-    held: list[Change] = []
+    held: list[Change | ForeignDelete] = []
     undo_log = tree.begin()
     context.held = held
     try:

@@ -75,6 +75,8 @@ def check_watches(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> 
 def remove_watches(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Remove such watches of the caller."""
     path, which = _path_and_type(frame)
+    if caller.end_lost_watches is not None:
+        caller.end_lost_watches(path, which)
     if not view.watches.remove(caller.watcher, path, which):
         raise NoWatcher
     return b""
@@ -158,9 +160,8 @@ def _setting(
         # An event about a znode that the caller may not read is dropped, as at any delivery.
         elif record is None or may_read(znode.acl_of(record), caller.identities):
             caller.deliver(event, path, _CAUGHT_UP)
-        # A creation is missed at each reconnect, so a client that logs in last would never rest.
-        elif caller.lose_watch is not None and named_in is not _List.EXIST:
-            caller.lose_watch(path or ROOT, event)
+        elif caller.lose_watch is not None:
+            caller.lose_watch(path or ROOT, event, _KINDS[named_in])
         if place % SLICE_PATHS == 0:
             yield
     return []

@@ -36,7 +36,7 @@ from tests.support.commands import ROOT, run_python
 OF_SOME = {
     "consensus": "checks messages",
     "replica": "disk_reserve",
-    "replica/clients": "admission back_pressure connections replies requests",
+    "replica/clients": "admission back_pressure connections hidden_events replies requests",
     "replica/peers": "links",
     "replica/writes": "forwarding group_commit",
     "storage": "checkpoint checksum lmdb_pages log memtable tree tree_against_dict_store tree_file",

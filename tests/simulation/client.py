@@ -253,7 +253,7 @@ class SimulatedClient:
                 self._greeted(event)
             elif isinstance(event, Notification):
                 self._check_event(event)
-                self.watches.told(event)
+                self.watches.told(event, self._zxid)
                 self._world.counts["event"] += 1
             elif event.xid == Xid.AUTH:
                 self._logged_in(event.error)

@@ -9,7 +9,8 @@
 24. No session sees zxids go back, whichever replica serves it.
 25. Watches, ordered: an event comes before any reply that shows its change, or a later state.
 26. Watches, reliable: what is watched and changes is told, and told as what it was.
-27. Watches, unique: a one-shot watch tells once, and only who watches is told.
+27. Watches, unique: a one-shot watch tells once, and only who watches is told. If an ACL hid its
+    event, it may tell late what setWatches would, to a client that may read there by then.
 28. Watches, resumable: setWatches tells what has changed since the zxid that it names.
 29. If a handshake, ping, sync or write that was sent at t succeeds, the session does not time out
     before t + T, less 1% for the drift of clocks. T is the timeout that the client was last told.

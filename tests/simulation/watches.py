@@ -6,7 +6,7 @@ from coord.wire.connection import Notification
 from coord.wire.numbers import EventType, Permission
 from coord.wire.records import Acl, Id
 from tests.simulation.invariants import Violation, require
-from tests.simulation.model import Model, ZnodeState, permits
+from tests.simulation.model import Model, ZnodeState, parent_of, permits
 
 CREATED = int(EventType.NODE_CREATED)
 DELETED = int(EventType.NODE_DELETED)
@@ -31,6 +31,9 @@ class ClientWatches:
         self.set: dict[tuple[str, str], int] = {}
         """By kind and path: the state from which on a change is due to be told."""
         self._caught_up: list[tuple[str, int]] = []
+        self._is_restoring = False
+        self._used_up: set[tuple[str, str]] = set()
+        """The watches that hidden events have used up on this connection. Each may fire late."""
         self.may_be_silent = False
         """True while the session closes: a watch that has lost its grant may then drop events."""
 
@@ -42,13 +45,17 @@ class ClientWatches:
             self.set.pop(("exist", path), None)
         self.set.setdefault((kind, path), zxid)
 
-    def told(self, event: Notification) -> None:
+    def told(self, event: Notification, seen_zxid: int) -> None:
         path = event.event.path or ""
         its_type = event.event.event_type
         if event.zxid == CAUGHT_UP:
-            self._caught_up.append((path, its_type))
+            if self._is_restoring:
+                self._caught_up.append((path, its_type))
+            else:
+                self._told_late(path, its_type, seen_zxid)
             return
         self.check_told(event.zxid - 1)
+        self._end_used_up(path, its_type)
         heard = [
             (kind, self._model.first_trigger(path, since, HEARD[kind]))
             for (kind, where), since in self.set.items()
@@ -63,6 +70,34 @@ class ClientWatches:
             self._counts["premise 26"] += 1
             self._counts["premise 27"] += 1
 
+    def _told_late(self, path: str, event: int, seen_zxid: int) -> None:
+        """The replica has sent this in some state from `seen_zxid` on."""
+        zxids = range(seen_zxid, self._model.zxid + 1)
+        states = [self._model.at(path, zxid) for zxid in zxids if self._may_look(path, zxid)]
+        kinds = [kind for kind in HEARD if any(_missed(kind, each, -1) == event for each in states)]
+        require(bool(kinds), f"27: {path} was told late ({event}), but is unreadable or otherwise")
+        if not any((kind, path) in self._used_up for kind in kinds):
+            # No reply may have come since the hidden event.
+            hidden = [kind for kind in kinds if self._is_hidden(kind, path)]
+            require(bool(hidden), f"27: {path} was told late ({event}), but no watch was used up")
+            del self.set[hidden[0], path]
+        self._end_used_up(path, event)
+        self._counts["watch fired late"] += 1
+
+    def _may_look(self, path: str, zxid: int) -> bool:
+        """Whether the client may read a znode, or else its nearest ancestor."""
+        while not self._model.at(path, zxid).exists and path != "/":
+            path = parent_of(path)
+        return self._may_know(self._model.at(path, zxid).acl)
+
+    def _is_hidden(self, kind: str, path: str) -> bool:
+        since = self.set.get((kind, path))
+        due = None if since is None else self._model.first_trigger(path, since, HEARD[kind])
+        return due is not None and not self._may_know(due.acl)
+
+    def _end_used_up(self, path: str, event: int) -> None:
+        self._used_up -= {(kind, path) for kind in HEARD if event in HEARD[kind]}
+
     def check_told(self, zxid: int) -> None:
         """What happened up to `zxid` was told to whoever may read it; else the watch is gone."""
         for (kind, path), since in list(self.set.items()):
@@ -75,6 +110,7 @@ class ClientWatches:
             if self._may_know(due.acl) and not self.may_be_silent:
                 raise Violation(f"25: a client knows of {zxid}, but {path} {due} was not told")
             del self.set[kind, path]
+            self._used_up.add((kind, path))
             self._counts["watch ended in silence"] += 1
 
     def _may_know(self, acl: tuple[Acl, ...]) -> bool:
@@ -84,17 +120,20 @@ class ClientWatches:
 
     def to_set_again(self) -> dict[str, tuple[str, ...]]:
         """The paths of each kind, for setWatches on a new connection."""
+        self._is_restoring = bool(self.set)
         return {kind: tuple(path for each, path in self.set if each == kind) for kind in HEARD}
 
     def lost(self) -> None:
         """The connection is gone: what was caught up on it is over."""
         self._caught_up.clear()
+        self._used_up.clear()
         self.may_be_silent = False
 
     def set_again(self, since: int, zxid: int) -> None:
         """setWatches, which named `since`, was answered in the state `zxid`."""
         told = self._caught_up
         self._caught_up = []
+        self._is_restoring = False
         due: list[tuple[str, int]] = []
         for kind, path in list(self.set):
             state = self._model.at(path, zxid)
@@ -102,6 +141,8 @@ class ClientWatches:
             if event:
                 if self._may_know(state.acl):
                     due.append((path, event))
+                else:
+                    self._used_up.add((kind, path))
                 del self.set[kind, path]
                 self._counts["premise 28"] += 1
             else:
@@ -109,7 +150,7 @@ class ClientWatches:
         require(sorted(told) == sorted(due), f"28: setWatches told {told}, not {due}")
 
     def check_nothing_caught_up(self) -> None:
-        """Nothing is caught up but by setWatches."""
+        """No other reply comes between the events of a setWatches and its own."""
         require(not self._caught_up, f"27: nobody asked for {self._caught_up}")
 
 

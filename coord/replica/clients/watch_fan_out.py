@@ -54,6 +54,7 @@ class FanOut:
         """Notify each watcher in these groups once, if the ACL and its grants let it read."""
         self._numbered += 1
         told = WatchEvent(self._numbered, event, encode_notification(event, path, zxid), acl, grant)
+        told.path = path
         told.group = groups[0]
         for group in groups:
             if group.is_large:

@@ -48,6 +48,16 @@ async def test_a_waiter_enters_after_a_hidden_release(servers, root, shop, recip
                 assert waiters.child_tasks
 
 
+async def test_a_waiter_enters_even_if_only_the_locks_path_is_reopened(root, shop):
+    with trio.fail_after(10):
+        async with trio.open_nursery() as waiters:
+            async with root.lock(PATH):
+                waiters.start_soon(enter, shop.lock(PATH))
+                await trio.sleep(3)
+                await set_acls(root, "/shop", CLOSED)
+            await root.set_acls(PATH, client.OPEN_ACL)
+
+
 async def test_a_queues_worker_gets_an_item_that_came_unseen(servers, root, shop):
     with trio.fail_after(30):
         async with trio.open_nursery() as workers:
@@ -72,14 +82,14 @@ async def test_a_holder_keeps_its_lock_if_a_rival_has_joined_unseen(servers, roo
         assert rivals.child_tasks
 
 
-async def test_a_holder_keeps_its_lock_if_another_path_is_reopened_just_before(servers, root, shop):
+async def test_a_holder_keeps_its_lock_if_another_path_is_reopened_long_before(servers, root, shop):
     async with trio.open_nursery() as workers, shop.lock(PATH) as held:
         workers.start_soon(enter, shop.queue("/shop/queue").claim())
         await trio.sleep(3)
         async with closed_acls(servers, root):
             await root.queue("/shop/queue").put(b"")
             await set_acls(root, "/shop/queue", client.OPEN_ACL)
-            await trio.sleep(2)
+            await trio.sleep(20)
+            assert not workers.child_tasks
         await trio.sleep(5)
         held.check()
-        assert not workers.child_tasks
