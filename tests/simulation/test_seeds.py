@@ -3,6 +3,7 @@
 import attrs
 import pytest
 
+from coord.replica.clients import hidden_events
 from tests.simulation.device import needs_device
 from tests.simulation.impatience import ImpatientRun
 from tests.simulation.library import PROGRAMS, LibraryRun
@@ -44,6 +45,14 @@ def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
     met = {name for name, count in run.world.counts.items() if count}
     assert {"access: barred for a password", "access: barred for a grant", "premise 44"} <= met
     assert {"access: read refused", "access: ping at a replica without the bar"} <= met
+
+
+def test_watches_keep_their_invariants_when_they_fire_late(monkeypatch):
+    monkeypatch.setattr(hidden_events, "GRACE_MS", 0)  # few simulated ACLs last for 3 s
+    monkeypatch.setattr(hidden_events, "SCAN_EVERY_MS", 1)
+    run = Run(attrs.evolve(Run.of(14).plan, faults=Faults()))
+    run.to_the_end()
+    assert run.world.counts["watch fired late"] > 0
 
 
 def test_sessions_last_as_promised_while_entries_and_handshakes_are_held_back():
