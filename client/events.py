@@ -37,7 +37,8 @@ class Event:
     path: str
     """The znode."""
     zxid: int
-    """The zxid of the change; -1 when the server does not tell, as ZooKeeper before 3.9."""
+    """The zxid of the change; -1 when the server does not tell, as ZooKeeper before 3.9. coord
+    sends -1 in a late event, which stands for the znode's changes that an ACL has hidden."""
     is_synthetic: bool = False
     """Whether the client derived the event by comparing the states before and after a gap. Such an
     event may repeat one from before the gap."""

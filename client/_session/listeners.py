@@ -20,7 +20,7 @@ class Change:
     kind: EventType
     path: str
     zxid: int
-    """The zxid of the change; -1 when the server does not tell, as ZooKeeper before 3.9."""
+    """The zxid of the change; -1 from ZooKeeper before 3.9, and in coord's late events."""
 
 
 class EventListener:
