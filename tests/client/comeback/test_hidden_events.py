@@ -93,3 +93,24 @@ async def test_a_holder_keeps_its_lock_if_another_path_is_reopened_long_before(s
             assert not workers.child_tasks
         await trio.sleep(5)
         held.check()
+
+
+async def test_a_cache_gets_the_znodes_that_a_late_event_does_not_name(root, shop):
+    await root.put(PATH, b"")
+    async with shop.cache(PATH) as cache, shop.watch(f"{PATH}/a") as states:
+        assert await anext(states) is None
+        for name in ("a", "a/child", "sibling"):
+            await root.create(f"{PATH}/{name}", acl=CLOSED)
+        for name in ("a", "sibling"):
+            await set_acls(root, f"{PATH}/{name}", client.OPEN_ACL)
+        tree = await cache.wait_until(lambda tree: "/a" in tree)
+        assert sorted(tree) == ["/", "/a", "/a/child", "/sibling"]
+
+
+async def test_a_late_deletion_leaves_no_orphan_in_a_cache(root, shop):
+    await root.put(f"{PATH}/a/child", b"")
+    async with shop.cache(PATH) as cache, shop.watch(f"{PATH}/a") as states:
+        await anext(states)
+        await set_acls(root, f"{PATH}/a", CLOSED)
+        await root.delete(f"{PATH}/a", recursive=True)
+        assert list(await cache.wait_until(lambda tree: "/a" not in tree)) == ["/"]
