@@ -14,8 +14,9 @@ import pytest
 import trio.testing
 
 from coord import client
+from coord.state.passwords import digest_id
 from tests.client.fake import Fake, fake_ensemble
-from tests.client.hand import OnlyTheFakeError
+from tests.client.hand import SUPER, OnlyTheFakeError
 from tests.client.relay import Relay, relayed
 from tests.ensemble.conftest import require_zookeeper
 from tests.support.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
@@ -64,6 +65,15 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(f"{met} tests have passed against three servers of {kind}")
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Part of the protocol of pytest: skip what the servers asked for cannot serve."""
+    kind = item.config.getoption("--servers")
+    if kind and (mark := item.get_closest_marker("fake_only")):
+        pytest.skip(f"only the fake has {mark.args[0]}")
+    if kind == "zookeeper" and item.get_closest_marker("coord_only"):
+        pytest.skip("only coord's servers can serve it")
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Function) -> Generator[None, object, object]:
     """Part of the protocol of pytest: skip what only the fake can do."""
@@ -75,6 +85,8 @@ def pytest_runtest_call(item: pytest.Function) -> Generator[None, object, object
         pytest.skip(str(error))
     except BaseExceptionGroup as group:
         found, rest = group.split(OnlyTheFakeError)
+        if rest is not None:  # pytest-trio blames the other fixtures that the error has cancelled
+            _, rest = rest.split(RuntimeError)
         if found is None or rest is not None:
             raise
         pytest.skip(_sentence(found))
@@ -126,12 +138,13 @@ other = pytest.fixture(connected, name="other")
 
 
 def ensemble_of(kind: str, folder: Path, size: int) -> ProcessEnsemble:
-    """Real servers that know znodes with a time to live."""
+    """Real servers that have a super user, and know znodes with a time to live."""
     if kind == "zookeeper":
         require_zookeeper()
-        jvm = (*JVM_QUICK, "-Dzookeeper.extendedTypesEnabled=true")
+        super_user = f"-Dzookeeper.DigestAuthenticationProvider.superDigest={digest_id(SUPER)}"
+        jvm = (*JVM_QUICK, "-Dzookeeper.extendedTypesEnabled=true", super_user)
         return ZooKeeperEnsemble(folder, size, jvm=jvm, tick_ms=TICK_MS)
-    return CoordEnsemble(folder, size, tick_ms=TICK_MS, ttl=True)
+    return CoordEnsemble(folder, size, tick_ms=TICK_MS, ttl=True, super_digest=digest_id(SUPER))
 
 
 @pytest.fixture(scope="session")

@@ -9,9 +9,14 @@ from typing import Any, NoReturn
 
 from tests.client.tree import TIMEOUT_MS, Znodes
 from tests.support import frames
-from tests.support.probe import ClosedError, Probe, RawReply, ResumableSession, remove_tree
+from tests.support.probe import OPEN, ClosedError, Probe, RawReply, ResumableSession, remove_tree
 from tests.support.processes import PATIENCE_S
 from tests.support.servers import ProcessEnsemble
+
+SUPER = b"super:hand"
+"""The login of the servers' super user."""
+
+QUOTAS = "/zookeeper/quota"
 
 SPUR_SECONDS = 0.25
 """A reply takes some milliseconds."""
@@ -58,8 +63,17 @@ class RealZnodes(Znodes):
         self._owners = {}
         self._is_ahead = True
         """Whether something was written here that not every server is known to have."""
-        for name in self.names("/"):
-            remove_tree(self._hand, f"/{name}")
+        self._clear()
+
+    def _clear(self) -> None:
+        """Undo what earlier tests have written, whatever ACLs they have set."""
+        with self._new_session() as root:
+            root.authenticate("digest", SUPER)
+            root.call(frames.SET_ACL, frames.text("/") + OPEN + frames.int32(-1))
+            for name in self.names("/"):
+                remove_tree(root, f"/{name}")
+            for name in self.names(QUOTAS):
+                remove_tree(root, f"{QUOTAS}/{name}")
 
     def _probe(self, server: int) -> Probe:
         address = self._ensemble.address(server)

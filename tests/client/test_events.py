@@ -28,6 +28,7 @@ async def told(events, count):
     return " ".join(words)
 
 
+@pytest.mark.fake_only("connections that a test can patch")
 async def test_an_event_without_a_zxid_is_not_repeated_after_a_gap(fake, zk, monkeypatch):
     """ZooKeeper before 3.9 sends such events."""
     tell = FakeConnection.tell
@@ -150,6 +151,7 @@ async def test_changes_within_a_gap_become_synthetic_events(fake, zk):
         assert await told(events, 1) == "set /a/same"
 
 
+@pytest.mark.coord_only  # the events of ZooKeeper 3.8 have no zxid
 async def test_an_event_from_before_a_gap_is_not_repeated(fake, zk):
     async with zk.events("/a", recursive=True, fill=True) as events:
         await anext(events)
@@ -165,6 +167,7 @@ async def test_an_event_from_before_a_gap_is_not_repeated(fake, zk):
         assert await told(events, 1) == "(created /a/c)"
 
 
+@pytest.mark.coord_only  # the events of ZooKeeper 3.8 have no zxid
 async def test_a_gap_is_filled_for_a_single_znode_too(fake, zk):
     grow(fake, "/a")
     async with zk.events("/a", fill=True) as events:

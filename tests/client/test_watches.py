@@ -108,6 +108,8 @@ async def test_after_an_error_and_a_cancelled_wait_the_state_stays_due(fake, zk,
     """Elsewhere a watch that could not be set again was simply gone."""
     async with getattr(zk, kind)("/a") as states:
         await anext(states)
+        fake.tree.put("/a", b"first")  # a first event without a zxid costs a read of the abilities
+        await anext(states)
         fake.refuse_next(OpCode.GET_DATA, client.MarshallingError.code)
         fake.tree.put("/a", b"2")
         with pytest.raises(client.MarshallingError):

@@ -83,6 +83,7 @@ def leftovers(fake):
 
 
 @pytest.mark.costly
+@pytest.mark.fake_only("the speed for crowds")
 @each_recipe
 @pytest.mark.parametrize("setting", SETTINGS.values(), ids=SETTINGS)
 @pytest.mark.parametrize(("clients", "share"), [(1, 0.8), (6, 0.4)], ids=["one", "many"])

@@ -9,7 +9,7 @@ from coord import client
 from tests.client.recipes.holds import CONTENDING
 from tests.client.recipes.turns import Demand, Processes, fairness_of
 
-pytestmark = pytest.mark.costly
+pytestmark = [pytest.mark.costly, pytest.mark.fake_only("the speed for crowds")]
 
 WORKERS = Processes(3, hold=0.2, loops=1)
 WEB = Processes(1, hold=0.005, timeout=3, rate=10)

@@ -3,6 +3,7 @@
 import os
 import socket
 
+import pytest
 import trio
 
 from coord.admin_requests import whereabouts
@@ -12,6 +13,7 @@ from tests.client.waiting import until_quiet
 from tests.support.servers import ZooKeeperEnsemble
 
 
+@pytest.mark.coord_only
 async def test_a_session_sends_its_host_and_pid_only_with_its_first_lock(fake, zk):
     await zk.create("/x")
     assert fake.requests[OpCode.INTRODUCE] == 0
@@ -21,6 +23,7 @@ async def test_a_session_sends_its_host_and_pid_only_with_its_first_lock(fake, z
     assert fake.requests[OpCode.INTRODUCE] == 1
 
 
+@pytest.mark.coord_only
 async def test_host_and_pid_are_sent_again_with_the_next_lock_after_a_lost_reply(fake, zk):
     fake.drop_reply(OpCode.INTRODUCE)
     for _ in range(3):

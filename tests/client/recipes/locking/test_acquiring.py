@@ -279,6 +279,7 @@ async def test_a_contender_takes_exact_twins_behind_a_writer_of_curators(fake, z
     ("layout", "when"),
     [("coord", "unnoticed, before its last listing"), ("kazoo", "just after that listing")],
 )
+@pytest.mark.fake_only("connections that a test can patch")
 async def test_a_waiter_that_loses_a_znode_joins_again_before_it_enters(
     fake, zk, nursery, monkeypatch, layout, when
 ):
