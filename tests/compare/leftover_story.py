@@ -90,6 +90,8 @@ class LeftoverStory(Story):
         rng, servers = self.rng, self.servers
         recipe = rng.choice(list(RECIPES))
         path = f"/{recipe}-{number}"
+        if rng.random() < 0.1:  # a claim's multi comes after that of its put
+            servers.drop_reply(OpCode.MULTI, then=lambda: servers.drop_reply(OpCode.MULTI))
         if rng.random() < 0.7:  # with its parents in place, the create is among the first requests
             await self.run(self.use, recipe, path, trio.move_on_after(3))
         scopes = [trio.move_on_after(3) for _ in range(rng.choice((1, 1, 3)))]
