@@ -58,6 +58,7 @@ from coord.client._diagnosis.late_loading import refuse_after_upgrade
 
 refuse_after_upgrade()
 
+from coord.client.testing.overrides import override  # noqa: E402
 from coord.client.testing.servers import Ensemble, ensemble  # noqa: E402
 
-__all__ = ["Ensemble", "ensemble"]
+__all__ = ["Ensemble", "ensemble", "override"]
