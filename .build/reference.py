@@ -66,7 +66,7 @@ SUBJECTS = {
         .barrier Barrier .double_barrier Round""",
     "instruments: Instruments": """Instrument Call LockWait LogInstrument CountingInstrument Counts
         Timing tracing.OpenTelemetryInstrument""",
-    "testing: The test kit": """testing.override testing.ensemble Ensemble
+    "testing: The test kit": """testing.override testing.load_config testing.ensemble Ensemble
         blocking.entered asyncio.entered""",
     "exceptions: Exceptions": " ".join([*ERRORS, "blocking.Ended"]),
 }
@@ -77,7 +77,7 @@ ELSEWHERE = {"Ensemble": "testing.Ensemble", "Iteration": "watches.Iteration"}
 CONSTRUCTED = {*MADE_BY_USERS, "Fence", "LogInstrument", "OpenTelemetryInstrument"}
 PLAIN_TYPES = {"Int": "int", "Text": "str | None", "Kind": "str", "PicklableError": "Exception"}
 PLAIN_TYPES |= {"ThreadScope": "AbstractContextManager[Any]", "_Event": "trio.Event"}
-PLAIN_TYPES |= {"AnyConfigWatch": "ConfigWatch"}
+PLAIN_TYPES |= {"AnyConfigWatch": "ConfigWatch", "FolderPath": "str | PathLike[str]"}
 """What the pages show in place of types that users cannot look up."""
 
 EXAMPLES = """connect ClientConfig.from_url Held.guard Term.resign_to Backoff Release Typed.update

@@ -46,6 +46,8 @@ A test controls the ensemble through the methods of `Ensemble`:
                                       faults of replicas
     leader, elected, requests         the state of the ensemble
 
+Settings need no ensemble: `override` sets them, and `load_config` reads them from a folder.
+
 Without pytest: `trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))`, and in `main`
 `async with client.testing.ensemble() as servers`. A program under test that hangs lets the clock
 run for ever: give every test a `trio.fail_after`, as the fixture does.
@@ -58,7 +60,8 @@ from coord.client._diagnosis.late_loading import refuse_after_upgrade
 
 refuse_after_upgrade()
 
+from coord.client.testing.folders import load_config  # noqa: E402
 from coord.client.testing.overrides import override  # noqa: E402
 from coord.client.testing.servers import Ensemble, ensemble  # noqa: E402
 
-__all__ = ["Ensemble", "ensemble", "override"]
+__all__ = ["Ensemble", "ensemble", "load_config", "override"]

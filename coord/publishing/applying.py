@@ -12,6 +12,8 @@ that was compared, and not only on what it writes:
 
 from collections.abc import Iterator, Mapping, Sequence
 from hashlib import sha256
+from os import PathLike
+from pathlib import Path
 
 import attrs
 
@@ -20,10 +22,12 @@ from coord.client.typed import from_json
 from coord.client.znodes import parent_of, writing
 from coord.frozen import frozen
 from coord.publishing.edits import ChangedMeanwhile, PublishError, ZnodeEdit
-from coord.publishing.folder import LocalZnode, too_long
+from coord.publishing.folder import LocalZnode, read_layers, too_long
 from coord.publishing.subtree import LiveSubtree
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.records import is_masked
+
+FolderPath = str | PathLike[str]
 
 
 @frozen
@@ -126,6 +130,14 @@ def require_publishable(
                     f"{file.file} is not valid JSON: {error}. {advice}, or add --no-check to"
                     " publish it as it is"
                 ) from None
+
+
+def first_release(folders: Sequence[FolderPath]) -> dict[str, LocalZnode]:
+    """Return what `apply` would write at a new path "/"; raises PublishError and OSError."""
+    local = read_layers([*map(Path, folders)], "/")
+    plan = plan_apply(local, LiveSubtree("/", {}, {}, {}), deletes=True)
+    require_publishable(plan, local, checks_json=True)
+    return {edit.path: local[edit.path] for edit in plan.edits}
 
 
 async def with_parents(zk: Client, plan: ApplyPlan, root: str) -> ApplyPlan:
