@@ -1,6 +1,7 @@
 """A local copy of a subtree, which answers reads without a request."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from datetime import timedelta
 from inspect import isawaitable
 
 import trio
@@ -104,7 +105,7 @@ class Cache(Mapping[str, Znode]):
         return CacheStates(self)
 
     async def wait_until(
-        self, predicate: Callable[[Tree], object], *, timeout: float | None = None
+        self, predicate: Callable[[Tree], object], *, timeout: float | timedelta | None = None
     ) -> Tree:
         """Wait until a state satisfies a predicate; return that state.
 

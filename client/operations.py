@@ -8,6 +8,7 @@ ValueError before anything is sent.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from datetime import timedelta
 from functools import partial
 from inspect import isawaitable
 from typing import Literal, overload
@@ -74,7 +75,7 @@ class Operations(Curated):
         makepath: bool = ...,
         include_data: Literal[False] = ...,
         container: bool = ...,
-        ttl: float | None = ...,
+        ttl: float | timedelta | None = ...,
         idempotent: bool = ...,
         marked: bool = ...,
     ) -> str: ...
@@ -91,7 +92,7 @@ class Operations(Curated):
         makepath: bool = ...,
         include_data: Literal[True],
         container: bool = ...,
-        ttl: float | None = ...,
+        ttl: float | timedelta | None = ...,
         idempotent: bool = ...,
         marked: bool = ...,
     ) -> tuple[str, Stat]: ...
@@ -107,7 +108,7 @@ class Operations(Curated):
         makepath: bool = False,
         include_data: bool = False,
         container: bool = False,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
         idempotent: bool = False,
         marked: bool = False,
     ) -> str | tuple[str, Stat]:

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from copy import copy
+from datetime import timedelta
 from functools import partial
 from typing import Any, Generic, Protocol, Self, TypeVar, cast
 from weakref import ref
@@ -229,7 +230,7 @@ class Transaction(Collector[MultiOperation]):
         ephemeral: bool = False,
         sequence: bool = False,
         container: bool = False,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
     ) -> None:
         """Create a znode; the result is its path.
 

@@ -40,6 +40,7 @@ and the barrier does not tell them of the failure.
 import random
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from datetime import timedelta
 from functools import partial
 
 import attrs
@@ -116,7 +117,7 @@ class Barrier:
         await self._calls.sync()
         return await self._calls.exists(self._full) is not None
 
-    async def wait(self, *, timeout: float | None = None) -> None:
+    async def wait(self, *, timeout: float | timedelta | None = None) -> None:
         """Wait until the barrier is open. See `Client.lock` for `timeout` and TimedOut."""
         notice_call(self._calls.loop)
         with time_limit(seconds := seconds_to_wait(timeout)):

@@ -21,6 +21,7 @@ import math
 import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from datetime import timedelta
 from typing import Literal
 
 import attrs
@@ -256,7 +257,7 @@ class Discovery:
         finally:
             usage.in_use -= 1
 
-    async def wait(self, key: str = "", *, timeout: float | None = None) -> Instance:
+    async def wait(self, key: str = "", *, timeout: float | timedelta | None = None) -> Instance:
         """Wait until there is an instance, and pick one.
 
         `key` is as for `pick`. See `Client.lock` for `timeout` and TimedOut.

@@ -8,6 +8,7 @@ the body and cancels it when the hold is lost.
 import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from datetime import timedelta
 from typing import TypeVar
 
 import attrs
@@ -195,7 +196,7 @@ class ReadHeld(Held):
     _source: LockQueue = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
 
     def upgrade(
-        self, *, timeout: float | None = None, wait: bool | float = True
+        self, *, timeout: float | timedelta | None = None, wait: bool | float | timedelta = True
     ) -> AbstractAsyncContextManager[Held]:
         """Hold the lock exclusively for an inner block, without releasing it in between.
 
