@@ -126,9 +126,10 @@ from coord.client import strict_converter as strict_converter
 from coord.client.client import ConnectOptions
 from coord.client.config import Overrides
 from coord.client.errors import Ended as Ended
-from coord.client.recipes.shards import Flag
+from coord.client.recipes.election import Flag
 from coord.client.threads import fail_after as fail_after
 from coord.wire.numbers import OpCode
+from datetime import timedelta
 from os import PathLike
 from typing import Generic
 from typing import Self
@@ -243,7 +244,7 @@ class Barrier:
     def is_closed(self) -> bool:
         """Return whether the barrier is closed, after a sync with the leader."""
 
-    def wait(self, *, timeout: float | None=None) -> None:
+    def wait(self, *, timeout: float | timedelta | None=None) -> None:
         """Wait until the barrier is open. See `Client.lock` for `timeout` and TimedOut."""
 
     def closed(self) -> AbstractContextManager[None]:
@@ -420,7 +421,7 @@ class Cache(Mapping[str, Znode]):
 
         A slow consumer skips states."""
 
-    def wait_until(self, predicate: Callable[[Tree], object], *, timeout: float | None=None) -> Tree:
+    def wait_until(self, predicate: Callable[[Tree], object], *, timeout: float | timedelta | None=None) -> Tree:
         """Wait until a state satisfies a predicate; return that state.
 
             tree = cache.wait_until(lambda tree: len(tree.children("/members")) >= 3)
@@ -622,7 +623,7 @@ class Client(Operations):
         slow; NoAuth if this client may not read `path`; ValueError for a `since` that the ensemble
         has not reached; and Unimplemented with ZooKeeper or an older coord."""
 
-    def config(self, path: str, cls: type[_T], *, codec: Codec=..., on_change: Callable[[_T], object] | None=None, ignore_unknown: bool=False, cache_file: str | PathLike[str] | None=None, name: str | None=None, allow_empty: bool=False) -> ConfigWatch[_T]:
+    def config(self, path: str, cls: type[_T], *, codec: Codec=..., on_change: Callable[[_T], object] | None=None, ignore_unknown: bool=False, cache_file: str | PathLike[str] | None=None, name: str | None=None, allow_empty: bool=False, lazy: bool=False) -> ConfigWatch[_T]:
         """Follow the configuration at `path`, as an object of the class `cls`.
 
             with zk.config("/settings", Settings) as config:
@@ -647,7 +648,10 @@ class Client(Operations):
             returned. If that raises, the release counts as refused, although `current` has it.
             Only the log has the reason for refusing a znode that not everybody may read.
         allow_empty: whether a znode without any data in or below it gives the defaults of `cls`.
-            Otherwise it is refused, because `ensure_path` makes such a znode too."""
+            Otherwise it is refused, because `ensure_path` makes such a znode too.
+        lazy: whether a shared client connects only at the first use of the result, which may then
+            raise Away. A module can thus be imported without servers. Together with `on_change`,
+            this raises ValueError. Other clients are open already, and ignore the option."""
 
     def typed(self, path: str, cls: type[_T], *, codec: Codec=...) -> Typed[_T]:
         """Return the znode at `path` as an object of a class, to get, put, create and update.
@@ -657,7 +661,7 @@ class Client(Operations):
 
         `codec` is the format of the data; see `JSON`, the default, for the supported classes."""
 
-    def lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
+    def lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | timedelta | None=None, wait: bool | float | timedelta=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
         """Hold the exclusive lock at `path`.
 
             with zk.lock("/locks/nightly", b"host 7") as held:
@@ -678,7 +682,7 @@ class Client(Operations):
         this path. A try is refused only if somebody held the lock or stood ahead at some moment of
         the call. If the servers have shown that, the error is also a Taken; in an outage it is not."""
 
-    def write_lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
+    def write_lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | timedelta | None=None, wait: bool | float | timedelta=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
         """Hold the read/write lock at `path` alone: no other writer is inside, and no reader.
 
             with zk.write_lock("/locks/table") as held:
@@ -687,7 +691,7 @@ class Client(Operations):
         In the layout "coord" this is `lock`. See there for `data`, `layout`, `timeout`, `wait` and
         `prove`, and for the errors TimedOut, Taken, LockLost and RuntimeError."""
 
-    def read_lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[ReadHeld]:
+    def read_lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | timedelta | None=None, wait: bool | float | timedelta=True, prove: Prove | None=None) -> AbstractContextManager[ReadHeld]:
         """Hold the read/write lock at `path` together with other readers.
 
             with zk.read_lock("/locks/table") as held:
@@ -700,7 +704,7 @@ class Client(Operations):
         earlier ones. See `lock` for `data`, `layout`, `timeout`, `wait` and `prove`, and for the
         errors TimedOut, Taken, LockLost and RuntimeError."""
 
-    def lock_all(self, paths: Sequence[str], data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[tuple[Held, ...]]:
+    def lock_all(self, paths: Sequence[str], data: bytes=b'', *, layout: LayoutName='coord', timeout: float | timedelta | None=None, wait: bool | float | timedelta=True, prove: Prove | None=None) -> AbstractContextManager[tuple[Held, ...]]:
         """Hold several locks, all or none; the holds come in the order of the sorted paths.
 
             with zk.lock_all(["/accounts/7", "/accounts/3"]) as (three, seven):
@@ -710,7 +714,7 @@ class Client(Operations):
         named twice. See `lock` for `data`, `layout`, `wait` and `prove`, and for the errors
         TimedOut, Taken, LockLost and RuntimeError. `timeout` limits the wait for all the locks."""
 
-    def semaphore(self, path: str, limit: int | None=None, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
+    def semaphore(self, path: str, limit: int | None=None, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | timedelta | None=None, wait: bool | float | timedelta=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
         """Hold one of the permits of the semaphore at `path`.
 
             with zk.semaphore("/limits/exports", 3):
@@ -736,7 +740,7 @@ class Client(Operations):
         Lowering it revokes no permit. No new one is given until enough have been released. Clients
         in Curator's layout ignore the stored limit."""
 
-    def lead(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[Term]:
+    def lead(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | timedelta | None=None, wait: bool | float | timedelta=True, prove: Prove | None=None) -> AbstractContextManager[Term]:
         """Wait to win the election at `path`, and lead while the block runs.
 
             with zk.lead("/svc", b"host:80") as term:
@@ -755,7 +759,8 @@ class Client(Operations):
 
         layout: as for `lock`."""
 
-    def run_leader(self, path: str, work: Callable[[Term], _Result], data: bytes=b'', *, restart: Backoff | None=None, layout: LayoutName='coord', timeout: float | None=None, prove: Prove | None=None) -> _Result:
+    @overload
+    def run_leader(self, path: str, work: Callable[[Term], _Result], data: bytes=..., *, restart: Backoff | None=..., stop: None=..., layout: LayoutName=..., timeout: float | timedelta | None=..., prove: Prove | None=...) -> _Result:
         """Lead and call `work(term)`, again after each loss; return the result of `work`.
 
             zk.run_leader("/svc", serve, b"host:80", restart=Backoff(longest=60))
@@ -765,12 +770,36 @@ class Client(Operations):
             by `term.check()` or from `term.on_lost`.
         restart: the pauses between an error of `work` and the next candidacy. With None, or when
             the pauses are used up, the error is raised.
+        stop: an Event of `threading`, asyncio or Trio, which a signal handler or any thread may
+            set. No term begins after that, and a standby returns None. A leader's work is not
+            interrupted: it should look at the event too, and return. Its error is then raised,
+            even with `restart`. If that last term is lost, the call returns None.
         timeout: limits each wait to win the election, as for `lock`. TimedOut is raised even with
             `restart`.
 
         See `lead` for `path`, `data`, `layout` and `prove`."""
 
-    def run_shards(self, path: str, shards: int | str, work: Callable[[Shard], object], data: bytes=b'', *, name: str | None=None, check: Callable[[], object] | None=None, check_seconds: float=..., stop: Flag | None=None, grace: float=..., restart: Backoff | None=..., prove: Prove | None=None) -> None:
+    @overload
+    def run_leader(self, path: str, work: Callable[[Term], _Result], data: bytes=..., *, restart: Backoff | None=..., stop: Flag | None, layout: LayoutName=..., timeout: float | timedelta | None=..., prove: Prove | None=...) -> _Result | None:
+        """Lead and call `work(term)`, again after each loss; return the result of `work`.
+
+            zk.run_leader("/svc", serve, b"host:80", restart=Backoff(longest=60))
+
+        work: is cancelled after a loss or `term.resign()`, and runs again in the next term. Only
+            work that itself resigns and then returns ends this call. With threads, stop the work
+            by `term.check()` or from `term.on_lost`.
+        restart: the pauses between an error of `work` and the next candidacy. With None, or when
+            the pauses are used up, the error is raised.
+        stop: an Event of `threading`, asyncio or Trio, which a signal handler or any thread may
+            set. No term begins after that, and a standby returns None. A leader's work is not
+            interrupted: it should look at the event too, and return. Its error is then raised,
+            even with `restart`. If that last term is lost, the call returns None.
+        timeout: limits each wait to win the election, as for `lock`. TimedOut is raised even with
+            `restart`.
+
+        See `lead` for `path`, `data`, `layout` and `prove`."""
+
+    def run_shards(self, path: str, shards: int | str, work: Callable[[Shard], object], data: bytes=b'', *, name: str | None=None, check: Callable[[], object] | None=None, check_seconds: float | timedelta=..., stop: Flag | None=None, grace: float | timedelta=..., restart: Backoff | None=..., prove: Prove | None=None) -> None:
         """Divide shards among the live workers at `path`; call `work(shard)` for each one owned.
 
             zk.run_shards("/workers/orders", 64, serve)
@@ -839,7 +868,7 @@ class Client(Operations):
 
         Others wait for it with `zk.barrier("/migration").wait()`."""
 
-    def double_barrier(self, path: str, count: int, *, timeout: float | None=None, prove: Prove | None=None) -> AbstractContextManager[Round]:
+    def double_barrier(self, path: str, count: int, *, timeout: float | timedelta | None=None, prove: Prove | None=None) -> AbstractContextManager[Round]:
         """Enter a block together with the other clients at `path`, and leave it together.
 
             with zk.double_barrier("/phases/1", 3) as together:
@@ -854,7 +883,7 @@ class Client(Operations):
             for them to leave has no limit.
         prove: as for `lock`."""
 
-    def member(self, path: str, data: bytes=b'', *, name: str | None=None, check: Callable[[], object] | None=None, check_seconds: float=..., timeout: float | None=None) -> AbstractContextManager[Member]:
+    def member(self, path: str, data: bytes=b'', *, name: str | None=None, check: Callable[[], object] | None=None, check_seconds: float | timedelta=..., timeout: float | timedelta | None=None) -> AbstractContextManager[Member]:
         """Be a member of the group at `path` during a block; register again in each new session.
 
             with zk.member("/workers", b"idle", name="host-7") as me:
@@ -882,7 +911,7 @@ class Client(Operations):
         for members in zk.members("/workers"):
             print(sorted(members))  # empty while there is no such group"""
 
-    def discover(self, path: str, strategy: StrategyName='round_robin', *, eject_after: int=..., eject_seconds: float=...) -> AbstractContextManager[Discovery]:
+    def discover(self, path: str, strategy: StrategyName='round_robin', *, eject_after: int=..., eject_seconds: float | timedelta=...) -> AbstractContextManager[Discovery]:
         """Find the instances of a service while a block runs, and pick those that work.
 
             with zk.discover("/services/web") as web:
@@ -908,7 +937,7 @@ class Client(Operations):
 
         Raises ValueError when either number is below 1."""
 
-    def lease(self, path: str, seconds: float, data: bytes=b'', *, timeout: float | None=None, wait: bool | float=True) -> AbstractContextManager[Lease]:
+    def lease(self, path: str, seconds: float | timedelta, data: bytes=b'', *, timeout: float | timedelta | None=None, wait: bool | float | timedelta=True) -> AbstractContextManager[Lease]:
         """Hold a lease while a block runs. It lasts `seconds` at a time and outlives sessions.
 
             with zk.lease("/leases/report", 60, b"host 7") as lease:
@@ -928,7 +957,7 @@ class Client(Operations):
         path: the lease's own znode; other data in it are replaced.
         data: what others see of the holder."""
 
-    def reserve(self, path: str, seconds: float, data: bytes=b'', *, timeout: float | None=None) -> Ticket:
+    def reserve(self, path: str, seconds: float | timedelta, data: bytes=b'', *, timeout: float | timedelta | None=None) -> Ticket:
         """Take the lock at `path` for `seconds`, from 1 to a week, even if this process ends.
 
             ticket = zk.reserve("/exports/7", 600, timeout=0)
@@ -937,7 +966,7 @@ class Client(Operations):
         16 KiB), `timeout`, TimedOut and Taken. Raises Unimplemented with ZooKeeper or an older
         coord."""
 
-    def reservation(self, path: str, ticket: str, *, timeout: float | None=0, takeover: float=...) -> AbstractContextManager[Reservation]:
+    def reservation(self, path: str, ticket: str, *, timeout: float | timedelta | None=0, takeover: float | timedelta=...) -> AbstractContextManager[Reservation]:
         """Renew the reservation at `path` while a block runs, and release it at the end.
 
             ticket = zk.reserve("/exports/7", 600)
@@ -957,7 +986,7 @@ class Client(Operations):
         Raises LockLost if the reservation has ended, also before the block begins. A block that
         gives up raises it too, and releases nothing."""
 
-    def keep(self, path: str, data: bytes=b'', seconds: float=...) -> AbstractContextManager[Kept]:
+    def keep(self, path: str, data: bytes=b'', seconds: float | timedelta=...) -> AbstractContextManager[Kept]:
         """Keep a znode with `data` at `path` during a block, and at most `seconds` after a crash.
 
             with zk.keep("/tasks/7/owner", b"host 7", 60) as kept:
@@ -1017,7 +1046,7 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
         has ended the client, it raises ClientClosed. After the block it keeps its last value, and
         logs one warning."""
 
-    def ready(self, *, timeout: float | None=None) -> _Settings:
+    def ready(self, *, timeout: float | timedelta | None=None) -> _Settings:
         """Wait for the first valid configuration, and return `current`.
 
         It waits while the configuration is missing or invalid; the log says why. Raises NoAuth if
@@ -1093,7 +1122,7 @@ class Discovery:
     def using(self, key: str='', *, where: Callable[[Instance], bool]=...) -> AbstractContextManager[Instance]:
         """Pick an instance for a block, by `key` and `where` as `pick` does; count the outcome."""
 
-    def wait(self, key: str='', *, timeout: float | None=None) -> Instance:
+    def wait(self, key: str='', *, timeout: float | timedelta | None=None) -> Instance:
         """Wait until there is an instance, and pick one.
 
         `key` is as for `pick`. See `Client.lock` for `timeout` and TimedOut."""
@@ -1429,7 +1458,7 @@ class Member:
         registrations use these data even if the call is cancelled. Raises LockLost when the block
         has ended, or ends before they are written."""
 
-    def registered(self, *, timeout: float | None=None) -> None:
+    def registered(self, *, timeout: float | timedelta | None=None) -> None:
         """Wait until the znode exists with the latest data. Raises LockLost after the block.
 
         See `Client.lock` for `timeout` and TimedOut. Taken means that another session has the name."""
@@ -1438,7 +1467,7 @@ class Operations:
     """The operations on znodes: of a client, or tied to a held lock as `Held.client`."""
 
     @overload
-    def create(self, path: str, value: bytes=..., acl: Sequence[Acl] | None=..., *, ephemeral: bool=..., sequence: bool=..., makepath: bool=..., include_data: Literal[False]=..., container: bool=..., ttl: float | None=..., idempotent: bool=..., marked: bool=...) -> str:
+    def create(self, path: str, value: bytes=..., acl: Sequence[Acl] | None=..., *, ephemeral: bool=..., sequence: bool=..., makepath: bool=..., include_data: Literal[False]=..., container: bool=..., ttl: float | timedelta | None=..., idempotent: bool=..., marked: bool=...) -> str:
         """Create a znode; return the path it got, with `include_data` its Stat as well.
 
             zk.create("/app/config", b"{}", makepath=True)
@@ -1460,7 +1489,7 @@ class Operations:
         (no ttl at these servers), SessionExpired (it was ephemeral, and its session has ended)."""
 
     @overload
-    def create(self, path: str, value: bytes=..., acl: Sequence[Acl] | None=..., *, ephemeral: bool=..., sequence: bool=..., makepath: bool=..., include_data: Literal[True], container: bool=..., ttl: float | None=..., idempotent: bool=..., marked: bool=...) -> tuple[str, Stat]:
+    def create(self, path: str, value: bytes=..., acl: Sequence[Acl] | None=..., *, ephemeral: bool=..., sequence: bool=..., makepath: bool=..., include_data: Literal[True], container: bool=..., ttl: float | timedelta | None=..., idempotent: bool=..., marked: bool=...) -> tuple[str, Stat]:
         """Create a znode; return the path it got, with `include_data` its Stat as well.
 
             zk.create("/app/config", b"{}", makepath=True)
@@ -1693,7 +1722,7 @@ class ReadHeld(Held):
     with zk.read_lock("/locks/table") as reading:
         print(reading.token, zk.get_children("/jobs"))"""
 
-    def upgrade(self, *, timeout: float | None=None, wait: bool | float=True) -> AbstractContextManager[Held]:
+    def upgrade(self, *, timeout: float | timedelta | None=None, wait: bool | float | timedelta=True) -> AbstractContextManager[Held]:
         """Hold the lock exclusively for an inner block, without releasing it in between.
 
             with zk.read_lock("/table") as reading:
@@ -1777,7 +1806,7 @@ class Shard(Held):
 
         During a hand-over, `check` and `client` still work."""
 
-    def wait_stopping(self, timeout: float | None=None) -> bool:
+    def wait_stopping(self, timeout: float | timedelta | None=None) -> bool:
         """Wait until `stopping` is true, or for `timeout` seconds; return `stopping`.
 
         async def work(shard):
@@ -1884,7 +1913,7 @@ class Transaction:
     results: list[str | Stat | None]
     """After the commit, what `commit` returned."""
 
-    def create(self, path: str, value: bytes=b'', acl: Sequence[Acl] | None=None, *, ephemeral: bool=False, sequence: bool=False, container: bool=False, ttl: float | None=None) -> None:
+    def create(self, path: str, value: bytes=b'', acl: Sequence[Acl] | None=None, *, ephemeral: bool=False, sequence: bool=False, container: bool=False, ttl: float | timedelta | None=None) -> None:
         """Create a znode; the result is its path.
 
         See `Client.create` for `value`, `acl`, `ephemeral`, `sequence`, `container` and `ttl`."""
@@ -2049,7 +2078,7 @@ class WorkQueue:
         Raises OutcomeUnknown when the queue was deleted while a reply was lost, NoNode when the
         hold of the `guard` has ended, and ValueError if kazoo has entries in the queue."""
 
-    def claim(self, *, timeout: float | None=None, wait: bool | float=True) -> AbstractContextManager[Claim]:
+    def claim(self, *, timeout: float | timedelta | None=None, wait: bool | float | timedelta=True) -> AbstractContextManager[Claim]:
         """Work on an entry while a block runs.
 
         Waits for an entry: see `Client.lock` for `timeout`, `wait` and TimedOut. The entry is
