@@ -1,11 +1,13 @@
 """Makes an object of the user's class from the files of one release."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from coord.client import conversion
 from coord.client._configuration.empty_documents import Meaning, is_emptied_znode
 from coord.client._configuration.file_fields import FileFields
+from coord.client._conversion.problems import Problem
 from coord.client.conversion import BadData, Codec
 
 NO_DATA = (
@@ -41,19 +43,29 @@ class ReleaseDecoder:
         if "/" not in files:
             raise BadData([f"the configuration's znode {self._path} does not exist"])
         data = files["/"] or b""
-        allow_empty, ignore_unknown = self._allow_empty, self._ignore_unknown
-        fields = FileFields(
-            files, self._codec, self._path, allow_empty=allow_empty, ignore_unknown=ignore_unknown
-        )
+        fields = self._fields(files)
         if any(each != b"" for path, each in files.items() if path != "/"):
             value = fields.make(self._cls)
         else:
             value = self._decode_znode(data, fields)
-            if not allow_empty and is_emptied_znode(self._codec, data, self._cls):
+            if not self._allow_empty and is_emptied_znode(self._codec, data, self._cls):
                 return Decoded(value, {"/": Meaning.EMPTIED}, {})
         empty = fields.empty_files
         filled = {path: bool(each) for path, each in files.items() if path not in empty}
         return Decoded(value, empty, filled)
+
+    def paths_of(self, problems: Sequence[Problem], files: Mapping[str, bytes]) -> list[str]:
+        """Return the file or folder of each problem that `decode` has found in these files."""
+        fields = self._fields(files)
+        with suppress(BadData):
+            fields.read(self._cls)
+        return [f"/{each.file}" if each.file else fields.path_of(each.key) for each in problems]
+
+    def _fields(self, files: Mapping[str, bytes | None]) -> FileFields:
+        allow_empty, ignore_unknown = self._allow_empty, self._ignore_unknown
+        return FileFields(
+            files, self._codec, self._path, allow_empty=allow_empty, ignore_unknown=ignore_unknown
+        )
 
     def _made_of(self, raw: Any) -> Any:
         return conversion.structured(

@@ -5,11 +5,13 @@ from typing import TypeVar, cast
 
 import attrs
 
+from coord.client._conversion.problems import Problem
 from coord.client.config_watch import ConfigOptions
 from coord.client.conversion import JSON, BadData, Codec, bad_data, problems_of
 from coord.client.releases import is_any_mark, is_report
 from coord.publishing.applying import FolderPath, first_release
 from coord.publishing.edits import PublishError
+from coord.publishing.folder import LocalZnode
 
 T = TypeVar("T")
 
@@ -44,17 +46,25 @@ def load_config(
         znodes = first_release(layers)
     except PublishError as error:
         raise BadData([str(error)]) from None
-    root = znodes["/"]
-    if root.data:  # a reader then ignores the znodes below
-        files = {"/": root.data}
-    else:
-        files = {path: each.data or b"" for path, each in znodes.items() if not is_report(path)}
-        files = {path: data for path, data in files.items() if not is_any_mark(path, data)}
+    files = _read_by_a_reader(znodes)
+    decoder = options.decoder(", ".join(map(str, layers)), cls, codec)
     try:
-        decoded = options.decoder(", ".join(map(str, layers)), cls, codec).decode(files)
+        return cast("T", decoder.decode(files).value)
     except BadData as error:
-        if not root.data:
-            raise
-        problems = [attrs.evolve(each, file=str(root.file)) for each in problems_of(error)]
-        raise bad_data(problems) from None
-    return cast("T", decoded.value)
+        problems = problems_of(error)
+        places = map(znodes.get, decoder.paths_of(problems, files))
+        raise bad_data([*map(_in_file, problems, places)]) from error.__cause__
+
+
+def _read_by_a_reader(znodes: dict[str, LocalZnode]) -> dict[str, bytes]:
+    files = {path: each.data or b"" for path, each in znodes.items() if not is_report(path)}
+    if files["/"]:  # a reader then ignores the znodes below
+        return {"/": files["/"]}
+    return {path: data for path, data in files.items() if not is_any_mark(path, data)}
+
+
+def _in_file(problem: Problem, znode: LocalZnode | None) -> Problem:
+    """Name the file with its layer. A directory may be a merger of several layers."""
+    if znode is None or znode.data is None:
+        return problem
+    return attrs.evolve(problem, file=str(znode.file))

@@ -55,7 +55,9 @@ class _OverrideBlock(Generic[T]):
         """The real class, and one for each open block. The last is in force."""
         real = self._classes[0]
         fixed = _FixedForThreads if hasattr(real, "close") else _FixedForTasks
-        self._class = type(real.__name__, (fixed, real), {"current": property(lambda _: value)})
+        # Copy the members: Python refuses to change to a class with another first base.
+        members = {**vars(_Fixed), **vars(fixed), "current": property(lambda _: value)}
+        self._class = type(real.__name__, (real,), members)
 
     def __enter__(self) -> T:
         self._classes.append(self._class)
@@ -70,6 +72,8 @@ class _OverrideBlock(Generic[T]):
 class _Fixed:
     """The members that an override replaces."""
 
+    __slots__ = ()  # so that there is no `__dict__` to copy
+
     current: object
     _classes: list[Any]
 
@@ -83,6 +87,8 @@ class _Fixed:
 
 
 class _FixedForThreads(_Fixed):
+    __slots__ = ()
+
     def ready(self, *, timeout: object = None) -> object:
         seconds_to_wait(timeout)  # a wrong argument must fail the test
         return self.current
@@ -98,6 +104,8 @@ class _FixedForThreads(_Fixed):
 
 
 class _FixedForTasks(_Fixed):
+    __slots__ = ()
+
     async def ready(self, *, timeout: object = None) -> object:
         seconds_to_wait(timeout)
         return self.current
