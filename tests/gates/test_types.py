@@ -17,7 +17,7 @@ from documentation import names
 
 from coord import client
 from tests.client.flavours.rewriting import FLAVOURS, in_flavour
-from tests.support.pages import ROOT, linked_programs, page
+from tests.support.pages import PAGES, ROOT, blocks, linked_programs, page
 
 SLIPS = """\
 from coord import client
@@ -33,10 +33,32 @@ async def slips(zk: client.Client, held: client.Held, hosts: str) -> None:
     held.token + "1"  # slip
     zk.lock("/a").token  # slip
     client.Helt  # slip
+    testing.override(zk.config("/a", int), "7")  # slip
     client.connect(hosts, sesion_timeout=6)  # slip
     async with testing.ensemble() as servers:
         servers.connect(sesion_timeout=6)  # slip
         await servers.expire("zk")  # slip
+"""
+
+EXACT_TYPES = """\
+import threading
+from datetime import timedelta
+from typing import assert_type
+from coord import client
+from coord.client import testing
+
+async def work(term: client.Term) -> int:
+    return 7
+
+async def results(zk: client.Client, stop: threading.Event) -> None:
+    assert_type(await zk.run_leader("/a", work), int)
+    assert_type(await zk.run_leader("/a", work, stop=stop), int | None)
+    with testing.override(zk.config("/a", int, lazy=True), testing.load_config("a", int)) as rate:
+        assert_type(rate, int)
+
+async def durations(time: timedelta) -> None:
+    async with client.connect(session_timeout=time) as zk, zk.lease("/a", time, timeout=time):
+        await zk.run_leader("/a", work, restart=client.Backoff(time, time), timeout=time)
 """
 
 WAITING_SLIPS = """\
@@ -100,7 +122,10 @@ def programs():
     yield "usage", (folder / "usage.py").read_text()
     for name, program in linked_programs(page("guide/programs")).items():
         yield f"page_{name.replace('.', '_')}", program
+    for number, program in enumerate(blocks(PAGES["README.md"], "python")):
+        yield f"page_readme_{number}", program
     for flavour in FLAVOURS:
+        yield f"usage_{flavour}", in_flavour(EXACT_TYPES, flavour)
         yield f"ten_{flavour}", in_flavour((folder / "programs.py").read_text(), flavour)
         yield f"slips_{flavour}", in_flavour(SLIPS, flavour) + OWN_SLIPS[flavour]
     for flavour in FLAVOURS[1:]:
@@ -164,3 +189,12 @@ def test_the_type_checkers_find_each_planted_mistake_and_nothing_else(errors, fl
 @pytest.mark.parametrize("flavour", FLAVOURS[1:])
 def test_each_public_name_is_known_and_none_is_any(errors, flavour):
     assert errors[f"public_{flavour}"] == {}
+
+
+def test_each_duration_of_a_method_may_be_a_timedelta():
+    methods = re.findall(
+        r"def \w+\(self.*\)", (ROOT / "client" / "blocking.pyi").read_text("utf-8")
+    )
+    durations = re.findall(r"\w+: [\w |]*\bfloat\b[\w |]*", "\n".join(methods))
+    assert len(durations) > 30
+    assert [each for each in durations if "timedelta" not in each] == []

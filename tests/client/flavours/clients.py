@@ -1,11 +1,14 @@
 """A client of one replica in memory, for threads and for asyncio."""
 
 import asyncio
+import socket
+from contextlib import contextmanager
 
 import pytest
 
 from coord import client
-from coord.client import blocking, testing
+from coord.client import blocking, shared, testing
+from coord.client._network import dev_addresses
 
 
 @pytest.fixture
@@ -16,6 +19,25 @@ def zk():
         servers.connect(session_timeout=40) as zk,
     ):
         yield zk
+
+
+@pytest.fixture
+def no_servers(monkeypatch):
+    """No servers are named, and no `coord dev` answers, so a shared client's use raises Away."""
+    monkeypatch.delenv("COORD_HOSTS", raising=False)
+    monkeypatch.setattr(shared, "_clients", {})
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        monkeypatch.setattr(dev_addresses, "DEV_ADDRESSES", (closed.getsockname(),))
+        yield
+
+
+@contextmanager
+def intercepting(rate):
+    """Lead the shared clients to a replica that has the znode /rate."""
+    with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.intercept():
+        blocking.shared().put("/rate", rate)
+        yield
 
 
 def in_asyncio(program):

@@ -1,6 +1,7 @@
 """Elections: leading is a hold; everybody can observe who leads."""
 
 import itertools
+import threading
 from functools import partial
 
 import pytest
@@ -401,3 +402,137 @@ async def test_an_observer_sees_the_reader_that_a_writer_of_curator_leaves_behin
         reader = candidate(fake, 0, "_c_b-__READ__{:010d}")
         fake.tree.delete(writer)
         assert (await anext(leaders)).token == (await zk.exists(reader)).czxid
+
+
+# Stopping.
+async def never(_term):
+    raise AssertionError("a term has begun")
+
+
+async def set_after(seconds, stop):
+    await trio.sleep(seconds)
+    stop.set()
+
+
+async def test_a_candidate_that_is_stopped_already_writes_nothing(zk):
+    (stop := trio.Event()).set()
+    assert await zk.run_leader("/svc", never, stop=stop) is None
+    assert not await zk.exists("/svc")
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+async def test_a_stopped_standby_returns_none_and_leaves(autojump_clock, nursery, is_cut_off):
+    async def stop_later():
+        await trio.sleep(1)
+        if is_cut_off:
+            servers.partition(zk)
+        await set_after(1, stop)
+
+    stop = trio.Event()
+    async with (
+        testing.ensemble(1) as servers,
+        servers.connect() as zk,
+        servers.connect() as other,
+        other.lead("/svc"),
+    ):
+        nursery.start_soon(stop_later)
+        began = trio.current_time()
+        with trio.fail_after(60):
+            assert await zk.run_leader("/svc", never, stop=stop) is None
+        assert trio.current_time() - began < 3.2
+        servers.heal()
+        await trio.sleep(20)
+        assert not (await other.describe_lock("/svc")).waiters
+
+
+async def test_a_standby_that_wins_just_after_the_stop_begins_no_term(fake, zk, other):
+    stop = trio.Event()
+    async with trio.open_nursery() as nursery, other.lead("/svc"):
+        nursery.start_soon(partial(zk.run_leader, "/svc", never, stop=stop))
+        await trio.sleep(1.001)
+        stop.set()
+    assert fake.tree.names("/svc") == []
+
+
+async def test_a_standby_whose_client_closes_just_after_the_stop_returns_none(fake, other):
+    async def stand():
+        results.append(await zk.run_leader("/svc", never, stop=stop))
+
+    stop, results = trio.Event(), []
+    async with other.lead("/svc"), trio.open_nursery() as nursery, fake.connect() as zk:
+        nursery.start_soon(stand)
+        await trio.sleep(1.001)
+        stop.set()
+    assert results == [None]
+
+
+async def test_a_stop_ends_the_pause_between_restarts(zk, nursery):
+    nursery.start_soon(set_after, 1, stop := trio.Event())
+    with trio.fail_after(2):
+        restart = client.Backoff(100, 100)
+        assert await zk.run_leader("/svc", lambda _: 1 / 0, restart=restart, stop=stop) is None
+
+
+async def test_a_stopped_leader_finishes_its_work(zk):
+    async def work(term):
+        stop.set()
+        await trio.sleep(3)
+        term.check()
+        return "done"
+
+    stop = trio.Event()
+    assert await zk.run_leader("/svc", work, stop=stop) == "done"
+
+
+@pytest.mark.parametrize("error", [KeyError(), ExceptionGroup("", [KeyError()]), SystemExit()])
+async def test_an_error_of_the_last_work_is_raised_as_it_is_despite_restart(zk, error):
+    async def work(_term):
+        stop.set()
+        await trio.sleep(1)
+        raise error
+
+    with pytest.raises(type(error)) as caught:
+        await zk.run_leader("/svc", work, restart=client.Backoff(), stop=(stop := trio.Event()))
+    assert repr(caught.value) == repr(error)
+
+
+async def test_a_candidate_rejoins_after_a_loss_only_until_it_is_stopped(fake, zk, caplog):
+    async def work(term):
+        terms.append(term)
+        if len(terms) == 2:
+            stop.set()
+        fake.expire(zk.session.id)
+        await trio.sleep_forever()
+
+    stop, terms = trio.Event(), []
+    assert await zk.run_leader("/svc", work, stop=stop) is None
+    assert len(terms) == 2
+    assert caplog.text.count("joins the election again") == 1
+
+
+async def test_a_candidate_with_a_stop_can_still_time_out_and_be_cancelled(zk, other):
+    async with other.lead("/svc"):
+        with pytest.raises(client.TimedOut):
+            await zk.run_leader("/svc", never, stop=trio.Event(), timeout=1)
+        with pytest.raises(trio.TooSlowError), trio.fail_after(1):
+            await zk.run_leader("/svc", never, stop=trio.Event())
+
+
+@pytest.mark.parametrize("odd", [True, False, 0, trio.Event, print])
+async def test_a_stop_must_be_an_event(zk, odd):
+    with pytest.raises(ValueError, match="stop must be an Event"):
+        await zk.run_leader("/svc", never, stop=odd)
+
+
+@pytest.mark.parametrize("run", [in_asyncio, in_threads])
+def test_threads_and_asyncio_get_the_error_of_the_last_work(run):
+    def work(_term):
+        stop.set()
+        raise KeyError
+
+    async def async_work(term):
+        work(term)
+
+    stop, chosen = threading.Event(), work if run is in_threads else async_work
+    with pytest.raises(KeyError):
+        run(lambda zk: zk.run_leader("/svc", chosen, restart=client.Backoff(), stop=stop))
