@@ -442,7 +442,7 @@ async def test_a_stopped_standby_returns_none_and_leaves(autojump_clock, nursery
         assert trio.current_time() - began < 3.2
         servers.heal()
         await trio.sleep(20)
-        assert not (await other.describe_lock("/svc")).waiters
+        assert not (await other.describe_lock("/svc")).waiting
 
 
 async def test_a_standby_that_wins_just_after_the_stop_begins_no_term(fake, zk, other):
