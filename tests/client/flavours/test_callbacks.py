@@ -10,6 +10,7 @@ import trio
 
 from coord import client
 from coord.client import blocking, testing
+from tests.client.flavours.clients import in_asyncio
 from tests.support.processes import wait_for
 
 # On a busy machine, a check may be cancelled before its coroutine has begun.
@@ -160,3 +161,16 @@ def test_an_async_on_lost_is_refused_as_early_as_it_shows(zk, monkeypatch):
         term.on_lost(in_lambda(never_awaited))
         term.resign()
     assert "on_lost must not be async" in str(raised.get(timeout=60).exc_value)
+
+
+def test_a_leaders_work_does_not_begin_if_its_busy_event_loop_sets_stop_after_the_win():
+    async def main(zk):
+        stop = asyncio.Event()
+        leading = asyncio.create_task(zk.run_leader("/svc", lambda _term: "begun", stop=stop))
+        await asyncio.sleep(0)
+        wait_for(lambda: zk.session.holds, "the win")  # blocks the loop
+        zk._thread.ask(lambda: None)  # the Trio thread has now asked for the work
+        stop.set()
+        assert await leading is None
+
+    in_asyncio(main)
