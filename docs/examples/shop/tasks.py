@@ -1,26 +1,16 @@
 """The Celery job that ships the paid orders, in one worker at a time."""
 
-import os
 import time
 from contextlib import ExitStack
-from json import JSONDecodeError
 
 from celery import Celery, signals
-from kombu.transport import filesystem
 
+import celeryconfig
 import database
 from coord import client
 from settings import config, label, zk
 
-BROKER = os.environ.get("CELERY_BROKER_URL", "filesystem://")
-app = Celery("shop", broker=BROKER)
-if BROKER == "filesystem://":  # the messages are files in the folder `queue`
-    os.makedirs("queue", exist_ok=True)
-    folders = ["data_folder_in", "data_folder_out", "control_folder"]
-    app.conf.broker_transport_options = dict.fromkeys(folders, "queue")
-    app.conf.worker_enable_remote_control = False
-    # This broker can hand out a half-written message. Let Celery drop it instead of exiting.
-    filesystem.Transport.connection_errors += (JSONDecodeError,)
+app = Celery("shop", config_source=celeryconfig)
 
 
 @signals.worker_init.connect

@@ -22,25 +22,27 @@ from tests.support.servers import CoordEnsemble
 SHOP = EXAMPLES / "shop"
 TUTORIAL = page("guide/tutorial")
 FILES = dict(re.findall(r"(?ms)^Save this as `(\S+)`:\n\n```\w+\n(.*?)^```$", TUTORIAL))
+[COPIED] = re.findall(r'cp "\$clone/docs/examples/shop/(\S+)" \.', TUTORIAL)
 ELECTION = "/shop/scheduler"
 SHIPPING = "/shop/locks/shipping"
 
 
 @pytest.fixture
 def folder(tmp_path, monkeypatch):
-    """A folder with only the files that the tutorial shows."""
+    """A folder with only the files that the tutorial shows or copies."""
     pytest.importorskip("celery")
     pytest.importorskip("fastapi")
     monkeypatch.delenv("CELERY_BROKER_URL", raising=False)
     (folder := tmp_path / "shop").mkdir()
     for name, text in FILES.items():
         (folder / name).write_text(text)
+    shutil.copy(SHOP / COPIED, folder)
     return folder
 
 
-def test_the_tutorial_shows_each_file_of_the_example_in_full():
+def test_the_tutorial_shows_or_copies_each_file_of_the_example():
     sources = [path for path in SHOP.iterdir() if path.suffix in (".py", ".txt", ".ini")]
-    assert {path.name: path.read_text() for path in sources} == FILES
+    assert {path.name: path.read_text() for path in sources if path.name != COPIED} == FILES
     assert set(blocks(TUTORIAL, "python")) <= set(FILES.values())
     for path in (SHOP / "conf").iterdir():
         assert f"echo {path.read_text().strip()} > conf/{path.name}\n" in TUTORIAL
