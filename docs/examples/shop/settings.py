@@ -25,7 +25,12 @@ class Settings:
 
 zk = client.blocking.shared(wait=False)
 config = zk.config(
-    "/shop/settings", Settings, cache_file="settings.cache", name="shop", ignore_unknown=True
+    "/shop/settings",
+    Settings,
+    lazy=True,
+    cache_file="settings.cache",
+    name="shop",
+    ignore_unknown=True,
 )
 
 

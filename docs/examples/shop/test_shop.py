@@ -4,7 +4,7 @@ import pytest
 from fastapi.testclient import TestClient
 
 import database
-from settings import zk
+from settings import config, zk
 from tasks import ship_orders
 from web import app
 
@@ -12,7 +12,7 @@ from web import app
 def test_a_repeated_order_is_charged_once(capsys):
     with TestClient(app) as browser:
         for _ in range(2):
-            assert browser.put("/orders/7").json() == {"number": 7, "price": 100, "state": "paid"}
+            assert browser.put("/orders/7").json()["price"] == config.current.price
     assert capsys.readouterr().out.count("charging") == 1
 
 

@@ -53,6 +53,7 @@ def test_the_requirements_do_not_fetch_coord_from_an_index():
 
 
 def test_the_shops_own_tests_pass_without_servers_and_leave_its_data_alone(folder):
+    shutil.copytree(SHOP / "conf", folder / "conf")
     assert "5 passed" in run_python(
         "-m", "pytest", folder=folder, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1"
     )
