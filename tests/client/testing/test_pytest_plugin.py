@@ -228,12 +228,13 @@ def test_plain():
 async def test_asyncio():
     assert (config.ready(), shipped.add(1)) == (1, 1)
 """
-CONFTEST = example(page("guide/testing"), "conftest")
+CONFTEST = example(page("reference/processes"), "conftest")
+EARLY_SERVERS = example(page("guide/testing"), "early-servers")
 
 
 @pytest.mark.parametrize(
     ("conftest", "tests"),
-    [(CONFTEST, GLOBALS), (CONFTEST.partition("@pytest.fixture")[0], WIDER)],
+    [(CONFTEST, GLOBALS), (EARLY_SERVERS, WIDER)],
     ids=["settings that are read at import", "without in_memory, fixtures of wider scope"],
 )
 def test_the_manuals_conftest_covers(tmp_path, conftest, tests):

@@ -65,6 +65,7 @@ EXAMPLES = [
     for title, code, output in python_examples()
     if "pytest" not in code  # tests/client/testing/test_servers.py runs those
     if "psycopg" not in code  # tests/ensemble/library/test_postgresql.py runs those
+    if "mysite" not in code  # tests/ensemble/library/test_django.py runs those
     if "Flask(" not in code  # tests/ensemble/library/test_guide.py runs those
 ]
 

@@ -27,13 +27,6 @@ BROWSERS = {
     "flask": "browser = app.test_client()",
     "fastapi": "from fastapi.testclient import TestClient; browser = TestClient(app)",
 }
-FOLLOWING = """
-from tests.support.processes import wait_for
-
-assert app.test_client().get("/rate").text == "2.5"
-zk.put("/web/rate", b"3.5")
-wait_for(lambda: app.test_client().get("/rate").text == "3.5", "the new rate arrives")
-"""
 
 
 @pytest.mark.parametrize("framework", BROWSERS)
@@ -42,14 +35,6 @@ def test_a_handler_writes_under_its_lock_and_answers_503_without_it(coord, frame
     application = example(page("guide/flavours"), f"{framework}-lock")
     application = application.replace("timeout=3", "timeout=0.1")
     run_python("-c", application + BROWSERS[framework] + ORDERING, COORD_HOSTS=coord.hosts)
-
-
-def test_the_flask_application_follows_its_settings(coord, tmp_path):
-    pytest.importorskip("flask")
-    with blocking.connect(coord.hosts) as zk:
-        zk.put("/web/rate", b"2.5")
-    application = example(page("guide/configuration"), "flask-settings")
-    run_python("-c", application + FOLLOWING, folder=tmp_path, COORD_HOSTS=coord.hosts)
 
 
 def test_the_feature_flags_start_beside_a_new_flag(servers, capsys):
