@@ -6,6 +6,7 @@ Output:
     shard 7 has computed 4999950000
 """
 
+import signal
 import threading
 
 from coord import client
@@ -26,5 +27,6 @@ def work(shard: client.blocking.Shard) -> None:
         shard.wait_stopping(1)  # outside the semaphore, so that other shards get their turn
 
 
+signal.signal(signal.SIGTERM, lambda *_: stop.set())
 with client.blocking.connect(wait=False) as zk:
     zk.run_shards("/workers/reports", 64, work, stop=stop)

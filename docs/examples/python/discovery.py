@@ -10,6 +10,8 @@ Output:
     asking 10.0.0.2:8080
 """
 
+import signal
+
 import trio
 
 from coord import client
@@ -21,15 +23,23 @@ async def instance(zk: client.Client, address: str, *, task_status: trio.TaskSta
         await trio.sleep_forever()  # serve
 
 
+async def cancel_at_sigterm(scope: trio.CancelScope) -> None:
+    """Without this, a stopped instance would stay registered until its session expires."""
+    with trio.open_signal_receiver(signal.SIGTERM) as signals:
+        await anext(signals)
+        scope.cancel()
+
+
 async def main() -> None:
     async with client.connect() as zk, trio.open_nursery() as nursery:
+        nursery.start_soon(cancel_at_sigterm, nursery.cancel_scope)
         for number in (1, 2):
             await nursery.start(instance, zk, f"10.0.0.{number}:8080")
         async with zk.discover("/services/web") as web:
             for _ in range(4):
                 with web.using() as chosen:  # an error in here counts against this instance
                     print("asking", chosen.address)
-        nursery.cancel_scope.cancel()
+        nursery.cancel_scope.cancel()  # for this example; without it the instances serve on
 
 
 trio.run(main)

@@ -5,7 +5,8 @@ Output:
 """
 
 import asyncio
-from contextlib import closing
+import signal
+from contextlib import closing, suppress
 
 from coord import client
 
@@ -26,8 +27,11 @@ async def serve(term: client.asyncio.Term) -> None:
 
 
 async def main() -> None:
-    async with client.asyncio.connect() as zk:
+    if task := asyncio.current_task():  # at SIGTERM, close the port and hand over at once
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+    async with client.asyncio.connect(wait=False) as zk:  # it also starts during an outage
         await zk.run_leader("/services/greeter", serve, restart=client.Backoff(longest=60))
 
 
-asyncio.run(main())
+with suppress(asyncio.CancelledError):
+    asyncio.run(main())

@@ -31,7 +31,6 @@ async def hot_standby(zk: client.Client) -> None:
 
     token = await zk.run_leader("/services/greeter", serve, restart=client.Backoff(longest=60))
     assert_type(token, int)
-    assert issubclass(client.ClientClosed, Exception)  # it ends a standby's wait
 
 
 async def feature_flags(zk: client.Client) -> None:
@@ -65,8 +64,11 @@ async def work_queue(zk: client.Client) -> None:
     queue = zk.queue("/thumbnails")
     await queue.put(b"image")
     while await queue.size():
-        async with queue.claim() as claim, claim.finish() as both:
-            both.create(f"/results/{claim.id}", b"small " + claim.data)
+        try:
+            async with queue.claim(timeout=1) as claim, claim.finish() as both:
+                both.create(f"/results/{claim.id}", b"small " + claim.data)
+        except (client.TimedOut, client.LockLost):
+            continue
     assert_type(await zk.get_children("/results"), list[str])
 
 
