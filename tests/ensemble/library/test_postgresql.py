@@ -118,7 +118,7 @@ def test_the_standby_takes_over_from_a_paused_leader_which_then_stands_by_again(
         token = max(tokens(second))
         os.kill(first.pid, signal.SIGCONT)
         assert max(tokens(first)) < token
-        second.kill()
+        assert second.terminate() == 0
         wait_for(lambda: max(tokens(first)) > token, "the first one leads again")
 
 

@@ -1,4 +1,4 @@
-"""The guide's scheduler in real web servers, and its SIGTERM handler, in real processes."""
+"""The guide's scheduler in real web servers."""
 
 import os
 import re
@@ -9,7 +9,7 @@ from itertools import groupby
 import pytest
 
 from coord.client import blocking
-from tests.support.pages import PYTHON_PROGRAMS, example, page
+from tests.support.pages import PYTHON_PROGRAMS
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 
 SHOP = "from flask import Flask\napp = Flask(__name__)\n"
@@ -72,15 +72,3 @@ def test_one_worker_runs_the_jobs_and_another_takes_over_after_sigterm(zk, tmp_p
     zk.sync()
     assert contenders(zk, "/leaders/scheduler") == 0, "the standby has left too"
     assert "Traceback" not in server.output
-
-
-def test_the_guides_handler_resigns_at_sigterm(zk, tmp_path):
-    program = example(page("guide/locks"), "sigterm") + "    signal.pause()\n"
-    leader = ServerProcess([sys.executable, "-c", program], tmp_path)
-    leader.start()
-    try:
-        wait_for(lambda: "leading" in leader.output, "it leads")
-    finally:
-        status = leader.terminate()
-    zk.sync()
-    assert (status, contenders(zk, "/leaders/web")) == (0, 0)

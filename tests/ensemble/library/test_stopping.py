@@ -1,0 +1,125 @@
+"""The manual's long-running programs stop cleanly at SIGTERM, and go on after a loss."""
+
+import re
+import signal
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from coord.client import blocking
+from tests.support.pages import PYTHON_PROGRAMS, example, page
+from tests.support.processes import ServerProcess, wait_for
+
+GUIDE = page("guide/locks")
+
+
+def edited(program, old, new):
+    assert program.count(old) == 1
+    return program.replace(old, new)
+
+
+# The examples end by themselves. Each edit makes one run on, as its reader would.
+SERVICES = {
+    "sigterm": ("  # serve here", "; signal.pause()"),
+    "sigterm-asyncio": ("  # serve here", "; await asyncio.Future()"),
+    "hot_standby": ("writer.close()", "await server.serve_forever()"),
+    "discovery": ("nursery.cancel_scope.cancel()", "pass"),
+    "computing_shards": ("    stop.set()", "    pass"),
+}
+
+
+@pytest.fixture
+def zk(coord, monkeypatch):
+    """A client in an empty chroot, which the programs use too."""
+    monkeypatch.setenv("COORD_HOSTS", f"{coord.hosts}/stopping")
+    with blocking.connect(coord.hosts) as housekeeper:
+        housekeeper.create("/stopping")
+        with blocking.connect() as client:
+            yield client
+        housekeeper.sync()
+        housekeeper.delete("/stopping", recursive=True)
+
+
+@pytest.fixture
+def start(zk, tmp_path):
+    """Starts a program, and waits for its first line."""
+    with ExitStack() as stack:
+
+        def started(program):
+            process = ServerProcess([sys.executable, "-u", "-c", program], tmp_path)
+            process.start()
+            stack.callback(process.kill)
+            wait_for(lambda: "\n" in process.output, "the program works")
+            return process
+
+        yield started
+
+
+def ephemerals(zk, path=""):
+    for name in zk.get_children(path or "/", sync=True):
+        child = f"{path}/{name}"
+        if stat := zk.exists(child):
+            yield from [child] if stat.ephemeral_owner else ephemerals(zk, child)
+
+
+@pytest.mark.parametrize("name", SERVICES)
+def test_a_service_releases_everything_at_sigterm_and_exits_with_0(zk, start, name):
+    service = start(edited(PYTHON_PROGRAMS.get(name) or example(GUIDE, name), *SERVICES[name]))
+    assert any(ephemerals(zk))
+    assert service.terminate() == 0
+    assert "Traceback" not in service.output
+    assert list(ephemerals(zk)) == []
+
+
+def test_the_subprocess_under_a_lock_ends_with_its_holder_at_sigterm(start):
+    handler = example(GUIDE, "sigterm").partition("\nwith ")[0]
+    announce_wait = (
+        "import subprocess\n"
+        "class Announcing(subprocess.Popen):\n"
+        "    def wait(self):\n"
+        "        print(self.pid)\n"
+        "        return super().wait()\n"
+    )
+    program = edited(example(GUIDE, "subprocess"), "subprocess.Popen", "Announcing")
+    holder = start(handler + announce_wait + edited(program, '"0.1"', '"300"'))
+    backup = Path("/proc", holder.output.split()[0])
+    assert holder.terminate() == 0
+    assert not backup.exists()
+
+
+def queue_worker(*work):
+    """The example, with these lines at the start of each claim's block."""
+    lines = ["print('attempt', claim.attempt)", *work, "both.create"]
+    indented = "\n".join(rf"\1{line}" for line in lines)
+    return "import time\n" + re.sub(r"( +)both\.create", indented, PYTHON_PROGRAMS["work_queue"])
+
+
+def exit_status(process):
+    wait_for(lambda: not process.running, "the program ends")
+    return process.status
+
+
+def test_the_queues_worker_finishes_its_entry_at_sigterm_and_claims_no_other(zk, start):
+    zk.queue("/thumbnails").put(b"image-6")
+    worker = start(queue_worker("while not zk.exists('/go'): time.sleep(0.01)"))
+    worker.signal(signal.SIGTERM)
+    zk.create("/go")
+    assert exit_status(worker) == 0
+    assert len(zk.get_children("/results", sync=True)) == 1
+    assert zk.queue("/thumbnails").size() == 1
+
+
+def test_the_queues_worker_goes_on_after_a_lost_claim_and_after_an_error(zk, start):
+    worker = start(
+        queue_worker(
+            "while claim.attempt == 1: claim.check(); time.sleep(0.01)",
+            "if claim.attempt == 2: raise OSError",
+        )
+    )
+    [claim] = ephemerals(zk, "/thumbnails/taken")
+    zk.delete(claim)
+    assert exit_status(worker) == 0
+    assert worker.output.endswith("attempt 3\n0 left\n")
+    assert len(zk.get_children("/results", sync=True)) == 1
