@@ -30,6 +30,8 @@ with client.blocking.connect() as zk:
             pass
         except client.LockLost as error:
             log.warning("the entry is redelivered unless it was finished: %s", error)
+        except client.ClientClosed:  # this client never recovers, so exit
+            raise
         except Exception:
             log.exception("the attempt has failed")
             time.sleep(1)

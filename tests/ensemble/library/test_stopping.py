@@ -123,3 +123,9 @@ def test_the_queues_worker_goes_on_after_a_lost_claim_and_after_an_error(zk, sta
     assert exit_status(worker) == 0
     assert worker.output.endswith("attempt 3\n0 left\n")
     assert len(zk.get_children("/results", sync=True)) == 1
+
+
+def test_the_queues_worker_exits_once_its_client_has_ended(start):
+    worker = start(queue_worker("raise client.ClientClosed('ended')"))
+    assert exit_status(worker) == 1
+    assert "attempt 2" not in worker.output
