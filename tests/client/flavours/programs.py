@@ -69,6 +69,8 @@ async def work_queue(zk: client.Client) -> None:
                 both.create(f"/results/{claim.id}", b"small " + claim.data)
         except (client.TimedOut, client.LockLost):
             continue
+        except client.ClientClosed:
+            raise
     assert_type(await zk.get_children("/results"), list[str])
 
 
