@@ -16,12 +16,13 @@ from coord import client
 
 log = logging.getLogger(__name__)
 stop = threading.Event()
-signal.signal(signal.SIGTERM, lambda *_: stop.set())
 
 with client.blocking.connect() as zk:
     zk.ensure_path("/results")
     queue = zk.queue("/thumbnails")
     queue.put(b"image-7")  # for this example
+    # Only now: the calls above wait for the servers, and would ignore `stop`.
+    signal.signal(signal.SIGTERM, lambda *_: stop.set())
     while not stop.is_set():
         try:
             with queue.claim(timeout=1) as claim, claim.finish() as both:

@@ -2,6 +2,7 @@
 
 import re
 import signal
+import socket
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -10,7 +11,7 @@ import pytest
 
 from coord.client import blocking
 from tests.support.pages import PYTHON_PROGRAMS, example, page
-from tests.support.processes import ServerProcess, wait_for
+from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 
 GUIDE = page("guide/locks")
 
@@ -109,6 +110,15 @@ def test_the_queues_worker_finishes_its_entry_at_sigterm_and_claims_no_other(zk,
     assert exit_status(worker) == 0
     assert len(zk.get_children("/results", sync=True)) == 1
     assert zk.queue("/thumbnails").size() == 1
+
+
+def test_the_queues_worker_ends_at_sigterm_before_any_server_has_answered(start, monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(PATIENCE_S)
+        monkeypatch.setenv("COORD_HOSTS", f"127.0.0.1:{silent.getsockname()[1]}")
+        worker = start("print('starting')\n" + queue_worker())
+        with silent.accept()[0]:
+            assert worker.terminate() == -signal.SIGTERM
 
 
 def test_the_queues_worker_goes_on_after_a_lost_claim_and_after_an_error(zk, start):
