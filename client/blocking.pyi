@@ -773,7 +773,7 @@ class Client(Operations):
         stop: an Event of `threading`, asyncio or Trio, which a signal handler or any thread may
             set. No term begins after that, and a standby returns None. A leader's work is not
             interrupted: it should poll `stop.is_set()`, and return. Its error is then raised,
-            even with `restart`. If that last term is lost, the call returns None.
+            even with `restart`. If that term is lost without another error, the call returns None.
         timeout: limits each wait to win the election, as for `lock`. TimedOut is raised even with
             `restart`.
 
@@ -793,7 +793,7 @@ class Client(Operations):
         stop: an Event of `threading`, asyncio or Trio, which a signal handler or any thread may
             set. No term begins after that, and a standby returns None. A leader's work is not
             interrupted: it should poll `stop.is_set()`, and return. Its error is then raised,
-            even with `restart`. If that last term is lost, the call returns None.
+            even with `restart`. If that term is lost without another error, the call returns None.
         timeout: limits each wait to win the election, as for `lock`. TimedOut is raised even with
             `restart`.
 

@@ -510,6 +510,32 @@ async def test_a_candidate_rejoins_after_a_loss_only_until_it_is_stopped(fake, z
     assert caplog.text.count("joins the election again") == 1
 
 
+async def lose_the_last_term(fake, zk, error):
+    async def work(_term):
+        stop.set()
+        fake.expire(zk.session.id)
+        try:
+            await trio.sleep_forever()
+        finally:
+            raise error
+
+    return await zk.run_leader("/svc", work, restart=client.Backoff(), stop=(stop := trio.Event()))
+
+
+async def test_the_loss_of_the_last_term_does_not_hide_an_error_of_its_work(fake, zk):
+    with pytest.raises(KeyError):
+        await lose_the_last_term(fake, zk, KeyError())
+
+
+@pytest.mark.parametrize("is_grouped", [False, True])
+@pytest.mark.parametrize(
+    "error", [client.LockLost("/inner", 1, "expired"), client.SessionChanged()]
+)
+async def test_last_work_that_only_meets_the_loss_has_not_failed(fake, zk, error, is_grouped):
+    error = ExceptionGroup("", [error]) if is_grouped else error
+    assert await lose_the_last_term(fake, zk, error) is None
+
+
 async def test_a_candidate_with_a_stop_can_still_time_out_and_be_cancelled(zk, other):
     async with other.lead("/svc"):
         with pytest.raises(client.TimedOut):
