@@ -52,6 +52,7 @@ import trio
 from coord.client._diagnosis.error_context import ErrorContext, name_in
 from coord.client.session import Session
 from coord.client.znodes import parent_of
+from coord.text.env_file import advice
 from coord.wire.errors import (
     AuthFailed,
     BadArguments,
@@ -59,6 +60,7 @@ from coord.wire.errors import (
     InvalidAcl,
     NoAuth,
     NoNode,
+    SessionClosedRequireSaslAuth,
     SessionExpired,
     Unimplemented,
     ZooKeeperError,
@@ -368,15 +370,28 @@ _SCHEMES: Final = ("digest", "ip", "sasl", "x509")
 """The schemes that every server has. ZooKeeper's plugins may add more."""
 
 
+def server_error(code: int, *details: object) -> ZooKeeperError:
+    """Return the error for a code, with advice that suits this process."""
+    error = error_for(code, *details)
+    if isinstance(error, SessionClosedRequireSaslAuth):
+        error.reason = advice(
+            error.reason,
+            with_file="the server requires a kind of login that this client has not shown"
+            " (require_auth): give the file of COORD_ENV_FILE a digest login, a sasl login or a"
+            " client certificate, whichever the server accepts",
+        )
+    return error
+
+
 def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperError:
     """Return a request's error, with a reason or a hint if there is one. `own` drops the chroot."""
     full = getattr(request, "path", None)
     if full is None:
-        return error_for(code)
+        return server_error(code)
     if code == NoAuth.code and isinstance(own, ErrorContext):
         return own.refusal(full, request)
     path = own(full)
-    error = error_for(code, path)
+    error = server_error(code, path)
     if code in (BadArguments.code, NoNode.code):
         error.reason = fault_of_path(full)
     makes = isinstance(request, CreateRequest | CreateTtlRequest)
@@ -401,9 +416,14 @@ def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperE
     if code == InvalidAcl.code:
         error.add_note(
             'the ACL is empty, has an invalid id, or uses the scheme "auth" although this client'
-            " has not logged in: correct it, or log in first (auth, COORD_AUTH or add_auth)"
+            f" has not logged in: correct it, or log in first (auth, {_login_variable()} or"
+            " add_auth)"
         )
     return error
+
+
+def _login_variable() -> str:
+    return advice("COORD_AUTH", with_file="COORD_ENV_FILE")
 
 
 def fault_of_path(path: str) -> str:
@@ -431,11 +451,13 @@ def refused_identity(scheme: str, credential: bytes = b"") -> AuthFailed:
     """
     kind = AnonymousRefused if scheme == "anonymous" else AuthFailed
     error = kind("the server refused a login of this client")
+    places = f"{_login_variable()}, auth or add_auth"
+    example = advice("COORD_AUTH=digest:USER:PASSWORD", with_file="digest:USER:PASSWORD")
     error.reason = (
-        f"check the {scheme} credential in COORD_AUTH, auth or add_auth"
+        f"check the {scheme} credential in {places}"
         if scheme in _SCHEMES
-        else "an identity in COORD_AUTH, auth or add_auth has an unknown scheme. For a password the"
-        ' scheme is "digest", as in COORD_AUTH=digest:USER:PASSWORD'
+        else f"an identity in {places} has an unknown scheme. For a password the scheme is"
+        f' "digest", as in {example}'
     )
     if scheme == "anonymous":
         error.reason = (

@@ -108,6 +108,7 @@ if is_like_windows():  # these files import the server, which does not run on Wi
         "client/flavours/test_beside_release.py",
         "client/flavours/test_connection_strings.py",
     ]
+os.environ.pop("COORD_ENV_FILE", None)  # a developer's shell may name production's
 os.environ["COORD_SCRATCH_DATA"] = "1"  # no replica warns of that
 # Tests read what their subprocesses print, and Python prints this kind of deprecation.
 os.environ.setdefault("PYTHONWARNINGS", "ignore::FutureWarning")

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from coord.text.env_file import advice
 from coord.wire.connection import Reply
 from coord.wire.errors import NoAuth
 from coord.wire.numbers import ACCESS
@@ -67,15 +68,18 @@ class ErrorContext:
         error.lacks_grant = True
         if names:
             who = " and ".join(dict.fromkeys(names))
-            advice = "Check the path and that the user exists, or ask a super user for that right"
+            way = "Check the path and that the user exists, or ask a super user for that right"
         elif self._has_certificate:
             who = "the client with this certificate"
-            advice = "Check the path, or ask a super user for that right"
+            way = "Check the path, or ask a super user for that right"
         else:
             who = "a client that has not logged in"
-            advice = "Log in with COORD_AUTH=digest:USER:PASSWORD"
+            way = advice(
+                "Log in with COORD_AUTH=digest:USER:PASSWORD",
+                with_file="Name a file with a login in COORD_ENV_FILE",
+            )
         right = self._missing_right(full, request)
-        error.reason = f"{who} may not {right}: it lacks a grant, or an ACL forbids it. {advice}"
+        error.reason = f"{who} may not {right}: it lacks a grant, or an ACL forbids it. {way}"
         return error
 
     def _missing_right(self, full: str, request: object) -> str:

@@ -20,6 +20,7 @@ from coord.publishing.folder import (
     write_file,
 )
 from coord.publishing.subtree import UNREADABLE, LiveSubtree
+from coord.text.env_file import advice
 
 
 @frozen
@@ -108,11 +109,16 @@ def public_files(folder: Path, live: LiveSubtree) -> dict[str, Path]:
     return {p: f for p, f in files.items() if live.znodes[p].data and f.stat().st_mode & S_IROTH}
 
 
+def other_login() -> str:
+    """Return the advice to log in as another user."""
+    return advice("set COORD_AUTH to a user", with_file="set COORD_ENV_FILE to the file of a user")
+
+
 def _parents(live: LiveSubtree) -> set[str]:
     """Return the znodes that are directories. Raise PublishError if the subtree is not whole."""
     for path, reason in live.left_alone.items():
         if reason == UNREADABLE or path == live.root:
-            way = ", or set COORD_AUTH to a user who may read it" if reason == UNREADABLE else ""
+            way = f", or {other_login()} who may read it" if reason == UNREADABLE else ""
             raise PublishError(
                 f"{path} is {reason}, so it cannot be fetched: name another PATH{way}"
             )

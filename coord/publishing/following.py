@@ -23,11 +23,12 @@ import trio
 
 from coord.client import Client, ConnectionLoss, NoAuth, Stat, Znode
 from coord.client._configuration.readers import ReleaseReporter, reporting
+from coord.client.config import variables_of
 from coord.client.releases import Release, release_of, watch_releases
 from coord.frozen import frozen
 from coord.host import unix
 from coord.publishing.edits import PublishError
-from coord.publishing.fetching import files_for, public_files
+from coord.publishing.fetching import files_for, other_login, public_files
 from coord.publishing.permissions import secrets_among
 from coord.publishing.release_folder import StraysError, SwitchedFolder
 from coord.publishing.subtree import UNREADABLE, LiveSubtree, subtree_of
@@ -70,7 +71,7 @@ class FolderFollower:
                 except ConnectionLoss:
                     continue
                 except NoAuth as error:
-                    way = error.reason or "change its ACL, or set COORD_AUTH to a user who may read"
+                    way = error.reason or f"change its ACL, or {other_login()} who may read"
                     self._refuse(reporter, {}, f"{self.path} is {UNREADABLE}: {way}")
                     await trio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S[1])
@@ -181,7 +182,7 @@ class FolderFollower:
                 shell=True,
                 check=False,
                 cwd=place,
-                env={**os.environ, "COORD_CONFIG_FOLDER": str(place)},
+                env={**variables_of(os.environ), "COORD_CONFIG_FOLDER": str(place)},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
 from coord.cli.child import guardian
+from coord.cli.child.job_environment import job_environment
 from coord.cli.child.running import Child
 from coord.host import unix
 
@@ -143,8 +144,8 @@ if sys.platform != "win32":
             """Have the guardian start the command. Raises OSError."""
             words = [*map(os.fsencode, command)]
             environment = {
-                **os.environb,
-                **{k.encode(): os.fsencode(v) for k, v in variables.items()},
+                os.fsencode(name): os.fsencode(text)
+                for name, text in job_environment(variables).items()
             }
             self.tell(f"{until}\nstart {marshal.dumps((words, environment)).hex()}")
             return GuardiansChild(

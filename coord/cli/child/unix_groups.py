@@ -19,6 +19,7 @@ from typing import IO, Final
 import trio
 
 from coord.cli.child import descendants
+from coord.cli.child.job_environment import job_environment
 
 assert sys.platform != "win32"
 
@@ -58,7 +59,7 @@ class GroupChild(AbstractContextManager["GroupChild"]):
         `environment` is added to this process's own. A child that is given `stdin` does not get the
         terminal. `prepare` runs in the child before the command.
         """
-        variables = {**os.environ, **environment}
+        variables = job_environment(environment)
         # Python opens its own descriptors close-on-exec, so only the inherited ones stay open.
         self._process = subprocess.Popen(
             command,

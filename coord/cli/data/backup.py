@@ -17,7 +17,7 @@ from coord.backups.followed_files import MISSING, Damage
 from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.offline import stopped_backup
 from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearse_folder, rehearsed_s
-from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected
+from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected, super_login
 from coord.cli.data.backup_file import copy, described, is_stream, opened, report, source, write
 from coord.cli.data.backup_follow import Following
 from coord.cli.options import FOLDER, PATH, DefaultGroup, duration_option, flag, json_option, option
@@ -105,7 +105,7 @@ def _ends(file: str, hosts: str) -> Ends:
         " replica, stop it and name its data folder with --data"
     )
     no_super = (
-        "the backup is refused: take it as the super user, with COORD_AUTH=digest:super:PASSWORD;"
+        f"the backup is refused: take it as the super user, with {super_login()};"
         " `coord settings` says whether there is one. If there is none, or the password is lost,"
         ' see "Super users" in docs/operating/access.md'
     )

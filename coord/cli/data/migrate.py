@@ -19,7 +19,7 @@ from coord.cli.data.data_errors import data_errors
 from coord.cli.options import option
 from coord.cli.output import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, Advance, Ends, progress
 from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperError
-from coord.client.config import is_service
+from coord.client.config import is_service, variables_of
 from coord.driver.net import sockets
 from coord.host import unix
 from coord.host.descriptors import take_descriptors
@@ -29,6 +29,7 @@ from coord.migration.direct_clients import Bypassers
 from coord.migration.relay import ClientRelay
 from coord.migration.switch import Bypassed, NotYet, Switch, race
 from coord.state.passwords import Algorithms
+from coord.text.env_file import ENV_FILE, advice
 from coord.wire.address import Address
 
 TOLD_EVERY_S: Final = 5.0
@@ -39,7 +40,7 @@ FROM_AUTH: Final = "COORD_FROM_AUTH"
 """An environment variable, because every user of a host can see a command's options."""
 IN_CLEAR: Final = (
     "the relay works without TLS: name addresses at which both ensembles accept plain connections,"
-    " and unset COORD_TLS_CA and the other TLS variables"
+    " and {}"
 )
 OF_C_CLIENTS: Final = (
     "Warning: the switch expires the sessions of ZooKeeper's C client, and of libraries built on"
@@ -72,7 +73,8 @@ def migrate(source: str, listen: str, hosts: str) -> None:
         f"no server of {shown(source)}, or of {shown(hosts)}, answers: check the status of both"
         " ensembles, then --from and --hosts"
     )
-    no_super = "log in as the super user of both ensembles, with COORD_AUTH and COORD_FROM_AUTH"
+    login = advice("COORD_AUTH", with_file=ENV_FILE)
+    no_super = f"log in as the super user of both ensembles, with {login} and {FROM_AUTH}"
     own: Ends = {
         trio.TooSlowError: (UNAVAILABLE, no_answer),
         NoAuth: (REFUSED, lambda error: f"refused ({error}): {no_super}"),
@@ -95,7 +97,11 @@ def migrate(source: str, listen: str, hosts: str) -> None:
         theirs = ClientConfig.from_env(_environment_for(source))
         ours = attrs.evolve(client_config(hosts), default_acl=None)  # the copy keeps its ACLs
         if theirs.tls or ours.tls:
-            raise ValueError(IN_CLEAR)
+            way = advice(
+                "unset COORD_TLS_CA and the other TLS variables",
+                with_file=f"name a file without TLS settings in {ENV_FILE}",
+            )
+            raise ValueError(IN_CLEAR.format(way))
         for each in (theirs.hosts, ours.hosts):
             if each.chroot or is_service(each.addresses[0][0]):
                 raise ValueError(
@@ -113,7 +119,8 @@ def migrate(source: str, listen: str, hosts: str) -> None:
 
 def _environment_for(source: str) -> dict[str, str]:
     """Return the environment for ZooKeeper's client, which has its own login."""
-    found = {**os.environ, "COORD_HOSTS": source, "COORD_AUTH": os.environ.get(FROM_AUTH, "")}
+    variables = variables_of(os.environ)
+    found = {**variables, "COORD_HOSTS": source, "COORD_AUTH": variables.get(FROM_AUTH, "")}
     return {name: text for name, text in found.items() if text and name != FROM_AUTH}
 
 

@@ -9,7 +9,7 @@ import click
 
 from coord.backups.catch_up import STALE_ACCEPTED
 from coord.backups.restore import OF_RESERVATIONS, Rescue, Survivor
-from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment
+from coord.cli.connecting import not_known, said_by, tls_of_environment
 from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
 from coord.cli.output import REFUSED, WRONG, give_up, shown_time, warn
@@ -127,7 +127,7 @@ def _to_stop_first(answers: Answers) -> Iterator[str]:
     """Yield warnings about replicas that could keep serving beside the rescued ensemble."""
     for member, status in answers.items():
         if status and status.is_empty:
-            yield NOT_KNOWN.format(member.id, member.client_address)
+            yield not_known(member.id, member.client_address)
         elif status and status.has_leader:
             yield (
                 f"Warning: replica {member.id} at {member.client_address} serves another ensemble,"

@@ -32,6 +32,7 @@ from coord.cli.output import NOT_YET, warn
 from coord.state.genesis import ACCESS_MODES, OPEN
 from coord.state.passwords import Algorithms, digest_id
 from coord.state.sites import sites_in
+from coord.text.env_file import advice
 from coord.wire.requests import AlterReply
 
 
@@ -126,8 +127,9 @@ def _warn_of_old_super_password(*, is_removed: bool) -> None:
         " rolling restart: restart one replica after the other"
     )
     needed = "another super user's login" if is_removed else "the new password"
+    login = advice("COORD_AUTH", with_file="the login in the file of COORD_ENV_FILE, and")
     warn(
-        f"the backup service needs {needed}: change COORD_AUTH wherever `coord backup` runs, as in"
+        f"the backup service needs {needed}: change {login} wherever `coord backup` runs, as in"
         " /etc/coord-backup, and restart that service"
     )
 

@@ -25,6 +25,7 @@ from coord.cli.output import TABLE_WIDTH, compact_table, warn
 from coord.client import ClientConfigError
 from coord.client._network.server_choice import service_of
 from coord.status.diagnosis import (
+    Diagnosis,
     access,
     behind,
     comparable_to,
@@ -39,6 +40,7 @@ from coord.status.diagnosis import (
 )
 from coord.status.report import Report
 from coord.status.sites import layout, leader_notes, loss_verdicts
+from coord.text.env_file import ENV_FILE, advice
 
 HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "lag", "digest")
 
@@ -85,7 +87,7 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     if service is not None:
         addresses = sorted(trio.run(service.look_up)) or _refuse([service.why], 1)
     rows = trio.run(ask_all, addresses, tls)
-    verdict = diagnose(rows)
+    verdict = _with_hosts_variable(diagnose(rows))
     uncommitted = [*uncommitted_slots(rows), *voted_slots(rows)] if explain else []
     if as_json:
         placement = {
@@ -100,6 +102,13 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
         if explain:
             print_slots(uncommitted)
     sys.exit(verdict.status_for(len(rows), strict=strict))
+
+
+def _with_hosts_variable(verdict: Diagnosis) -> Diagnosis:
+    """Let the findings name the variable that gives the addresses. `diagnose` cannot know it."""
+    variable = advice("COORD_HOSTS", with_file=ENV_FILE)
+    findings = tuple(each.replace("COORD_HOSTS", variable) for each in verdict.findings)
+    return attrs.evolve(verdict, findings=findings)
 
 
 def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:

@@ -15,7 +15,7 @@ from rich.live import Live
 from rich.table import Table
 
 from coord import admin_requests
-from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected
+from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected, super_login
 from coord.cli.ensemble.status_queries import ask_all
 from coord.cli.options import flag, json_option
 from coord.cli.output import (
@@ -47,10 +47,7 @@ UNABLE: Final = (
     "no server can tell its load: each is ZooKeeper or an older release of coord. Check --hosts, or"
     " upgrade the replicas"
 )
-CONFINED: Final = (
-    "access is closed, so you see only your own clients. To see all, set"
-    " COORD_AUTH=digest:super:PASSWORD"
-)
+CONFINED: Final = "access is closed, so you see only your own clients. To see all, set {login}"
 
 Load = dict[str, Any]
 
@@ -150,7 +147,7 @@ def _warnings(load: Load) -> Iterator[str]:
     for each in load["missing"]:
         yield f"the clients of replica {each['replica']} are not counted: {each['reason']}"
     if load["is_confined"]:
-        yield CONFINED
+        yield CONFINED.format(login=super_login())
 
 
 def _table(load: Load, rows: int) -> Table:

@@ -1,6 +1,5 @@
 """The semaphore of `coord lock --limit`: takes a permit, and explains why there is none."""
 
-import os
 import shlex
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -9,10 +8,12 @@ from urllib.parse import unquote
 
 import attrs
 
+from coord.cli.connecting import default_hosts
 from coord.client import Client, Held, LayoutName, ZooKeeperError
 from coord.client.recipes.locks import hold
 from coord.client.recipes.semaphore import OtherLimitError
 from coord.frozen import record
+from coord.text.env_file import ENV_FILE, advice
 
 NAMED_MAX: Final = 3
 """A message names this many of the holders."""
@@ -51,10 +52,11 @@ class Permits:
         hosts = _without_login(self.hosts)
         if hosts == self.hosts:
             words, login = ["--hosts", hosts], ""
-        elif self.hosts == os.environ.get("COORD_HOSTS"):
-            words, login = [], " with the same COORD_HOSTS"
+        elif self.hosts == default_hosts():
+            words, login = [], " with the same " + advice("COORD_HOSTS", with_file=ENV_FILE)
         else:
-            words, login = ["--hosts", hosts], " with your login in COORD_AUTH"
+            words = ["--hosts", hosts]
+            login = " with your login in " + advice("COORD_AUTH", with_file=ENV_FILE)
         put = shlex.join(["coord", "put", *words, self.path, str(self.limit)])
         return (
             f"{self.path} has the limit {stored}, not {self.limit}, so nothing was run. To change"
