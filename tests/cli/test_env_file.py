@@ -70,7 +70,7 @@ def test_the_option_hosts_replaces_only_the_addresses(file):
         "top",
         "member list",
         "member add 4 {0} {1}",
-        "leader 1",
+        "leader move 1",
         "settings",
         "user add shop",
         "user add shop --env-file new.env",
