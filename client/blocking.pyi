@@ -154,8 +154,8 @@ def connect(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Inst
     the session and ends all its tasks.
 
     hosts: a connection string, a URL, or a configuration: see `ClientConfig`. None: COORD_HOSTS and
-        the other variables of `ClientConfig.from_env`; without COORD_HOSTS, this machine's
-        `coord dev`.
+        the other variables of `ClientConfig.from_env`; without COORD_HOSTS or COORD_ENV_FILE, this
+        machine's `coord dev`.
     instruments: observe the client: see `Instrument`.
     session: a result of `Client.export_session`, to resume. If it has expired, the client opens a
         new session, with another id. With ZooKeeper, releasing its old holds needs 3.6.
