@@ -12,6 +12,8 @@ from coord.client import ClientConfig, Tls
 from coord.wire.numbers import OpCode
 from tests.cli.ensemble.operator_in_memory import level, operator
 from tests.support.certificates import Authority
+from tests.support.commands import coord_here
+from tests.support.processes import reserve_ports
 from tests.support.super_user import with_super_user
 
 __all__ = ["level", "operator", "with_super_user"]
@@ -107,3 +109,10 @@ async def test_an_unknown_outcome_keeps_the_files(operator, nursery):
     result = await operator.run(ADD)
     assert (result.exit_code, "kept team/shop.env" in result.stderr) == (69, True)
     assert settings_in("team/shop.env").auth
+
+
+def test_no_file_stays_if_no_server_answers(monkeypatch):
+    monkeypatch.setattr("coord.cli.connecting.CONNECTED_WITHIN_S", 0.1)
+    [port] = reserve_ports(1)
+    done = coord_here("user", *ADD.split(), f"--hosts=127.0.0.1:{port}")
+    assert (done.returncode, files()) == (69, {})

@@ -2,12 +2,15 @@
 
 import shlex
 import sys
+from base64 import b64encode
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 
 import pytest
 
 from tests.ensemble.operating.manual import block, line
 from tests.support.commands import dev_port, run, start_coord
-from tests.support.processes import wait_for
+from tests.support.processes import reserve_ports, wait_for
 from tests.support.secure_servers import SecureCoordEnsemble
 
 COORD = f'coord() {{ {shlex.quote(sys.executable)} -m coord "$@"; }}\n'
@@ -69,3 +72,21 @@ def test_the_command_of_dev_gets_nothing_of_the_file(shell):
     script = 'echo "[$COORD_ENV_FILE$COORD_AUTH$COORD_TLS_CA] $COORD_HOSTS"'
     said = shell(f"coord dev --replicas 1 --port {port} -- sh -c {shlex.quote(script)}")
     assert said == f"[] 127.0.0.1:{port}\n"
+
+
+def test_the_gateway_takes_the_files_servers_and_authority_but_not_its_login(secure):
+    secure.coord("put", "/private", "1")
+    [port], file = reserve_ports(1), str(secure.authority.with_name("super.env"))
+    login = secure.super_variables["COORD_AUTH"].removeprefix("digest:")
+
+    def status(**headers):
+        with suppress(ConnectionRefusedError), closing(HTTPConnection("127.0.0.1", port)) as link:
+            link.request("GET", "/v1/data/private", headers=headers)
+            return link.getresponse().status
+        return None
+
+    with start_coord("http", f"--listen=127.0.0.1:{port}", COORD_ENV_FILE=file) as gateway:
+        basic = f"Basic {b64encode(login.encode()).decode()}"
+        wait_for(lambda: status(authorization=basic) == 200, "the gateway")
+        assert status() == 401
+        gateway.terminate()
