@@ -391,6 +391,7 @@ def test_the_servers_own_figures_are_in_its_answers(built):
     assert {
         "zk_coord_backup_until_seconds\t11",
         "zk_coord_backup_rehearsed_seconds\t22",
+        "zk_coord_backup_uncopied_seconds\t0",
         "zk_coord_files_gone\t1",
         "zk_coord_warnings\t2",
         "zk_coord_warning_1\tfiles are gone",

@@ -138,6 +138,16 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: [{labels: '{alertname="CoordBackupBehind"}', value: 1}]
+  - name: a backup's hook fails for 40 minutes, and the backup changes its replica; another hook fails for 20
+    interval: 1m
+    input_series:
+      - {series: 'coord_backup_uncopied_seconds{job="coord", instance="1"}', values: 0+60x24 0x20}
+      - {series: 'coord_backup_uncopied_seconds{job="coord", instance="2"}', values: 0x24 1500+60x15 0x4}
+      - {series: 'coord_backup_uncopied_seconds{job="coord_staging", instance="1"}', values: 0+60x20 0x24}
+    promql_expr_test:
+      - {expr: &uncopied 'count by (alertname, job) (ALERTS{alertstate="firing"})', eval_time: 29m, exp_samples: []}
+      - {expr: *uncopied, eval_time: 30m, exp_samples: [{labels: '{alertname="CoordBackupNotCopied", job="coord"}', value: 1}]}
+      - {expr: *uncopied, eval_time: 41m, exp_samples: []}
   - name: gateway 1 is down, 2 has lasting troubles, and 3 only passing ones
     interval: 1m
     input_series:

@@ -99,7 +99,7 @@ class OneEntryBackups(Backups):
     def piece(self, caller, number, *, is_super):
         return b""
 
-    def entries(self, after, rehearsed_s=0):
+    def entries(self, after, rehearsed_s=0, uncopied_s=0):
         return EntriesReply(7, (b"secret",))
 
 

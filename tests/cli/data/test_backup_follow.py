@@ -176,6 +176,39 @@ async def test_the_hook_waits_for_the_first_backup_and_runs_at_most_once_a_minut
         await follower._back_up()
 
 
+@pytest.mark.parametrize(
+    ("runs", "each_minute"),
+    [
+        pytest.param([(1, 0)], [0, 0, 0], id="works"),
+        pytest.param([(1, 1), (1, 1), (1, 1)], [1, 2, 3], id="fails"),
+        pytest.param([(3600, 0)], [1, 2, 3], id="hangs"),
+        pytest.param([(1, 1), (90, 0)], [1, 2, 0], id="recovers"),
+    ],
+)
+async def test_the_replica_learns_how_long_the_hook_has_failed_or_hung(
+    guarded, backup_writer, monkeypatch, autojump_clock, runs, each_minute
+):
+    """Each run has its seconds and its status. The replica's figure is compared in minutes."""
+
+    async def run_process(_command, **_options):
+        seconds, status = next(coming)
+        await trio.sleep(seconds)
+        return SimpleNamespace(returncode=status)
+
+    coming, seen = iter(runs), []
+    monkeypatch.setattr(trio, "run_process", run_process)
+    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 7, "upload")
+    await follower._bridge_gap()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(follower._follow)
+        nursery.start_soon(follower._run_hook)
+        for _ in each_minute:
+            await trio.sleep(60)
+            seen.append(round(guarded.server.machine._view.access.backups.uncopied_s / 60))
+        nursery.cancel_scope.cancel()
+    assert seen == each_minute
+
+
 @pytest.mark.parametrize("task", [Following._follow, Following._back_up])
 @pytest.mark.parametrize("lead", [1, 0], ids=["longer", "overtaken"])
 async def test_a_folder_that_is_ahead_of_its_ensemble_is_an_error_and_stays_whole(

@@ -341,11 +341,39 @@ async def test_a_follower_tells_its_replica_of_the_last_rehearsal(mending):
     assert len(list(mending.folder.glob("*.rehearsed"))) == 1
 
 
-async def test_an_older_follower_reports_no_rehearsal_and_is_answered(guarded):
+@pytest.mark.parametrize("rehearsal", [b"", bytes(8)], ids=["index", "index-and-rehearsal"])
+async def test_an_older_follower_reports_less_and_is_answered(guarded, rehearsal):
     guarded.run("auth digest super:test")
     view, caller = guarded.server.machine._view, SimpleNamespace(identities=(SUPER,))
-    reply = ensemble.entries(view, caller, 0, bytes(BODY_AT) + (2).to_bytes(8))
+    reply = ensemble.entries(view, caller, 0, bytes(BODY_AT) + (2).to_bytes(8) + rehearsal)
     assert len(jute.decode_all(EntriesReply, reply).entries) == 1
+    assert view.access.backups.uncopied_s == 0
+
+
+async def test_a_replica_forgets_the_hook_of_a_backup_that_has_left(guarded, autojump_clock):
+    backups = LiveBackups(ManualCheckpointer(guarded))
+    backups.entries(0, uncopied_s=1800)
+    await trio.sleep(IDLE_S - 1)
+    assert backups.uncopied_s == 1800
+    await trio.sleep(2)
+    assert backups.uncopied_s == 0
+
+
+async def test_a_second_followed_backup_does_not_hide_a_failing_hook(guarded, autojump_clock):
+    backups = LiveBackups(ManualCheckpointer(guarded))
+    for failing_s in range(1800, 1810):
+        backups.entries(0, uncopied_s=failing_s)
+        await trio.sleep(following.POLL_S)
+        backups.entries(0, uncopied_s=0)
+        assert backups.uncopied_s == failing_s
+
+
+async def test_a_follower_whose_entries_are_trimmed_still_reports_its_hook(guarded):
+    backups = LiveBackups(ManualCheckpointer(guarded))
+    guarded.storage.log.write([], trim_to=2)
+    with pytest.raises(BadArguments):
+        backups.entries(0, uncopied_s=1800)
+    assert backups.uncopied_s == 1800
 
 
 async def test_a_follower_keeps_nothing_of_a_repair(mending):

@@ -1,16 +1,21 @@
 """Backups of a real ensemble that is written to, and an ensemble that begins with one."""
 
 import shutil
+import sys
+from contextlib import ExitStack
 from functools import partial
+
+import pytest
 
 from coord.state.record import data_of
 from coord.storage.storage import Storage
 from tests.ensemble.changing import SUPER
 from tests.ensemble.moving import GuardedEnsemble
 from tests.ensemble.operating.paired_writes import pairs
+from tests.ensemble.upgrade import RELEASES
 from tests.support.commands import ENVIRONMENT, coord_here, start_coord
 from tests.support.probe import Probe
-from tests.support.processes import wait_for
+from tests.support.processes import ServerProcess, wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble, kazoo
 
 WHOLE = "voters 1, 2 and 3, majority: the ensemble tolerates one more failure"
@@ -72,3 +77,30 @@ def test_every_write_can_be_restored_although_the_backups_follower_is_killed(tmp
                 follower.kill()
             zxids += [client.set("/a", b"%d" % value).mzxid for value in range(100)]
     assert [value_at(folder, config, zxids[at]) for at in (50, 150, 250)] == [50, 50, 50]
+
+
+@pytest.mark.parametrize("older", ["nobody", "follower", "replica"])
+def test_a_failing_hook_shows_in_the_metrics_and_disturbs_no_earlier_release(
+    tmp_path, unpacked, older
+):
+    ensemble, folder = GuardedEnsemble(tmp_path / "served", 1), tmp_path / "kept"
+    words = ("backup", "--follow", str(folder), "--hook", "false", "--hosts", ensemble.hosts)
+    variables = ENVIRONMENT | {"COORD_AUTH": f"digest:{SUPER}"}
+    follower = ServerProcess([sys.executable, "-m", "coord", *words], tmp_path / "log", variables)
+    if process := {"follower": follower, "replica": ensemble.processes[1]}.get(older):
+        process.environment = {**process.environment, "PYTHONPATH": str(unpacked(RELEASES[-1]))}
+
+    def uncopied():
+        return ensemble.metrics(1).get("zk_coord_backup_uncopied_seconds")
+
+    with ensemble, kazoo(ensemble.hosts) as client, ExitStack() as stack:
+        stack.callback(follower.kill)
+        follower.start()
+        wait_for(lambda: "the hook ended with status 1" in follower.output, "the hook fails")
+        client.create("/a", b"written after the failure")
+        wait_for(
+            lambda: any(b"after the failure" in log.read_bytes() for log in folder.glob("*.log")),
+            "the backup has the write",
+        )
+        if older == "nobody":
+            wait_for(lambda: int(uncopied()) > 0, "the replica reports the hook")
