@@ -223,3 +223,53 @@ tests:
               summary: "1 is starved: give it more processor time. It leads, and so slows all writes. If `coord status` names an unstarved voter, run `coord leader move` to that one, which pins the leader there"
           - exp_labels: {job: coord, instance: "2"}
             exp_annotations: {summary: "2 is starved: give it more processor time."}
+  - name: beside a healthy ensemble, one dies and another loses its pods; other programs' jobs are down too
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord", instance="1"}', values: 1x10}
+      - {series: 'coord_serving{job="coord", instance="1"}', values: 1x10}
+      - {series: 'up{job="coord-http", instance="1"}', values: 1x10}
+      - {series: 'up{job="coord_staging", instance="1"}', values: 1x3 0x6}
+      - {series: 'coord_serving{job="coord_staging", instance="1"}', values: 1x3 stale}
+      - {series: 'up{job="coord-http_staging", instance="1"}', values: 1x3 0x6}
+      - {series: 'up{job="coord_pods", instance="1"}', values: 1x3 stale}
+      - {series: 'up{job="coord-http_pods", instance="1"}', values: 1x3 stale}
+      - {series: 'up{job="coord-health", instance="1"}', values: 0x10}
+      - {series: 'up{job="coordinator", instance="1"}', values: 0x10}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 3m, exp_samples: []}
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="CoordNoLeader", job="coord_staging"}', value: 1}
+          - {labels: '{alertname="CoordReplicaDown", job="coord_staging"}', value: 1}
+          - {labels: '{alertname="CoordGatewayDown", job="coord-http_staging"}', value: 1}
+          - {labels: '{alertname="CoordReplicasGone", job="coord_pods"}', value: 1}
+          - {labels: '{alertname="CoordGatewaysGone", job="coord-http_pods"}', value: 1}
+  # In the next two tests, the scrapes miss the edges of the rule's window, so `increase` extrapolates.
+  - name: each step of a rolling restart hits the leader, with three voters and an observer, or with five voters
+    interval: 47s
+    input_series:
+      - {series: 'coord_leaderless_seconds_count{job="coord", instance="first"}', values: 7x24 1x1 2x1 3x40}
+      - {series: 'coord_leaderless_seconds_count{job="coord", instance="last"}', values: 7x24 8x1 9x1 1x40}
+      - {series: 'coord_leaderless_seconds_count{job="coord", instance="observer"}', values: 7x24 8x1 9x1 10x1 1x36}
+      - {series: 'coord_voters_configured{job="coord", instance="first"}', values: 3x90}
+      - {series: 'coord_voters_configured{job="coord", instance="last"}', values: 3x90}
+      - {series: 'coord_voters_configured{job="coord", instance="observer"}', values: 3x90}
+      - {series: 'coord_leaderless_seconds_count{job="coord_five", instance="last"}', values: 7x24 8x1 9x1 10x1 11x1 stale _ 1x30}
+      - {series: 'coord_voters_configured{job="coord_five", instance="last"}', values: 5x32 stale _ 5x30}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS[45m])', eval_time: 45m, exp_samples: []}
+  - name: there is one election more than a rolling restart explains, or one at each scrape
+    interval: 47s
+    input_series:
+      - {series: 'coord_leaderless_seconds_count{job="coord", instance="1"}', values: 7x24 8x1 9x1 10x1 11x20}
+      - {series: 'coord_voters_configured{job="coord", instance="1"}', values: 3x72}
+      - {series: 'coord_leaderless_seconds_count{job="coord_five", instance="1"}', values: 7x24 8+1x4 13x27}
+      - {series: 'coord_voters_configured{job="coord_five", instance="1"}', values: 5x72}
+      - {series: 'coord_leaderless_seconds_count{job="coord_seven", instance="1"}', values: 0+1x71}
+      - {series: 'coord_voters_configured{job="coord_seven", instance="1"}', values: 7x72}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="CoordElections"}', value: 3}]

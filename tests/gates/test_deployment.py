@@ -125,6 +125,35 @@ def test_the_lag_on_the_board_does_not_depend_on_when_each_replica_is_scraped(tm
     assert "SUCCESS" in said("promtool", "test", "rules", tmp_path / "lag.yaml")
 
 
+@needs("promtool")
+def test_the_board_lists_a_dead_ensemble_and_shows_that_none_of_its_replicas_serves(tmp_path):
+    samples = {f'{name}{{job="any"}}': 1 for name in ("up", "coord_serving")}
+    samples |= {f'up{{job="{job}"}}': 0 for job in ("coord_staging", "coord-http_staging", "node")}
+    board = json.loads((DEPLOYMENT / "board.json").read_text())
+    (jobs,) = re.findall(r"query_result\((.*)\)", board["templating"]["list"][1]["query"])
+    serving = board["panels"][0]["targets"][0]["expr"]
+    answers = {
+        jobs.replace("${__range_s}", "60"): {'{job="any"}': 1, '{job="coord_staging"}': 1},
+        serving.replace("$job", "any"): {"{}": 1},
+        serving.replace("$job", "coord_staging"): {"{}": 0},
+    }
+    queries = [
+        {"expr": asked, "exp_samples": [{"labels": key, "value": n} for key, n in wanted.items()]}
+        for asked, wanted in answers.items()
+    ]
+    series = [{"series": key, "values": str(n)} for key, n in samples.items()]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": queries}
+    (tmp_path / "dead.yaml").write_text(json.dumps({"tests": [test]}))
+    assert "SUCCESS" in said("promtool", "test", "rules", tmp_path / "dead.yaml")
+
+
+def test_no_figure_on_the_board_outlives_its_ensemble():
+    """Without `instant`, Grafana shows the last value of the whole period."""
+    panels = json.loads((DEPLOYMENT / "board.json").read_text())["panels"]
+    figures = [target for each in panels if each["type"] == "stat" for target in each["targets"]]
+    assert {target.get("instant") for target in figures} == {True}
+
+
 def test_a_command_that_is_process_1_of_a_container_ends_when_it_is_told_to():
     """Such a process gets no signal that it does not handle."""
     script = """import os; own, os.getpid = os.getpid(), lambda: 1; from coord.cli.main import main

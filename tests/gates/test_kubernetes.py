@@ -246,4 +246,4 @@ def test_prometheus_looks_for_labels_and_ports_that_the_pods_have(secure):
         app, port = job["relabel_configs"][0]["regex"].split(";")
         assert secure[name]["spec"]["template"]["metadata"]["labels"]["app"] == app
         assert port in {each["name"] for each in container_of(secure[name])["ports"]}
-        assert f'up{{job="{job["job_name"]}"}}' in (DEPLOYMENT / "alerts.yaml").read_text()
+        assert f'up{{job=~"{job["job_name"]}(_.+)?"}}' in (DEPLOYMENT / "alerts.yaml").read_text()

@@ -1,4 +1,5 @@
 # Add this to the configuration of your Prometheus. The alerts need these job names.
+# For a second ensemble, copy both jobs, and append a suffix such as `_staging` to their names.
 # Prometheus must run in the namespace `monitoring`, which the NetworkPolicy `coord` admits,
 # and needs the right to list and watch the ensemble's pods.
 # If the ensemble's namespace is not `coord`, change it in both `namespaces` and in `server_name`.
