@@ -162,8 +162,9 @@ class FolderFollower:
                     output.seek(max(0, output.seek(0, os.SEEK_END) - SAID_BYTES_MAX))
                     said = output.read(SAID_BYTES_MAX).decode(errors="replace").strip()
                     raise PublishError(
-                        f"the --check command {failure}, so the old files stay: correct the"
-                        f" configuration or the command\n{said}".strip()
+                        f"the --check command {failure}, so the old files stay. The check must read"
+                        f" its working directory, because {self.folder.link} does not have this"
+                        f" release yet. Correct the configuration or the command\n{said}".strip()
                     )
 
     async def _run(self, command: str, place: Path, output: IO[bytes] | None) -> str:

@@ -16,7 +16,7 @@ from coord.status.metrics import metrics
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.support.commands import coord_here, run
-from tests.support.pages import DEPLOYMENT, ROOT
+from tests.support.pages import DEPLOYMENT, ROOT, example, page
 
 
 def needs(tool):
@@ -37,6 +37,14 @@ def test_systemd_understands_every_line_of_a_unit(name, tmp_path):
     unit = (DEPLOYMENT / name).read_text()
     (tmp_path / name).write_text(unit.replace("/opt/coord/bin/coord", "/bin/true"))
     assert said("systemd-analyze", "verify", "--man=no", tmp_path / name) == ""
+
+
+@needs("systemd-analyze")
+@pytest.mark.parametrize(("name", "block"), [("operating/history", "nginx-unit")])
+def test_systemd_understands_every_line_of_a_unit_on_a_page(name, block, tmp_path):
+    unit = example(page(name), block)
+    (tmp_path / "shop.service").write_text(unit.replace("/opt/coord/bin/coord", "/bin/true"))
+    assert said("systemd-analyze", "verify", "--man=no", tmp_path / "shop.service") == ""
 
 
 @needs("systemd-analyze")
@@ -71,10 +79,10 @@ def expressions(name):
 def test_alerts_and_board_ask_for_metrics_that_there_are(name):
     ensemble = ServedEnsemble.led(3)
     ensemble.run(2000)  # until the round trips are known
-    page = metrics(Status(ensemble[ensemble.leader].replica))
+    served = metrics(Status(ensemble[ensemble.leader].replica))
     there = {"histogram_quantile", "max_over_time", "clamp_max", "clamp_min", "group_right"}
     there.add("avg_over_time")
-    there |= set(re.findall(r"^(\w+)", page, re.MULTILINE)) | set(METRICS)
+    there |= set(re.findall(r"^(\w+)", served, re.MULTILINE)) | set(METRICS)
     named = set(re.findall(r"(?<![$_\w])[a-z]+(?:_[a-z]+)+", " ".join(expressions(name))))
     assert len(named) > 5
     assert named - there == set()

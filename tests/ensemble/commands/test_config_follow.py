@@ -66,6 +66,7 @@ def test_a_bad_missing_empty_or_closed_release_leaves_the_old_files(host):
     host.reports("uses")
     host.publish("bad")
     host.reports("refuses", "the --check command ended with status 1, so the old files stay")
+    host.reports("refuses", f"must read its working directory, because {host.folder} does not")
     host.reports("refuses", "the command\nbad")
     with host.zk.transaction() as emptying:
         for name in ("cert", "tls/key", "tls"):
