@@ -40,7 +40,9 @@ def test_systemd_understands_every_line_of_a_unit(name, tmp_path):
 
 
 @needs("systemd-analyze")
-@pytest.mark.parametrize(("name", "block"), [("operating/history", "nginx-unit")])
+@pytest.mark.parametrize(
+    ("name", "block"), [("operating/history", "nginx-unit"), ("guide/locks", "elect-unit")]
+)
 def test_systemd_understands_every_line_of_a_unit_on_a_page(name, block, tmp_path):
     unit = example(page(name), block)
     (tmp_path / "shop.service").write_text(unit.replace("/opt/coord/bin/coord", "/bin/true"))
