@@ -204,12 +204,26 @@ def test_curl_runs_its_job_only_under_the_lock(start, zk, tmp_path):
         wait_for(lambda: not refused.running, "the script ends")
         assert "409" in refused.output
         assert "reporting" not in refused.output
+        assert refused.status == 22
     script = start(command)
     printed(script, "reporting")
     assert zk.describe_lock("/shop/report").holders
     (tmp_path / "end").write_text("")
     wait_for(lambda: not script.running, "the script ends")
     assert script.status == 0
+    assert not zk.describe_lock("/shop/report").holders
+
+
+@pytest.mark.parametrize("options", ["-c", "-ec"])
+def test_curl_releases_the_lock_of_a_failed_job_and_exits_with_its_status(
+    start, zk, tmp_path, options
+):
+    require("curl", "jq", "openssl")
+    (tmp_path / "report").write_text("#!/bin/sh\nexit 3")
+    (tmp_path / "report").chmod(0o755)
+    script = start(["sh", options, example(PAGE, "curl-lock")])
+    wait_for(lambda: not script.running, "the script ends")
+    assert script.status == 3
     assert not zk.describe_lock("/shop/report").holders
 
 
