@@ -26,7 +26,7 @@ def serve(config: Path, join: str, log_level: str, log_format: str, *, check: bo
     A leader hands over before it stops; a second signal skips that. After logrotate's SIGHUP the
     replica reopens its log file and certificates, and keeps serving.
 
-    With --join, CONFIG lists only this replica, which gets the members from a running ensemble.
+    With --join, a replica with an empty data folder gets the members from a running ensemble.
 
     Exit status: 0 clean shutdown, or --check finds no fault; 1 the replica had to stop (a failed
     disk, or damage that it cannot repair); 2 the configuration or the data folder cannot be used;

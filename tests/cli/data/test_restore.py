@@ -51,6 +51,20 @@ def test_a_restore_is_refused_beside_a_replica_that_serves(
     assert done.stdout.endswith(OTHERS.format(2) + "\n") == (not status)
 
 
+@pytest.mark.parametrize(
+    ("join", "others", "warns"),
+    [('join = "a:2181"\n', "", True), ('join = "a:2181"\n', SECOND, False), ("", "", False)],
+)
+def test_a_restore_warns_if_a_replica_that_has_joined_others_would_serve_alone(
+    kept, monkeypatch, join, others, warns
+):
+    kept.config.write_text(join + kept.config.read_text() + others)
+    others_say(monkeypatch, restore, None)
+    done = run(restore, kept.folder, kept.config)
+    assert (done.exit_code, bool(done.stderr)) == (0, warns)
+    assert ("do not start this replica yet: list all members" in done.stderr) == warns
+
+
 def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_file(kept):
     digest = digest_id(b"super:new")
     keys = f'super_digest = "{digest}"\nttl = true\ndigest_algorithm = "SHA3-256,SHA-1"\n'

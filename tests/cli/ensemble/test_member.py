@@ -46,7 +46,10 @@ UNCHANGED = "1 voter, 2 voter, 3 voter: majority"
 def test_a_change_is_shown_and_then_made_unless_it_is_a_dry_run(
     kit, command, words, last_line, members
 ):
-    status, (*shown, last) = kit.run(command, words)
+    status, lines = kit.run(command, words)
+    if command is member:
+        assert lines.pop().startswith("coord: now write the present members into every replica's")
+    *shown, last = lines
     assert (status, last.endswith(last_line), members in kit.found) == (0, True, True)
     assert kit.run(command, f"{words} --dry-run") == (0, shown)
     assert kit.found == UNCHANGED
