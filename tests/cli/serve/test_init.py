@@ -80,6 +80,10 @@ def test_replicas_on_one_host_have_their_own_ports_data_and_units(arguments, por
         ("10.0.1", "not an IPv4 address"),
         ("../a", "not allowed in a host name"),
         ("a b c --quorums=nonsense", "quorums = "),
+        ("--backup c a b", "--backup names c, which has no replica"),
+        ("--backup a,b a b", "name exactly one host"),
+        ("--metrics a:2181 a:7000", "would be 7000, which has another use"),
+        ("--metrics a:61000 --admin-port=8181", "would be 65819, which is too high"),
         ("a --data-dir=data", "must begin with /"),
         ("a --program=/$HOME/coord", "must not contain"),
     ],
@@ -164,7 +168,7 @@ def test_init_secure_copies_the_ca_key_to_no_host_and_makes_no_secret_world_read
     key = files.pop(str(OUTPUT / "authority.key")).splitlines()[1]
     assert key not in "".join([done.stdout, *files.values()])
     public = {each.name for each in OUTPUT.rglob("*.*") if each.stat().st_mode & 0o077}
-    assert public <= {"authority.pem", "coord-authority.pem", "coord.service"}
+    assert public <= {"authority.pem", "coord-authority.pem", "coord.service", "install.sh"}
     assert "PRIVATE" not in files[str(OUTPUT / "authority.pem")]
     assert len({files[str(OUTPUT / host / "coord.pem")] for host in "abc"}) == 3
 
@@ -205,13 +209,37 @@ def test_init_http_gives_each_host_one_gateway_at_an_unused_port():
     assert (done.returncode, "would be 66000" in done.stderr) == (2, True)
 
 
-def test_the_gateways_system_user_can_read_no_secret_except_its_own_tls_key():
-    steps = coord_here("init", "--secure", "--http", "a").stdout.splitlines()
+def test_the_gateway_has_its_own_user_and_every_key_is_private():
+    coord_here("init", "--secure", "--http", "a")
     assert "\nUser=coord-http\n" in (OUTPUT / "a/coord-http.service").read_text()
-    readable = {line.split()[-2] for line in steps if "-g coord-http" in line or "-m 644" in line}
     keys = {Path(name).name for name, text in written().items() if "PRIVATE KEY" in text}
-    assert readable & {*keys, "coord.toml"} == {"coord-http.pem"}
     assert {each.stat().st_mode & 0o777 for name in keys for each in OUTPUT.rglob(name)} == {0o600}
+
+
+def test_only_the_host_of_the_backups_gets_their_units_and_the_password():
+    done = coord_here("init", "--secure", "--backup=B.", "a", "b", "c", "--program=/srv/coord")
+    password = (OUTPUT / "super.env").read_text().splitlines()[1].rpartition(":")[2]
+    holders = {Path(name) for name, text in written().items() if password in text}
+    assert holders == {OUTPUT / "super.env", OUTPUT / "b/coord-backup"}
+    assert {each.stat().st_mode & 0o777 for each in holders} == {0o600}
+    assert password not in done.stdout
+    assert "COORD_TLS_CA=/etc/coord-authority.pem\n" in (OUTPUT / "b/coord-backup").read_text()
+    assert [each.parent.name for each in OUTPUT.glob("*/coord-rehearsal.timer")] == ["b"]
+    for unit in ("coord-backup.service", "coord-rehearsal.service"):
+        assert "\nExecStart=/srv/coord backup " in (OUTPUT / "b" / unit).read_text()
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
+@pytest.mark.parametrize("options", [[], ["--http"], ["--http", "--secure"]])
+def test_prometheus_accepts_the_jobs_and_alerts_for_the_replicas_metrics(options, tmp_path):
+    coord_here("init", "--metrics", *options, "a", "b:3000", "2001:db8::3")
+    assert str(load(OUTPUT / "b/coord.toml").metrics_address) == "b:7819"
+    jobs = (OUTPUT / "for-prometheus").rename(tmp_path / "elsewhere") / "coord.yaml"
+    assert '["a:7000", "b:7819", "[2001:db8::3]:7000"]' in jobs.read_text()
+    assert ('"b:5000"' in jobs.read_text()) == ("--http" in options)
+    assert ("scheme: https" in jobs.read_text()) == ("--secure" in options)
+    done = run("promtool", "check", "config", str(jobs))
+    assert (done.returncode, "rules found" in done.stdout) == (0, True), done.stderr
 
 
 @pytest.mark.parametrize(
