@@ -1,0 +1,142 @@
+"""The manual's hosts 10.0.0.N, each a new Debian that boots systemd in its own namespaces.
+
+Their network has no way out. They have cron and ssh, and their mail lands in /var/mail/all.
+"""
+
+import os
+import shutil
+import subprocess
+import tempfile
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.machines.steps import collect_wheels
+from tests.machines.steps import run as step
+from tests.support.commands import run
+from tests.support.processes import stretched, wait_for
+
+PACKAGES = (
+    "systemd-sysv,dbus,cron,openssh-server,python3-venv,iproute2,curl,openssl,"
+    "nginx-light,prometheus,rclone"
+)
+PREPARE = """
+printf '#!/bin/sh\\ncat >> /var/mail/all\\n' > usr/sbin/sendmail; chmod 755 usr/sbin/sendmail
+install -m 666 /dev/null var/mail/all
+printf '[global]\\nno-index = true\\nfind-links = /root/wheels\\n' > etc/pip.conf
+: > etc/resolv.conf; : > etc/machine-id
+mkdir -p -m 700 root/.ssh; ssh-keygen -q -t ed25519 -N '' -f root/.ssh/id_ed25519
+cp root/.ssh/id_ed25519.pub root/.ssh/authorized_keys
+printf 'StrictHostKeyChecking no\\nLogLevel error\\n' > root/.ssh/config
+rm etc/systemd/system/*.wants/prometheus*
+for unit in apt-daily.timer apt-daily-upgrade.timer fstrim.timer e2scrub_all.timer \\
+    e2scrub_reap.service console-getty.service getty-static.service systemd-binfmt.service; do
+    ln -sf /dev/null etc/systemd/system/$unit
+done
+"""
+SWITCH = "ip link add switch type bridge; ip link set switch up; echo unshared; read -r _"
+SCRIPT_S = 180
+PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+
+
+class RealHosts:
+    def __init__(self, folder, switch_pid, group):
+        self._folder = folder
+        self._at_switch = ("nsenter", "--target", str(switch_pid), "--net")
+        self._group = group
+        self._running = {}
+        self._boots = 0
+
+    def root(self, host):
+        return self._folder / str(host)
+
+    def boot(self, host):
+        """Boot the host, which is new at its first boot, and wait until it has started."""
+        if not self.root(host).exists():
+            step("cp", "-a", self._folder / "debian", self.root(host))
+        self._boots += 1
+        (group := self._group / str(self._boots)).mkdir()
+        join = ("sh", "-c", 'echo $$ > "$0" && exec "$@"', group / "cgroup.procs")
+        alone = ("setpriv", "--pdeathsig=KILL", "unshare", "-mnpuiC", "--kill-child")
+        boot = ("sh", Path(__file__).with_name("boot.sh"), self.root(host), str(host))
+        process = self._running[host] = subprocess.Popen([*join, *alone, *boot], **PIPES)
+        assert process.stdout.readline() == "unshared\n"
+        link, mac = f"to{self._boots}", f"02:00:00:00:00:{host:02}"
+        add = f"ip link add {link} type veth peer name eth0 address {mac} netns {process.pid}"
+        step(*self._at_switch, "sh", "-ec", f"{add}; ip link set {link} master switch up")
+        print(file=process.stdin, flush=True)
+        wait_for(
+            lambda: Path(f"/proc/{self._init(host)}/comm").read_text() == "systemd\n", "a boot"
+        )
+        self.run(host, "until systemctl is-active multi-user.target; do sleep 0.2; done")
+
+    def _init(self, host):
+        pid = self._running[host].pid
+        return Path(f"/proc/{pid}/task/{pid}/children").read_text().strip()
+
+    def run(self, host, *lines):
+        """Run the lines as root in a new shell, and return their output."""
+        path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
+        inside = ("nsenter", "--all", "--target", self._init(host), "env", "-i", "HOME=/root", path)
+        script = "\n".join(("cd", *lines))
+        done = subprocess.run(
+            [*inside, "timeout", str(stretched(SCRIPT_S)), "bash", "-ec", script],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
+        assert done.returncode == 0, f"on host {host}:\n{script}\n{done.stdout[-3000:]}"
+        return done.stdout
+
+    def reboot(self, host):
+        self.run(host, "systemd-run --on-active=0.1 --timer-property=AccuracySec=1ms reboot")
+        self._running[host].communicate(timeout=stretched(SCRIPT_S))
+        self.boot(host)
+
+    def unplug(self, host):
+        with self._running.pop(host) as process:
+            process.kill()
+
+    def close(self):
+        for host in [*self._running]:
+            self.unplug(host)
+        wait_for(lambda: "populated 0" in (self._group / "cgroup.events").read_text(), "an end")
+        for folder, _, _ in os.walk(self._group, topdown=False):
+            Path(folder).rmdir()
+
+
+def _new_control_group():
+    mounts = run("findmnt", "--noheadings", "--types=cgroup2", "--output=TARGET").stdout.split()
+    if not mounts or not os.access(mounts[0], os.W_OK):
+        pytest.skip("mounting is not permitted, or Linux has no control groups of version 2")
+    own = Path("/proc/self/cgroup").read_text().partition("0::")[2].strip()
+    return Path(tempfile.mkdtemp(dir=mounts[0] + own))
+
+
+def _make_debian(root):
+    debootstrap = ("debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", root)
+    step("unshare", "--mount", "--pid", "--fork", *debootstrap, stdout=subprocess.DEVNULL)
+    shutil.rmtree(root / "var/cache/apt")
+    step("sh", "-ec", PREPARE, cwd=root)
+    collect_wheels(root / "root/wheels", None, "--python-version=3.11")
+
+
+@contextmanager
+def real_hosts():
+    """Prepare the hosts, with coord's wheel in /root/wheels. Leaving the block ends them all."""
+    if os.geteuid():
+        pytest.skip("only root can boot hosts")
+    if not (shutil.which("debootstrap") and shutil.which("ssh-keygen")):
+        pytest.skip("debootstrap or ssh-keygen is not installed")
+    with ExitStack() as stack:
+        # pytest's own folders are in memory, of which a replica warns.
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
+        switch = subprocess.Popen(["unshare", "--net", "sh", "-ec", SWITCH], **PIPES)
+        assert stack.enter_context(switch).stdout.readline() == "unshared\n"
+        hosts = RealHosts(folder, switch.pid, _new_control_group())
+        stack.callback(hosts.close)
+        _make_debian(folder / "debian")
+        yield hosts

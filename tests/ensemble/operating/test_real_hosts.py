@@ -1,0 +1,198 @@
+"""An operator's first hour and first chores as typed, with real systemd, cron and more."""
+
+import json
+import re
+from shlex import quote
+
+import pytest
+
+from tests.ensemble.operating.hosts import DESK
+from tests.ensemble.operating.manual import add_replica_folder, block, inline, line
+from tests.ensemble.operating.real_hosts import real_hosts
+from tests.support.pages import example, page
+
+REPLICAS = (1, 2, 3)
+AT_DESK = line("install", "first-user", "super.env")
+HEALTHY = line("install", "first-user", "until coord status")
+GET = "COORD_ENV_FILE=shop.env coord get /shop/hello"
+STATE = """find /etc -name '*coord*' -type f -printf '%p %i %m %T@\\n' | sort
+    systemctl show --property=Id,InvocationID 'coord*.service' | sort"""
+SERVER = """#!/opt/coord/bin/python3
+import signal, time
+signal.signal(signal.SIGTERM, lambda *_: print("got SIGTERM", flush=True))
+print("leading", flush=True)
+signal.pause()
+time.sleep(1)
+"""
+
+
+def until(command):
+    return f"until {command}; do sleep 0.5; done"
+
+
+def write(path, text, mode=644):
+    return f"printf %s {quote(text)} | install -D -m {mode} /dev/stdin {path}"
+
+
+def start_replicas(*hosts):
+    listed = " ".join(f"10.0.0.{each}" for each in hosts)
+    return block("install", "start-replicas").replace("10.0.0.1 10.0.0.2 10.0.0.3", listed)
+
+
+def boot_new(hosts, *numbers):
+    for host in numbers:
+        hosts.boot(host)
+        hosts.run(host, block("install", "install-wheels"))
+
+
+def first_hour(hosts):
+    boot_new(hosts, DESK, *REPLICAS)
+    steps = ("init", "start-replicas", "first-user", "team-shell")
+    hosts.run(DESK, *(block("install", name) for name in steps))
+    assert "valid_ms" in hosts.run(DESK, block("install", "http-lock"))
+    hosts.run(3, until("ls /var/lib/coord-backup/*.backup"), "systemctl start coord-rehearsal")
+
+
+def install_again(hosts):
+    before = [hosts.run(host, STATE) for host in REPLICAS]
+    assert hosts.run(DESK, start_replicas(*REPLICAS)).count("Nothing was changed") == 3
+    assert [hosts.run(host, STATE) for host in REPLICAS] == before
+
+
+def watch_with_prometheus(hosts):
+    hosts.run(
+        DESK,
+        "cp coord-ensemble/for-prometheus/* /etc/prometheus/",
+        "cp /etc/prometheus/coord.yaml /etc/prometheus/prometheus.yml",
+        "systemctl start prometheus",
+        until("""curl -s 'localhost:9090/api/v1/query?query=sum(up)' | grep -q '"6"'"""),
+    )
+    rules = hosts.run(DESK, "curl -sf localhost:9090/api/v1/rules")
+    assert "CoordBackupNotCopied" in rules
+    alerts = json.loads(hosts.run(DESK, "curl -sf localhost:9090/api/v1/alerts"))["data"]["alerts"]
+    assert [each for each in alerts if each["state"] == "firing"] == []
+
+
+def reboot(hosts):
+    hosts.reboot(3)
+    hosts.run(DESK, AT_DESK, HEALTHY)
+    for unit in ("coord", "coord-http", "coord-backup", "coord-rehearsal.timer"):
+        hosts.run(3, until(f"systemctl is-active {unit}"))
+    assert "coord" not in hosts.run(3, "systemctl --failed")
+
+
+def give_the_team_its_file(hosts, host):
+    hosts.run(DESK, f"scp shop.env shop-authority.pem root@10.0.0.{host}:/etc/")
+    hosts.run(host, "useradd --system shop", "chown shop /etc/shop.env")
+
+
+def run_cron_jobs(hosts):
+    give_the_team_its_file(hosts, 3)
+    job = "* * * * * shop /usr/local/bin/coord lock /shop/cron -- echo the job ran"
+    nightly = block("backups", "crontab").replace("0 3 * * *", "* * * * *")
+    hosts.run(
+        3,
+        write("/etc/cron.d/shop", f"COORD_ENV_FILE=/etc/shop.env\n{job}\n"),
+        write("/etc/cron.d/coord-backup", nightly),
+        until("grep -qx 'the job ran' /var/mail/all && coord backup check /backups/coord-*"),
+        "rm /etc/cron.d/shop /etc/cron.d/coord-backup",
+        until("[ $(wc -l < /sys/fs/cgroup/system.slice/cron.service/cgroup.procs) = 1 ]"),
+    )
+    mail = hosts.run(3, "cat /var/mail/all")
+    assert "X-Cron-Env: <COORD_ENV_FILE=/etc/shop.env>" in mail
+    assert "coord backup" not in mail
+    passwords = re.findall(r"digest:\w+:(\w+)", hosts.run(DESK, "cat shop.env */super.env"))
+    assert [each in mail for each in passwords] == [False, False]
+
+
+def stop_a_leader_and_its_standby(hosts):
+    give_the_team_its_file(hosts, 1)
+    unit = write("/etc/systemd/system/web.service", example(page("guide/locks"), "elect-unit"))
+    journal = "journalctl --output=cat --unit=web"
+    hosts.run(1, write("/opt/shop/server", SERVER, 755), unit, "systemctl start web")
+    hosts.run(1, until(f"{journal} | grep -qx leading"))
+    hosts.run(3, write("/opt/shop/server", SERVER, 755), unit, "systemctl start web")
+    hosts.run(DESK, AT_DESK, until("coord locks /shop/web | grep -q host3"))
+    for host in (3, 1):
+        result = hosts.run(host, "systemctl stop web", "systemctl show --property=Result web")
+        assert result == "Result=success\n"
+    assert hosts.run(1, journal).count("got SIGTERM") == 1
+
+
+def publish_a_typo_to_nginx(hosts):
+    def publish(text):
+        site = write("conf/site.conf", f"server {{ listen 8000; {text} }}")
+        return site, "COORD_ENV_FILE=shop.env coord config apply conf /shop/nginx --yes"
+
+    hosts.run(DESK, *publish("return 200 first;"))
+    unit = write("/etc/systemd/system/nginx-files.service", block("history", "nginx-unit"))
+    hosts.run(1, block("history", "nginx-check"), unit, "systemctl enable --now nginx-files")
+    hosts.run(DESK, until("curl -s 10.0.0.1:8000 | grep -q first"), *publish("retrun 200 typo;"))
+    hosts.run(1, until("journalctl --unit=nginx-files | grep -q retrun"), "nginx -t")
+    hosts.run(DESK, *publish("return 200 next;"), until("curl -s 10.0.0.1:8000 | grep -q next"))
+
+
+def copy_the_backups_elsewhere(hosts):
+    store = "systemd-run rclone serve webdav --addr 10.0.0.9:8080 /srv"
+    hosts.run(DESK, store, until("curl -s 10.0.0.9:8080"))
+    remote = "rclone config create store webdav url=http://10.0.0.9:8080"
+    hosts.run(3, remote, block("backups", "rclone"))
+    hosts.run(DESK, until("coord backup check --rehearse /srv/coord"))
+    assert "hook" not in hosts.run(3, "journalctl --output=cat --unit=coord-backup")
+
+
+def renew_certificates(hosts):
+    serial = "openssl s_client -connect 10.0.0.1:{} < /dev/null 2>&1 | openssl x509 -noout -serial"
+    hosts.run(DESK, line("changing", "certificates", "renews all"))
+    for host in REPLICAS:
+        hosts.run(DESK, f"scp -r coord-ensemble/10.0.0.{host} root@10.0.0.{host}:")
+        hosts.run(host, f"cd 10.0.0.{host}", block("changing", "install-certificates"))
+    for port, file in ((2181, "coord.pem"), (4181, "coord-http.pem")):
+        new = hosts.run(DESK, f"openssl x509 -noout -serial -in coord-ensemble/10.0.0.1/{file}")
+        hosts.run(DESK, until(f"{serial.format(port)} | grep -q {new.strip()}"))
+    hosts.run(DESK, AT_DESK, HEALTHY)
+
+
+def replace_a_dead_host(hosts):
+    hosts.unplug(2)
+    boot_new(hosts, 4)
+    hosts.run(DESK, line("changing", "certificates", "for a new member"))
+    add_replica_folder(hosts.root(DESK) / "root/coord-ensemble", 4, members=(1, 3, 4))
+    hosts.run(DESK, start_replicas(4), until("curl -s 10.0.0.4:7000/health"))
+    said = hosts.run(DESK, AT_DESK, "coord member replace 2 4 10.0.0.4:2888 10.0.0.4:2181")
+    assert "every replica's file" in said
+    update = r"sed -i 's/10\.0\.0\.2:/10.0.0.4:/g; s/^id = 2$/id = 4/'"
+    hosts.run(DESK, f"{update} shop.env coord-ensemble/super.env", AT_DESK, HEALTHY)
+    hosts.run(1, f"{update} /etc/coord.toml")
+    hosts.run(3, f"{update} /etc/coord.toml /etc/coord-backup", "systemctl restart coord-backup")
+
+
+def restore_on_the_added_host(hosts):
+    hosts.run(DESK, AT_DESK, "coord backup FILE", "coord put /shop/hello mistake")
+    hosts.run(DESK, "scp FILE root@10.0.0.4:")
+    for host in (1, 3, 4):
+        hosts.run(host, block("failures", "empty-folder"))
+    hosts.run(4, inline("backups", "coord backup check FILE"))
+    assert "`join`" not in hosts.run(4, block("backups", "restore"))
+    for host in (1, 3):
+        hosts.run(host, block("backups", "start-others"))
+    members = hosts.run(DESK, AT_DESK, block("backups", "await-voters"), "coord member list --json")
+    assert members.count('"voter"') == 3
+    assert hosts.run(DESK, GET).strip() == "world"
+
+
+@pytest.mark.release
+@pytest.mark.timeout(3600)
+def test_three_empty_hosts_become_an_ensemble_that_comes_through_its_chores():
+    with real_hosts() as hosts:
+        first_hour(hosts)
+        install_again(hosts)
+        watch_with_prometheus(hosts)
+        reboot(hosts)
+        run_cron_jobs(hosts)
+        stop_a_leader_and_its_standby(hosts)
+        publish_a_typo_to_nginx(hosts)
+        copy_the_backups_elsewhere(hosts)
+        renew_certificates(hosts)
+        replace_a_dead_host(hosts)
+        restore_on_the_added_host(hosts)
