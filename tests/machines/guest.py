@@ -8,15 +8,13 @@ from pathlib import Path
 from tests.machines import power_cuts
 from tests.machines.qemu import ADDRESS, BOOT_S, Guest
 from tests.machines.steps import HERE, collect_wheels, emptied, run
-from tests.support.pages import DEPLOYMENT, example, page
+from tests.support.pages import example, page
 
 SCRIPTS = {
     "install": "install-wheels",
     "init": "init",
-    "host": "start-replica",
     "super": "first-user",
     "team": "team-shell",
-    "gateway": "start-gateway",
     "curl": "http-lock",
 }
 """The files that the guest runs, with the names of their examples in the install guide."""
@@ -24,7 +22,8 @@ SCRIPTS = {
 
 def manual() -> dict[str, str]:
     """Return the install guide's scripts by file name, adapted from three hosts to one guest."""
-    text = re.sub(r"[ ,]10\.0\.0\.[23](:\d+)?", "", page("operating/install"))
+    text = page("operating/install").replace("--backup 10.0.0.3", "--backup 10.0.0.1")
+    text = re.sub(r"[ ,]10\.0\.0\.[23](:\d+)?", "", text)
     text = text.replace("10.0.0.1", ADDRESS)
     return {file: example(text, name) for file, name in SCRIPTS.items()}
 
@@ -35,7 +34,7 @@ def make_disks(root: Path, work: Path, wheel: Path | None) -> None:
     collect_wheels(home / "wheels", wheel, "--python-version=3.11")
     shutil.copy(HERE / "guest.sh", home)
     shutil.copy(HERE / "guest_load.py", home)
-    shutil.copytree(DEPLOYMENT, emptied(home / "manual"), dirs_exist_ok=True)
+    emptied(home / "manual")
     for name, commands in manual().items():
         (home / "manual" / name).write_text(commands)
     emptied(root / "opt")

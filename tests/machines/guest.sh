@@ -1,8 +1,8 @@
-# The steps that run in the guest. manual/ has the manual's commands and units.
+# The steps that run in the guest. manual/ has the manual's commands.
 address=10.0.2.15
 
 unit_has() { says "^$3$" systemctl show --value --property "$2" "$1"; }
-as_team() { . <(grep ^export manual/team); }
+as_team() { export COORD_ENV_FILE=~/shop.env; }
 started() { timeout 600 systemctl start "$@"; }
 
 versions() {
@@ -13,7 +13,7 @@ versions() {
 
 first_hour() {
     . manual/init >/dev/null
-    (cd coord-ensemble/$address; . ~/manual/host)
+    sh coord-ensemble/$address/install.sh
     started coord
     (. manual/super)
     . manual/team
@@ -23,21 +23,16 @@ first_hour() {
 https() { curl -fsS --cacert coord-ensemble/http-authority.pem "https://$address:4181/v1/$1" "${@:2}"; }
 
 gateway() {
-    (cd coord-ensemble/$address; . ~/manual/gateway)
     eventually https health
     says valid_ms . manual/curl
     systemctl reload coord-http
     says valid_ms https "locks/shop/day?holder=$(openssl rand -hex 16)&ttl=24h" \
-        -X PUT --user "shop:$(<shop.password)"
+        -X PUT --user "$(sed -n 's/^COORD_AUTH=digest://p' shop.env)"
     unit_has coord-http NRestarts 0
     exits 1 runuser -u coord-http cat /etc/coord.pem
 }
 
 backups() {
-    install -m 600 coord-ensemble/super.env /etc/coord-backup
-    sed -i 's#^COORD_TLS_CA=.*#COORD_TLS_CA=/etc/coord-authority.pem#' /etc/coord-backup
-    cp manual/coord-{backup,rehearsal}.* /etc/systemd/system/
-    systemctl enable --now coord-backup
     eventually compgen -G '/var/lib/coord-backup/*.backup'
     started coord-rehearsal
 }

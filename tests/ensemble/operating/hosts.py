@@ -24,10 +24,11 @@ for n in 1 2 3 4 5 6 7 9; do
     ip link add to$n type veth peer name eth0 netns $!
     ip link set to$n master switch up
     mkdir $n
+    echo $! > $n.pid
     nsenter --target $! --net --mount sh -ec "ip link set lo up; ip link set eth0 up
         ip address add 10.0.0.$n/24 dev eth0
         mount -t tmpfs none /etc; mount -t tmpfs none /var/lib
-        mkdir -p /etc/systemd/system /var/lib/tmp"
+        echo root:x:0: > /etc/group; mkdir -p /etc/systemd/system /var/lib/tmp"
 done
 while read -r n seconds; do
     nsenter --target ${hosts[n]} --net --mount \\
@@ -38,10 +39,19 @@ done
 PYTHON = (
     f'exec env COORD_SCRATCH_DATA=1 PYTHONPATH="{ENVIRONMENT["PYTHONPATH"]}" "{sys.executable}"'
 )
+SSH = """#!/bin/sh
+home=$(realpath "../${1##*.}")
+exec nsenter --target "$(cat "$home.pid")" --net --mount env --chdir="$home" HOME="$home" sh -c "$2"
+"""
 PROGRAMS = {
     "coord": f'#!/bin/sh\n{PYTHON} -m coord "$@"\n',
     "python3": f'#!/bin/sh\n{PYTHON} "$@"\n',
-    "useradd": '#!/bin/sh\necho "$2:x:0:" >> /etc/group\n',
+    # The namespaces have only one user.
+    "useradd": '#!/bin/bash\necho "${!#}:x:0:" >> /etc/group\n',
+    "groupadd": "#!/bin/sh\n",
+    "runuser": '#!/bin/sh\nshift 3; exec "$@"\n',
+    "scp": '#!/bin/sh\nhost=${3##*.}; exec cp -r "$2" "../${host%:}"\n',
+    "ssh": SSH,
     "systemctl": Path(__file__).with_name("systemctl.sh").read_text(),
 }
 MOVED = {
@@ -50,6 +60,8 @@ MOVED = {
     "/var/tmp/": "/var/lib/tmp/",
 }
 """Replacements for paths that the namespaces share with the real machine, which must not change."""
+WITH_PROGRAM = ' --program "$(command -v coord)"'
+"""The option of `coord init` with which install.sh finds coord on these hosts."""
 
 
 class Hosts:

@@ -1,6 +1,7 @@
 """Takes commands from the pages of the operating manual."""
 
 import re
+import shutil
 
 from tests.support.pages import example, page
 
@@ -20,3 +21,16 @@ def line(page_name, name, words):
 
 def inline(page_name, words):
     return re.search(f"`({re.escape(words)}[^`]*)`", page(f"operating/{page_name}"))[1]
+
+
+def add_replica_folder(ensemble, host, members):
+    """Make the folder of the host 10.0.0.N from the first member's, as "Adding a replica" says."""
+    first, own = ensemble / "10.0.0.1", ensemble / f"10.0.0.{host}"
+    for name in ("coord.service", "install.sh"):
+        shutil.copy(first / name, own)
+    text = (first / "coord.toml").read_text().partition("[[replicas]]")[0]
+    text = text.replace('_address = "10.0.0.1:', f'_address = "10.0.0.{host}:')
+    text = text.replace("\nid = 1\n", f"\nid = {host}\n{inline('changing', 'join =')}\n")
+    for n in members:
+        text += f'[[replicas]]\nid = {n}\npeer = "10.0.0.{n}:2888"\nclient = "10.0.0.{n}:2181"\n'
+    (own / "coord.toml").write_text(text)

@@ -8,6 +8,7 @@ pid_file=/etc/$name.pid
 setting() { sed -n "s#^$1=##p" "/etc/systemd/system/$name.service"; }
 
 start() {
+    cd "$HOME"
     command="env -i PATH=$PATH $(setting Environment) $(cat /dev/null $(setting EnvironmentFile))"
     command+=" $(cat /etc/systemd/environment 2> /dev/null || true)"
     command+=" $(setting ExecStart | sed 's#^/opt/coord/bin/##')"
@@ -24,7 +25,9 @@ stop() {
     rm "$pid_file"
 }
 
+[[ $name != *.timer ]] || exit 0
 case $1 in
+    daemon-reload) ;;
     start | enable) start ;;
     stop) stop ;;
     restart) stop; start ;;

@@ -6,8 +6,8 @@ from shlex import quote
 
 import pytest
 
-from tests.ensemble.operating.hosts import DESK, network
-from tests.ensemble.operating.manual import block, inline, line
+from tests.ensemble.operating.hosts import DESK, WITH_PROGRAM, network
+from tests.ensemble.operating.manual import add_replica_folder, block, inline, line
 from tests.ensemble.security.go_host import build_go_host
 from tests.support.commands import run
 from tests.support.pages import DEPLOYMENT, blocks, example, example_and_output, page
@@ -20,14 +20,15 @@ def until(command):
 
 
 AT_DESK = line("install", "first-user", "super.env")
+SOURCED = "set -a; . coord-ensemble/super.env; set +a"
 ON_HOST = block("install", "operator-shell")
-AS_SHOP = block("install", "team-shell")
+AS_SHOP = "export COORD_ENV_FILE=shop.env"
 HEALTHY = until("coord status --strict")
 RESTART = ON_HOST + line("changing", "upgrade", "systemctl restart")
 
 
 def super_password(hosts):
-    return hosts.run(DESK, AT_DESK, "echo ${COORD_AUTH##*:}").strip()
+    return hosts.run(DESK, SOURCED, "echo ${COORD_AUTH##*:}").strip()
 
 
 def as_super(hosts):
@@ -37,14 +38,14 @@ def as_super(hosts):
 def install(hosts, host, name=None):
     folder = hosts.home(DESK) / "coord-ensemble" / (name or f"10.0.0.{host}")
     shutil.copytree(folder, hosts.home(host), dirs_exist_ok=True)
-    hosts.run(host, block("install", "start-replica"))
+    hosts.run(host, "sh install.sh")
 
 
 def found(hosts):
-    hosts.run(DESK, block("install", "init"))
-    for host in REPLICAS:
-        install(hosts, host)
-    hosts.run(DESK, block("install", "first-user"), AS_SHOP)
+    """Found the install guide's ensemble without its extras, which some tests add afterwards."""
+    init = re.sub(r" --(http|metrics|backup \S+)", "", block("install", "init").strip())
+    steps = ("start-replicas", "first-user", "team-shell")
+    hosts.run(DESK, init + WITH_PROGRAM, *(block("install", name) for name in steps))
 
 
 def prepend(command):
@@ -72,10 +73,12 @@ def hosts(tmp_path_factory):
 def test_the_documented_manual_and_cron_backups_work(hosts):
     by_hand = block("backups", "backup")
     hosts.run(1, as_super(hosts), by_hand, "rm /backups/coord-*")
-    crontab = block("backups", "crontab").replace("PASSWORD", super_password(hosts))
-    *variables, job = crontab.splitlines()
+    shutil.copy(hosts.home(DESK) / "coord-ensemble/super.env", hosts.home(1))
+    hosts.run(1, *block("changing", "backup-service").splitlines()[:2])
+    *variables, job = block("backups", "crontab").splitlines()
     command = job.partition(" root ")[2].replace(r"\%", "%")
-    hosts.run(1, "touch -d '40 days ago' /backups/coord-old", "set -a", *variables, command)
+    hosts.run(1, "touch -d '40 days ago' /backups/coord-old")
+    assert hosts.run(1, "set -a", *variables, command) == "", "cron would send a mail"
     hosts.run(1, "test ! -e /backups/coord-old", "coord backup check /backups/coord-*")
 
 
@@ -84,22 +87,25 @@ def test_a_partial_restore_recovers_znodes_with_their_acls(hosts):
     (hosts.home(1) / "bring.py").write_text(program)
     hosts.run(DESK, AT_DESK, "coord user grant shop --write /app")
     hosts.run(DESK, AS_SHOP, "coord shell -- create /app/key private auth::cdrwa")
+    hosts.run(DESK, AS_SHOP, "coord put /app/running older")
     hosts.run(1, as_super(hosts), "coord backup FILE", "coord shell -- deleteall /app")
+    hosts.run(DESK, AS_SHOP, "coord put /app/running newer")
     hosts.run(
         1, as_super(hosts), block("backups", "temporary-replica"), block("backups", "copy-back")
     )
     output = hosts.run(DESK, AS_SHOP, "coord get /app/key", "coord shell -- getAcl /app/key")
     assert "private" in output
     assert "shop:" in output
+    assert "newer" in hosts.run(DESK, AS_SHOP, "coord get /app/running")
     hosts.run(1, "test ! -e /var/tmp/coord-old")
 
 
 def test_the_systemd_units_make_and_verify_a_continuous_backup_that_can_be_restored(hosts):
     shutil.copytree(DEPLOYMENT, hosts.home(2), dirs_exist_ok=True)
     shutil.copy(hosts.home(DESK) / "coord-ensemble/super.env", hosts.home(2))
-    hosts.run(2, block("backups", "backup-service"))
+    hosts.run(2, block("changing", "backup-service"))
     hosts.run(2, until("ls /var/lib/coord-backup/*.backup"), "systemctl stop coord-backup")
-    hosts.run(2, "cp coord-rehearsal.* /etc/systemd/system", "systemctl start coord-rehearsal")
+    hosts.run(2, "systemctl start coord-rehearsal")
     hosts.run(DESK, AS_SHOP, "coord put /shop/hello mistake")
 
     on_one, on_others = block("backups", "restore"), block("backups", "start-others")
@@ -133,7 +139,7 @@ def test_the_rescue_procedure_rebuilds_the_ensemble_from_one_surviving_replica(h
     hosts.run(1, ON_HOST, inline("backups", "coord rescue /") + " --yes")
     for host in REPLICAS:
         hosts.run(host, "systemctl start coord")
-    assert "access: closed" in hosts.run(DESK, AT_DESK, HEALTHY, AS_SHOP)
+    assert "access: closed" in hosts.run(DESK, AT_DESK, HEALTHY, block("install", "team-shell"))
 
 
 def test_a_forgotten_super_password_is_replaced(hosts):
@@ -174,10 +180,12 @@ def test_the_documented_commands_change_members_quorums_and_addresses(empty):
     empty.run(DESK, block("changing", "certificates"), "coord certificates 10.0.0.5 10.0.0.6")
     folder = empty.home(DESK) / "coord-ensemble"
     for host in (4, 5, 6):
-        text = re.sub(r"\b4\b", str(host), block("changing", "joining-replica"))
-        (folder / f"10.0.0.{host}/coord.toml").write_text(text)
-        shutil.copy(folder / "10.0.0.1/coord.service", folder / f"10.0.0.{host}")
-        install(empty, host)
+        add_replica_folder(folder, host, members=(*REPLICAS, host))
+    install(empty, 4)
+    install(empty, 5)
+    shutil.copytree(folder / "10.0.0.6", empty.home(6), dirs_exist_ok=True)
+    user, *others = block("changing", "install-by-hand").splitlines()
+    empty.run(6, user, *block("changing", "install-certificates").splitlines()[:2], *others)
 
     empty.run(2, "systemctl stop coord", "cp -a /var/lib/coord ../7/data")
     empty.run(7, "mv data /var/lib/coord")
@@ -188,7 +196,8 @@ def test_the_documented_commands_change_members_quorums_and_addresses(empty):
     for host in (4, 5, 6):
         empty.run(host, until("curl 127.0.0.1:8181/health"))
     empty.run(DESK, AT_DESK, "exec < <(yes another)", block("changing", "change-members"))
-    empty.run(DESK, AS_SHOP.replace("10.0.0.2", "10.0.0.6"), HEALTHY)
+    empty.run(DESK, "sed -i s/10.0.0.2:/10.0.0.6:/ shop.env", AS_SHOP, HEALTHY)
+    empty.run(DESK, block("install", "team-shell"))
 
 
 def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
@@ -196,11 +205,11 @@ def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
     for host in (1, DESK):
         empty.run(host, "echo 10.0.0.1 one.example > /etc/hosts")
         empty.run(host, "echo hosts: files > /etc/nsswitch.conf")
-    empty.run(DESK, "coord init --secure one.example")
+    empty.run(DESK, "coord init --secure one.example" + WITH_PROGRAM)
     install(empty, 1, "one.example")
     # Nothing listens at the second address, so the host provider may have to move on.
     program = "./go $COORD_HOSTS,one.example:2182 ${COORD_AUTH#digest:} $COORD_TLS_CA"
-    assert "\ndone\n" in empty.run(DESK, AT_DESK, HEALTHY, f"echo lock /job | {program}")
+    assert "\ndone\n" in empty.run(DESK, SOURCED, HEALTHY, f"echo lock /job | {program}")
 
 
 def test_the_certificates_of_openssl_pass_strict_verification(empty):
@@ -218,7 +227,7 @@ def test_the_certificates_of_openssl_pass_strict_verification(empty):
         "grep -v ^tls_ coord-ensemble/10.0.0.1/coord.toml > /etc/coord.toml",
         prepend(f"echo {quote(keys)}"),
         "systemctl start coord",
-        AT_DESK,
+        SOURCED,
         "export COORD_TLS_{CA=authority.pem,CERTIFICATE=shop.pem,KEY=shop.key}",
         HEALTHY,
         "coord put /hello world",
