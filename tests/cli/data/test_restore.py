@@ -63,6 +63,7 @@ def test_a_restore_warns_if_a_replica_that_has_joined_others_would_serve_alone(
     done = run(restore, kept.folder, kept.config)
     assert (done.exit_code, bool(done.stderr)) == (0, warns)
     assert ("do not start this replica yet: list all members" in done.stderr) == warns
+    assert ("If it has started already, stop it first" in done.stderr) == warns
 
 
 def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_file(kept):
