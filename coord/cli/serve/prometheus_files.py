@@ -28,7 +28,11 @@ def prometheus_texts(files: EnsembleFiles) -> Iterator[tuple[str, str, int]]:
     if files.gateways:
         lines += _job("coord-http", files.gateways)
     if files.http_authority is not None:
-        lines += ["    scheme: https", f"    tls_config: {{ca_file: {_GATEWAYS_AUTHORITY}}}"]
+        lines += [
+            "    scheme: https",
+            "    # For a second ensemble, rename this file, or its copy replaces the first one's.",
+            f"    tls_config: {{ca_file: {_GATEWAYS_AUTHORITY}}}",
+        ]
         yield f"{PROMETHEUS}/{_GATEWAYS_AUTHORITY}", files.http_authority.certificate_pem, 0o644
     yield f"{PROMETHEUS}/{JOBS}", "\n".join(lines) + "\n", 0o644
     yield f"{PROMETHEUS}/{_ALERTS}", shipped("alerts.yaml"), 0o644

@@ -238,6 +238,7 @@ def test_prometheus_accepts_the_jobs_and_alerts_for_the_replicas_metrics(options
     assert '["a:7000", "b:7819", "[2001:db8::3]:7000"]' in jobs.read_text()
     assert ('"b:5000"' in jobs.read_text()) == ("--http" in options)
     assert ("scheme: https" in jobs.read_text()) == ("--secure" in options)
+    assert ("second ensemble, rename this file" in jobs.read_text()) == ("--secure" in options)
     done = run("promtool", "check", "config", str(jobs))
     assert (done.returncode, "rules found" in done.stdout) == (0, True), done.stderr
 
