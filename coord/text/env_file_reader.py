@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
-from urllib.parse import quote, unquote_plus
+from urllib.parse import parse_qsl, quote, unquote_plus
 
 from coord.text.env_file import ENV_FILE, env_file_in
 from coord.text.textfile import read_text
@@ -36,7 +36,7 @@ _PATH_IN_URL: Final = r"([?&]tls_(?:ca|certificate|key)=)([^&]+)"
 class _Variables(NamedTuple):
     written: dict[str, str]
     usable: dict[str, str]
-    """The same, but with paths that hold in any working directory."""
+    """The same, but usable in any working directory, and with other addresses."""
 
 
 _read: dict[str, _Variables] = {}
@@ -87,7 +87,8 @@ def _variables_in(name: str) -> _Variables:
         raise ValueError(f"{path}: {error}") from None
     if not written.get("COORD_HOSTS", "").strip():
         raise ValueError(f"{path} has no line for COORD_HOSTS: name a file such as super.env")
-    return _Variables(written, written | _with_full_paths(written, folder))
+    usable = written | _with_full_paths(written, folder)
+    return _Variables(written, usable | _access_in_url(usable["COORD_HOSTS"]))
 
 
 def _parsed(text: str) -> dict[str, str]:
@@ -145,3 +146,15 @@ def _with_full_paths(written: Mapping[str, str], folder: Path) -> dict[str, str]
 
     paths = {key: full(written[key]) for key in _PATHS if written.get(key)}
     return paths | {"COORD_HOSTS": re.sub(_PATH_IN_URL, in_url, written["COORD_HOSTS"])}
+
+
+def _access_in_url(hosts: str) -> dict[str, str]:
+    """Return the login and the TLS settings of a connection string as variables.
+
+    --hosts replaces that string, and the password must not travel in clear then.
+    """
+    settings = {f"COORD_{key.upper()}": text for key, text in parse_qsl(hosts.partition("?")[2])}
+    found = {key: text for key, text in settings.items() if key in _TOGETHER}
+    found.pop("COORD_HOSTS", None)  # the client refuses that setting
+    has_tls = hosts.strip().lower().startswith("zks:") or any("_TLS_" in key for key in found)
+    return {"COORD_TLS": "true"} | found if has_tls else found

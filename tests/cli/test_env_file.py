@@ -44,6 +44,24 @@ def test_the_option_hosts_replaces_only_the_addresses(file):
 
 
 @pytest.mark.parametrize(
+    "text",
+    [
+        "COORD_HOSTS=zks://a\nCOORD_AUTH=digest:shop:hidden",
+        "COORD_HOSTS=a?tls_ca=authority.pem\nCOORD_AUTH=digest:shop:hidden\nCOORD_TLS=false",
+        "COORD_HOSTS='zks://a?tls_check_hostname=false&auth=digest:shop:hidden'",
+    ],
+)
+def test_the_option_hosts_keeps_the_tls_and_the_login_of_the_files_url(file, text):
+    file.write_text(text)
+    tls = ClientConfig.from_env().tls
+    assert tls is not None
+    expected = ClientConfig("c", auth=["digest:shop:hidden"], tls=tls)
+    assert connecting.client_config("c") == expected
+    assert ClientConfig.from_env(job_environment({"COORD_HOSTS": "c"})) == expected
+    assert config_for_status("c").tls == tls
+
+
+@pytest.mark.parametrize(
     "line",
     [
         "get /a",
