@@ -140,6 +140,11 @@ def test_the_lines_that_dev_suggests_take_the_file_away(file):
     assert all(each.startswith("COORD_ENV_FILE= ") for each in commands)
 
 
+def test_the_steps_for_an_open_ensemble_take_the_file_away(file):
+    done = CliRunner().invoke(main, ["init", "10.0.0.1"])
+    assert "unset COORD_ENV_FILE; export COORD_HOSTS=10.0.0.1:2181\n" in done.output
+
+
 def test_messages_advise_the_file_and_no_variable_that_would_conflict(file):
     file.write_text("COORD_HOSTS=a?auth=digest:shop:hidden")
     hosts = connecting.default_hosts()
