@@ -23,19 +23,21 @@ WAYS = {
     "CLOSED": "end drain stop",
     "GAVE_UP": "stop",
     "GAVE_UP_ENDING": "stop end",
+    "GAVE_UP_CLOSED": "stop end drain",
     "ACCEPTED": "",
     "REFUSED": "refuse",
     "HURRIED": "refuse hurry",
 }
 
 PHASES = """
-                     end              drain      stop
-    OPEN             ENDING           DRAINING   GAVE_UP
-    ENDING           ENDING           DRAINING   GAVE_UP_ENDING
-    DRAINING         DRAINING         DRAINING   CLOSED
-    CLOSED           CLOSED           CLOSED     CLOSED
-    GAVE_UP          GAVE_UP_ENDING   CLOSED     GAVE_UP
-    GAVE_UP_ENDING   GAVE_UP_ENDING   CLOSED     GAVE_UP_ENDING
+                     end              drain            stop
+    OPEN             ENDING           DRAINING         GAVE_UP
+    ENDING           ENDING           DRAINING         GAVE_UP_ENDING
+    DRAINING         DRAINING         DRAINING         CLOSED
+    CLOSED           CLOSED           CLOSED           CLOSED
+    GAVE_UP          GAVE_UP_ENDING   GAVE_UP_CLOSED   GAVE_UP
+    GAVE_UP_ENDING   GAVE_UP_ENDING   GAVE_UP_CLOSED   GAVE_UP_ENDING
+    GAVE_UP_CLOSED   GAVE_UP_CLOSED   GAVE_UP_CLOSED   GAVE_UP_CLOSED
 """
 LOGINS = """
                refuse    hurry      end_hurry   accept
@@ -51,6 +53,7 @@ MEANINGS = """
     CLOSED           yes        yes        yes          no          no          no
     GAVE_UP          no         no         yes          yes         no          no
     GAVE_UP_ENDING   yes        no         yes          no          no          no
+    GAVE_UP_CLOSED   yes        yes        yes          no          no          no
     REFUSED          no         no         no           no          yes         no
     HURRIED          no         no         no           no          yes         yes
 """
@@ -109,11 +112,17 @@ def test_each_state_has_its_meaning():
         ("CLOSED", CLOSED, STOPPED),
         ("GAVE_UP", None, STOPPED),
         ("GAVE_UP_ENDING", None, STOPPED),
+        ("GAVE_UP_CLOSED", CLOSED, STOPPED),
     ],
 )
 def test_new_calls_fail_before_waiting_ones(phase, of_new_calls, of_all_calls):
     life = life_in(phase)
     assert (life.new_calls_error, life.all_calls_error) == (of_new_calls, of_all_calls)
+
+
+def test_a_close_does_not_hide_that_a_client_has_given_up():
+    given_up = [state for state in WAYS if life_in(state).has_given_up]
+    assert given_up == ["GAVE_UP", "GAVE_UP_ENDING", "GAVE_UP_CLOSED"]
 
 
 def test_the_error_of_the_first_stop_stays():
