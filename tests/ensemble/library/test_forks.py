@@ -4,6 +4,7 @@ import pytest
 
 from coord import client
 from tests.support.commands import run_python
+from tests.support.processes import stretched
 
 PROGRAM = """
 import os, sys
@@ -137,6 +138,33 @@ if not (child := os.fork()):
 os.waitpid(child, 0)
 """
 
+SETTINGS_AFTER_TIMEOUTS = """
+import logging, os, sys
+from coord import client
+from tests.support.processes import wait_for
+
+logging.disable(logging.WARNING)
+zk = client.blocking.shared(os.environ["COORD_HOSTS"], connect_timeout=float(sys.argv[1]))
+zk.put("/late", b"1")
+config = zk.config("/late", int)
+config.ready()
+if not (child := os.fork()):
+    def refuse(event, _arguments):
+        if event == "socket.connect" and is_away:
+            raise ConnectionRefusedError
+    is_away = True
+    sys.addaudithook(refuse)
+    print(config.current)
+    life = config._forkable.latest.watch._calls.loop.life
+    wait_for(lambda: life.is_closed, "the timeout")
+    is_away = False
+    zk.put("/late", b"2")
+    wait_for(lambda: config.current == 2, "the new settings")
+    print(config.current, config.is_stale, flush=True)
+    os._exit(0)
+os.waitpid(child, 0)
+"""
+
 FORKING_CALLBACK = """
 import os, threading
 from coord import client
@@ -205,6 +233,12 @@ def test_a_live_configuration_keeps_updating_in_forked_children_and_grandchildre
 def test_a_child_that_reaches_no_server_keeps_its_parents_configuration(coord):
     said = run_python(QUIET, "-c", SETTINGS_WITHOUT_SERVERS, COORD_HOSTS=coord.hosts)
     assert said == "1 1 True\n"
+
+
+def test_a_childs_configuration_returns_after_its_connect_timeout(coord):
+    seconds = str(stretched(2))
+    said = run_python(QUIET, "-c", SETTINGS_AFTER_TIMEOUTS, seconds, COORD_HOSTS=coord.hosts)
+    assert said.split() == ["1", "2", "False"]
 
 
 def test_on_change_resumes_in_a_worker_of_uwsgi(coord):
