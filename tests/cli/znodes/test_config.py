@@ -1,6 +1,8 @@
 """`coord config` writes only what the user has seen and approved."""
 
 import io
+import os
+import socket
 from contextlib import AsyncExitStack, suppress
 
 import pytest
@@ -12,13 +14,14 @@ from coord.cli.ensemble.user_requests import UsersClient
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes import apply_job as module
 from coord.cli.znodes.config import config
-from coord.cli.znodes.readers import require_taken
+from coord.cli.znodes.readers import print_readers, require_taken
 from coord.cli.znodes.reviewing import confirm, show_changes
 from coord.client import ConnectionLoss, NoAuth, NoNode, testing
 from coord.client._configuration.readers import reporting
 from coord.client.releases import release_of
 from coord.publishing import publication
 from coord.publishing.edits import ChangedMeanwhile, PublishError
+from coord.publishing.reader_reports import read_readers
 from coord.publishing.subtree import SubtreeCache
 from coord.wire.numbers import UserAction
 from coord.wire.requests import ChangeUserRequest
@@ -459,6 +462,21 @@ async def test_apply_wait_counts_a_reader_as_refusing_if_it_reads_only_the_root_
         async with zk.config("/app/rate", int, name="rate"):
             await trio.sleep(1)
             assert await applied(zk, tmp_path) == ({"old": "uses", "rate": "uses"}, "")
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_withheld_reason_comes_with_the_host_whose_log_has_it(servers, capsys):
+    async with login(servers, "web", parse_acl("auth::cdrwa")) as web:
+        await web.put("/app", b"many")
+        async with web.config("/app", int, name="web"):
+            await trio.sleep(1)
+            rows = await read_readers(web, "/app")
+    print_readers(rows)
+    with pytest.raises(SystemExit, match="3"):
+        require_taken(rows, None)
+    printed = capsys.readouterr().out
+    assert printed.count(f"pid {os.getpid()} on {socket.gethostname()}") == 2
+    assert printed.count("see the reader's log") == 2
 
 
 GUIDES_ACL = parse_acl("auth::cdrwa,world:anyone:r")

@@ -14,6 +14,7 @@ from pydantic_settings import BaseSettings
 
 from coord import client
 from coord.client._configuration.readers import read_reports
+from coord.client._configuration.redaction import WITHHELD
 from coord.client.conversion import readable
 from tests.client.waiting import until_quiet
 
@@ -368,20 +369,6 @@ async def test_neither_the_report_nor_the_cache_file_of_a_reader_has_a_local_val
         await zk.put("/shop", b'{"region": "moon"}')
         await until_quiet()
         (report,) = await read_reports(zk, "/shop")
-        assert "no route for" in report.problems[0]
+        assert report.problems == (WITHHELD,)
         assert SECRET in config.refused.problems[0]
-    assert "hunter2" not in report.problems[0] + (tmp_path / "cache").read_text()
-
-
-async def test_a_local_value_is_not_taken_for_the_key_of_a_problem(zk):
-    class Checked(Shop):
-        @pydantic.field_validator("checkout")
-        @classmethod
-        def allowed(cls, _checkout, info):
-            raise ValueError(f"user @ ${info.data['password']}")
-
-    await zk.put("/shop", b'{"checkout": true}')
-    async with zk.config("/shop", Checked, name="web"):
-        await until_quiet()
-        (report,) = await read_reports(zk, "/shop")
-    assert report.problems == ("Value error, user @ $…-…-…-… @ $.checkout",)
+    assert "hunter2" not in (tmp_path / "cache").read_text()

@@ -15,7 +15,8 @@ SENTENCE = "db.json: is too low @ $.port"
 def test_a_problem_has_the_whole_key_of_its_value():
     with pytest.raises(BadData) as raised:
         JSON.decode(b'{"a @ $.b": [1, "2"]}', dict[str, list[int]])
-    assert [each.key for each in problems_of(raised.value)] == ["['a @ $.b'][1]"]
+    (problem,) = problems_of(raised.value)
+    assert (problem.key, problem.steps) == ("['a @ $.b'][1]", ("a @ $.b", 1))
 
 
 def test_an_error_shows_and_pickles_only_sentences():
@@ -28,10 +29,3 @@ def test_a_sentence_of_a_program_has_no_file_and_no_key():
     changed = bad_data([Problem("other")])
     changed.problems = (SENTENCE,)
     assert problems_of(changed) == problems_of(BadData([SENTENCE])) == [Problem(SENTENCE)]
-
-
-def test_a_cut_problem_shows_the_start_of_its_sentence_and_has_no_key():
-    for letters in range(len(SENTENCE)):
-        cut = PROBLEM.cut_to(letters)
-        assert (str(cut), cut.key) == (SENTENCE[:letters], "")
-    assert PROBLEM.cut_to(len(SENTENCE)) == PROBLEM
