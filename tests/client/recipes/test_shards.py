@@ -1,8 +1,10 @@
 """Shards are divided among the live workers, and each is worked on under its lock."""
 
+import math
 import re
 from collections import Counter
 from contextlib import asynccontextmanager
+from datetime import timedelta
 from functools import partial
 
 import pytest
@@ -162,6 +164,21 @@ async def test_a_shard_that_returns_during_its_hand_over_is_worked_on_again(zk, 
         await trio.sleep(5)
         assert sorted(crew.starts.values()) == [1, 2]
         assert [each.stopping for each in crew.held.values()] == [False, False]
+
+
+@pytest.mark.parametrize("late", [0, -0.1, -1, -math.inf, timedelta(seconds=-1)])
+async def test_a_batch_that_is_late_does_not_wait_and_keeps_its_shard(zk, late):
+    async def work(shard):
+        began = trio.current_time()
+        answers.append(await shard.wait_stopping(late))
+        assert trio.current_time() == began
+        stop.set()
+        await shard.wait_stopping()
+        answers.append(await shard.wait_stopping(late))
+
+    answers, stop = [], trio.Event()
+    await zk.run_shards("/w", 1, work, stop=stop, restart=None)
+    assert answers == [False, True]
 
 
 async def test_a_worker_joins_again_after_a_lost_session(fake, zk, other):

@@ -4,13 +4,14 @@ import math
 import pickle
 from contextlib import asynccontextmanager
 from datetime import timedelta
+from functools import partial
 
 import pytest
 import trio
 
 from coord import client
 from coord.client._requests.waiting import TRY_SECONDS
-from tests.client.waiting import enter
+from tests.client.waiting import enter, until_quiet
 
 
 async def upgrade(zk, **limit):
@@ -119,6 +120,35 @@ async def test_a_negative_wait_tries_once_and_raises_no_timeout_error(zk, other,
         with trio.fail_after(1), pytest.raises(trio.WouldBlock) as caught:
             await enter(zk.lock("/a", wait=wait))
     assert not isinstance(caught.value, TimeoutError)
+
+
+@pytest.mark.parametrize("late", [-1, -0.5, -math.inf, timedelta(seconds=-1)])
+async def test_the_other_waits_take_a_negative_timeout_as_a_single_try_too(zk, other, late):
+    async with (
+        zk.cache("/app") as cache,
+        zk.config("/app", int) as config,
+        zk.member("/group", name="one") as member,
+    ):
+        for wait in (config.ready, partial(cache.wait_until, lambda tree: "/" in tree)):
+            with trio.fail_after(1), pytest.raises(client.TimedOut):
+                await wait(timeout=late)
+        await other.put("/app", b"7")
+        await until_quiet()
+        assert await config.ready(timeout=late) == 7
+        await cache.wait_until(lambda tree: "/" in tree, timeout=late)
+        await member.registered(timeout=late)
+
+
+@pytest.mark.parametrize("late", [-1, -math.inf, timedelta(seconds=-1)])
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_reservation_takes_a_negative_timeout_as_a_single_try(servers, late):
+    async with servers.connect() as zk, servers.connect() as other:
+        ticket = await zk.reserve("/a", 60, timeout=late)
+        async with zk.reservation("/a", ticket.id, timeout=late):
+            with trio.fail_after(2), pytest.raises(client.TimedOut):
+                await other.reserve("/a", 60, timeout=late)
+            with trio.fail_after(2), pytest.raises(client.TimedOut):
+                await enter(other.reservation("/a", ticket.id, timeout=late))
 
 
 @pytest.mark.parametrize(
