@@ -646,7 +646,8 @@ class Client(Operations):
             `coord config status`. The report is an ephemeral znode below `PATH.coord-readers`.
             It names the host and the process. A release counts as accepted once `on_change` has
             returned. If that raises, the release counts as refused, although `current` has it.
-            Only the log has the reason for refusing a znode that not everybody may read.
+            If an ACL restricts a znode of the release, or `cls` holds a `BaseSettings`, the report
+            names only the field, and the log has the reason.
         allow_empty: whether a znode without any data in or below it gives the defaults of `cls`.
             Otherwise it is refused, because `ensure_path` makes such a znode too.
         lazy: whether a shared client connects only when a method or property of the result is first
@@ -1017,8 +1018,8 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
     * The file `max-rate`, `max_rate.json` or `max_rate.txt` is the field `max_rate`. A folder is a
       nested class, a dict or a list.
     * A name that ends in `.json` or `.toml` gives the format. Other files for a class, a dict or a
-      list have the format of the codec. The rest are plain text, such as `80`, `true` or `10s`; a
-      single line loses its line end. A field for `bytes` gets the data as they are.
+      list have the format of the codec. The rest are plain text, such as `80`, `true`, `True` or
+      `10s`; a single line loses its line end. A field for `bytes` gets the data as they are.
     * A name that ends in `.yaml` or `.yml` means YAML, unless the field takes the file by the rule
       above. So a `str` or `Any` gets the text, and such a file keeps its suffix as a key of a dict.
       With the codec `YAML`, a file for a class, a dict or a list always loses that suffix.
