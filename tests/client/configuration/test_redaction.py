@@ -9,6 +9,7 @@ from urllib.parse import quote
 import attrs
 import pydantic
 import pytest
+import trio
 from pydantic_settings import BaseSettings
 
 from coord.client._configuration.readers import (
@@ -205,3 +206,22 @@ async def test_a_weak_secret_can_be_guessed_against_the_digest_as_the_manual_war
     report, _ = await refusal_of(ann, other, QuotedByClass, {"host": b"a"}, {"vault": b"471"})
     guesses = [{"/": b"", "/host": b"a", "/vault": b"%d" % number} for number in range(1000)]
     assert [e["/vault"] for e in guesses if digest_of(e) == report.refused.digest] == [b"471"]
+
+
+@pytest.mark.parametrize("data", [b"unused", b"hunter2"])
+@pytest.mark.usefixtures("autojump_clock")
+async def test_an_open_acl_counts_only_for_the_data_that_the_reasons_quote(servers, data):
+    async with (
+        servers.connect(auth=ANN) as reader,
+        servers.connect(auth=ANN) as ann,
+        reporting(reader, "/app", "web") as reporter,
+    ):
+        await ann.create("/app")
+        await ann.create("/app/vault", b"hunter2", acl=MINE)
+        tree = await state_of(ann)
+        await ann.delete("/app/vault")
+        await ann.create("/app/vault", data)
+        reporter.refuses(release_of(tree), ["hunter2 is too short"], tree)
+        await trio.sleep(1)
+        (report,) = await read_reports(ann, "/app")
+    assert report.problems == ("hunter2 is too short" if data == b"hunter2" else WITHHELD,)
