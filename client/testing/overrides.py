@@ -84,6 +84,8 @@ class _Fixed:
         forkable = getattr(self, "_forkable", None)
         if forkable is None or not forkable.would_connect:
             self._classes[0].stop(self)
+        else:
+            forkable.stop_unconnected()
 
 
 class _FixedForThreads(_Fixed):

@@ -163,6 +163,22 @@ def test_a_use_that_cannot_open_a_client_still_gets_the_settings(servers):
         assert config.current == 1
 
 
+def test_a_stop_inside_an_override_lasts_and_connects_nothing(monkeypatch):
+    monkeypatch.setattr(shared, "_clients", {})
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        zk = blocking.shared(
+            f"127.0.0.1:{closed.getsockname()[1]}", wait=False, connect_timeout=0.005
+        )
+        config = zk.config("/rate", int, on_change=print)
+        until_given_up(config)
+        stopped = watch_of(config)
+        with testing.override(config, 7):
+            config.stop()
+        assert list(config) == []
+        assert watch_of(config) is stopped
+
+
 def test_a_hundred_timeouts_leave_no_client_behind(monkeypatch):
     def count_threads():
         return sum("Trio thread" not in each.name for each in threading.enumerate())
