@@ -18,7 +18,8 @@ import trio.testing
 
 from coord import client
 from coord.client._process.exit_and_fork import ProcessClients
-from coord.client._requests.waiting import with_wait_limit
+from coord.client._requests.waiting import LATE_SECONDS, with_wait_limit
+from coord.client.recipes._locking.leftovers import PATIENCE_SECONDS
 from coord.wire.numbers import OpCode
 from tests.client.cancelling import CancelAt, leaving_soon, left_by_holds
 from tests.client.recipes.attempts import OURS
@@ -535,3 +536,52 @@ async def test_a_lock_that_comes_as_the_limit_passes_is_released_unused(fake, au
             async with zk.lock("/x", timeout=0.1):
                 pytest.fail("entered")
         assert fake.tree.names("/x") == []
+
+
+LOCK_ENDS = 0.5 + PATIENCE_SECONDS
+CALL_ENDS = 0.1 + LATE_SECONDS
+UNUSED = {
+    "lock": (lambda zk: zk.lock("/x", timeout=0.1), LOCK_ENDS),
+    "permit": (lambda zk: zk.semaphore("/x", 1, timeout=0.1), CALL_ENDS),
+    "lease": (lambda zk: zk.lease("/x", 60, timeout=0.1), CALL_ENDS),
+    "claim": (lambda zk: zk.queue("/jobs").claim(timeout=0.1), CALL_ENDS),
+}
+"""A call, and until when it waits for its delete if it fails after 0.5 s, with no server left."""
+
+
+async def seconds_until_exit(fake, block):
+    began = trio.current_time()
+    with pytest.raises(SystemExit):
+        async with block:
+            pytest.fail("entered")
+    fake.down = set()
+    return trio.current_time() - began
+
+
+@pytest.fixture
+def exit_in_an_outage(fake, autojump_clock):
+    def fail(*_):
+        autojump_clock.jump(0.5)
+        leave(fake)
+        raise SystemExit
+
+    return fail
+
+
+@pytest.mark.parametrize("name", ["lock", "permit"])
+async def test_only_a_lock_outlasts_its_timeout_to_be_deleted_after_an_instruments_exit(
+    fake, exit_in_an_outage, name
+):
+    take, seconds = UNUSED[name]
+    exiting = type("Exiting", (client.Instrument,), {"lock_waited": exit_in_an_outage})
+    async with fake.connect(instruments=[exiting()]) as zk:
+        assert await seconds_until_exit(fake, take(zk)) == pytest.approx(seconds)
+
+
+@pytest.mark.parametrize(("take", "seconds"), UNUSED.values(), ids=UNUSED)
+async def test_only_a_lock_outlasts_its_timeout_to_be_deleted_if_it_cannot_be_watched(
+    fake, zk, exit_in_an_outage, monkeypatch, take, seconds
+):
+    monkeypatch.setattr(client.Held, "_start_watching", exit_in_an_outage)
+    monkeypatch.setattr(client.Lease, "_start_watching", exit_in_an_outage)
+    assert await seconds_until_exit(fake, take(zk)) == pytest.approx(seconds)
