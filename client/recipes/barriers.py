@@ -52,8 +52,9 @@ from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import ReplyLost, WouldBlock
 from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.janitor import Janitor
 from coord.client.recipes._locking.joining import Displaced, create, join
-from coord.client.recipes._locking.leftovers import Janitor, Place, SharedName
+from coord.client.recipes._locking.places import Place, SharedName
 from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
 from coord.client.session import Session

@@ -24,8 +24,8 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._requests.calls import Calls
 from coord.client.errors import ReplyLost
 from coord.client.recipes._locking.layouts import LOCKS
-from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
+from coord.client.recipes._locking.places import Place
 from coord.client.recipes._writes import multi
 from coord.frozen import frozen
 from coord.lazy import json

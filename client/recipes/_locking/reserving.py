@@ -29,8 +29,9 @@ from coord.client.errors import ClientClosed, Taken
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.contender_requests import deletes, is_applied
 from coord.client.recipes._locking.departures import Departed, Departures, OpenTake, Refused
-from coord.client.recipes._locking.leftovers import Janitor, Place
+from coord.client.recipes._locking.janitor import Janitor
 from coord.client.recipes._locking.order import Listing
+from coord.client.recipes._locking.places import Place
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.transactions import Guard
 from coord.frozen import frozen

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from coord.client._requests.calls import Calls
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import LayoutName
-from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.places import Place
 from coord.client.session import Session
 from coord.wire.locks.names import BARE_KAZOO, SWEEPS, TERM
 from coord.wire.reservations import SIGN

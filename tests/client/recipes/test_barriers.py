@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes._locking.leftovers import PATIENCE_SECONDS
+from coord.client.recipes._locking.janitor import PATIENCE_SECONDS
 from coord.wire.numbers import OpCode
 from tests.client import mishaps
 from tests.client.cancelling import leaving_soon

@@ -14,7 +14,7 @@ from coord.client._runtime.proofs import Proofs
 from coord.client.changes import ChangeReader
 from coord.client.recipes._locking import acquiring
 from coord.client.recipes._locking.inquiries import Inquiries
-from coord.client.recipes._locking.leftovers import Janitor
+from coord.client.recipes._locking.janitor import Janitor
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._locking.renewing import RenewedHold
 from coord.client.recipes._writes import exactly_once

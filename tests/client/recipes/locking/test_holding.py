@@ -19,7 +19,7 @@ import trio.testing
 from coord import client
 from coord.client._process.exit_and_fork import ProcessClients
 from coord.client._requests.waiting import LATE_SECONDS, with_wait_limit
-from coord.client.recipes._locking.leftovers import PATIENCE_SECONDS
+from coord.client.recipes._locking.janitor import PATIENCE_SECONDS
 from coord.wire.numbers import OpCode
 from tests.client.cancelling import CancelAt, leaving_soon, left_by_holds
 from tests.client.recipes.attempts import OURS

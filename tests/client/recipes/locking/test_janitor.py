@@ -6,7 +6,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.places import Place
 from coord.wire.numbers import OpCode
 from tests.client.waiting import contenders, is_waited_for, leave, until_quiet
 
