@@ -99,7 +99,7 @@ class LockBlock(Block):
         self._timers = client._janitor.timers
         if block.limit is not None:
             self._limited = block
-            self._timers.add(block.deadlines.turn, self.hand_over)
+            self._timers.add(block.deadlines.cancel_at, self.hand_over)
         self._run = block.entry
         self._run.start(self._soon, self._on_entered)
 
@@ -119,7 +119,9 @@ class LockBlock(Block):
             self.hand_over()
             return
         if (block := self._limited) is not None:
-            if trio.current_time() >= block.deadlines.turn:  # the poller reads before timers run
+            if (
+                trio.current_time() >= block.deadlines.cancel_at
+            ):  # the poller reads before timers run
                 self.hand_over()
                 return
             block.limit = None

@@ -62,7 +62,7 @@ class Sweep:
     _place: Place
     """A place of ours in that listing. Its znodes make Go fail."""
     _own: Contender
-    """Our contender's position in the queue, even after a placeholder has replaced its znode."""
+    """Our contender's rank in the queue, even after a stand-in has replaced its znode."""
 
     async def run(self, listing: Listing) -> bool:
         """Delete strays, also from the listing; return False if the queue must be listed again."""

@@ -1,13 +1,13 @@
 """Decides whether a caller that has given up gets `Taken`.
 
-A program skips its job on Taken, so the error needs proof: a reply that has passed through the
+A program skips its job on Taken, so the error needs evidence: a reply that has passed through the
 leader, has arrived after the wait, and shows another holder or waiter ahead. A single try and a
 withdrawal get such a reply anyway. Other callers give up without one: they have waited for a watch,
 or behind a task of their own client. Those make an *inquiry*:
 
 1. It begins when the caller has left the queue, so it delays no other contender there.
 2. Without a connection it ends at once, in doubt. It does wait for the client's first session.
-3. A task of this client whose hold is certain is proof enough, and so is a task of the same line
+3. A task of this client whose hold is certain is evidence, and so is a task of the same line
    that joins the servers' queue or gets its hold meanwhile.
 4. Otherwise the caller *looks*: it syncs and reads what its recipe needs, or awaits a reply that is
    due anyway. It looks up to LOOKS_MAX times, because a lock or permit is free for some round trips
@@ -65,25 +65,25 @@ class Inquiries:
         began = min(deadlines.began, trio.current_time())
         if line is not None and not deadlines.waits and not line.has_open_block:
             with trio.move_on_after(TRY_SECONDS):
-                if await self._find_proof(subject, look, began, line):
+                if await self._find_evidence(subject, look, began, line):
                     return True
                 raise TryAgain
         elif loop.state is State.CONNECTED or loop.is_starting:
             if line is not None and line.has_certain_holder:
                 return True
             with trio.move_on_after(TURN_SECONDS), suppress(ZooKeeperError, ClientClosed):
-                return await self._find_proof(subject, look, began, line)
+                return await self._find_evidence(subject, look, began, line)
         return False
 
-    async def _find_proof(
+    async def _find_evidence(
         self, subject: Hashable, look: Look, began: float, line: Line | None
     ) -> bool:
-        proofs = 0 if line is None else line.proofs
+        acceptances = 0 if line is None else line.acceptances
         looks = 0
         while looks < LOOKS_MAX or (line is not None and line.is_joining):
             looks += 1
             is_shown = await self._shared(subject, look, began)
-            if is_shown or (line is not None and line.proofs > proofs):
+            if is_shown or (line is not None and line.acceptances > acceptances):
                 return True
         return False
 

@@ -98,7 +98,7 @@ class Line:
         """The budget's period in which a writer has last ended a turn."""
         self.exclusive_blocks = 0
         """How many exclusive blocks are open."""
-        self.proofs = 0
+        self.acceptances = 0
         """How often the servers have queued a task of the line, or have let it hold."""
         self.join_ended: trio.Event | None = None
         """The event of `next_outcome`; None if nobody waits."""
@@ -371,7 +371,7 @@ class Position:
         """Record that the task's znode is in the servers' queue."""
         if not self.is_recalled:
             self.become("queued")
-        self.line.proofs += 1
+        self.line.acceptances += 1
         self.line.end_join()
         self.line.move_up()
 
@@ -393,7 +393,7 @@ class Position:
     def note_hold(self, seconds_left: Callable[[], float]) -> None:
         """Record that the servers have granted the task its hold."""
         self.seconds_left = seconds_left
-        self.line.proofs += 1
+        self.line.acceptances += 1
         self.line.end_join()
 
     def end_turn(self, *, is_cancelled: bool) -> None:
@@ -508,11 +508,11 @@ class Lines:
             except BaseException as error:
                 position.leave()
                 # An inquiry begins a step later, when that holder may have left already.
-                if isinstance(error, WouldBlock) and self._is_proven_held(line):
+                if isinstance(error, WouldBlock) and self._is_surely_held(line):
                     raise as_taken(error) from None
                 raise
         note_parent(asker.who)
         return position
 
-    def _is_proven_held(self, line: Line) -> bool:
+    def _is_surely_held(self, line: Line) -> bool:
         return line.has_certain_holder and self._is_connected()

@@ -58,7 +58,7 @@ class Place:
         """Set once the connection at its start has ended, which may lose a reply too."""
         self.position: Position | None = None
         """Keeps this client's other tasks from the same lock until the release."""
-        self.turn: Position | None = None
+        self.reports_to: Position | None = None
         """The position that learns how the body has ended. A permit has that of its door."""
         self.presence = Presence()
         """Knows whether somebody else has deleted it, once it is watched."""
@@ -93,7 +93,7 @@ class Place:
         """Keep the position in the client's line until the release."""
         self.position = position
         if position.is_writer and position.has_followed:
-            self.turn = position
+            self.reports_to = position
 
     def leave_line(self) -> None:
         """Admit this client's next task that wants the same lock."""

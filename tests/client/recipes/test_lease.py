@@ -106,7 +106,7 @@ async def test_a_standby_remembers_only_the_last_renewal(timed, zk, other, nurse
 
     await nursery.start(hold)
     async with zk.lease("/l", TERM) as lease:
-        assert len(lease._source._ends) == 1
+        assert len(lease._source._expiries) == 1
 
 
 async def test_other_tasks_see_a_lease_as_ended_as_soon_as_its_body_has_ended(timed, zk):
