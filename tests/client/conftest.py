@@ -2,7 +2,8 @@
 
     python -m pytest tests/client --servers zookeeper
 
-runs everything against an ensemble of three real servers, but for what only the fake can do.
+runs everything against an ensemble of three real servers, but for what only the fake can do. It
+fails if no test has passed there. CI adds `--sample`.
 """
 
 import uuid
@@ -19,6 +20,7 @@ from tests.client.fake import Fake, fake_ensemble
 from tests.client.hand import SUPER, OnlyTheFakeError
 from tests.client.relay import Relay, relayed
 from tests.ensemble.conftest import require_zookeeper
+from tests.support.plugins.selection import uses_servers
 from tests.support.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
 
 PATIENCE_SECONDS = 300
@@ -60,9 +62,23 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Part of the protocol of pytest: tell how many tests have met the servers asked for."""
     kind = terminalreporter.config.getoption("--servers")
     if kind is not None:
-        reports = terminalreporter.stats.get("passed", ())
-        met = sum((MET, kind) in each.user_properties for each in reports)
+        met = count_met(terminalreporter, kind)
         terminalreporter.write_line(f"{met} tests have passed against three servers of {kind}")
+
+
+def count_met(reporter: pytest.TerminalReporter, kind: str) -> int:
+    return sum((MET, kind) in each.user_properties for each in reporter.stats.get("passed", ()))
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """Part of the protocol of pytest: fail if no test has met the servers asked for."""
+    config = session.config
+    kind = config.getoption("--servers")
+    if kind is None or config.option.collectonly or hasattr(config, "workerinput"):
+        return
+    reporter = config.pluginmanager.get_plugin("terminalreporter")
+    if session.exitstatus == pytest.ExitCode.OK and not count_met(reporter, kind):
+        session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -77,7 +93,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Function) -> Generator[None, object, object]:
     """Part of the protocol of pytest: skip what only the fake can do."""
-    if {"fake", "real_server"} & set(item.fixturenames):
+    if uses_servers(item):
         item.user_properties.append((MET, item.config.getoption("--servers")))
     try:
         return (yield)

@@ -69,6 +69,21 @@ def test_any(number): pass
 def test_version(number): pass
 """
 
+SERVED_TESTS = """
+import pytest
+pytestmark = pytest.mark.parametrize("number", range({count}))
+@pytest.fixture
+def fake(): pass
+def test_served(fake, number): pass
+@pytest.mark.costly
+def test_costly(fake, number): pass
+@pytest.fixture
+def beside_threads(): pass
+def test_threads(fake, beside_threads, number): pass
+@pytest.mark.sampled
+def test_pure(number): pass
+"""
+
 SIMULATIONS = """
 import pytest
 def test_run(): pass
@@ -149,6 +164,24 @@ def test_a_sample_has_a_tenth_of_the_tests_and_all_with_the_mark_sampled(tmp_pat
     passed, output = passing(tmp_path, files, "-m", "short", "--sample")
     assert 5 <= sum(name.startswith("any[") for name in passed) <= 20, output
     assert sum(name.startswith("version[") for name in passed) == 100
+
+
+def test_a_sample_at_real_servers_has_cheap_tests_that_use_them_and_survives_additions(tmp_path):
+    def sample(count):
+        files = FILES | {"tests/test_model.py": SERVED_TESTS.format(count=count)}
+        return passing(tmp_path, files, "--servers", "coord", "--sample")[0]
+
+    before, after = sample(300), sample(600)
+    assert 0 < len(before) < 30
+    assert all(name.startswith("served[") for name in after)
+    assert before == after & {f"served[{number}]" for number in range(300)}
+
+
+def test_a_run_in_which_no_test_meets_the_real_servers_fails():
+    unserved = "tests/client/recipes/locking/test_layouts.py::test_a_marker_is_a_uuid_of_version_4"
+    done = run(sys.executable, "-m", "pytest", unserved, "--servers", "coord")
+    assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED, done.stdout
+    assert "0 tests have passed against three servers of coord" in done.stdout
 
 
 def test_a_simulation_runs_compiled_unless_it_patches_or_another_step_runs_it(tmp_path):

@@ -29,6 +29,13 @@ SELECTING_OPTIONS = ("all", "keyword", "markexpr", "quick", "sample", "servers",
 OWN_WARNINGS_ARE_ERRORS = r"error:::(coord|client|tests|benchmarks)(\.|$)"
 """pyproject.toml lets deprecations pass. This filter fails those that point at our own code."""
 
+ONE_IN = 10
+ONE_IN_AT_SERVERS = 40
+"""With `--servers` a test waits for three processes, and the tests run one after another."""
+
+SERVER_FIXTURES = frozenset({"fake", "real_server"})
+"""`--servers` changes only the tests that use one of these."""
+
 IS_DEFAULT = pytest.StashKey[bool]()
 
 
@@ -40,7 +47,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help=f"leave out benchmarks, {', '.join(sorted(LONG))}, and what needs ZooKeeper",
     )
     parser.addoption(
-        "--sample", action="store_true", help="run about a tenth of the tests, chosen by --seed"
+        "--sample",
+        action="store_true",
+        help="run about a tenth of the tests, chosen by --seed; with --servers, fewer",
     )
 
 
@@ -92,13 +101,25 @@ def is_named(item: pytest.Item) -> bool:
     return bool(names & named_tests())
 
 
+def uses_servers(item: pytest.Item) -> bool:
+    return not SERVER_FIXTURES.isdisjoint(getattr(item, "fixturenames", ()))
+
+
+def is_steady(item: pytest.Item) -> bool:
+    """Whether a test is cheap, and has no threads that race with its virtual clock."""
+    has_threads = "beside_threads" in getattr(item, "fixturenames", ())
+    return not (has_threads or item.get_closest_marker("costly"))
+
+
 def is_sampled(item: pytest.Item) -> bool:
     """Choose by a hash of the test's id, so that adding a test does not change the other choices.
 
     A test that depends on the version of Python or of a package has the mark `sampled`.
     """
     digest = zlib.crc32(f"{item.config.option.seed} {item.nodeid}".encode())
-    return digest % 10 == 0 or item.get_closest_marker("sampled") is not None
+    if item.config.getoption("--servers"):
+        return digest % ONE_IN_AT_SERVERS == 0 and uses_servers(item) and is_steady(item)
+    return digest % ONE_IN == 0 or item.get_closest_marker("sampled") is not None
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
