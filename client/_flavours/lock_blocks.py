@@ -119,9 +119,8 @@ class LockBlock(Block):
             self.hand_over()
             return
         if (block := self._limited) is not None:
-            if (
-                trio.current_time() >= block.deadlines.cancel_at
-            ):  # the poller reads before timers run
+            # The poller reads before timers run.
+            if trio.current_time() >= block.deadlines.cancel_at:
                 self.hand_over()
                 return
             block.limit = None
