@@ -9,6 +9,7 @@ import ssl
 import trio
 
 from coord.client._runtime.tls_records import RECORD_BYTES, TlsRecords
+from coord.host.forks import delaying_forks
 
 
 class TlsStream(trio.abc.Stream):
@@ -16,7 +17,8 @@ class TlsStream(trio.abc.Stream):
 
     def __init__(self, transport: trio.abc.Stream, context: ssl.SSLContext, name: str) -> None:
         self.transport_stream = transport
-        self.records = TlsRecords(context, name)
+        with delaying_forks():
+            self.records = TlsRecords(context, name)
         self._sending = trio.StrictFIFOLock()
 
     @property
@@ -51,7 +53,7 @@ class TlsStream(trio.abc.Stream):
         """Return plain text; nothing if the server has closed the connection in order."""
         await trio.lowlevel.checkpoint()
         records = self.records
-        while not (plain := records.read(max_bytes or RECORD_BYTES)):
+        while not (plain := self._read(max_bytes or RECORD_BYTES)):
             if records.failure is not None:
                 raise trio.BrokenResourceError from records.failure
             if records.has_ended:
@@ -71,12 +73,17 @@ class TlsStream(trio.abc.Stream):
 
     def _advance_handshake(self) -> bool:
         try:
-            self.records.ssl_object.do_handshake()
+            with delaying_forks():
+                self.records.ssl_object.do_handshake()
         except ssl.SSLWantReadError:
             return False
         except ssl.SSLError as error:
             raise trio.BrokenResourceError from error
         return True
+
+    def _read(self, bytes_max: int) -> bytes:
+        with delaying_forks():  # in TLS 1.3, session tickets come after the handshake
+            return self.records.read(bytes_max)
 
     async def _send(self, plain: bytes) -> None:
         async with self._sending:

@@ -22,12 +22,16 @@ from typing import Final
 import trio
 
 from coord.host.clock import monotonic
+from coord.host.forks import delaying_forks
 
 FRESH_S: Final = 0.1
 RECALLED_S: Final = 2.0
 FIRST_S: Final = 30.0
 """The wait for a name without known addresses. If the first name server is dead, the resolver asks
 the next after 5 s, for each search domain."""
+SET_UP_S: Final = 0.05
+"""How long a look-up may delay a fork. glibc first reads its configuration under locks, which takes
+under 1 ms. It holds none while it waits for a name server, and a fork must not wait for that."""
 IN_NUMBERS: Final = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
 _last: dict[str, tuple[str, ...]] = {}
 _newest: dict[str, "_LookUp"] = {}
@@ -45,7 +49,8 @@ class _LookUp:
 
     def run(self) -> None:
         try:
-            found = socket.getaddrinfo(self.name, 0, type=socket.SOCK_STREAM)
+            with delaying_forks(SET_UP_S):
+                found = socket.getaddrinfo(self.name, 0, type=socket.SOCK_STREAM)
             # getnameinfo appends the interface to a link-local address.
             numbers = (socket.getnameinfo(place, IN_NUMBERS)[0] for *_, place in found)
             _last[self.name] = tuple(dict.fromkeys(numbers))
