@@ -2,6 +2,8 @@
 
 import dataclasses
 import enum
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal, TypedDict
@@ -235,3 +237,52 @@ def test_a_duplicate_among_many_keys_is_named_quickly():
     data = b"{%b}" % b",".join(b'"%d":0' % number for number in (*range(200_000), 7))
     with pytest.raises(client.BadData, match=r"duplicate keys: 7\."):
         client.JSON.decode(data, dict)
+
+
+def refusal_of(codec, data, cls):
+    with pytest.raises(client.BadData) as raised:
+        codec.decode(data, cls)
+    return str(raised.value)
+
+
+class Host:
+    """A type whose hook a test makes in two threads at once."""
+
+
+@pytest.mark.parametrize("kind", [list[Host], dict[str, Host]])
+def test_a_type_keeps_its_check_if_another_thread_converts_it_first_at_the_same_time(kind):
+    def make_hook(_cls):
+        if threading.current_thread() is threading.main_thread() and not others:
+            others.append(pool.submit(refusal_of, codec, b'{"hosts": "db1"}', second))
+            wait(others)
+        return lambda text, _: text
+
+    first, second = (dataclasses.make_dataclass(name, [("hosts", kind)]) for name in "AB")
+    converter, others = client.strict_converter(), []
+    converter.register_structure_hook_factory(lambda cls: cls is Host, make_hook)
+    codec = client.Codec(converter)
+    with ThreadPoolExecutor() as pool:
+        assert "has the wrong type" in refusal_of(codec, b'{"hosts": "db1"}', first)
+        assert "has the wrong type" in others[0].result()
+
+
+@dataclasses.dataclass
+class Branch:
+    branches: "list[Branch]"
+
+
+class Folder(TypedDict, total=False):
+    branches: "list[Folder]"
+    by_number: "dict[int, Folder]"
+
+
+@pytest.mark.parametrize("cls", [Branch, Folder])
+def test_a_type_that_contains_itself_is_checked_at_every_depth(cls):
+    codec = client.Codec()
+    for data in (b'[{"branches": ""}]', b'[{"branches": [{"branches": {}}]}]'):
+        assert "expected a list" in refusal_of(codec, data, list[cls])
+
+
+def test_a_type_that_contains_itself_gets_its_number_keys_at_every_depth():
+    data = b'{"by_number": {"1": {"by_number": {"2": {}}}}}'
+    assert client.Codec().decode(data, Folder) == {"by_number": {1: {"by_number": {2: {}}}}}
