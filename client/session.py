@@ -135,6 +135,22 @@ UNCONFIRMED = "no server confirmed in time that the session is still alive"
 WATCH_SECONDS = 1.0
 """The interval of clock checks during a hold: the clock jumps after the machine has slept."""
 
+STALL_SHARE = 0.25
+"""`LockLost` mentions a stall that has lasted for this share of the hold's timeout."""
+
+
+def with_stall(reason: str, late: float, timeout: float) -> str:
+    """Add to the reason for a loss that a check of the deadline has come `late` seconds late.
+
+    An outage may have come at the same time, so the words do not call the stall the cause.
+    """
+    if late < timeout * STALL_SHARE:
+        return reason
+    return (
+        f"{reason}, and this process stood still for at least {late:.1f} s, as when it is paused or"
+        " one call keeps Python's GIL"
+    )
+
 
 class Watchdog:
     """Ends the holds whose proof is too old. Only one session at a time has holds."""
@@ -144,7 +160,7 @@ class Watchdog:
         self._session: Session | None = None
         self._news = trio.Event()
         self._due = math.inf
-        """When `run` looks next, at the latest."""
+        """When `run` should look next, at the latest."""
         self._has_held = False
         """Whether a hold has begun since its last look."""
         self.lookout = Lookout()
@@ -158,6 +174,7 @@ class Watchdog:
         self._session = session
         self._has_held = True
         if session.proofs.deadline(hold.prove) < self._due:  # each look visits all holds
+            self._due = min(self._due, self._clock())
             self._news.set()
 
     async def run(self) -> None:
@@ -175,14 +192,20 @@ class Watchdog:
         finally:
             self.lookout.end()
 
+    def why_unconfirmed(self) -> str:
+        """Return the reason for a proof that is too old. Any thread may call this."""
+        if (line := self.lookout.blocked_at) is not None:
+            return f"{UNCONFIRMED}, because the program blocked Trio's event loop at {line}"
+        timeout = math.inf if self._session is None else self._session.timeout
+        return with_stall(UNCONFIRMED, self._clock() - self._due, timeout)
+
     def _lose_overdue_holds(self) -> float:
         session = self._session
         if session is None or not session.holds:
             return math.inf
         now = self._clock()
         left = {each: session.proofs.deadline(each.prove) - now for each in session.holds}
-        reason = self.lookout.explain(UNCONFIRMED)
         for each, seconds in left.items():
             if seconds <= 0:
-                each._lose(reason)
+                each._lose(self.why_unconfirmed())
         return min([WATCH_SECONDS, *(seconds for seconds in left.values() if seconds > 0)])

@@ -138,7 +138,8 @@ class Lookout(trio.abc.Instrument):
         self.is_needed = False
         self._is_idle = False
         self._turns = 0
-        self._blocked: str | None = None
+        self.blocked_at: str | None = None
+        """The line of the program that has blocked Trio, if one has."""
 
     def before_io_wait(self, _timeout: float) -> None:
         """Record that Trio is idle."""
@@ -151,7 +152,7 @@ class Lookout(trio.abc.Instrument):
 
     def switch(self, *, is_needed: bool) -> None:
         """Turn the checks on or off, and forget the last finding."""
-        self._blocked = None
+        self.blocked_at = None
         if is_needed != self.is_needed:
             change = trio.lowlevel.add_instrument if is_needed else trio.lowlevel.remove_instrument
             change(self)
@@ -162,15 +163,6 @@ class Lookout(trio.abc.Instrument):
             )
             with suppress(RuntimeError):  # no thread can start, as at exit: do without the checks
                 self._thread.start()
-
-    def explain(self, reason: str) -> str:
-        """Return the reason, with the line that blocked Trio if one did."""
-        at = self._blocked
-        return (
-            reason
-            if at is None
-            else f"{reason}, because the program blocked Trio's event loop at {at}"
-        )
 
     def end(self) -> None:
         """Stop the thread."""
@@ -185,11 +177,11 @@ class Lookout(trio.abc.Instrument):
             has_run = looked - before < 2 * PATIENCE_SECONDS  # else the whole process was paused
             stands = self.is_needed and not self._is_idle and turns == self._turns
             turns = self._turns
-            if has_run and stands and self._blocked is None:
-                self._blocked = line_of(self._trio)
-                if self._blocked is not None:
+            if has_run and stands and self.blocked_at is None:
+                self.blocked_at = line_of(self._trio)
+                if self.blocked_at is not None:
                     _log.warning(
                         "the program blocks Trio's event loop at %s, so its locks will be lost:"
                         " run blocking code with trio.to_thread.run_sync",
-                        self._blocked,
+                        self.blocked_at,
                     )

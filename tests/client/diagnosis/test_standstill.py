@@ -51,15 +51,14 @@ def test_trio_counts_as_blocked_only_while_it_runs_a_task(monkeypatch, is_idle):
     if is_idle:
         lookout.before_io_wait(60)
     lookout._watch_loop()
-    assert (lookout.explain("lost") == "lost") is is_idle
+    assert (lookout.blocked_at is None) is is_idle
 
 
 async def test_a_later_loss_does_not_blame_the_line_of_an_earlier_standstill():
     lookout = Lookout()
-    lookout._blocked = "main.py, line 7"
-    assert "line 7" in lookout.explain("lost")
+    lookout.blocked_at = "main.py, line 7"
     lookout.switch(is_needed=False)
-    assert lookout.explain("lost") == "lost"
+    assert lookout.blocked_at is None
 
 
 async def test_blocking_code_is_named_when_it_costs_a_hold(autojump_clock, zk, caplog, monkeypatch):
