@@ -8,7 +8,9 @@ with` around it. The client removes the server's watch soon after. Closing an it
 loop over it in another task or thread.
 """
 
+import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import ClassVar, Generic, Self, TypeVar
 
@@ -92,7 +94,15 @@ class Iteration(Curated, Generic[Item]):
         self.stop()
 
     def __del__(self) -> None:
-        self._dropped()
+        """Stop in the client's Trio run: any thread may collect an object of a reference cycle."""
+        if self._is_closed or sys.is_finalizing() or self._calls.loop.is_forked:
+            return
+        run = self._calls.loop._trio_run  # noqa: SLF001
+        if trio.lowlevel.in_trio_task() and trio.lowlevel.current_trio_token() is run:
+            self._dropped()
+        else:
+            with suppress(trio.RunFinishedError):
+                run.run_sync_soon(self._dropped)
 
     def _dropped(self) -> None:
         self.stop()

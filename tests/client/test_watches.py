@@ -4,6 +4,7 @@ Where a test says what happens elsewhere, watches of other libraries are known t
 """
 
 import gc
+import threading
 from contextlib import AsyncExitStack
 from functools import partial
 
@@ -172,6 +173,23 @@ async def test_leaving_a_loop_or_giving_up_a_wait_removes_the_watch(fake, zk):
     watches = zk._calls.watches
     left = [watches._waiters, watches._listeners, watches._armed, list(watches._left)]
     assert left == [{}, {}, set(), []]
+
+
+@pytest.mark.parametrize("kind", ["watch", "config"])
+async def test_a_watch_in_a_reference_cycle_stops_when_another_thread_collects_it(fake, zk, kind):
+    fake.tree.put("/a", b"1")
+    cycle = [zk.watch("/a") if kind == "watch" else zk.config("/a", int)]
+    cycle.append(cycle)
+    await anext(cycle[0])
+    await until_quiet()
+    (connection,) = fake.connections
+    assert connection.watched()
+    del cycle
+    collector = threading.Thread(target=gc.collect)
+    collector.start()
+    collector.join()
+    await trio.sleep(2)
+    assert not connection.watched()
 
 
 async def test_a_child_that_came_and_went_makes_a_new_state_with_the_same_names(zk):
