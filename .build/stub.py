@@ -30,7 +30,7 @@ CLIENT = "coord.client"
 OF_TRIO = "trio.CancelScope"
 """The type of members that a thread cannot use."""
 
-HIDDEN_BASES = ("Collector", "Curated")
+HIDDEN_BASES = ("Collector", "Curated", "Unpicklable")
 """They give users no member."""
 
 WITHOUT_WAITING = {"__aenter__": "__enter__", "__aexit__": "__exit__", "aclose": "close"}

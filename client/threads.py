@@ -107,6 +107,7 @@ class ThreadScope(Enterable):
 class Threads(Flavour):
     """How threads use the client: each call blocks."""
 
+    module: ClassVar[str] = "coord.client.blocking"
     names: ClassVar[dict[str, str]] = {"__aenter__": "__enter__", "__aexit__": "__exit__"}
     names |= {"aclose": "close", "__aiter__": "__iter__", "__anext__": "__next__"}
 

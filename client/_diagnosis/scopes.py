@@ -16,6 +16,7 @@ from weakref import ref
 import trio
 
 from coord.client._diagnosis.completion import Curated
+from coord.client._diagnosis.pickling import Unpicklable
 from coord.client._diagnosis.usage_errors import (
     IN_ASYNCIO,
     IN_PLAIN_PYTHON,
@@ -54,7 +55,7 @@ class Forgettable(Curated):
         return False
 
 
-class Enterable:
+class Enterable(Unpicklable):
     """An object that does nothing until it is entered. Warns if it is dropped before that.
 
     It has no `__del__`: that would run after each block, and Python swallows a Ctrl-C in there.
@@ -65,10 +66,18 @@ class Enterable:
         f"In plain Python write `{IN_PLAIN_PYTHON}`, with asyncio `{IN_ASYNCIO}`, with Trio"
         f" `{IN_TRIO}`"
     )
+    _pickling_error = (
+        "a context manager of coord's client, such as a lock, cannot be pickled: pass a shared()"
+        " client, and make the call, such as zk.lock(path), in the other process"
+    )
     _is_used = False
 
     def __init__(self) -> None:
         self._reminder: ref[Enterable] | None = ref(self, self._warn)
+
+    def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
+        self._reminder = None  # the warning would blame a missing `with`
+        return super().__reduce_ex__(protocol)
 
     @classmethod
     def _warn(cls, _dropped: object) -> None:

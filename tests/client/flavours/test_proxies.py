@@ -1,6 +1,7 @@
 """Proxies of the client's objects, as threads and asyncio tasks use them."""
 
 import asyncio
+import gc
 import pickle
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +12,7 @@ import trio
 from coord import client
 from coord.client import blocking, testing, threads
 from coord.client._flavours import asyncio_tasks, bridge
+from tests.support.processes import wait_for
 
 
 @pytest.fixture
@@ -31,6 +33,25 @@ def test_a_proxy_shows_its_object_but_not_its_private_names_and_stays_in_its_pro
     assert (repr(zk), hasattr(zk, "_calls")) == (repr(zk._target), False)
     with pytest.raises(TypeError, match="a Client cannot be pickled"):
         pickle.dumps(zk)
+
+
+def test_the_classes_of_the_blocking_client_can_be_pickled_as_annotations():
+    """joblib and Dask pickle a task's function together with its annotations."""
+    classes = [each for name in client.__all__ if isinstance(each := getattr(blocking, name), type)]
+    assert blocking.Client in classes
+    for each in [*classes, blocking.Ensemble, blocking.Typed[int]]:
+        assert pickle.loads(pickle.dumps(each)) == each
+
+
+def test_a_configuration_in_a_reference_cycle_ends_when_it_is_collected(zk):
+    zk.put("/a", b"1")
+    cycle = [zk.config("/a", int, name="job")]
+    cycle.append(cycle)
+    cycle[0].ready()
+    reader = cycle[0]._target._reader
+    del cycle
+    gc.collect()
+    wait_for(lambda: reader.has_ended, "the reader ends")
 
 
 def test_a_closed_iteration_ends_a_loop(zk):
