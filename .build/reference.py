@@ -48,7 +48,8 @@ SUBJECTS = {
         PendingRequest""",
     "locks: Locks, semaphores and leases": """.lock Held LayoutName Guard .write_lock .read_lock
         ReadHeld .lock_all .semaphore .set_limit .reserve Ticket .reservation Reservation .lease
-        Lease .fence StoredFence Fence .describe_lock LockDescription Contending""",
+        Lease .fence StoredFence Fence .describe_lock LockDescription Contending
+        blocking.out_of_process_lock blocking.HeldOutOfProcess""",
     "elections: Elections and shards": """.lead Term .run_leader Backoff .observe Leader
         .run_shards Shard shard_of""",
     "settings: Settings and codecs": """.config ConfigWatch Release BadConfig .typed Typed Found

@@ -19,14 +19,25 @@ refuse_after_upgrade()
 from contextlib import AbstractAsyncContextManager
 from functools import partial, wraps
 from importlib import import_module
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from coord import client
 from coord.client._flavours.bridge import trio_thread
 from coord.client.shared import shared
 from coord.client.threads import THREADS, Ended, ThreadScope, fail_after
 
-__all__ = ["Ended", "connect", "entered", "fail_after", "shared"]
+if TYPE_CHECKING:  # these load at their first use
+    from coord.client.out_of_process import HeldOutOfProcess, out_of_process_lock
+
+__all__ = [
+    "Ended",
+    "HeldOutOfProcess",
+    "connect",
+    "entered",
+    "fail_after",
+    "out_of_process_lock",
+    "shared",
+]
 
 _ELSEWHERE = {
     "Ensemble": "coord.client.testing",
@@ -34,8 +45,10 @@ _ELSEWHERE = {
     "Iteration": "coord.client.watches",
     "Operations": "coord.client.operations",
     "RenewedHold": "coord.client.recipes._locking.renewing",
+    "HeldOutOfProcess": "coord.client.out_of_process",
+    "out_of_process_lock": "coord.client.out_of_process",
 }
-"""Classes that methods return and `coord.client` does not export."""
+"""The modules of the names that `coord.client` does not export."""
 
 
 @wraps(client.connect)

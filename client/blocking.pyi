@@ -126,6 +126,8 @@ from coord.client import strict_converter as strict_converter
 from coord.client.client import ConnectOptions
 from coord.client.config import Overrides
 from coord.client.errors import Ended as Ended
+from coord.client.out_of_process import HeldOutOfProcess as HeldOutOfProcess
+from coord.client.out_of_process import out_of_process_lock as out_of_process_lock
 from coord.client.recipes.election import Flag
 from coord.client.threads import fail_after as fail_after
 from coord.wire.numbers import OpCode
@@ -205,9 +207,11 @@ def shared(hosts: str | ClientConfig | None=None, *, wait: bool=True, instrument
 
     Use it in request handlers and modules. The client needs no block. It connects at its first use,
     reconnects after a fork, and closes its session when the process ends. A call waits for the
-    first session, but at most 1 s longer than its `timeout`. You may pass the client to a child of
-    `multiprocessing`. Its configurations, queues, counters and similar objects may be module
-    globals too: they follow into a fork.
+    first session, but at most 1 s longer than its `timeout`. Its configurations, queues, counters
+    and similar objects may be module globals too: they follow into a fork.
+
+    You may pass the client to a child of `multiprocessing`, or to a task of joblib or Dask. **A
+    pickled shared client contains its password**, so keep it out of objects that you save.
 
     hosts: as for `connect`.
     wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`.

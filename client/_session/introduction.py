@@ -22,10 +22,14 @@ from coord.wire.requests import IntroduceRequest
 ROOM_MIN: Final = 5
 """The free request slots needed to send an introduction without delaying a lock's requests."""
 
+reported_pid: int | None = None
+"""What to report instead of this process's pid. The helper of `out_of_process_lock` sets it."""
+
 
 def this_process() -> IntroduceRequest:
     """Return the request that reports this process's host name and pid."""
-    return IntroduceRequest(socket.gethostname().encode(errors="replace").decode(), os.getpid())
+    host = socket.gethostname().encode(errors="replace").decode()
+    return IntroduceRequest(host, reported_pid or os.getpid())
 
 
 class Introduction:
