@@ -477,6 +477,18 @@ async def test_a_withheld_reason_comes_with_the_host_whose_log_has_it(servers, c
     printed = capsys.readouterr().out
     assert printed.count(f"pid {os.getpid()} on {socket.gethostname()}") == 2
     assert printed.count("see the reader's log") == 2
+    assert printed.count("call client.testing.load_config(") == 2
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_reason_that_is_reported_comes_without_advice_on_withheld_ones(servers, capsys):
+    async with login(servers, "web") as web:
+        await web.put("/app", b"many")
+        async with web.config("/app", int, name="web"):
+            await trio.sleep(1)
+            print_readers(await read_readers(web, "/app"))
+    printed = capsys.readouterr().out
+    assert ("refusing" in printed, "load_config" in printed) == (True, False)
 
 
 GUIDES_ACL = parse_acl("auth::cdrwa,world:anyone:r")
