@@ -2,8 +2,8 @@
 
     python3 .build/generate.py
 
-That is the client's stubs, the reference pages, the manifest for Kubernetes, and the outputs in the
-transcripts of consensus.
+That is the client's stubs, the reference pages, the manifest for Kubernetes, the copies in
+docs/deployment, and the outputs in the transcripts of consensus.
 tests/gates/released.txt is left alone, because only a release adds to it.
 """
 
@@ -17,6 +17,7 @@ GENERATORS = (
     ".build/command_reference.py",
     ".build/metric_reference.py",
     ".build/manifest.py",
+    ".build/deployment.py",
     "-m tests.consensus.transcript",
 )
 

@@ -6,6 +6,7 @@ import shutil
 import socket
 import sys
 
+import deployment
 import pytest
 import trio
 
@@ -27,6 +28,17 @@ def said(*command):
     done = run(*command)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout + done.stderr
+
+
+@pytest.mark.short
+@pytest.mark.parametrize("name", deployment.NAMES)
+def test_the_manual_offers_the_file_that_is_installed_with_coord(name):
+    original = (deployment.ORIGINALS / name).read_bytes()
+    assert (DEPLOYMENT / name).read_bytes() == original, "run python3 .build/generate.py"
+
+
+def test_no_file_for_operators_is_a_link_which_would_dangle_in_a_copy():
+    assert [each for each in DEPLOYMENT.rglob("*") if each.is_symlink()] == []
 
 
 @needs("systemd-analyze")
