@@ -133,7 +133,8 @@ groups:
       - alert: CoordElections
         # A rolling restart explains one election for each voter, and a replica counts its own start too.
         # `increase` extrapolates, so it can exceed the true count by a fraction.
-        expr: increase(coord_leaderless_seconds_count[15m]) >= 4 unless increase(coord_leaderless_seconds_count[15m]) - resets(coord_leaderless_seconds_count[15m]) < max_over_time(coord_voters_configured[15m]) + 1
+        # Elections are not excused if every replica has been up for the whole period. `uptime` is in ms.
+        expr: increase(coord_leaderless_seconds_count[15m]) >= 4 unless (increase(coord_leaderless_seconds_count[15m]) - resets(coord_leaderless_seconds_count[15m]) < max_over_time(coord_voters_configured[15m]) + 1 unless on (job) min by (job) (uptime) > 15 * 60 * 1000)
         annotations:
           summary: "{{ $labels.instance }} loses its leader again and again: look at the network and at stalls (coord_round_seconds)"
   # The job that scrapes an ensemble's gateways is named `coord-http` or `coord-http_NAME`.

@@ -246,7 +246,7 @@ tests:
           - {labels: '{alertname="CoordGatewayDown", job="coord-http_staging"}', value: 1}
           - {labels: '{alertname="CoordReplicasGone", job="coord_pods"}', value: 1}
           - {labels: '{alertname="CoordGatewaysGone", job="coord-http_pods"}', value: 1}
-  # In the next two tests, the scrapes miss the edges of the rule's window, so `increase` extrapolates.
+  # In the next three tests, the scrapes miss the edges of the rule's window, so `increase` extrapolates.
   - name: each step of a rolling restart hits the leader, with three voters and an observer, or with five voters
     interval: 47s
     input_series:
@@ -258,6 +258,8 @@ tests:
       - {series: 'coord_voters_configured{job="coord", instance="observer"}', values: 3x90}
       - {series: 'coord_leaderless_seconds_count{job="coord_five", instance="last"}', values: 7x24 8x1 9x1 10x1 11x1 stale _ 1x30}
       - {series: 'coord_voters_configured{job="coord_five", instance="last"}', values: 5x32 stale _ 5x30}
+      - {series: 'uptime{job="coord_five", instance="first"}', values: 86400000+47000x24 9000+47000x40}
+      - {series: 'uptime{job="coord_five", instance="last"}', values: 86400000+47000x32 stale _ 9000+47000x30}
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS[45m])', eval_time: 45m, exp_samples: []}
   - name: there is one election more than a rolling restart explains, or one at each scrape
@@ -273,3 +275,20 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="CoordElections"}', value: 3}]
+  - name: five voters elect every 188 s; a restart excuses that for 15 minutes, and only in its own ensemble
+    interval: 47s
+    input_series:
+      - {series: 'coord_leaderless_seconds_count{job="coord", instance="1"}', values: &flapping 7x24 8x3 9x3 10x3 11x3 12x3 13x3 14x3 15x3}
+      - {series: 'coord_voters_configured{job="coord", instance="1"}', values: 5x56}
+      - {series: 'uptime{job="coord", instance="1"}', values: 86400000+47000x56}
+      - {series: 'coord_leaderless_seconds_count{job="coord_restarted", instance="1"}', values: *flapping}
+      - {series: 'coord_voters_configured{job="coord_restarted", instance="1"}', values: 5x56}
+      - {series: 'uptime{job="coord_restarted", instance="1"}', values: 86400000+47000x56}
+      - {series: 'uptime{job="coord_restarted", instance="2"}', values: 86400000+47000x24 9000+47000x31}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 32m
+        exp_samples: [{labels: '{alertname="CoordElections", job="coord"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{alertname="CoordElections"}', value: 2}]
