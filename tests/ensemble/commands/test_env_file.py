@@ -74,6 +74,17 @@ def test_the_command_of_dev_gets_nothing_of_the_file(shell):
     assert said == f"[] 127.0.0.1:{port}\n"
 
 
+def test_the_command_of_dev_uses_its_servers_even_if_a_dotenv_names_a_file(secure, tmp_path):
+    (tmp_path / ".env").write_text(f"COORD_ENV_FILE={secure.authority.with_name('super.env')}\n")
+    program = """import dotenv; dotenv.load_dotenv(".env")
+from coord import client
+with client.blocking.connect() as zk: print(zk.get("/zookeeper/config").data)"""
+    port = dev_port(1)
+    dev = (sys.executable, "-m", "coord", "dev", "--replicas=1", f"--port={port}", "--")
+    done = run(*dev, sys.executable, "-c", program, folder=tmp_path)
+    assert f"127.0.0.1:{port}" in done.stdout, done.stderr
+
+
 def test_the_gateway_takes_the_files_servers_and_authority_but_not_its_login(secure):
     secure.coord("put", "/private", "1")
     [port], file = reserve_ports(1), str(secure.authority.with_name("super.env"))
