@@ -246,6 +246,23 @@ tests:
           - {labels: '{alertname="CoordGatewayDown", job="coord-http_staging"}', value: 1}
           - {labels: '{alertname="CoordReplicasGone", job="coord_pods"}', value: 1}
           - {labels: '{alertname="CoordGatewaysGone", job="coord-http_pods"}', value: 1}
+  - name: a backup service never works, beside one that works, one that begins late, and an ensemble without one
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord_never", instance="1", backup="followed"}', values: 1x45}
+      - {series: 'coord_backup_until_seconds{job="coord_never", instance="1", backup="followed"}', values: 0x45}
+      - {series: 'up{job="coord", instance="1", backup="followed"}', values: 1x45}
+      - {series: 'coord_backup_until_seconds{job="coord", instance="1", backup="followed"}', values: 0+60x45}
+      - {series: 'coord_backup_until_seconds{job="coord", instance="2", backup="followed"}', values: 0x45}
+      - {series: 'up{job="coord_late", instance="1", backup="followed"}', values: 1x45}
+      - {series: 'coord_backup_until_seconds{job="coord_late", instance="1", backup="followed"}', values: 0x19 1200+60x25}
+      - {series: 'up{job="coord_unlabelled", instance="1"}', values: 1x45}
+      - {series: 'coord_backup_until_seconds{job="coord_unlabelled", instance="1"}', values: 0x45}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[29m])', eval_time: 29m, exp_samples: []}
+      - expr: count by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[45m]))
+        eval_time: 45m
+        exp_samples: [{labels: '{alertname="CoordBackupMissing", job="coord_never"}', value: 1}]
   # In the next three tests, the scrapes miss the edges of the rule's window, so `increase` extrapolates.
   - name: each step of a rolling restart hits the leader, with three voters and an observer, or with five voters
     interval: 47s

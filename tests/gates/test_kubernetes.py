@@ -240,6 +240,11 @@ def test_a_backup_is_rehearsed_daily_and_an_hour_after_a_failure(
     assert (done.stdout, done.stderr) == ("check --rehearse ./coord\n" * count, "")
 
 
+def test_prometheus_expects_the_backup_that_the_secure_ensemble_takes():
+    replicas, _gateways = yaml.safe_load((FOLDER / "prometheus.yaml").read_text())["scrape_configs"]
+    assert {"target_label": "backup", "replacement": "followed"} in replicas["relabel_configs"]
+
+
 def test_prometheus_looks_for_labels_and_ports_that_the_pods_have(secure):
     jobs = yaml.safe_load((FOLDER / "prometheus.yaml").read_text())["scrape_configs"]
     for job, name in zip(jobs, WORKLOADS[:2], strict=True):

@@ -25,6 +25,11 @@ def prometheus_texts(files: EnsembleFiles) -> Iterator[tuple[str, str, int]]:
         "scrape_configs:",
         *_job("coord", (each.metrics for each in files.replicas)),
     ]
+    if files.backup_folder:
+        lines += [
+            "    # CoordBackupMissing needs this label. Remove it if you give up the backup service.",
+            "    relabel_configs: [{target_label: backup, replacement: followed}]",
+        ]
     if files.gateways:
         lines += _job("coord-http", files.gateways)
     if files.http_authority is not None:

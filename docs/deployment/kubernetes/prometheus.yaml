@@ -16,6 +16,9 @@ scrape_configs:
         action: keep
       - source_labels: [__meta_kubernetes_pod_name]
         target_label: instance
+      # CoordBackupMissing needs this label. Remove it if you run no `coord-backup`, as in the open ensemble.
+      - target_label: backup
+        replacement: followed
 
   - job_name: coord-http
     # For an open ensemble, remove `scheme` and `tls_config`.

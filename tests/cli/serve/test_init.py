@@ -5,6 +5,7 @@ import stat
 from pathlib import Path
 
 import pytest
+import yaml
 
 from coord.config import load
 from coord.host.installer import install_command
@@ -241,6 +242,14 @@ def test_prometheus_accepts_the_jobs_and_alerts_for_the_replicas_metrics(options
     assert ("second ensemble, rename this file" in jobs.read_text()) == ("--secure" in options)
     done = run("promtool", "check", "config", str(jobs))
     assert (done.returncode, "rules found" in done.stdout) == (0, True), done.stderr
+
+
+@pytest.mark.parametrize("options", [["--backup=a"], []], ids=["backup", "none"])
+def test_the_replicas_job_expects_a_backup_only_if_a_host_takes_one(options):
+    coord_here("init", "--metrics", "--http", *options, "a", "b", "c")
+    jobs = yaml.safe_load((OUTPUT / "for-prometheus/coord.yaml").read_text())["scrape_configs"]
+    label = [{"target_label": "backup", "replacement": "followed"}]
+    assert [job.get("relabel_configs") for job in jobs] == [label if options else None, None]
 
 
 @pytest.mark.parametrize(
