@@ -9,6 +9,7 @@ ORIGINALS = Path(__file__).parents[1] / "coord" / "cli"
 COPIES = Path(__file__).parents[1] / "docs" / "deployment"
 NAMES = (
     "alerts.yaml",
+    "board.json",
     "coord.service",
     "coord-backup.service",
     "coord-rehearsal.service",

@@ -169,6 +169,89 @@ def test_the_board_lists_a_dead_ensemble_and_shows_that_none_of_its_replicas_ser
     assert "SUCCESS" in said("promtool", "test", "rules", tmp_path / "dead.yaml")
 
 
+def board_shows(tmp_path, samples, answers):
+    """Check the board's answers an hour after 1970 began. `answers` maps a query to its series."""
+    queries = [
+        {
+            "expr": asked,
+            "eval_time": "1h",
+            "exp_samples": [{"labels": key, "value": n} for key, n in wanted.items()],
+        }
+        for asked, wanted in answers.items()
+    ]
+    series = [{"series": key, "values": f"{n}x60"} for key, n in samples.items()]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": queries}
+    (tmp_path / "board.yaml").write_text(json.dumps({"tests": [test]}))
+    return "SUCCESS" in said("promtool", "test", "rules", tmp_path / "board.yaml")
+
+
+def panel_of(title):
+    panels = json.loads((DEPLOYMENT / "board.json").read_text())["panels"]
+    (panel,) = [each for each in panels if each["title"] == title]
+    return panel
+
+
+def query_of(title, job):
+    return re.sub(r"\$job|\$gateways", job, panel_of(title)["targets"][0]["expr"])
+
+
+@needs("promtool")
+def test_the_board_shows_the_leader_and_the_age_of_the_backup_or_that_there_is_none(tmp_path):
+    samples = {
+        'coord_replica{job="well",instance="b"}': 2,
+        'coord_leader{job="well",instance="b"}': 2,
+        'coord_backup_until_seconds{job="well",instance="a"}': 0,
+        'coord_backup_until_seconds{job="well",instance="b"}': 3590,
+        'coord_backup_rehearsed_seconds{job="well",instance="b"}': 600,
+        'up{job="ill",instance="a"}': 1,
+        'coord_replica{job="ill",instance="a"}': 1,
+        'coord_leader{job="ill",instance="a"}': 0,
+        'coord_backup_until_seconds{job="ill",instance="a"}': 0,
+    }
+    answers = {
+        query_of("Leader", "well"): {"{}": 2},
+        query_of("Leader", "ill"): {"{}": 0},
+        query_of("Age of the backup", "well"): {"{}": 10},
+        query_of("Age of the backup", "ill"): {},
+        query_of("Age of the last rehearsed restore", "well"): {"{}": 3000},
+    }
+    assert board_shows(tmp_path, samples, answers)
+
+
+@needs("promtool")
+def test_the_board_shows_the_gateways_of_the_chosen_ensemble(tmp_path):
+    variable = json.loads((DEPLOYMENT / "board.json").read_text())["templating"]["list"][2]
+    (name,) = re.findall(r"query_result\((.*)\)", variable["query"])
+    samples = {'up{job="coord-http",instance="a"}': 1, 'up{job="coord-http_two",instance="b"}': 0}
+    answers = {
+        name.replace("$job", "coord"): {'{job="coord-http",replicas="coord"}': 1},
+        name.replace("$job", "coord_two"): {'{job="coord-http_two",replicas="coord_two"}': 1},
+        name.replace("$job", "any"): {'{replicas="any"}': 1},
+        query_of("Gateways", "coord-http"): {"{}": 1},
+        query_of("Gateways", "coord-http_two"): {"{}": 0},
+    }
+    assert board_shows(tmp_path, samples, answers)
+
+
+@pytest.mark.parametrize(
+    ("title", "colours"),
+    [
+        ("Replicas that serve", {0: "red", 3: "green"}),
+        ("More that may fail", {-1: "red", 0: "orange", 1: "green"}),
+        ("Znodes and sessions", {0: "text", 1000: "text"}),
+        ("Warnings", {0: "green", 1: "orange"}),
+        ("Leader", {0: "red", 100: "green"}),
+        ("Age of the backup", {1: "green", 601: "red"}),
+        ("Age of the last rehearsed restore", {86_400: "green", 3 * 86_400: "red"}),
+        ("Gateways", {0: "red", 3: "green"}),
+    ],
+)
+def test_the_colour_of_a_figure_on_the_board_says_whether_it_is_good(title, colours):
+    base, *steps = panel_of(title)["fieldConfig"]["defaults"]["thresholds"]["steps"]
+    for value, colour in colours.items():
+        assert [base, *(each for each in steps if each["value"] <= value)][-1]["color"] == colour
+
+
 def test_no_figure_on_the_board_outlives_its_ensemble():
     """Without `instant`, Grafana shows the last value of the whole period."""
     panels = json.loads((DEPLOYMENT / "board.json").read_text())["panels"]

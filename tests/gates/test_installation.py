@@ -141,6 +141,12 @@ print([name for name in {names} if not files("coord.cli").joinpath(name).is_file
     assert installed.python("-c", program) == "[]\n"
 
 
+def test_an_installed_init_writes_the_dashboard(installed, tmp_path):
+    installed.python("-m", "coord", "init", "--metrics", f"--output={tmp_path}/new", "a", "b", "c")
+    written = (tmp_path / "new/for-prometheus/board.json").read_text()
+    assert written == (ROOT / "docs/deployment/board.json").read_text()
+
+
 def test_coord_has_no_other_folder_of_the_checkout_as_a_package(installed):
     assert installed.python("-c", ONLY_ITS_OWN) == "[]\n"
 

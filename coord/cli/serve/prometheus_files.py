@@ -1,4 +1,4 @@
-"""The files of `coord init --metrics`: Prometheus' jobs for one ensemble, and the alerts."""
+"""The files of `coord init --metrics`: one ensemble's jobs, the alerts and the dashboard."""
 
 import json
 from collections.abc import Iterable, Iterator
@@ -11,6 +11,7 @@ from coord.wire.address import Address
 PROMETHEUS: Final = "for-prometheus"
 """Their folder. A host may be named `prometheus`, and a host's folder has keys."""
 JOBS: Final = "coord.yaml"
+BOARD: Final = "board.json"
 _ALERTS: Final = "coord-alerts.yaml"
 _GATEWAYS_AUTHORITY: Final = f"coord-{HTTP_AUTHORITY}"
 
@@ -41,6 +42,7 @@ def prometheus_texts(files: EnsembleFiles) -> Iterator[tuple[str, str, int]]:
         yield f"{PROMETHEUS}/{_GATEWAYS_AUTHORITY}", files.http_authority.certificate_pem, 0o644
     yield f"{PROMETHEUS}/{JOBS}", "\n".join(lines) + "\n", 0o644
     yield f"{PROMETHEUS}/{_ALERTS}", shipped("alerts.yaml"), 0o644
+    yield f"{PROMETHEUS}/{BOARD}", shipped(BOARD), 0o644
 
 
 def _job(name: str, targets: Iterable[Address]) -> list[str]:
