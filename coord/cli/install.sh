@@ -30,7 +30,9 @@ refuse_other_replicas() { # NAME
     for file in /etc/coord.toml /etc/coord-[0-9]*.toml "$units/$1.service"; do
         installed=/etc/$(basename "${file%.*}").toml
         [ ! -e "$file" ] || echo "$marks" | grep -qFx "$(mark_of "$installed")" ||
-            refuse "this host has $file, which is not from this folder: check the host and the folder"
+            refuse "this host has $file, which is not from this folder: check the host and the folder." \
+                "To replace its ensemble, follow \"Starting over or uninstalling\" in the manual. Do not" \
+                "just remove that file: the replica's data would keep the old access mode and password"
     done
 }
 

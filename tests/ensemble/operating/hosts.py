@@ -47,7 +47,8 @@ PROGRAMS = {
     "coord": f'#!/bin/sh\n{PYTHON} -m coord "$@"\n',
     "python3": f'#!/bin/sh\n{PYTHON} "$@"\n',
     # The namespaces have only one user.
-    "useradd": '#!/bin/bash\necho "${!#}:x:0:" >> /etc/group\n',
+    "useradd": '#!/bin/bash\necho "${!#}:x:0:0::/:" >> /etc/passwd\n'
+    'echo "${!#}:x:0:" >> /etc/group\n',
     "groupadd": "#!/bin/sh\n",
     "runuser": '#!/bin/sh\nshift 3; exec "$@"\n',
     "scp": '#!/bin/sh\nhost=${3##*.}; exec cp -r "$2" "../${host%:}"\n',

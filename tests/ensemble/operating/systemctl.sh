@@ -27,7 +27,8 @@ stop() {
 
 [[ $name != *.timer ]] || exit 0
 case $1 in
-    daemon-reload) ;;
+    daemon-reload | disable) ;;
+    is-active) if [ -e "$pid_file" ]; then echo active; else echo inactive; exit 3; fi ;;
     start | enable) start ;;
     stop) stop ;;
     restart) stop; start ;;

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from tests.ensemble.operating.hosts import DESK, WITH_PROGRAM, network
+from tests.ensemble.operating.manual import block
 from tests.ensemble.upgrade import has, unpack
 from tests.support.commands import run
 from tests.support.pages import example, page
@@ -62,8 +63,21 @@ def test_the_install_guide_creates_an_ensemble_with_a_user_history_backups_and_m
         "if coord get /shop/hello; then exit 1; fi",
     )
     assert "coord_serving 1" in hosts.run(DESK, "curl --fail 10.0.0.2:7000/metrics")
-    hosts.run(3, "until ls /var/lib/coord-backup/*.backup; do sleep 0.1; done")
+    checked = hosts.run(3, f"until {example(TODAY, 'check-backup')} do sleep 0.1; done")
+    assert "/var/lib/coord-backup has every moment from" in checked
     hosts.run(1, "test ! -e /etc/coord-backup", "test ! -e 10.0.0.1")
+
+
+def test_starting_over_closes_an_open_ensemble_and_keeps_its_data_aside(hosts):
+    init = "coord init --data-dir '/var/lib/our data' 10.0.0.1" + WITH_PROGRAM
+    start = example(TODAY, "start-replicas").replace(" 10.0.0.2 10.0.0.3", "")
+    hosts.run(DESK, init, start, example(TODAY, "first-user"), example(TODAY, "team-shell"))
+
+    old = hosts.run(1, block("install", "start-over")).splitlines()[0]
+    hosts.run(DESK, block("install", "start-over-at-desk"), init + " --secure", start)
+    assert "access: closed" in hosts.run(DESK, example(TODAY, "first-user"))
+    hosts.run(DESK, "if COORD_ENV_FILE=shop.env coord get /shop/hello; then exit 1; fi")
+    hosts.run(1, f"coord backup FILE --data '{old}'", "test -e /etc/.coord-old-*/coord.toml")
 
 
 @needs_history

@@ -15,6 +15,7 @@ from shlex import quote
 import pytest
 
 from tests.support.commands import ENVIRONMENT, ROOT, coord_here, run
+from tests.support.pages import page
 
 SCRIPT = ROOT / "coord/cli/install.sh"
 PROGRAM = "/srv/our bin/coord"
@@ -205,7 +206,10 @@ def test_a_name_is_accepted_once_the_hosts_file_has_its_real_address(host, folde
 def test_it_refuses_a_host_that_has_the_replica_of_another_folder(host, folder, tmp_path):
     succeeded(host.install(folder))
     again = init(tmp_path / "again", *SECURE) / "10.0.0.1"
-    assert "/etc/coord.toml, which is not from this folder" in refusal(host, again)
+    said = refusal(host, again)
+    assert "/etc/coord.toml, which is not from this folder" in said
+    [heading] = re.findall(r'follow "(.*)" in the manual', said)
+    assert f"\n## {heading}\n" in page("operating/install")
     file = folder / "coord.toml"
     file.write_text(file.read_text().replace("\nid = 1\n", "\nid = 4\n"))  # as for an added host
     assert "/etc/coord.toml, which is not from this folder" in refusal(host, folder)

@@ -74,7 +74,7 @@ def test_the_documented_manual_and_cron_backups_work(hosts):
     by_hand = block("backups", "backup")
     hosts.run(1, as_super(hosts), by_hand, "rm /backups/coord-*")
     shutil.copy(hosts.home(DESK) / "coord-ensemble/super.env", hosts.home(1))
-    hosts.run(1, *block("changing", "backup-service").splitlines()[:2])
+    hosts.run(1, block("backups", "backup-login"))
     *variables, job = block("backups", "crontab").splitlines()
     command = job.partition(" root ")[2].replace(r"\%", "%")
     hosts.run(1, "touch -d '40 days ago' /backups/coord-old")
@@ -102,7 +102,8 @@ def test_a_partial_restore_recovers_znodes_with_their_acls(hosts):
 
 def test_the_systemd_units_make_and_verify_a_continuous_backup_that_can_be_restored(hosts):
     shutil.copytree(DEPLOYMENT, hosts.home(2), dirs_exist_ok=True)
-    shutil.copy(hosts.home(DESK) / "coord-ensemble/super.env", hosts.home(2))
+    for name in ("super.env", "authority.pem"):
+        shutil.copy(hosts.home(DESK) / "coord-ensemble" / name, hosts.home(2))
     hosts.run(2, block("changing", "backup-service"))
     hosts.run(2, until("ls /var/lib/coord-backup/*.backup"), "systemctl stop coord-backup")
     hosts.run(2, "systemctl start coord-rehearsal")
@@ -159,6 +160,14 @@ def test_other_hosts_reach_the_metrics_and_the_health_check(hosts):
     hosts.run(DESK, "curl --fail 10.0.0.1:8181/health")
 
 
+def test_a_gateway_is_added_to_an_ensemble_that_was_made_without_one(hosts):
+    files = block("changing", "gateway-files").replace("--http", "--http" + WITH_PROGRAM)
+    hosts.run(DESK, files, "scp -r coord-ensemble/10.0.0.1 root@10.0.0.1:")
+    hosts.run(1, "cd 10.0.0.1", block("changing", "install-gateway"))
+    curl = block("install", "http-lock").strip()
+    assert "valid_ms" in hosts.run(DESK, until(f"{curl} --fail"))
+
+
 def test_the_documented_commands_add_a_user_and_rotate_its_password(hosts):
     steps = block("access", "add-user") + block("access", "change-password")
     hosts.run(DESK, AT_DESK, steps.replace("shop", "blog"))
@@ -184,8 +193,7 @@ def test_the_documented_commands_change_members_quorums_and_addresses(empty):
     install(empty, 4)
     install(empty, 5)
     shutil.copytree(folder / "10.0.0.6", empty.home(6), dirs_exist_ok=True)
-    user, *others = block("changing", "install-by-hand").splitlines()
-    empty.run(6, user, *block("changing", "install-certificates").splitlines()[:2], *others)
+    empty.run(6, block("changing", "install-by-hand"))
 
     empty.run(2, "systemctl stop coord", "cp -a /var/lib/coord ../7/data")
     empty.run(7, "mv data /var/lib/coord")
