@@ -142,3 +142,17 @@ def test_a_renewal_keeps_the_authority_that_has_replaced_the_first_as_the_manual
     new = Path("new/authority.pem")
     assert days_left(verified("192.0.2.2", "b.example", trusted=new.absolute())) == 5
     assert {each.read_text() for each in OUTPUT.glob("*/coord-authority.pem")} == {new.read_text()}
+
+
+def test_a_renewal_and_prometheus_keep_the_gateways_new_authority_as_the_manual_says(
+    tmp_path_factory, monkeypatch
+):
+    monkeypatch.chdir(tmp_path_factory.mktemp("desk"))
+    coord_here("init", "--secure", "--http", "--metrics", "a")
+    coord_here("init", "--secure", "--http", "--output", "new", "a")
+    script = example(page("operating/access"), "keep-new-http-authority")
+    subprocess.run(["sh", "-ec", script], check=True)
+    assert coord_here("certificates", "--days", "5").returncode == 0
+    copy = OUTPUT / "for-prometheus/coord-http-authority.pem"
+    assert copy.read_text() == Path("new/http-authority.pem").read_text()
+    assert days_left(verified("a", "a", OUTPUT, "coord-http.pem", copy.absolute())) == 5

@@ -208,6 +208,22 @@ def test_the_documented_commands_change_members_quorums_and_addresses(empty):
     empty.run(DESK, block("install", "team-shell"))
 
 
+@pytest.mark.release
+def test_a_restore_on_a_rebuilt_host_does_not_revive_a_changed_super_password(empty):
+    empty.run(DESK, "coord init --secure 10.0.0.1" + WITH_PROGRAM)
+    install(empty, 1)
+    change = "yes another | " + inline("access", "coord settings --super-password")
+    empty.run(DESK, AT_DESK, HEALTHY, change, line("access", "forget-digest", "coord-ensemble"))
+    with_new = f"{SOURCED}; COORD_AUTH=digest:super:another"
+    empty.run(DESK, with_new, "coord backup ../1/FILE")
+
+    empty.run(1, "systemctl stop coord", "rm -r /etc/coord* /etc/systemd/system/* /var/lib/coord")
+    shutil.copy(empty.home(DESK) / "coord-ensemble/10.0.0.1/coord.toml", empty.home(1))
+    empty.run(1, "sh install.sh --no-start", block("backups", "restore"))
+    assert "access: closed" in empty.run(DESK, with_new, HEALTHY, "coord user list")
+    empty.run(DESK, AT_DESK, "if coord user list; then exit 1; fi")
+
+
 def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
     build_go_host(empty.home(DESK))
     for host in (1, DESK):
