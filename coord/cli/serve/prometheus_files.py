@@ -28,7 +28,7 @@ def prometheus_texts(files: EnsembleFiles) -> Iterator[tuple[str, str, int]]:
     ]
     if files.backup_folder:
         lines += [
-            "    # CoordBackupMissing needs this label. Remove it if you give up the backup service.",
+            "    # CoordBackupMissing needs this label. Remove it if you give up the backups.",
             "    relabel_configs: [{target_label: backup, replacement: followed}]",
         ]
     if files.gateways:
