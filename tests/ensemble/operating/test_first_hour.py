@@ -65,7 +65,7 @@ def test_the_install_guide_creates_an_ensemble_with_a_user_history_backups_and_m
     assert "coord_serving 1" in hosts.run(DESK, "curl --fail 10.0.0.2:7000/metrics")
     path = inline("monitoring", "option httpchk").split()[-1]
     port = inline("monitoring", "check port").split()[-1]
-    hosts.run(DESK, f"curl --fail 10.0.0.2:{port}{path}")
+    hosts.run(DESK, f"curl --fail -X OPTIONS --http1.0 10.0.0.2:{port}{path}")  # as HAProxy asks
     checked = hosts.run(3, f"until {example(TODAY, 'check-backup')} do sleep 0.1; done")
     assert "/var/lib/coord-backup has every moment from" in checked
     hosts.run(1, "test ! -e /etc/coord-backup", "test ! -e 10.0.0.1")
