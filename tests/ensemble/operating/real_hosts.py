@@ -1,6 +1,7 @@
 """The manual's hosts 10.0.0.N, each a new Debian that boots systemd in its own namespaces.
 
 Their network has no way out. They have cron and ssh, and their mail lands in /var/mail/all.
+Every login has a umask of 027, and the user `admin` has sudo.
 """
 
 import os
@@ -9,17 +10,19 @@ import subprocess
 import tempfile
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from shlex import quote
 
 import pytest
 
 from tests.machines.steps import collect_wheels
 from tests.machines.steps import run as step
 from tests.support.commands import run
+from tests.support.pages import ROOT
 from tests.support.processes import stretched, wait_for
 
 PACKAGES = (
     "systemd-sysv,dbus,cron,openssh-server,python3-venv,iproute2,curl,openssl,"
-    "nginx-light,prometheus,rclone"
+    "nginx-light,prometheus,rclone,sudo"
 )
 PREPARE = """
 printf '#!/bin/sh\\ncat >> /var/mail/all\\n' > usr/sbin/sendmail; chmod 755 usr/sbin/sendmail
@@ -29,6 +32,10 @@ printf '[global]\\nno-index = true\\nfind-links = /root/wheels\\n' > etc/pip.con
 mkdir -p -m 700 root/.ssh; ssh-keygen -q -t ed25519 -N '' -f root/.ssh/id_ed25519
 cp root/.ssh/id_ed25519.pub root/.ssh/authorized_keys
 printf 'StrictHostKeyChecking no\\nLogLevel error\\n' > root/.ssh/config
+chroot . useradd --create-home --shell /bin/bash --password '*' admin
+cp -r root/.ssh home/admin/; chroot . chown -R admin: home/admin
+echo 'admin ALL=(ALL) NOPASSWD: ALL' > etc/sudoers.d/admin
+echo 'session optional pam_umask.so umask=027 nousergroups' >> etc/pam.d/common-session
 rm etc/systemd/system/*.wants/prometheus*
 for unit in apt-daily.timer apt-daily-upgrade.timer fstrim.timer e2scrub_all.timer \\
     e2scrub_reap.service console-getty.service getty-static.service systemd-binfmt.service; do
@@ -79,7 +86,7 @@ class RealHosts:
         """Run the lines as root in a new shell, and return their output."""
         path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
         inside = ("nsenter", "--all", "--target", self._init(host), "env", "-i", "HOME=/root", path)
-        script = "\n".join(("cd", *lines))
+        script = "\n".join(("cd", "umask 027", *lines))
         done = subprocess.run(
             [*inside, "timeout", str(stretched(SCRIPT_S)), "bash", "-ec", script],
             stdin=subprocess.DEVNULL,
@@ -91,6 +98,22 @@ class RealHosts:
         assert done.returncode == 0, f"on host {host}:\n{script}\n{done.stdout[-3000:]}"
         return done.stdout
 
+    def run_as_admin(self, host, *lines):
+        """Log in as `admin`, run the lines, and return their output."""
+        return self.run(host, f"su --login admin --command {quote(_in_bash(lines))}")
+
+    def run_with_sudo(self, host, *lines):
+        """Run the lines in root's folder, in a shell that `admin` has started with sudo."""
+        return self.run_as_admin(host, f"sudo {_in_bash(('cd', *lines))}")
+
+    def add_release(self, revision):
+        """Give new hosts the wheels of an earlier release, in /root/REVISION/wheels."""
+        source = self._folder / revision
+        step("git", "archive", f"--prefix={revision}/", "-o", f"{source}.tar", revision, cwd=ROOT)
+        step("tar", "-xf", f"{source}.tar", cwd=self._folder)
+        wheels = self._folder / "debian/root" / revision / "wheels"
+        collect_wheels(wheels, source, "--python-version=3.11")
+
     def reboot(self, host):
         self.run(host, "systemd-run --on-active=0.1 --timer-property=AccuracySec=1ms reboot")
         self._running[host].communicate(timeout=stretched(SCRIPT_S))
@@ -100,12 +123,23 @@ class RealHosts:
         with self._running.pop(host) as process:
             process.kill()
 
-    def close(self):
+    def discard(self):
+        """End all hosts, so that each is new at its next boot."""
         for host in [*self._running]:
             self.unplug(host)
         wait_for(lambda: "populated 0" in (self._group / "cgroup.events").read_text(), "an end")
+        for root in self._folder.glob("[0-9]"):
+            shutil.rmtree(root)
+
+    def close(self):
+        self.discard()
         for folder, _, _ in os.walk(self._group, topdown=False):
             Path(folder).rmdir()
+
+
+def _in_bash(lines):
+    script = "\n".join(lines)
+    return f"bash -ec {quote(script)}"
 
 
 def _new_control_group():

@@ -6,12 +6,15 @@ from shlex import quote
 
 import pytest
 
+from coord import __version__
 from tests.ensemble.operating.hosts import DESK
 from tests.ensemble.operating.manual import add_replica_folder, block, inline, line
 from tests.ensemble.operating.real_hosts import real_hosts
-from tests.support.pages import example, page
+from tests.ensemble.upgrade import has
+from tests.support.pages import DEPLOYMENT, example, page
 
 REPLICAS = (1, 2, 3)
+RELEASE_0_15 = "a5e17d07"
 AT_DESK = line("install", "first-user", "super.env")
 HEALTHY = line("install", "first-user", "until coord status")
 GET = "COORD_ENV_FILE=shop.env coord get /shop/hello"
@@ -24,6 +27,20 @@ print("leading", flush=True)
 signal.pause()
 time.sleep(1)
 """
+WITHOUT_ANSWER = re.compile("peer_linked|peer_lossy|backup_uncopied|log_disk_free")
+"""These queries of the dashboard need a fault, or a log with a volume of its own."""
+
+
+@pytest.fixture(scope="module")
+def prepared():
+    with real_hosts() as hosts:
+        yield hosts
+
+
+@pytest.fixture
+def hosts(prepared):
+    yield prepared
+    prepared.discard()
 
 
 def until(command):
@@ -50,7 +67,7 @@ def first_hour(hosts):
     steps = ("init", "start-replicas", "first-user", "team-shell")
     hosts.run(DESK, *(block("install", name) for name in steps))
     assert "valid_ms" in hosts.run(DESK, block("install", "http-lock"))
-    hosts.run(3, until("ls /var/lib/coord-backup/*.backup"), "systemctl start coord-rehearsal")
+    hosts.run(3, until(block("install", "check-backup").strip()), "systemctl start coord-rehearsal")
 
 
 def install_again(hosts):
@@ -59,18 +76,58 @@ def install_again(hosts):
     assert [hosts.run(host, STATE) for host in REPLICAS] == before
 
 
-def watch_with_prometheus(hosts):
+def ask_prometheus(hosts, query):
+    said = hosts.run(
+        DESK, f"curl -s localhost:9090/api/v1/query --data-urlencode query={quote(query)}"
+    )
+    answer = json.loads(said)
+    assert answer["status"] == "success", (query, answer)
+    return answer["data"]["result"]
+
+
+def await_answer(hosts, query):
+    asked = f"curl -s localhost:9090/api/v1/query --data-urlencode query={quote(query)}"
+    hosts.run(DESK, until(f"{asked} | grep -q value"))
+
+
+def start_prometheus(hosts, home):
     hosts.run(
         DESK,
-        "cp coord-ensemble/for-prometheus/* /etc/prometheus/",
+        f"cd {home}/coord-ensemble",
+        block("install", "prometheus-files"),
         "cp /etc/prometheus/coord.yaml /etc/prometheus/prometheus.yml",
-        "systemctl start prometheus",
-        until("""curl -s 'localhost:9090/api/v1/query?query=sum(up)' | grep -q '"6"'"""),
+        "systemctl restart prometheus",
     )
-    rules = hosts.run(DESK, "curl -sf localhost:9090/api/v1/rules")
-    assert "CoordBackupNotCopied" in rules
-    alerts = json.loads(hosts.run(DESK, "curl -sf localhost:9090/api/v1/alerts"))["data"]["alerts"]
-    assert [each for each in alerts if each["state"] == "firing"] == []
+    await_answer(hosts, "sum(up) == 6")
+
+
+def watch_with_prometheus(hosts):
+    start_prometheus(hosts, "/root")
+    await_answer(hosts, 'coord_backup_until_seconds{backup="followed"} > 0')
+    assert "CoordBackupNotCopied" in hosts.run(DESK, "curl -sf localhost:9090/api/v1/rules")
+    assert ask_prometheus(hosts, 'ALERTS{alertstate="firing"}') == []
+
+
+def ask_each_query_of_the_dashboard(hosts):
+    board = json.loads(hosts.run(DESK, "cat coord-ensemble/for-prometheus/board.json"))
+    values = {"${__range_s}": "3600", "$__rate_interval": "5m"}
+
+    def filled(query):
+        for name, value in values.items():
+            query = query.replace(name, value)
+        return query
+
+    for variable in board["templating"]["list"][1:]:
+        [query] = re.findall(r"query_result\((.*)\)", filled(variable["query"]))
+        [series] = ask_prometheus(hosts, query)
+        values["$" + variable["name"]] = series["metric"]["job"]
+    assert (values["$job"], values["$gateways"]) == ("coord", "coord-http")
+    hosts.run(DESK, "curl --cacert coord-ensemble/http-authority.pem https://10.0.0.1:4181/v1/no")
+    for query in (filled(it["expr"]) for panel in board["panels"] for it in panel["targets"]):
+        if WITHOUT_ANSWER.search(query):
+            assert ask_prometheus(hosts, query) == []
+        else:
+            await_answer(hosts, query)
 
 
 def reboot(hosts):
@@ -82,8 +139,8 @@ def reboot(hosts):
 
 
 def give_the_team_its_file(hosts, host):
-    hosts.run(DESK, f"scp shop.env shop-authority.pem root@10.0.0.{host}:/etc/")
-    hosts.run(host, "useradd --system shop", "chown shop /etc/shop.env")
+    hosts.run(DESK, f"scp shop.env shop-authority.pem root@10.0.0.{host}:")
+    hosts.run(host, "useradd --system shop", block("install", "team-files"))
 
 
 def run_cron_jobs(hosts):
@@ -181,18 +238,118 @@ def restore_on_the_added_host(hosts):
     assert hosts.run(DESK, GET).strip() == "world"
 
 
+def found_an_open_ensemble_of_0_15_with_sudo(hosts):
+    hosts.add_release(RELEASE_0_15)
+    old_wheels = f"cd {RELEASE_0_15}; export PIP_FIND_LINKS=wheels"
+    for host in (DESK, *REPLICAS):
+        hosts.boot(host)
+        hosts.run(host, "rm .ssh/authorized_keys")
+        said = hosts.run_with_sudo(host, old_wheels, block("install", "install-wheels"), "umask")
+        assert said.endswith("0027\n")
+    init = block("install", "init").replace(" --secure", "")
+    steps = ("start-replicas-with-sudo", "first-user", "team-shell")
+    hosts.run_as_admin(DESK, init, *(block("install", name) for name in steps))
+    start_prometheus(hosts, "/home/admin")
+    await_answer(hosts, 'count(coord_info{version=~".*0[.]15[.]0.*"}) == 3')
+
+
+def upgrade_with_sudo(hosts):
+    hosts.run_with_sudo(DESK, block("install", "install-wheels"))
+    for host in REPLICAS:
+        hosts.run_with_sudo(host, block("changing", "upgrade-from-wheels"))
+    hosts.run_with_sudo(3, "systemctl restart coord-backup")
+    for host in REPLICAS:
+        health = until(f"curl -sf 10.0.0.{host}:4181/v1/health")
+        hosts.run_with_sudo(host, "systemctl restart coord-http", health)
+    assert hosts.run_as_admin(DESK, GET).strip() == "world"
+    await_answer(hosts, f'count(coord_info{{version=~".*{__version__}.*"}}) == 3')
+    await_answer(hosts, f'count(coord_http_info{{version="{__version__}"}}) == 3')
+
+
+def keep_the_rules_and_jobs_of_0_15_and_then_add_the_label(hosts):
+    def rules():
+        groups = json.loads(hosts.run(DESK, "curl -sf localhost:9090/api/v1/rules"))["data"]
+        return {it["name"]: it["health"] for group in groups["groups"] for it in group["rules"]}
+
+    await_answer(hosts, "time() - coord_backup_until_seconds < 60")
+    assert ("CoordBackupMissing" in rules(), {*rules().values()}) == (False, {"ok"})
+    assert ask_prometheus(hosts, 'ALERTS{alertstate="firing"}') == []
+    label = example(re.sub(r"(?m)^  ", "", page("reference/versions")), "backup-label")
+    hosts.run(
+        DESK,
+        write("/etc/prometheus/coord-alerts.yaml", (DEPLOYMENT / "alerts.yaml").read_text()),
+        write("label", label),
+        "sed -i '/job_name: coord$/r label' /etc/prometheus/prometheus.yml",
+        "systemctl reload prometheus",
+    )
+    await_answer(hosts, 'coord_backup_until_seconds{backup="followed"} > 0')
+    assert "CoordBackupMissing" in rules()
+
+
+def start_over_with_a_secure_ensemble(hosts):
+    hook = "mkdir -p ~/.config/rclone; touch ~/.config/rclone/rclone.conf"
+    hosts.run_with_sudo(3, hook, block("backups", "rclone"))
+    start = block("install", "start-replicas-with-sudo")
+    init = block("install", "init")
+    refused = hosts.run_as_admin(DESK, "cd $(mktemp -d)", init, f"{{ {start} }} || true")
+    assert refused.count("Starting over or uninstalling") == 3
+    hosts.run_with_sudo(2, "rm /etc/coord.toml /etc/systemd/system/coord.service")  # as it named
+    for host in REPLICAS:
+        hosts.run_with_sudo(host, block("install", "start-over"))
+        assert hosts.run(host, "ps --no-headers --user coord,coord-http || true") == ""
+        assert hosts.run(host, "find /etc -name 'coord*' -type f ! -path '*/.coord-old-*'") == ""
+    hosts.run_as_admin(DESK, block("install", "start-over-at-desk"), init, start)
+    assert "access: closed" in hosts.run_as_admin(DESK, block("install", "first-user"))
+    hosts.run_as_admin(DESK, f"if {GET}; then exit 1; fi", block("install", "team-shell"))
+
+
+def refuse_a_client_without_a_login(hosts):
+    no_login = "COORD_HOSTS=10.0.0.1:2181 COORD_TLS_CA=shop-authority.pem"
+    for command in ("coord get /shop/hello", "coord put /hello world"):
+        said = hosts.run_as_admin(DESK, f"if {no_login} {command}; then exit 1; fi")
+        assert "NoAuth" in said
+
+
+def store_the_new_ensembles_backup_and_keep_the_old_data(hosts):
+    hosts.run_as_admin(
+        DESK, "COORD_ENV_FILE=shop.env coord put /shop/new stored-after-starting-over"
+    )
+    hosts.run_with_sudo(3, until("grep -qs stored-after-starting-over /var/lib/coord-backup/*.log"))
+    assert "has every moment" in hosts.run_with_sudo(3, block("install", "check-backup"))
+    hosts.run(
+        3,
+        "systemctl start coord-rehearsal",
+        "coord backup check /var/lib/coord-backup/.coord-old-*",
+    )
+    unreadable = "cd /; runuser -u coord -- find /var/lib/coord-backup ! -readable"
+    assert hosts.run(3, unreadable) == "", "a hook that copies the folder would fail"
+    hosts.run(1, "coord backup FILE --data /var/lib/coord/.coord-old-*")
+
+
 @pytest.mark.release
 @pytest.mark.timeout(3600)
-def test_three_empty_hosts_become_an_ensemble_that_comes_through_its_chores():
-    with real_hosts() as hosts:
-        first_hour(hosts)
-        install_again(hosts)
-        watch_with_prometheus(hosts)
-        reboot(hosts)
-        run_cron_jobs(hosts)
-        stop_a_leader_and_its_standby(hosts)
-        publish_a_typo_to_nginx(hosts)
-        copy_the_backups_elsewhere(hosts)
-        renew_certificates(hosts)
-        replace_a_dead_host(hosts)
-        restore_on_the_added_host(hosts)
+def test_three_empty_hosts_become_an_ensemble_that_comes_through_its_chores(hosts):
+    first_hour(hosts)
+    install_again(hosts)
+    watch_with_prometheus(hosts)
+    ask_each_query_of_the_dashboard(hosts)
+    reboot(hosts)
+    run_cron_jobs(hosts)
+    stop_a_leader_and_its_standby(hosts)
+    publish_a_typo_to_nginx(hosts)
+    copy_the_backups_elsewhere(hosts)
+    renew_certificates(hosts)
+    replace_a_dead_host(hosts)
+    restore_on_the_added_host(hosts)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(3600)
+@pytest.mark.skipif(not has(RELEASE_0_15), reason="this clone has no history")
+def test_a_user_with_sudo_upgrades_an_open_ensemble_and_starts_over_with_a_secure_one(hosts):
+    found_an_open_ensemble_of_0_15_with_sudo(hosts)
+    upgrade_with_sudo(hosts)
+    keep_the_rules_and_jobs_of_0_15_and_then_add_the_label(hosts)
+    start_over_with_a_secure_ensemble(hosts)
+    refuse_a_client_without_a_login(hosts)
+    store_the_new_ensembles_backup_and_keep_the_old_data(hosts)
