@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 import attrs
 
 from benchmarks.bulk import write_znodes
-from tests.ensemble.storm import Storm
+from tests.ensemble.support.load_under_kills import LoadUnderKills
 from tests.support.processes import wait_for
 from tests.support.runs import ensemble_of, options
 from tests.support.servers import ProcessEnsemble
@@ -41,7 +41,7 @@ def catch_up(
     ensemble: ProcessEnsemble, write: Callable[[int], None], *, watcher_timeout_ms: int = 10_000
 ) -> CatchUp:
     """Stop a follower, write much through the leader, see that one catch up; others go on."""
-    with Storm(ensemble, writers=3, watcher_timeout_ms=watcher_timeout_ms) as storm:
+    with LoadUnderKills(ensemble, writers=3, watcher_timeout_ms=watcher_timeout_ms) as storm:
         leader, (follower, *_) = ensemble.leader(), ensemble.followers()
         before = trees(ensemble, follower)
         with ensemble.paused(follower):

@@ -25,7 +25,7 @@ from kazoo.exceptions import KazooException
 
 from benchmarks.stalls import SESSION_S, print_line, servers_of
 from coord.client import ZooKeeperError, blocking
-from tests.ensemble.witnesses import REST_S
+from tests.ensemble.support.recording_clients import REST_S
 from tests.support.processes import wait_for
 from tests.support.runs import KINDS, options
 from tests.support.servers import ProcessEnsemble, kazoo, zookeeper_missing

@@ -8,7 +8,7 @@ import random
 import statistics
 from collections.abc import Sequence
 
-from tests.ensemble.storm import Storm
+from tests.ensemble.support.load_under_kills import LoadUnderKills
 from tests.support.runs import KINDS, ensemble_of, options
 from tests.support.servers import ProcessEnsemble
 
@@ -48,7 +48,7 @@ def main(arguments: Sequence[str]) -> None:
     gaps = []
     with (
         ensemble_of(given.servers, given.replicas, tick_ms=2000, **quorums) as ensemble,
-        Storm(ensemble) as storm,
+        LoadUnderKills(ensemble) as storm,
     ):
         for number in range(1, given.rounds + 1):
             victims = VICTIMS[given.victim](ensemble)

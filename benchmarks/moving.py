@@ -13,8 +13,8 @@ from pathlib import Path
 from kazoo.client import KazooClient, KazooState
 from kazoo.security import make_digest_acl
 
-from tests.ensemble.changing import SUPER
-from tests.ensemble.moving import (
+from tests.ensemble.support.changing_ensemble import SUPER
+from tests.ensemble.support.migrating_clients import (
     EVERYBODY,
     SUPER_USER,
     TIMEOUT_S,

@@ -33,7 +33,7 @@ from benchmarks.etcd import EtcdEnsemble, etcd_missing
 from benchmarks.sites.network import namespaces_missing, own_loopback
 from benchmarks.stalls import SESSION_S, SPREAD_S, print_line, servers_of
 from coord.client.session import Prove
-from tests.ensemble.witnesses import Witnesses
+from tests.ensemble.support.recording_clients import RecordingClients
 from tests.support.packet_filter import filtered
 from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.runs import options
@@ -54,7 +54,7 @@ class Fate(NamedTuple):
 
 @contextmanager
 def coord_holder(hosts: str, prove: Prove = "sync") -> Iterator[Callable[[], Fate]]:
-    with Witnesses(SESSION_S) as clients:
+    with RecordingClients(SESSION_S) as clients:
         clients.add_holder(hosts, prove=prove)
         yield lambda: Fate(bool(clients.losses))
 

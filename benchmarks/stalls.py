@@ -21,7 +21,7 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from benchmarks.ensemble import TICK_MS
-from tests.ensemble.witnesses import Witnesses, longest_pause_s
+from tests.ensemble.support.recording_clients import RecordingClients, longest_pause_s
 from tests.support.probe import Probe
 from tests.support.runs import KINDS, options
 from tests.support.servers import (
@@ -84,7 +84,7 @@ def epoch(servers: ProcessEnsemble) -> int:
         return probe.try_exists("/").zxid >> 32
 
 
-def add_clients(clients: Witnesses, servers: ProcessEnsemble, holders: int) -> None:
+def add_clients(clients: RecordingClients, servers: ProcessEnsemble, holders: int) -> None:
     """Start the clients. Each kazoo client that is idle or reads knows only one server."""
     hosts = servers.hosts.split(",")
     clients.add_writer(servers.hosts)
@@ -106,7 +106,7 @@ def measure(kind: str, stall: Stall, layer: str, holders: int) -> StallCost:
         servers = servers_of(kind, Path(folder))
         disks = {i: stack.enter_context(disk_at(Path(folder, str(i), "data"))) for i in servers.ids}
         stack.enter_context(servers)
-        clients = stack.enter_context(Witnesses(SESSION_S))
+        clients = stack.enter_context(RecordingClients(SESSION_S))
         add_clients(clients, servers, holders)
         first_epoch, began = epoch(servers), time.monotonic()
         with stalled([disks[i] for i in stall.replicas(servers)], layer):

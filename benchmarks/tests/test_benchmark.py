@@ -12,7 +12,7 @@ from benchmarks import client as of_the_client
 from benchmarks import etcd, floor, plot, workloads
 from benchmarks.ensemble import main
 from benchmarks.load import Load, LoadSession, Pipeline, WrongReply, pipeline
-from tests.ensemble.compiler import needs_compiler
+from tests.ensemble.support.c_compiler import needs_compiler
 
 DEPTH = 5
 VALUE = workloads.value(0)

@@ -12,7 +12,7 @@ from kazoo.exceptions import NoAuthError
 from benchmarks.ensemble import ensemble_of, main, parse
 from benchmarks.load import CLIENTS, receive_available
 from benchmarks.login import SUBTREE, kazoo_options, login_at
-from tests.ensemble.compiler import needs_compiler
+from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.servers import kazoo, zookeeper_missing
 
 

@@ -15,7 +15,7 @@ from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
 from benchmarks.uses.rates import passed_share
 from benchmarks.uses.rows import BARE, PLAIN, WRITES
 from benchmarks.uses.stage import Figure
-from tests.ensemble.compiler import needs_compiler
+from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.processes import REPOSITORY, stretched
 
 PROGRAM = """

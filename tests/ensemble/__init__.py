@@ -1,1 +1,1 @@
-"""Tests with real processes, in folders by subject. The modules here are their scenarios."""
+"""Tests with real processes, in folders by subject. What they share is in `support`."""

@@ -54,13 +54,14 @@ NEAR = "127.0.0.2"
 _numbers = itertools.count()
 
 
-class MortalHolder:
-    """A process of `mortal`, which holds a lock of its own."""
+class ScriptedHolder:
+    """A process of `scripted_holder`, which holds a lock of its own."""
 
     def __init__(self, url, flavour="threads"):
         self.lock = f"/locks/{os.getpid()}-{next(_numbers)}"
         self.lines = []
-        program = (sys.executable, "-m", "tests.ensemble.mortal", url, self.lock, flavour)
+        module = "tests.ensemble.support.scripted_holder"
+        program = (sys.executable, "-m", module, url, self.lock, flavour)
         self.process = subprocess.Popen(
             [sys.executable, "-I", "-S", "-c", LAUNCHER, *program],
             cwd=ROOT,
@@ -151,7 +152,7 @@ def fail_over_seconds(hosts, kills, kind="idle", longest_delay_s=2.0):
     with blocking.connect(hosts) as zk:
         for number in range(kills):
             order = KINDS[kind]
-            with MortalHolder(hosts, "threads" if order else FLAVOURS[number % 3]) as holder:
+            with ScriptedHolder(hosts, "threads" if order else FLAVOURS[number % 3]) as holder:
                 if order:
                     holder.order(order)
                 delay_s = random.uniform(0.1, 0.3 if order else longest_delay_s)
@@ -333,7 +334,7 @@ def try_case(site, case, *, may_return):
         url = case.way(site)
         if case.way is not FaultSite.direct:
             stack.callback(site.proxy.kill)
-        site.holders = [stack.enter_context(MortalHolder(url)) for _ in range(2)]
+        site.holders = [stack.enter_context(ScriptedHolder(url)) for _ in range(2)]
         site.order(case.first)
         site.holders[1].pause()
         barred = filtered(f"ip daddr {NEAR} tcp flags & syn != 0 => reject with tcp reset")

@@ -22,7 +22,7 @@ from typing import Any
 
 import attrs
 
-from tests.ensemble.holders import HOLDERS, BodyRun
+from tests.ensemble.support.looping_holders import HOLDERS, BodyRun
 from tests.support.machine import slow_links
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 from tests.support.runs import KINDS, ensemble_of, options
@@ -118,7 +118,14 @@ def contest(ensemble: ProcessEnsemble, timeout_s: float) -> Iterator[Contest]:
     with slow_links(ensemble.folder, 0, ports) as relay, ExitStack() as stack:
         workers = [
             ServerProcess(
-                [sys.executable, "-m", "tests.ensemble.holders", hosts, str(timeout_s), prove],
+                [
+                    sys.executable,
+                    "-m",
+                    "tests.ensemble.support.looping_holders",
+                    hosts,
+                    str(timeout_s),
+                    prove,
+                ],
                 ensemble.folder / f"worker.{number}",
                 {"PYTHONPATH": python_path()},
             )

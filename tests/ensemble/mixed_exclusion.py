@@ -26,7 +26,7 @@ import attrs
 
 from coord import client
 from tests.ensemble.exclusion import verify
-from tests.ensemble.holders import PATH, BodyRun
+from tests.ensemble.support.looping_holders import PATH, BodyRun
 from tests.support.gateways import COORD, GatewayProcess
 from tests.support.machine import preloaded
 from tests.support.other_clients import CLASSPATH, JVM
@@ -130,9 +130,9 @@ def clock_error_s(ensemble: CoordEnsemble) -> float:
 
 def worker_command(kind: str, hosts: str, timeout_s: float, ports: Sequence[int]) -> list[str]:
     if kind == "curator":
-        source = Path(__file__).with_name("CuratorHolder.java")
+        source = Path(__file__).parent / "support/CuratorHolder.java"
         return ["java", *JVM, "-cp", CLASSPATH, str(source), hosts, str(timeout_s), PATH]
-    module = "tests.ensemble.mixed_holders"
+    module = "tests.ensemble.support.mixed_holders"
     return [sys.executable, "-m", module, kind, hosts, *map(str, (timeout_s, *ports))]
 
 

@@ -5,7 +5,7 @@ import socket
 import threading
 import time
 
-from tests.ensemble.compiler import needs_compiler
+from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.commands import run_python
 from tests.support.machine import slow_clock, slow_disk, slow_links
 from tests.support.processes import reserve_ports, wait_for

@@ -13,7 +13,7 @@ from coord.operations.slices import BUDGET
 from coord.server import COMMIT
 from coord.state.genesis import FORMAT_LEVEL
 from coord.state.tree import COUNTED_DEPTH
-from tests.ensemble.storm import BASE, Storm
+from tests.ensemble.support.load_under_kills import BASE, LoadUnderKills
 from tests.support import frames
 from tests.support.commands import coord_here
 from tests.support.probe import Probe
@@ -177,7 +177,7 @@ def upgraded(
     """
     old = OldEnsemble(folder, release, has_console=use_console is not None)
     use_console = use_console or (lambda _ensemble: None)
-    with old as ensemble, Storm(ensemble) as storm, _held_lock(ensemble):
+    with old as ensemble, LoadUnderKills(ensemble) as storm, _held_lock(ensemble):
         use_console(ensemble)
         _limit(ensemble)
         # The leader last: each of the others then follows one of another release for a while.

@@ -37,5 +37,5 @@ def test_each_cited_invariant_is_stated_in_the_linked_file():
     [("mixed_holders.py", r"extra_lock_patterns=\[.*\]"), ("CuratorHolder.java", "return super.*")],
 )
 def test_the_manual_shows_the_settings_with_which_kazoo_and_curator_are_tested(holder, setting):
-    [used] = re.findall(setting, source(f"../tests/ensemble/{holder}"))
+    [used] = re.findall(setting, source(f"../tests/ensemble/support/{holder}"))
     assert used in page("moving/from-kazoo")

@@ -17,8 +17,8 @@ import pytest
 
 from coord.cli.child import descendants
 from coord.client import blocking
-from tests.ensemble.powercut import strace_missing
 from tests.ensemble.security.sasl_users import CoordWithUsers
+from tests.ensemble.support.powercut import strace_missing
 from tests.support.certificates import Authority
 from tests.support.commands import COORD, ENVIRONMENT, Background, dev_port, run
 from tests.support.processes import PATIENCE_S, reserve_ports, wait_for

@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from tests.ensemble.operating.manual import block, line
+from tests.ensemble.operating.manual_commands import block, line
 from tests.support.commands import dev_port, run, start_coord
 from tests.support.processes import reserve_ports, wait_for
 from tests.support.secure_servers import SecureCoordEnsemble

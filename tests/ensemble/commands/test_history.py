@@ -7,9 +7,9 @@ import re
 import pytest
 
 from coord.state.passwords import digest_id
-from tests.ensemble.changing import SUPER
-from tests.ensemble.moving import DIGEST
 from tests.ensemble.operating.paired_writes import pairs
+from tests.ensemble.support.changing_ensemble import SUPER
+from tests.ensemble.support.migrating_clients import DIGEST
 from tests.support.commands import committed, coord_here, run, start_coord
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble, kazoo

@@ -1,6 +1,6 @@
 """`coord lock` and `coord elect`: exit statuses, signals, and the end of a hold that was lost.
 
-One loss here; `python -m tests.ensemble.held` times all kinds, as often as one likes.
+One loss here; `python -m tests.ensemble.support.lock_command_deadline` times all kinds repeatedly.
 """
 
 import os
@@ -14,7 +14,7 @@ import trio
 from coord.cli.locks.hold import Holding
 from coord.client import blocking, connect
 from tests.client.waiting import without_twins
-from tests.ensemble.held import lose, verify
+from tests.ensemble.support.lock_command_deadline import lose, verify
 from tests.support.commands import run_coord
 from tests.support.servers import CoordEnsemble
 

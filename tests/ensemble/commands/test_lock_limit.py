@@ -9,8 +9,8 @@ import sys
 from contextlib import ExitStack, closing, suppress
 
 from coord.client import blocking
-from tests.ensemble.networks import Middle
 from tests.ensemble.security.teams import closed_ensemble, coord_as, operate
+from tests.ensemble.support.dns_and_proxies import DroppingProxy
 from tests.support.commands import coord_here, run, start_coord
 from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.servers import CoordEnsemble
@@ -33,7 +33,7 @@ class Host:
     def __init__(self, server, notes):
         self._notes = notes
         notes.touch()
-        self._link = Middle(("127.0.0.1", 0), server)
+        self._link = DroppingProxy(("127.0.0.1", 0), server)
         hosts = f"127.0.0.1:{self._link.listener.getsockname()[1]}"
         self.process = start_coord(
             *("lock", "/jobs", "--limit", "2", "--hosts", hosts, "--session-timeout", "10", "--"),

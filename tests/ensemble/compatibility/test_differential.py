@@ -3,7 +3,7 @@
 import pytest
 
 from tests.ensemble.conftest import require_zookeeper
-from tests.ensemble.differential import DOCUMENTED, beside_zookeeper, run
+from tests.ensemble.support.differential import DOCUMENTED, beside_zookeeper, run
 from tests.support.pages import page
 
 

@@ -8,10 +8,17 @@ from kazoo.client import KazooState
 
 from coord.client import blocking
 from coord.wire.frames import FRAME_BYTES_MAX
-from tests.ensemble.changing import SUPER
 from tests.ensemble.compatibility.subtrees import seen_below
 from tests.ensemble.conftest import pinging, require_zookeeper
-from tests.ensemble.moving import ANN, EVERYBODY, SUPER_USER, GuardedEnsemble, Worker, migrating
+from tests.ensemble.support.changing_ensemble import SUPER
+from tests.ensemble.support.migrating_clients import (
+    ANN,
+    EVERYBODY,
+    SUPER_USER,
+    GuardedEnsemble,
+    Worker,
+    migrating,
+)
 from tests.support.commands import ENVIRONMENT
 from tests.support.probe import Probe, RefusedError
 from tests.support.processes import reserve_ports, wait_for

@@ -5,8 +5,8 @@ import queue
 import pytest
 from kazoo.exceptions import NewConfigNoQuorumError, NoAuthError
 
-from tests.ensemble.changing import SUPER, ChangingEnsemble
-from tests.ensemble.zkcli import needs_zkcli, run
+from tests.ensemble.support.changing_ensemble import SUPER, ChangingEnsemble
+from tests.ensemble.support.zkcli import needs_zkcli, run
 from tests.support.processes import reserve_ports, wait_for
 from tests.support.servers import kazoo
 

@@ -1,6 +1,6 @@
 """zkCli.sh of the Debian package works: the shell that ZooKeeper's users know."""
 
-from tests.ensemble.zkcli import compare, needs_zkcli
+from tests.ensemble.support.zkcli import compare, needs_zkcli
 
 
 @needs_zkcli

@@ -11,9 +11,9 @@ from kazoo.security import make_acl, make_digest_acl
 
 from coord.driver.admin.console_job import LINE_LENGTH_MAX, LINES_MAX, shortened
 from coord.status.admin_pages import JSON
-from tests.ensemble.changing import SUPER
-from tests.ensemble.console.editable import EditableEnsemble
+from tests.ensemble.console.editable_ensemble import EditableEnsemble
 from tests.ensemble.operating.admin_ports import AdminEnsemble
+from tests.ensemble.support.changing_ensemble import SUPER
 from tests.support.commands import start_coord
 from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, kazoo

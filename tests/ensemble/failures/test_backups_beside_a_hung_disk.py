@@ -6,8 +6,8 @@ from contextlib import contextmanager
 import pytest
 
 from coord.backups.followed_backup import backups_in, stretches_in
-from tests.ensemble.changing import SUPER
-from tests.ensemble.moving import GuardedEnsemble
+from tests.ensemble.support.changing_ensemble import SUPER
+from tests.ensemble.support.migrating_clients import GuardedEnsemble
 from tests.support.commands import coord_after, coord_here, run, start_coord
 from tests.support.probe import Probe
 from tests.support.processes import stretched, wait_for

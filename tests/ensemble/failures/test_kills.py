@@ -5,7 +5,7 @@
 
 import pytest
 
-from tests.ensemble.storm import Storm
+from tests.ensemble.support.load_under_kills import LoadUnderKills
 from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble
 
@@ -21,7 +21,7 @@ def test_followers_leaders_and_all_replicas_are_killed_and_nobody_else_is_distur
     """
     quorums = "weighted 1=1 2=1 3=1 R=2"
     patient = CoordEnsemble(tmp_path, quorums=quorums, election_ms="90s")
-    with patient as ensemble, Storm(ensemble) as storm:
+    with patient as ensemble, LoadUnderKills(ensemble) as storm:
         alone = [storm.kill(ensemble.followers()[:1]), storm.kill([ensemble.leader()])]
         assert [felt.needlessly_lost for felt in alone] == [0, 0]
         assert max(felt.gap_s for felt in alone) < GAP_S_MAX
@@ -36,7 +36,7 @@ def by_votes(ensemble):
 def test_entries_decided_by_votes_survive_a_kill_of_the_leader(tmp_path):
     with (
         CoordEnsemble(tmp_path, 3, tick_ms=PATIENT_MS, quorums="simple L=2 R=2 F=3") as ensemble,
-        Storm(ensemble, writers=2) as storm,
+        LoadUnderKills(ensemble, writers=2) as storm,
     ):
         for _ in range(2):
             before = by_votes(ensemble)

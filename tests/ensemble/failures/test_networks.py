@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.ensemble.networks import CASES, RELEASE
+from tests.ensemble.support.dns_and_proxies import CASES, RELEASE
 from tests.ensemble.upgrade import has
 from tests.support.commands import ENVIRONMENT, ROOT, run
 from tests.support.processes import ALONE, PATIENCE_S
@@ -18,7 +18,7 @@ AT_ONCE = 3
 
 def run_alone(case, folder):
     return subprocess.run(
-        [*ALONE, sys.executable, "-m", "tests.ensemble.networks", case, folder],
+        [*ALONE, sys.executable, "-m", "tests.ensemble.support.dns_and_proxies", case, folder],
         cwd=ROOT,
         env=ENVIRONMENT,
         capture_output=True,

@@ -10,7 +10,13 @@ import time
 import pytest
 
 from coord.storage.write_ahead import AHEAD, FILE_BYTES
-from tests.ensemble.powercut import TracedDisk, replies, strace_missing, tracer, wait_until_complete
+from tests.ensemble.support.powercut import (
+    TracedDisk,
+    replies,
+    strace_missing,
+    tracer,
+    wait_until_complete,
+)
 from tests.support import frames
 from tests.support.probe import Probe
 from tests.support.processes import wait_for

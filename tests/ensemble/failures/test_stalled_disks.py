@@ -16,8 +16,8 @@ from coord.driver.disk.checkpointer import CHECKPOINT_BYTES
 from coord.status.admin_pages import COMMANDS
 from coord.status.diagnosis import NOT_SERVING, VOTER_LOST
 from tests.ensemble.operating.admin_ports import AdminEnsemble
+from tests.ensemble.support.recording_clients import RecordingClients, longest_pause_s
 from tests.ensemble.upgrade import has, unpack
-from tests.ensemble.witnesses import Witnesses, longest_pause_s
 from tests.support import frames
 from tests.support.commands import Background, coord_here
 from tests.support.probe import Probe
@@ -103,7 +103,7 @@ def servers(tmp_path, stack):
 @contextmanager
 def unharmed_clients(servers, *, writes_go_on):
     """Run clients of each kind at each replica, and check that the block has cost them nothing."""
-    with Witnesses(servers.session_s) as clients:
+    with RecordingClients(servers.session_s) as clients:
         for hosts in servers.hosts.split(","):
             clients.add_holder(hosts)
             clients.add_holder(hosts, writes=True)
@@ -259,7 +259,7 @@ def test_old_and_new_holders_outlast_a_rolling_upgrade_and_new_ones_then_a_stall
     release = unpack(revision, tmp_path / "release")
     for process in servers.processes.values():
         process.environment["PYTHONPATH"] = str(release)
-    with servers, Witnesses(servers.session_s) as clients:
+    with servers, RecordingClients(servers.session_s) as clients:
         for _ in range(2):
             clients.add_holder(servers.hosts)
         clients.add_writer(servers.hosts)

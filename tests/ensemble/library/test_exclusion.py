@@ -6,9 +6,9 @@
 import attrs
 import pytest
 
-from tests.ensemble.compiler import needs_compiler
 from tests.ensemble.exclusion import CLIENT_KINDS, Overlap, contest, late, verify
-from tests.ensemble.holders import BodyRun
+from tests.ensemble.support.c_compiler import needs_compiler
+from tests.ensemble.support.looping_holders import BodyRun
 from tests.support.servers import PATIENT_MS, CoordEnsemble
 
 FIRST = BodyRun("trio", "/a", token=1, start=0.0, end=1.0)

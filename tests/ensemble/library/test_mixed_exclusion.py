@@ -5,9 +5,9 @@
 
 import pytest
 
-from tests.ensemble.compiler import needs_compiler
 from tests.ensemble.exclusion import Overlap
 from tests.ensemble.mixed_exclusion import KINDS, clock_error_s, mixed_contest
+from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.commands import coord_after
 from tests.support.other_clients import require_curator
 

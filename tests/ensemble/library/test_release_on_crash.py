@@ -16,7 +16,7 @@ from tests.ensemble.crashes import (
     FALLS_BACK,
     FLAVOURS,
     SOON_S,
-    MortalHolder,
+    ScriptedHolder,
     seconds_after_kill,
 )
 from tests.ensemble.security.tls_ensembles import OldTlsEnsemble, TlsEnsemble
@@ -46,7 +46,7 @@ def zk(servers):
 
 def passes_soon(zk, url, flavour="threads"):
     for _ in range(ATTEMPTS):
-        with MortalHolder(url, flavour) as holder:
+        with ScriptedHolder(url, flavour) as holder:
             seconds = seconds_after_kill(zk, holder, patience_s=10, delay_s=0.1)
             assert not holder.said(FALLS_BACK)
         if seconds < stretched(SOON_S):
@@ -88,7 +88,7 @@ def test_a_replica_that_knows_no_shared_records_accepts_the_offer_over_tls(tmp_p
     ("order", "sign"), [("fail in a task", "connection lost"), ("fail in Trio", "Traceback")]
 )
 def test_a_holder_whose_client_thread_fails_keeps_its_lock(servers, zk, order, sign):
-    with MortalHolder(servers.hosts) as holder:
+    with ScriptedHolder(servers.hosts) as holder:
         holder.order(order)
         holder.hear(sign)
         holder.order("collect")
@@ -96,7 +96,7 @@ def test_a_holder_whose_client_thread_fails_keeps_its_lock(servers, zk, order, s
 
 
 def test_a_process_whose_daemon_thread_holds_keeps_its_lock_while_python_finalizes(servers, zk):
-    with MortalHolder(servers.hosts, "daemon") as holder:
+    with ScriptedHolder(servers.hosts, "daemon") as holder:
         holder.order("exit")
         holder.hear("finalizes")
         assert stays(zk, holder)
@@ -104,7 +104,7 @@ def test_a_process_whose_daemon_thread_holds_keeps_its_lock_while_python_finaliz
 
 
 def test_an_exported_session_outlives_a_kill(servers, zk):
-    with MortalHolder(servers.hosts) as holder:
+    with ScriptedHolder(servers.hosts) as holder:
         holder.order("export")
         holder.kill()
         assert stays(zk, holder)
@@ -112,7 +112,7 @@ def test_an_exported_session_outlives_a_kill(servers, zk):
 
 def test_a_fork_that_exits_leaves_its_parents_tls_connection_alone(servers, zk):
     """A record of the child, such as close_notify, would end the connection or the session."""
-    with MortalHolder(servers.tls_url(1)) as holder:
+    with ScriptedHolder(servers.tls_url(1)) as holder:
         holder.order("fork")
         holder.hear("child ")
         holder.end_children(signal.SIGTERM)
@@ -123,7 +123,7 @@ def test_a_fork_that_exits_leaves_its_parents_tls_connection_alone(servers, zk):
 
 
 def test_the_lock_of_a_killed_holder_stays_while_its_fork_lives(servers, zk):
-    with MortalHolder(servers.hosts) as holder:
+    with ScriptedHolder(servers.hosts) as holder:
         holder.order("fork")
         holder.hear("child ")
         holder.order("settle")
@@ -146,7 +146,7 @@ def test_during_an_upgrade_a_new_replica_releases_and_an_old_one_falls_back(
             if RELEASES.index(release) >= RELEASES.index("06a257f5"):
                 assert passes_soon(zk, ensemble.hosts_of([old]))
                 return
-            with MortalHolder(ensemble.hosts_of([old])) as holder:
+            with ScriptedHolder(ensemble.hosts_of([old])) as holder:
                 holder.order("settle")
                 holder.kill()
                 assert stays(zk, holder)

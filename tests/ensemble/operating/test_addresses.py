@@ -3,8 +3,8 @@
 import pytest
 
 from coord.client import blocking
-from tests.ensemble import zkcli
-from tests.ensemble.compiler import needs_compiler
+from tests.ensemble.support import zkcli
+from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.commands import coord_here
 from tests.support.machine import slow_links
 from tests.support.processes import has_ipv6, reserve_ports

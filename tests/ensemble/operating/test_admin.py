@@ -14,7 +14,7 @@ import pytest
 from coord import client
 from tests.ensemble.conftest import require_zookeeper
 from tests.ensemble.operating.admin_ports import AdminEnsemble, Pages
-from tests.ensemble.powercut import strace_missing
+from tests.ensemble.support.powercut import strace_missing
 from tests.support.pages import DEPLOYMENT
 from tests.support.processes import wait_for
 from tests.support.servers import ZooKeeperEnsemble, kazoo

@@ -9,9 +9,9 @@ import pytest
 
 from coord.state.record import data_of
 from coord.storage.storage import Storage
-from tests.ensemble.changing import SUPER
-from tests.ensemble.moving import GuardedEnsemble
 from tests.ensemble.operating.paired_writes import pairs
+from tests.ensemble.support.changing_ensemble import SUPER
+from tests.ensemble.support.migrating_clients import GuardedEnsemble
 from tests.ensemble.upgrade import RELEASES
 from tests.support.commands import ENVIRONMENT, coord_here, start_coord
 from tests.support.probe import Probe

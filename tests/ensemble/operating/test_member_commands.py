@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.ensemble.changing import SUPER, ChangingEnsemble
+from tests.ensemble.support.changing_ensemble import SUPER, ChangingEnsemble
 from tests.support.commands import coord_here
 from tests.support.processes import wait_for
 from tests.support.servers import kazoo

@@ -7,7 +7,7 @@ from shlex import quote
 import pytest
 
 from tests.ensemble.operating.hosts import DESK, WITH_PROGRAM, network
-from tests.ensemble.operating.manual import add_replica_folder, block, inline, line
+from tests.ensemble.operating.manual_commands import add_replica_folder, block, inline, line
 from tests.ensemble.security.go_host import build_go_host
 from tests.support.commands import run
 from tests.support.pages import DEPLOYMENT, blocks, example, example_and_output, page

@@ -8,7 +8,7 @@ import pytest
 
 from coord import __version__
 from tests.ensemble.operating.hosts import DESK
-from tests.ensemble.operating.manual import add_replica_folder, block, inline, line
+from tests.ensemble.operating.manual_commands import add_replica_folder, block, inline, line
 from tests.ensemble.operating.real_hosts import real_hosts
 from tests.ensemble.upgrade import has
 from tests.support.pages import DEPLOYMENT, example, page

@@ -3,8 +3,8 @@
 from concurrent import futures
 
 from coord import client
-from tests.ensemble.changing import ChangingEnsemble
-from tests.ensemble.storm import Storm
+from tests.ensemble.support.changing_ensemble import ChangingEnsemble
+from tests.ensemble.support.load_under_kills import LoadUnderKills
 from tests.support.processes import wait_for
 
 
@@ -33,7 +33,7 @@ def test_members_and_quorums_change_while_the_leader_is_killed(tmp_path):
     """Before it has heard of a change, while old quorums and new ones are needed, and later."""
     # Any replica may lead. A window in which a dead voter has the last word lasts until a timeout.
     four = ChangingEnsemble(tmp_path, 3, 4, election_ms="2s")
-    with four as ensemble, Storm(ensemble) as storm:
+    with four as ensemble, LoadUnderKills(ensemble) as storm:
         with client.blocking.connect(ensemble.hosts) as zk, zk.lock("/locks/storm") as held:
             ensemble.processes[4].start()
             change(storm, 0.0, lambda: 4 in ensemble.voters(), joining=ensemble.server(4))
@@ -53,7 +53,7 @@ def test_members_and_quorums_change_while_the_leader_is_killed(tmp_path):
 def test_three_of_five_disks_are_lost_for_good_and_replaced(tmp_path):
     """No election would succeed meanwhile: ZooKeeper would stand still for ever."""
     five = ChangingEnsemble(tmp_path, 5, 5, quorums="simple L=4 R=2")
-    with five as ensemble, Storm(ensemble) as storm:
+    with five as ensemble, LoadUnderKills(ensemble) as storm:
         leader, (_, *dead) = ensemble.leader(), ensemble.followers()
         for replica in dead:
             ensemble.wipe(replica)

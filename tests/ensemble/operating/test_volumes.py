@@ -10,7 +10,7 @@ from itertools import count
 import pytest
 
 from tests.ensemble.operating.hosts import DESK, network
-from tests.ensemble.operating.manual import block, inline
+from tests.ensemble.operating.manual_commands import block, inline
 
 LAYOUTS = {"plain": 1, "mount point": 2, "log volume": 3}
 HOSTS = tuple(LAYOUTS.values())

@@ -9,7 +9,7 @@ import pytest
 
 from tests.ensemble.conftest import require_zookeeper
 from tests.ensemble.operating.hosts import DESK, network
-from tests.ensemble.operating.manual import block
+from tests.ensemble.operating.manual_commands import block
 from tests.support.commands import run
 from tests.support.pages import example, page
 from tests.support.secure_servers import SecureZooKeeperEnsemble

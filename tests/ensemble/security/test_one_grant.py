@@ -13,8 +13,8 @@ from kazoo.exceptions import NoAuthError
 from coord.client import NoAuth, blocking
 from coord.client import asyncio as aio
 from tests.ensemble.security.teams import closed_ensemble, coord_as, operate
+from tests.ensemble.support.zkcli import SHELL, needs_zkcli
 from tests.ensemble.upgrade import RELEASES
-from tests.ensemble.zkcli import SHELL, needs_zkcli
 from tests.support.commands import ROOT, run
 from tests.support.servers import kazoo
 

@@ -10,9 +10,9 @@ from kazoo.exceptions import NoAuthError
 from kazoo.security import make_acl
 
 from coord.state.passwords import digest_id
-from tests.ensemble.changing import SUPER
 from tests.ensemble.conftest import require_zookeeper
-from tests.ensemble.moving import GuardedEnsemble, migrating
+from tests.ensemble.support.changing_ensemble import SUPER
+from tests.ensemble.support.migrating_clients import GuardedEnsemble, migrating
 from tests.support.commands import COORD, ENVIRONMENT, coord_here, run
 from tests.support.processes import reserve_ports
 from tests.support.servers import JVM_QUICK, CoordEnsemble, ZooKeeperEnsemble, kazoo

@@ -19,7 +19,7 @@ from coord.config import load
 from coord.config.config import Address
 from tests.ensemble.library.exiting_holders import BEGINNING, STUBBORN, is_free
 from tests.ensemble.security.tls_ensembles import OldTlsEnsemble, TlsEnsemble
-from tests.ensemble.storm import Storm
+from tests.ensemble.support.load_under_kills import LoadUnderKills
 from tests.ensemble.upgrade import RELEASES
 from tests.support.certificates import LONG_AGO, Authority
 from tests.support.commands import coord_here, run_python
@@ -237,7 +237,7 @@ def write_large_values(ensemble):
 @pytest.mark.parametrize("release", RELEASES[-1:])
 def test_replicas_with_tls_between_them_are_upgraded_under_load(tmp_path, unpacked, release):
     old = OldTlsEnsemble(tmp_path, release=unpacked(release))
-    with old as ensemble, Storm(ensemble) as storm:
+    with old as ensemble, LoadUnderKills(ensemble) as storm:
         assert is_refused(ensemble.peer_ports[1], ensemble.authority.context())
         last = ensemble.leader()
         for follower in ensemble.followers():

@@ -1,4 +1,4 @@
-"""One side of a comparison: a server with several clients, and all that they get, made comparable.
+"""One side of a differential test: a server's clients, and their replies in a comparable form.
 
 Ids, zxids and times cannot be the same on two sides. Ids and zxids are numbered as they are first
 seen, so what is equal, and in which order it came, is compared.
@@ -9,8 +9,8 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tests.ensemble import random_requests as drawn
-from tests.ensemble.random_requests import CLIENTS, RandomStep
+from tests.ensemble.support import random_requests as drawn
+from tests.ensemble.support.random_requests import CLIENTS, RandomStep
 from tests.support import frames
 from tests.support.frames import FieldReader, StatFields, text
 from tests.support.probe import ClosedError, Probe, RefusedError, ResumableSession, remove_tree

@@ -1,4 +1,4 @@
-"""Clients that write and watch while replicas are killed and stopped, and what must hold then.
+"""Clients that write and watch while replicas are killed and stopped, and the checks afterwards.
 
 Every write creates a sequential node with data of its own, so that a write that happened twice
 shows as two nodes with the same data. Nothing is deleted: the final tree is the whole history.
@@ -58,7 +58,7 @@ class BrokenConnection:
     replica: int
 
 
-class StormClient(threading.Thread):
+class ResumingClient(threading.Thread):
     """A session that survives its connections: after a loss it resumes at the next replica."""
 
     def __init__(self, ensemble: ProcessEnsemble, home: int, name: str, *, timeout_ms: int) -> None:
@@ -143,7 +143,7 @@ class StormClient(threading.Thread):
         self._replica = self._replica % len(self._ensemble.ids) + 1
 
 
-class StormWriter(StormClient):
+class SequentialWriter(ResumingClient):
     def __init__(self, ensemble: ProcessEnsemble, home: int, number: int) -> None:
         super().__init__(ensemble, home, f"writer {number}", timeout_ms=TIMEOUT_MS)
         self.acknowledged: list[Acknowledged] = []
@@ -170,7 +170,7 @@ class Segment:
     """The zxid up to which it must have been told; 0 for that of the last node it was told of."""
 
 
-class Watcher(StormClient):
+class Watcher(ResumingClient):
     """Holds a recursive watch, and adds it again after each loss."""
 
     def __init__(self, ensemble: ProcessEnsemble, home: int, *, timeout_ms: int) -> None:
@@ -215,7 +215,7 @@ class Outage:
     """Connections to replicas that live which broke nevertheless."""
 
 
-class Storm:
+class LoadUnderKills:
     """Writers and a watcher of each replica, while an ensemble loses replicas."""
 
     def __init__(
@@ -223,11 +223,11 @@ class Storm:
     ) -> None:
         self.ensemble = ensemble
         ids = list(ensemble.ids)
-        self.writers = [StormWriter(ensemble, ids[n % len(ids)], n) for n in range(writers)]
+        self.writers = [SequentialWriter(ensemble, ids[n % len(ids)], n) for n in range(writers)]
         self.watchers = [Watcher(ensemble, i, timeout_ms=watcher_timeout_ms) for i in ids]
-        self.clients: list[StormClient] = [*self.watchers, *self.writers]
+        self.clients: list[ResumingClient] = [*self.watchers, *self.writers]
 
-    def __enter__(self) -> "Storm":
+    def __enter__(self) -> "LoadUnderKills":
         with Probe(self.ensemble.address(self.ensemble.leader())) as probe:
             probe.create(BASE)
         for client in self.clients:
@@ -345,7 +345,7 @@ def read_tree(ensemble: ProcessEnsemble, replica: int) -> list[FinalNode]:
     return sorted(nodes, key=lambda node: node.czxid)
 
 
-def verify_writes(tree: Sequence[FinalNode], writers: Sequence[StormWriter]) -> None:
+def verify_writes(tree: Sequence[FinalNode], writers: Sequence[SequentialWriter]) -> None:
     times = Counter(node.data for node in tree)
     if twice := [data for data, count in times.items() if count > 1]:
         raise Violated(f"1, 2: written more than once: {twice}")

@@ -1,6 +1,6 @@
 """A worker that acquires one lock repeatedly, and logs each interval in which it surely held it.
 
-    python -m tests.ensemble.mixed_holders KIND HOSTS TIMEOUT GATEWAY_PORT...
+    python -m tests.ensemble.support.mixed_holders KIND HOSTS TIMEOUT GATEWAY_PORT...
 
 Such an interval is a *claim*. If the library says how long the lock stays valid, the worker claims
 all that time, and shortens the claim before it releases. A killed or paused worker thus keeps its
@@ -23,7 +23,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
 from coord import client
-from tests.ensemble.holders import PATH, write_down
+from tests.ensemble.support.looping_holders import PATH, write_down
 from tests.gateway.callers import Answer, Caller
 from tests.support.servers import kazoo
 

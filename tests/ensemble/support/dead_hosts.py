@@ -1,6 +1,6 @@
 """A host dies while a replica slows down the refused writes of its lock holders.
 
-    unshare --map-root-user --net --pid ... python -m tests.ensemble.dead_hosts FOLDER
+    unshare --map-root-user --net --pid ... python -m tests.ensemble.support.dead_hosts FOLDER
 
 The host is a second network namespace. It dies by losing its address: its kernel then drops every
 packet, and sends neither an acknowledgement nor a reset.
@@ -15,7 +15,7 @@ from itertools import product
 from pathlib import Path
 
 from coord.client import blocking
-from tests.ensemble.networks import spawn
+from tests.ensemble.support.dns_and_proxies import spawn
 from tests.support import frames
 from tests.support.probe import ClosedError, FrameConnection, greeting
 from tests.support.processes import stretched, wait_for
@@ -79,7 +79,7 @@ def be_the_host(tls_port, authority, login):
 
 def outlive_the_host(server, zk):
     login = server.add_user("holder", "/locks")
-    program = [sys.executable, "-m", "tests.ensemble.dead_hosts"]
+    program = [sys.executable, "-m", "tests.ensemble.support.dead_hosts"]
     command = ["unshare", "--net", *program, str(server.address(1)[1]), server.authority, login]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
@@ -107,7 +107,8 @@ def outlive_the_host(server, zk):
 
 
 def main(folder):
-    assert Path("/proc/1/cmdline").read_bytes().count(b"tests.ensemble.dead_hosts"), "not unshared"
+    first_process = Path("/proc/1/cmdline").read_bytes()
+    assert b"tests.ensemble.support.dead_hosts" in first_process, "not unshared"
     ip("link set lo up", f"address add {SERVER}/32 dev lo")
     with Server(folder, 1) as server:
         scheme, _, login = server.super_variables["COORD_AUTH"].partition(":")

@@ -2,7 +2,7 @@
 
 A command:
 
-    python -m tests.ensemble.differential --seeds 1:50 --steps 400
+    python -m tests.ensemble.support.differential --seeds 1:50 --steps 400
 
 Several clients take turns, each at any server of its side, and each sees first what the others have
 done. Who has its turn sends some requests at once; what it is sent until the last reply must be the
@@ -18,8 +18,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.ensemble.compared import TIMEOUT_MS, Address, ComparedServer, Shown
-from tests.ensemble.random_requests import LOGINS, QUOTA, ROOT, SUPER, RandomRequests, RandomStep
+from tests.ensemble.support.compared_server import TIMEOUT_MS, Address, ComparedServer, Shown
+from tests.ensemble.support.random_requests import (
+    LOGINS,
+    QUOTA,
+    ROOT,
+    SUPER,
+    RandomRequests,
+    RandomStep,
+)
 from tests.support import frames
 from tests.support.frames import boolean, buffer, int32, text
 from tests.support.runs import options

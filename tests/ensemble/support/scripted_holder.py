@@ -1,6 +1,6 @@
-"""A process that holds a lock with `release_on_crash`, and does what its input says.
+"""A process that holds a lock with `release_on_crash`, and obeys commands on its standard input.
 
-    python -m tests.ensemble.mortal URL LOCK [threads|daemon|asyncio|trio]
+    python -m tests.ensemble.support.scripted_holder URL LOCK [threads|daemon|asyncio|trio]
 
 It prints its log, "holds" once it has the lock, and "done" after each order.
 """

@@ -1,6 +1,6 @@
-"""`coord lock` while the hold is lost: the command ends before the deadline it was promised.
+"""Checks that `coord lock` ends its command before the promised deadline when it loses the lock.
 
-    python -m tests.ensemble.held --rounds 5 --session 4
+    python -m tests.ensemble.support.lock_command_deadline --rounds 5 --session 4
 
 The command writes down when it lives, every 5 ms, and takes no notice of SIGTERM. Both ends are
 timed: when the servers could last have heard of the holder, and when the command last lived. Then
@@ -61,7 +61,7 @@ class Loss:
     status: int
 
 
-class Holder:
+class LockCommand:
     """A `coord lock` whose command writes down when it lives."""
 
     def __init__(self, hosts: str, session_s: float, notes: Path) -> None:
@@ -119,14 +119,14 @@ def killed(ensemble: ProcessEnsemble) -> Iterator[None]:
 
 
 @contextmanager
-def signalled(holder: Holder, number: int) -> Iterator[None]:
+def signalled(holder: LockCommand, number: int) -> Iterator[None]:
     """`coord lock` itself gets a signal, and another so that it goes on."""
     holder.process.send_signal(number)
     yield
     holder.process.send_signal(signal.SIGCONT)
 
 
-LOSSES: dict[str, Callable[[ProcessEnsemble, Holder], AbstractContextManager[None]]] = {
+LOSSES: dict[str, Callable[[ProcessEnsemble, LockCommand], AbstractContextManager[None]]] = {
     # Connections stay open, and nothing is answered.
     "stop_all": lambda ensemble, _holder: ensemble.paused(*ensemble.ids),
     # The last one serves on and can prove nothing.
@@ -141,10 +141,10 @@ LOSSES: dict[str, Callable[[ProcessEnsemble, Holder], AbstractContextManager[Non
 def lose(ensemble: ProcessEnsemble, how: str, session_s: float, folder: Path) -> Loss:
     """Let one hold be lost while another waits for it."""
     with ExitStack() as stack:
-        first = Holder(ensemble.hosts, session_s, folder / f"{time.monotonic_ns()}")
+        first = LockCommand(ensemble.hosts, session_s, folder / f"{time.monotonic_ns()}")
         stack.callback(first.process.kill)
         first.wait_until_holding()
-        second = Holder(ensemble.hosts, session_s, folder / f"{time.monotonic_ns()}")
+        second = LockCommand(ensemble.hosts, session_s, folder / f"{time.monotonic_ns()}")
         stack.callback(second.stop)
         leader = ensemble.leader()
         wait_for(lambda: ensemble.ask(leader, "dump").count("__lock__") == 2, "another waits")

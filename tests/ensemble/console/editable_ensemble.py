@@ -3,8 +3,8 @@
 from urllib.parse import quote
 
 from coord.state.passwords import digest_id
-from tests.ensemble.moving import DIGEST
 from tests.ensemble.operating.admin_ports import AdminEnsemble
+from tests.ensemble.support.migrating_clients import DIGEST
 
 
 class EditableEnsemble(AdminEnsemble):

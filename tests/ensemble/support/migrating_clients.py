@@ -1,4 +1,4 @@
-"""Programs that move from ZooKeeper to coord while they work."""
+"""Clients that keep working while their data is migrated from ZooKeeper to coord."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -9,7 +9,7 @@ from kazoo.exceptions import ConnectionLoss, SessionExpiredError
 from kazoo.security import make_acl, make_digest_acl
 
 from coord.state.passwords import digest_id
-from tests.ensemble.changing import SUPER
+from tests.ensemble.support.changing_ensemble import SUPER
 from tests.support.commands import start_coord
 from tests.support.processes import PATIENCE_S
 from tests.support.servers import CoordEnsemble

@@ -1,6 +1,7 @@
-"""A network of its own for one case: name servers, and a middle before each replica.
+"""Runs one case in its own network namespace, with name servers and a proxy before each replica.
 
-    unshare --map-root-user --net --mount ... python -m tests.ensemble.networks CASE FOLDER
+    unshare --map-root-user --net --mount ... \\
+        python -m tests.ensemble.support.dns_and_proxies CASE FOLDER
 
 Replica N listens at 127.0.2.N. Its name coord-N.test leads to its middle at 127.0.1.N.
 """
@@ -88,7 +89,7 @@ class Direction:
     is_forgotten: bool
 
 
-class Middle:
+class DroppingProxy:
     """Answers TCP itself, as a proxy does. Of what it has forgotten neither side hears."""
 
     def __init__(self, near, far):
@@ -152,7 +153,7 @@ class Site:
         self._written = 0
 
     def middle(self, number, ip, port):
-        return Middle((ip, port), (f"127.0.2.{number}", port))
+        return DroppingProxy((ip, port), (f"127.0.2.{number}", port))
 
     def dns_answers_after(self, *delays_s):
         for server, delay_s in zip(self.name_servers, delays_s, strict=True):
@@ -424,7 +425,8 @@ CASES = {
 
 def enter(folder):
     """Make the namespaces' network, and let its name servers alone know names."""
-    assert Path("/proc/1/cmdline").read_bytes().count(b"tests.ensemble.networks"), "not unshared"
+    first_process = Path("/proc/1/cmdline").read_bytes()
+    assert b"tests.ensemble.support.dns_and_proxies" in first_process, "not unshared"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     files = {
         "resolv.conf": "nameserver 127.0.0.53\nnameserver 127.0.0.54\nsearch .\n",

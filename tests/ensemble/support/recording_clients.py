@@ -1,4 +1,4 @@
-"""Clients that run in threads while the servers have a fault, and record what it costs them."""
+"""Clients in threads that record their pauses, disconnections and lost locks during a fault."""
 
 import itertools
 import threading
@@ -20,7 +20,7 @@ REST_S = 0.1
 """A client's sleep between two calls. Every measured pause includes it."""
 
 
-class Witnesses(ExitStack):
+class RecordingClients(ExitStack):
     """Each `add_…` returns once its client works. All clients end with the `with` block."""
 
     def __init__(self, session_s: float) -> None:

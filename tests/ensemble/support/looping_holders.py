@@ -1,6 +1,6 @@
-"""Clients that take one lock again and again, in a process of their own; each body is written down.
+"""A process whose clients take one lock repeatedly, and log each interval in which they held it.
 
-    python -m tests.ensemble.holders HOSTS 2.0 ping
+    python -m tests.ensemble.support.looping_holders HOSTS 2.0 ping
 
 They are for Trio, for asyncio and for threads, each in a thread of its own. A body that stood still
 goes on writing when it wakes, and says whether the guard and the fence refused it. A file that is

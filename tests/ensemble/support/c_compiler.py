@@ -1,4 +1,4 @@
-"""Skips a test that needs a C compiler where there is none."""
+"""Skips a test that needs a C compiler if none is installed."""
 
 import shutil
 
