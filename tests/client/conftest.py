@@ -16,9 +16,9 @@ import trio.testing
 
 from coord import client
 from coord.state.passwords import digest_id
-from tests.client.fake import Fake, fake_ensemble
-from tests.client.hand import SUPER, OnlyTheFakeError
-from tests.client.relay import Relay, relayed
+from tests.client.support.fake import Fake, fake_ensemble
+from tests.client.support.real_znodes import SUPER, OnlyTheFakeError
+from tests.client.support.relay import Relay, relayed
 from tests.ensemble.conftest import require_zookeeper
 from tests.support.plugins.selection import uses_servers
 from tests.support.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
@@ -30,7 +30,7 @@ THREADS_GRACE_SECONDS = 0.005
 """The real time without work before the clock jumps: a thread that was answered comes back."""
 
 TICK_MS = 2000
-"""So sessions last as long as `tests.client.hand` asks for: 20 ticks."""
+"""So sessions last as long as `tests.client.support.real_znodes` asks for: 20 ticks."""
 
 SESSION_SECONDS = 40
 """For clients of real servers, so that a session outlasts a stall of the machine."""
@@ -122,7 +122,7 @@ def behind_fake(request: pytest.FixtureRequest) -> ProcessEnsemble | None:
 
 @pytest.fixture
 def autojump_clock(request) -> trio.testing.MockClock:
-    """With real servers it does not jump by itself: see `tests.client.relay`."""
+    """With real servers it does not jump by itself: see `tests.client.support.relay`."""
     is_real = "fake" in request.fixturenames and behind_fake(request) is not None
     return trio.testing.MockClock(autojump_threshold=inf if is_real else 0)
 

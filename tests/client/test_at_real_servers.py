@@ -6,7 +6,7 @@ The tests that are marked `at_real_servers` are run with them, too.
 import pytest
 
 from coord import client
-from tests.client.waiting import is_waited_for
+from tests.client.support.waiting import is_waited_for
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import trio.testing
 
 from coord import client
 from tests.client.recipes.holds import PROVED
-from tests.client.waiting import leave
+from tests.client.support.waiting import leave
 
 
 async def test_an_expired_client_says_why_it_has_no_new_session(fake, zk):

@@ -16,10 +16,10 @@ from coord.client import testing
 from coord.client._configuration.readers import read_reports
 from coord.client._mirror.mirror import FEW_FOLDERS
 from coord.wire.numbers import OpCode
-from tests.client.acls import ANN, MINE
 from tests.client.conftest import at_real_servers
-from tests.client.limits import Limits, state_of
-from tests.client.waiting import says_nothing, until_quiet
+from tests.client.support.acls import ANN, MINE
+from tests.client.support.sample_settings import Limits, state_of
+from tests.client.support.waiting import says_nothing, until_quiet
 
 ID = UUID(int=7)
 

@@ -18,8 +18,8 @@ from hypothesis import strategies as st
 from coord import client
 from coord.client.conversion import readable
 from coord.wire.numbers import OpCode
-from tests.client.service import Service, more
-from tests.client.waiting import until_quiet
+from tests.client.support.sample_service import Service, more
+from tests.client.support.waiting import until_quiet
 
 
 class Level(enum.Enum):

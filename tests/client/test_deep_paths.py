@@ -10,8 +10,8 @@ from coord.client import Acl, Id, LockLost, NoChildrenForEphemerals, Permission
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import MANY_LEVELS
 from coord.wire.numbers import OpCode
-from tests.client.flavours.through import through, way
-from tests.client.slow import SlowLine
+from tests.client.flavours.trio_adapter import through, way
+from tests.client.support.slow_line import SlowLine
 
 FRAMES = 200
 DEEP = "/a" * (FRAMES + 50)

@@ -12,7 +12,7 @@ from documentation import HANDLED, UNSEEN, is_shared, modules, names
 
 from coord import client
 from coord.client import asyncio, blocking, testing
-from tests.client.example_world import names_in, run_example, run_plain_example
+from tests.client.support.example_world import names_in, run_example, run_plain_example
 from tests.support.pages import blocks
 
 NAMES = list(names())

@@ -19,7 +19,7 @@ from documentation import names, paragraphs
 
 from coord import client
 from coord.client import testing
-from tests.client.example_world import task
+from tests.client.support.example_world import task
 
 TEXTS = {each.name: each.text for each in names()}
 [OF_ALL] = [each for each in paragraphs(TEXTS["Client"]) if each.startswith("Any call may raise")]

@@ -15,7 +15,7 @@ from coord.client._flavours.bridge import Body
 from coord.client._process.exit_and_fork import PROCESS
 from coord.wire.errors import ThrottledOp
 from coord.wire.numbers import OpCode
-from tests.client.waiting import compute_until, cut_off, leave, until_quiet
+from tests.client.support.waiting import compute_until, cut_off, leave, until_quiet
 from tests.support.episodes import twice_async
 
 pytestmark = pytest.mark.costly

@@ -8,9 +8,9 @@ from coord import client
 from coord.client._session.listeners import EVENTS_MAX, Change
 from coord.wire.numbers import EventType, OpCode
 from tests.client.conftest import at_real_servers
-from tests.client.fake import FakeConnection
-from tests.client.tree import grow
-from tests.client.waiting import cut_off, says_nothing, until_quiet
+from tests.client.support.fake import FakeConnection
+from tests.client.support.fake_znodes import grow
+from tests.client.support.waiting import cut_off, says_nothing, until_quiet
 
 CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED
 SET, CHILDREN = EventType.NODE_DATA_CHANGED, EventType.NODE_CHILDREN_CHANGED

@@ -1,8 +1,8 @@
-"""A few seeds of `python -m tests.client.hunts`, whose docstring says what they show."""
+"""A few seeds of `python -m tests.client.support.fault_runs`, which says what they check."""
 
 import pytest
 
-from tests.client.hunts import HUNTS
+from tests.client.support.fault_runs import HUNTS
 
 
 @pytest.mark.parametrize(("kind", "seed"), [*((kind, 0) for kind in HUNTS), ("work", 1)])

@@ -3,8 +3,8 @@
 from coord.client._configuration.readers import reporting
 from coord.client.releases import files_of, release_of, watch_releases
 from coord.client.znodes import new_marker
-from tests.client.limits import state_of
-from tests.client.waiting import says_nothing
+from tests.client.support.sample_settings import state_of
+from tests.client.support.waiting import says_nothing
 
 
 async def test_a_deleted_file_makes_another_release_and_a_revert_the_earlier_one(zk):

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord import client
-from tests.client.slow import SlowLine
+from tests.client.support.slow_line import SlowLine
 
 DELAY = 2.0
 HOLDS = {

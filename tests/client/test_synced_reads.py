@@ -7,7 +7,7 @@ from coord import client
 from coord.client import testing
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import until_quiet
+from tests.client.support.waiting import until_quiet
 
 
 async def by_batch(zk):

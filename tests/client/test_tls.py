@@ -8,7 +8,7 @@ import trio
 from coord.client import Away, Tls
 from coord.client.config import encrypted
 from coord.config import credentials
-from tests.client.waiting import is_waited_for
+from tests.client.support.waiting import is_waited_for
 from tests.support.certificates import Authority
 from tests.support.systems.stubs import is_like_windows
 

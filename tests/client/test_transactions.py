@@ -7,7 +7,7 @@ import trio.testing
 from coord import client
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import until_quiet
+from tests.client.support.waiting import until_quiet
 
 
 # Several at once.

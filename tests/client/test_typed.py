@@ -10,7 +10,7 @@ import trio
 from coord import client
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
-from tests.client.service import Service, more
+from tests.client.support.sample_service import Service, more
 
 PATH = "/svc"
 

@@ -6,10 +6,10 @@ import trio
 from coord import client
 from coord.client.releases import watch_releases
 from coord.wire.numbers import OpCode
-from tests.client.acls import ANN, MINE
 from tests.client.conftest import at_real_servers
-from tests.client.tree import grow
-from tests.client.waiting import cut_off, says_nothing, until_quiet
+from tests.client.support.acls import ANN, MINE
+from tests.client.support.fake_znodes import grow
+from tests.client.support.waiting import cut_off, says_nothing, until_quiet
 
 BOUND_SECONDS = 20
 

@@ -16,9 +16,9 @@ import trio.testing
 from coord import client
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
-from tests.client.slow import SlowLine
-from tests.client.tree import grow
-from tests.client.waiting import cut_off, says_nothing, until_quiet
+from tests.client.support.fake_znodes import grow
+from tests.client.support.slow_line import SlowLine
+from tests.client.support.waiting import cut_off, says_nothing, until_quiet
 
 REPLIES = 12
 """More than any case needs before it waits."""

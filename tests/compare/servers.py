@@ -9,7 +9,7 @@ from coord.wire.errors import AuthFailed
 from coord.wire.numbers import ABILITIES_PATH, ACCESS, OpCode
 from coord.wire.pings import NO_PROOF, PROOF
 from coord.wire.requests import GetDataReply
-from tests.client.fake import Fake
+from tests.compare.older_revisions import Fake
 
 
 class UnreliableServers(Fake):

@@ -22,7 +22,7 @@ TESTS = sorted((ROOT / "tests").rglob("*.py"))
 SLEEPLESS = [
     path
     for path in TESTS
-    if path.parent.name not in ("gates", "support")
+    if path.parent not in (ROOT / "tests/gates", ROOT / "tests/support")
     and {ROOT / "tests/ensemble", ROOT / "tests/machines"}.isdisjoint(path.parents)
 ]
 NAMES_REFUSED = {"util", "utils", "helpers", "helper", "common", "misc", "base", "manager", "core"}

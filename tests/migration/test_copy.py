@@ -17,7 +17,7 @@ from coord.migration.switch import Bypassed, NotYet, Switch
 from coord.state.passwords import digest_id
 from coord.wire.connection import Reply
 from coord.wire.numbers import OpCode
-from tests.client.fake import fake_ensemble
+from tests.client.support.fake import fake_ensemble
 from tests.support.episodes import twice_async
 from tests.support.super_user import with_super_user
 

@@ -1,4 +1,4 @@
-"""Runs all `parts` in every flavour, with `connect` and `shared`, through an operator's mistake.
+"""Runs `long_lived_parts` through an operator's mistake: each flavour, `connect` and `shared`.
 
 The clients of threads and asyncio run in the test's own Trio run, and so on its clock.
 """
@@ -18,7 +18,7 @@ from coord.client._flavours import bridge
 from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._flavours.mailbox import Mailbox
 from coord.client.threads import THREADS
-from tests.client.comeback import parts
+from tests.client.comeback import long_lived_parts
 from tests.client.flavours.rewriting import in_flavour
 from tests.support.processes import PATIENCE_S
 
@@ -30,7 +30,7 @@ FORMS = ("trio-connect", "asyncio-connect", "asyncio-shared", "threads-connect",
 ERRORS = (client.ZooKeeperError, client.LockLost, client.StartTooOld)
 
 FOR_THREADS: dict = {}
-exec(in_flavour(Path(parts.__file__).read_text(), "blocking"), FOR_THREADS)
+exec(in_flavour(Path(long_lived_parts.__file__).read_text(), "blocking"), FOR_THREADS)
 
 
 @attrs.define
@@ -137,7 +137,9 @@ class Table:
         else:
             async with client.connect(self._config) as zk, trio.open_nursery() as tasks:
                 for cell in cells:
-                    tasks.start_soon(parts.run, getattr(parts, cell.part), zk, cell)
+                    tasks.start_soon(
+                        long_lived_parts.run, getattr(long_lived_parts, cell.part), zk, cell
+                    )
 
     def _client(self, flavour, form: str):
         if form.endswith("shared"):
@@ -153,7 +155,10 @@ class Table:
 
     async def _in_asyncio(self, form: str, cells: list[Cell]) -> None:
         async with self._client(client.asyncio, form) as zk:
-            runs = [parts.run(getattr(parts, cell.part), zk, cell) for cell in cells]
+            runs = [
+                long_lived_parts.run(getattr(long_lived_parts, cell.part), zk, cell)
+                for cell in cells
+            ]
             tasks = [*map(asyncio.create_task, runs)]
             await asyncio.to_thread(self._is_over.wait)
             for each in tasks:

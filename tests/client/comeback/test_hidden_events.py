@@ -5,7 +5,7 @@ import trio
 
 from coord import client
 from tests.client.comeback.mistakes import CLOSED, SHOP, closed_acls, set_acls
-from tests.client.waiting import enter
+from tests.client.support.waiting import enter
 
 PATH = "/shop/x"
 HOLDS = {

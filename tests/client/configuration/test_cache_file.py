@@ -10,9 +10,9 @@ import trio
 from coord import client
 from coord.client.config_watch import START_SECONDS
 from coord.wire.numbers import OpCode
-from tests.client.acls import ANN, MINE
-from tests.client.limits import Limits
-from tests.client.waiting import cut_off, leave, says_nothing, until_quiet
+from tests.client.support.acls import ANN, MINE
+from tests.client.support.sample_settings import Limits
+from tests.client.support.waiting import cut_off, leave, says_nothing, until_quiet
 
 
 @pytest.fixture

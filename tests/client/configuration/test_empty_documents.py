@@ -8,7 +8,7 @@ import pydantic
 import pytest
 
 from coord.client import JSON, TOML, YAML, BadConfig
-from tests.client.waiting import until_quiet
+from tests.client.support.waiting import until_quiet
 
 
 @dataclass(frozen=True)

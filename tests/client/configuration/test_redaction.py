@@ -20,9 +20,9 @@ from coord.client._configuration.readers import (
 )
 from coord.client._configuration.redaction import WITHHELD
 from coord.client.releases import digest_of, release_of
-from tests.client.acls import ANN, MINE
-from tests.client.limits import state_of
-from tests.client.waiting import until_quiet
+from tests.client.support.acls import ANN, MINE
+from tests.client.support.sample_settings import state_of
+from tests.client.support.waiting import until_quiet
 
 SECRETS = ["Tr0ub#dor&x!", "zürich/Wq77%", "4711", "!?", "host", "port.x", "a @ $.host", "host: b"]
 """Some look like a field, a key or a file."""

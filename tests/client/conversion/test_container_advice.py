@@ -10,8 +10,8 @@ import pytest
 
 from coord.client import JSON, TOML, YAML, BadData, Codec
 from tests.client.configuration.folders import read
-from tests.client.limits import Limits
-from tests.client.waiting import until_quiet
+from tests.client.support.sample_settings import Limits
+from tests.client.support.waiting import until_quiet
 
 LIST = "write a list such as [1, 2]"
 OBJECT = 'write an object such as {"key": 1}'

@@ -16,7 +16,7 @@ from coord import client
 from coord.client._configuration.readers import read_reports
 from coord.client._configuration.redaction import WITHHELD
 from coord.client.conversion import readable
-from tests.client.waiting import until_quiet
+from tests.client.support.waiting import until_quiet
 
 SECRET = "hunter2-of-this-host"
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.client.recipes.holds import zk
-from tests.client.waiting import contenders
+from tests.client.support.waiting import contenders
 
 pytestmark = pytest.mark.short
 

@@ -10,7 +10,7 @@ from coord import client
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.standstill import Lookout
 from tests.client.recipes.holds import zk
-from tests.client.waiting import compute_until
+from tests.client.support.waiting import compute_until
 
 __all__ = ["zk"]
 

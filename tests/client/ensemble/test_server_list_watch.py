@@ -6,7 +6,7 @@ import trio.testing
 from coord import client
 from coord.wire.address import members
 from coord.wire.numbers import OpCode
-from tests.client.waiting import leave, until_quiet
+from tests.client.support.waiting import leave, until_quiet
 from tests.operations.server import TIME_MS, Fan, configuration
 
 

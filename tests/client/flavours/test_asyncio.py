@@ -14,7 +14,7 @@ from coord.client._diagnosis import standstill
 from coord.client._flavours import bridge
 from tests.client.flavours.asyncio_loop import in_asyncio
 from tests.client.flavours.frozen_error import FrozenError
-from tests.client.waiting import compute_until, without_twins
+from tests.client.support.waiting import compute_until, without_twins
 
 
 @in_asyncio

@@ -7,10 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.client.flavours.obedient import obedient
-from tests.client.flavours.trying import is_taken
-from tests.client.pairs import OURS, is_kept_out, release_unseen, take_turns_with_reservations
-from tests.client.waiting import until_contended
+from tests.client.flavours.scripted_programs import scripted_program
+from tests.client.flavours.single_try import is_taken
+from tests.client.support.exclusive_recipes import (
+    OURS,
+    is_kept_out,
+    release_unseen,
+    take_turns_with_reservations,
+)
+from tests.client.support.waiting import until_contended
 from tests.support.other_clients import CLASSPATH, JVM, require_curator
 
 pytestmark = pytest.mark.costly
@@ -29,7 +34,9 @@ def contender(tmp_path_factory):
 @pytest.fixture
 def curator(contender, hosts):
     """Does what it is told, and returns what it answers when it is done."""
-    with obedient(["java", *JVM, "-cp", f"{contender}:{CLASSPATH}", "Contender", hosts]) as tell:
+    with scripted_program(
+        ["java", *JVM, "-cp", f"{contender}:{CLASSPATH}", "Contender", hosts]
+    ) as tell:
         yield tell
 
 

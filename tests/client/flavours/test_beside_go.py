@@ -10,9 +10,9 @@ import pytest
 
 from coord import client
 from coord.wire.locks.strays import SHIELD
-from tests.client.flavours.obedient import obedient
-from tests.client.flavours.trying import is_taken
-from tests.client.waiting import until_contended
+from tests.client.flavours.scripted_programs import scripted_program
+from tests.client.flavours.single_try import is_taken
+from tests.client.support.waiting import until_contended
 from tests.support.commands import run_coord
 from tests.support.other_clients import GOPATH
 
@@ -34,7 +34,7 @@ def program(tmp_path_factory):
 @pytest.fixture
 def go(program, hosts):
     servers, _, chroot = hosts.partition("/")
-    with obedient([program, servers.split(",")[0], f"/{chroot}/x"]) as tell:
+    with scripted_program([program, servers.split(",")[0], f"/{chroot}/x"]) as tell:
         yield tell
 
 

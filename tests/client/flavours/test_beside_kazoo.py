@@ -12,9 +12,14 @@ from kazoo.recipe.lock import Lock, ReadLock, Semaphore, WriteLock
 
 from coord import client
 from tests.client.conftest import SESSION_SECONDS
-from tests.client.flavours.trying import is_taken
-from tests.client.pairs import OURS, is_kept_out, release_unseen, take_turns_with_reservations
-from tests.client.waiting import until_contended
+from tests.client.flavours.single_try import is_taken
+from tests.client.support.exclusive_recipes import (
+    OURS,
+    is_kept_out,
+    release_unseen,
+    take_turns_with_reservations,
+)
+from tests.client.support.waiting import until_contended
 from tests.support.servers import kazoo as connected_kazoo
 
 layouts = pytest.mark.parametrize("layout", ["coord", "kazoo"])

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord.client import Unimplemented
-from tests.client.flavours.obedient import obedient
+from tests.client.flavours.scripted_programs import scripted_program
 from tests.ensemble.upgrade import RELEASES
 from tests.support.servers import CoordEnsemble
 
@@ -37,7 +37,7 @@ trio.run(main)
 @pytest.mark.parametrize("revision", RELEASES)
 def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, unpacked, revision):
     program = [sys.executable, "-c", PROGRAM]
-    with obedient(program, unpacked(revision)) as release:
+    with scripted_program(program, unpacked(revision)) as release:
         release(hosts)
         for ours, theirs, holders in (
             (lambda **given: zk.lock("/x", b"me", **given), 'lock("/x"', [b"me"]),
@@ -80,7 +80,7 @@ def test_only_coords_servers_keep_reservations(real_server, zk):
 def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
     hosts, zk, unpacked, revision
 ):
-    with obedient([sys.executable, "-c", PROGRAM], unpacked(revision)) as release:
+    with scripted_program([sys.executable, "-c", PROGRAM], unpacked(revision)) as release:
         release(hosts)
         for theirs in ("lock", "read_lock", "lead"):
             with zk.reservation("/x", zk.reserve("/x", 600, b"me").id):

@@ -21,7 +21,7 @@ from coord.client._flavours.thread_calls import ThreadBlock
 from coord.client.threads import ThreadScope
 from tests.client.flavours import usage
 from tests.client.flavours.frozen_error import FrozenError
-from tests.client.waiting import compute_until, until_contended, without_twins
+from tests.client.support.waiting import compute_until, until_contended, without_twins
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ import pytest
 from coord import client
 from coord.client import blocking
 from tests.client.flavours.clients import in_asyncio, zk
-from tests.client.limits import Limits
+from tests.client.support.sample_settings import Limits
 
 __all__ = ["zk"]
 

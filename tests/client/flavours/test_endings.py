@@ -19,8 +19,8 @@ from coord.client import LockLost, testing
 from coord.client.blocking import Ended
 from coord.client.threads import THREADS
 from tests.client.conftest import THREADS_GRACE_SECONDS
-from tests.client.flavours.through import Detour, Way, way
-from tests.client.waiting import is_taken
+from tests.client.flavours.trio_adapter import Detour, Way, way
+from tests.client.support.waiting import is_taken
 
 SECONDS = 4
 """The timeout of sessions, leases and reservations."""

@@ -9,10 +9,16 @@ import pytest
 from coord import client
 from coord.client.watches import Iteration
 from tests.client import conftest
-from tests.client.cancelling import leaves_nothing, leaving_soon
-from tests.client.flavours.through import Through, interrupted_at, interrupting, through, way
+from tests.client.flavours.trio_adapter import (
+    TrioAdapter,
+    interrupted_at,
+    interrupting,
+    through,
+    way,
+)
 from tests.client.recipes.attempts import CASES
 from tests.client.requests.lost_writes import judge
+from tests.client.support.cancelling import leaves_nothing, leaving_soon
 
 zk = conftest.zk  # not the one for threads that other files here have
 
@@ -46,7 +52,7 @@ async def test_no_body_begins_with_a_hold_that_is_lost_already(zk, taken):
             yield held
 
     with pytest.raises(client.LockLost):
-        async with Through(taken.flavour._block(taken.thread, lost), taken):
+        async with TrioAdapter(taken.flavour._block(taken.thread, lost), taken):
             raise AssertionError
 
 

@@ -16,7 +16,7 @@ from coord.client._diagnosis.self_deadlock import PARENTS, PARENTS_MAX, note_par
 from coord.client._flavours import bridge, thread_calls
 from coord.host.clock import monotonic
 from tests.client.flavours.asyncio_loop import in_asyncio
-from tests.client.waiting import compute_until
+from tests.client.support.waiting import compute_until
 
 
 @pytest.fixture

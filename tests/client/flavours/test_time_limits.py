@@ -9,7 +9,7 @@ import trio
 from coord import client
 from coord.client import testing
 from tests.client.flavours.asyncio_loop import in_asyncio
-from tests.client.waiting import enter, told
+from tests.client.support.waiting import enter, told
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import trio
 from coord import client
 from coord.client import testing
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import enter, told
+from tests.client.support.waiting import enter, told
 
 HOLDS = {
     "lock": lambda zk, **how: zk.lock("/a", **how),

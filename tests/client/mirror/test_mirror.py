@@ -17,7 +17,7 @@ from coord.client.znodes import Tree, Znode, stat_of
 from coord.operations.sessions import AttachRequest
 from coord.state.watches import WatchKind
 from coord.wire.numbers import EventType
-from tests.client.tree import TIMEOUT_MS, FakeZnodes
+from tests.client.support.fake_znodes import TIMEOUT_MS, FakeZnodes
 from tests.operations.server import MachineClient
 from tests.simulation.model import parent_of
 

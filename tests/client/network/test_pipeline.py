@@ -25,8 +25,8 @@ from coord.wire.requests import (
     SetDataRequest,
     SyncRequest,
 )
-from tests.client.connections import attached
-from tests.client.waiting import until_quiet
+from tests.client.support.connections import attached
+from tests.client.support.waiting import until_quiet
 
 __all__ = ["attached"]
 

@@ -16,7 +16,7 @@ from coord import client
 from coord.cli.ensemble.status import status
 from coord.client._network.server_choice import ServerList
 from coord.client._network.srv_records import SrvRecords
-from tests.client.waiting import leave
+from tests.client.support.waiting import leave
 
 NAME = "_zk._tcp.example.com"
 

@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 
 import attrs
 
-from tests.client.cancelling import Attempt
-from tests.client.fake import Fake
+from tests.client.support.cancelling import Attempt
+from tests.client.support.fake import Fake
 
 OURS = "0" * 32 + "-" + "0" * 15 + "9-{:010d}"
 KAZOOS = "0" * 32 + "__lock__{:010d}"

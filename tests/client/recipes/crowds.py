@@ -11,7 +11,7 @@ import trio
 
 from coord import client
 from coord.wire.numbers import OpCode
-from tests.client.fake import Fake
+from tests.client.support.fake import Fake
 
 READS = {OpCode.EXISTS, OpCode.GET_DATA, OpCode.GET_CHILDREN2, OpCode.PING, OpCode.REMOVE_WATCHES}
 

@@ -8,10 +8,10 @@ import trio
 from coord import client
 from coord.client.recipes._locking.janitor import PATIENCE_SECONDS
 from coord.wire.numbers import OpCode
-from tests.client import mishaps
-from tests.client.cancelling import leaving_soon
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import is_waited_for, leave, until_quiet
+from tests.client.support import fault_injection
+from tests.client.support.cancelling import leaving_soon
+from tests.client.support.waiting import is_waited_for, leave, until_quiet
 
 STRANGER = 77
 """The owner of znodes that another client has created."""
@@ -100,9 +100,9 @@ async def test_a_client_that_ends_without_servers_gives_up_in_time_and_says_so(f
     assert fake.tree.names("/") == ["b"]
 
 
-@pytest.mark.parametrize("kind", mishaps.KINDS)
+@pytest.mark.parametrize("kind", fault_injection.KINDS)
 async def test_no_lost_message_lets_a_waiter_pass_a_closed_barrier(fake, zk, kind):
-    for name, mishap in mishaps.everywhere((OpCode.EXISTS, OpCode.SYNC), kind):
+    for name, mishap in fault_injection.everywhere((OpCode.EXISTS, OpCode.SYNC), kind):
         await zk.barrier("/b").close()
         mishap(fake)
         async with trio.open_nursery() as nursery:
@@ -220,10 +220,10 @@ async def test_a_round_whose_members_all_died_does_not_stop_the_next(fake, zk):
     assert len(party.inside) == 1
 
 
-@pytest.mark.parametrize("kind", mishaps.KINDS)
+@pytest.mark.parametrize("kind", fault_injection.KINDS)
 async def test_a_round_keeps_its_members_whatever_message_is_lost(fake, zk, other, kind):
     requests = (OpCode.MULTI, OpCode.CREATE2, OpCode.GET_DATA, OpCode.GET_CHILDREN2)
-    for name, mishap in mishaps.everywhere(requests, kind):
+    for name, mishap in fault_injection.everywhere(requests, kind):
         party = Party(2)
         mishap(fake)
         async with trio.open_nursery() as nursery:

@@ -4,9 +4,9 @@ from functools import partial
 
 import pytest
 
-from tests.client import mishaps
-from tests.client.cancelling import MISHAPS, cancelled_at, leaves_nothing, leaving_soon
 from tests.client.recipes.attempts import CASES
+from tests.client.support import fault_injection
+from tests.client.support.cancelling import MISHAPS, cancelled_at, leaves_nothing, leaving_soon
 
 SOME = ["none", "the reply to the create is lost"]
 """Mishaps for all; the rest is for two, which have between them all there is to go wrong."""
@@ -43,7 +43,7 @@ async def test_cancelling_a_waiter_at_any_checkpoint_leaves_nothing_behind(fake,
 @pytest.mark.parametrize(("name", "seed"), [("member", 0), ("claim", 1)])
 async def test_cancelling_releases_the_holds_of_background_tasks(fake, zk, name, seed):
     # In different orders of the tasks: the one that watches may not have run at all yet.
-    mishaps.make_repeatable(seed)
+    fault_injection.make_repeatable(seed)
     case = CASES[name]
     how = {"prepare": case.prepare, "cancelled_at": partial(cancelled_at, of_any_task=True)}
     assert await leaves_nothing(fake, zk, case.attempt, "none", **how) > 20

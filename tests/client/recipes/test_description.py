@@ -11,7 +11,7 @@ from coord.client.recipes._locking.layouts import SEEN
 from coord.client.recipes.description import describe
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers, layouts
-from tests.client.waiting import is_waited_for, until_quiet
+from tests.client.support.waiting import is_waited_for, until_quiet
 
 STRANGER = 77
 """The owner of znodes that another client has created."""

@@ -9,7 +9,7 @@ from coord import client
 from coord.client.recipes.discovery import STRATEGIES
 from coord.client.recipes.membership import HealthCheck
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import leave, until_quiet
+from tests.client.support.waiting import leave, until_quiet
 
 
 def put(fake, *names, **options):

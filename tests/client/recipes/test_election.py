@@ -14,7 +14,7 @@ from coord.client.recipes._locking.layouts import ELECTIONS
 from coord.wire.numbers import OpCode, WatcherType
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.flavours.clients import in_asyncio
-from tests.client.waiting import contenders, says_nothing, until_quiet
+from tests.client.support.waiting import contenders, says_nothing, until_quiet
 
 OTHERS = [f"{'0' * 32}-{99:016x}-{number:010d}" for number in (1, 2)]
 """Names of contenders of another client."""

@@ -9,8 +9,8 @@ from coord import client
 from coord.client._runtime.proofs import DRIFT, MARGIN
 from coord.client.recipes._locking.kazoo_lease import SKEW_SECONDS
 from coord.wire.numbers import OpCode
-from tests.client import mishaps
-from tests.client.waiting import is_taken, is_waited_for, leave
+from tests.client.support import fault_injection
+from tests.client.support.waiting import is_taken, is_waited_for, leave
 
 TERM = 10.0
 DAY_MS = 86_400_000
@@ -190,10 +190,10 @@ async def test_a_term_that_was_taken_over_is_lost_and_its_guard_fails(timed, zk)
     assert b"theirs" in timed.tree["/l/lease_holder"].data
 
 
-@pytest.mark.parametrize("kind", mishaps.KINDS)
+@pytest.mark.parametrize("kind", fault_injection.KINDS)
 async def test_a_lease_is_taken_once_whatever_gets_lost(timed, zk, kind):
     requests = (OpCode.MULTI, OpCode.SET_DATA, OpCode.GET_DATA, OpCode.SYNC)
-    for name, mishap in mishaps.everywhere(requests, kind):
+    for name, mishap in fault_injection.everywhere(requests, kind):
         mishap(timed)
         async with zk.lease("/l", TERM) as lease:
             assert len(terms(timed)) == 1, name

@@ -10,10 +10,10 @@ from coord import client
 from coord.client import testing
 from coord.client.recipes.membership import HealthCheck
 from coord.wire.numbers import OpCode
-from tests.client import mishaps
-from tests.client.cancelling import leaving_soon
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import leave, until_quiet
+from tests.client.support import fault_injection
+from tests.client.support.cancelling import leaving_soon
+from tests.client.support.waiting import leave, until_quiet
 
 PATH = "/group/me"
 
@@ -140,10 +140,10 @@ async def test_a_refusal_ends_the_block(fake, zk):
     assert "NoAuth" in caught.value.__notes__[0], "it does not hide why the block had to end"
 
 
-@pytest.mark.parametrize("kind", mishaps.KINDS)
+@pytest.mark.parametrize("kind", fault_injection.KINDS)
 async def test_a_lost_reply_leaves_one_znode_with_the_latest_data(fake, zk, kind):
     requests = (OpCode.CREATE2, OpCode.SET_DATA, OpCode.EXISTS, OpCode.SYNC, OpCode.DELETE)
-    for name, mishap in mishaps.everywhere(requests, kind):
+    for name, mishap in fault_injection.everywhere(requests, kind):
         mishap(fake)
         async with zk.member("/group", b"1", name="me") as member:
             await member.update(b"2")

@@ -11,7 +11,7 @@ from coord import client
 from coord.wire.errors import NoAuth
 from coord.wire.numbers import OpCode
 from tests.client.recipes.crowds import Crowd, distant_clients
-from tests.client.waiting import enter, until_quiet
+from tests.client.support.waiting import enter, until_quiet
 
 BACKLOG = 16
 """The entries that a queue has at all times."""

@@ -12,9 +12,9 @@ from coord.cli.locks.hold import Holding
 from coord.client import testing
 from coord.client._flavours.bridge import HOME
 from coord.wire.numbers import OpCode
-from tests.client.acls import PRIVATE
-from tests.client.cancelling import cancelled_at
-from tests.client.flavours.through import InterruptAt, Through, interrupting, through, way
+from tests.client.flavours.trio_adapter import InterruptAt, TrioAdapter, interrupting, through, way
+from tests.client.support.acls import PRIVATE
+from tests.client.support.cancelling import cancelled_at
 
 LATE = 1.5
 
@@ -436,7 +436,7 @@ async def test_a_ticket_stays_usable_if_its_block_is_interrupted_while_entering(
     ticket = await zk.reserve("/x", 86400)
     async with way(flavour) as taken:
         with pytest.raises(taken.interruption):
-            async with Through(taken.flavour._block(taken.thread, interrupted), taken):
+            async with TrioAdapter(taken.flavour._block(taken.thread, interrupted), taken):
                 pytest.fail("entered")
     async with zk.reservation("/x", ticket.id) as held:
         assert held.token == ticket.token

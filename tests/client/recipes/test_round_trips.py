@@ -6,8 +6,8 @@ import trio
 from coord.client import testing
 from coord.client.recipes._locking import order
 from coord.wire.numbers import OpCode
-from tests.client.slow import far_away
-from tests.client.waiting import until_quiet
+from tests.client.support.slow_line import far_away
+from tests.client.support.waiting import until_quiet
 
 TRIP = 0.05
 

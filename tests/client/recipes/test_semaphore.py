@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from coord.wire.numbers import OpCode
-from tests.client.cancelling import ephemerals
 from tests.client.conftest import at_real_servers, layouts
-from tests.client.recipes.room import Room
-from tests.client.waiting import is_taken, is_waited_for
+from tests.client.recipes.occupancy import Occupancy
+from tests.client.support.cancelling import ephemerals
+from tests.client.support.waiting import is_taken, is_waited_for
 
 
 async def test_of_two_first_limits_of_a_semaphore_the_earlier_one_stays(fake, zk):
@@ -66,7 +66,7 @@ async def test_the_limit_0_closes_a_semaphore(zk):
 @at_real_servers
 @layouts
 async def test_a_semaphore_admits_as_many_holders_as_its_limit(fake, zk, other, layout):
-    room = Room()
+    room = Occupancy()
     async with trio.open_nursery() as nursery:
         for number in range(8):
             permit = (zk, other)[number % 2].semaphore("/s", 3, layout=layout)
@@ -83,7 +83,7 @@ async def test_a_semaphore_admits_as_many_holders_as_its_limit(fake, zk, other, 
 
 async def test_any_permit_that_comes_back_is_taken_at_once(zk, nursery):
     # Not only that of the one that came a limit's number of places before.
-    room = Room()
+    room = Occupancy()
     for name, seconds in (("a", 100), ("b", 1), ("c", 1)):
         nursery.start_soon(room.stay, name, zk.semaphore("/s", 2), seconds)
         await trio.sleep(0.1)
@@ -92,7 +92,7 @@ async def test_any_permit_that_comes_back_is_taken_at_once(zk, nursery):
 
 
 async def test_a_raised_limit_lets_more_in_and_a_lowered_one_takes_none_away(zk, other, nursery):
-    room = Room()
+    room = Occupancy()
     for number in range(4):
         nursery.start_soon(room.stay, str(number), zk.semaphore("/s", 1), 10 * (number + 1))
         await trio.sleep(0.1)

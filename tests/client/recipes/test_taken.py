@@ -17,8 +17,8 @@ from coord.client.recipes._locking.layouts import LOCKS
 from coord.wire.errors import ThrottledOp
 from coord.wire.numbers import OpCode
 from tests.client.flavours.clients import in_asyncio
-from tests.client.slow import SlowLine, far_away
-from tests.client.waiting import enter, leave, until_quiet
+from tests.client.support.slow_line import SlowLine, far_away
+from tests.client.support.waiting import enter, leave, until_quiet
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ import trio
 
 from coord import client
 from coord.client._requests.waiting import TRY_SECONDS
-from tests.client.waiting import enter, until_quiet
+from tests.client.support.waiting import enter, until_quiet
 
 
 async def upgrade(zk, **limit):

@@ -6,8 +6,8 @@ import attrs
 import pytest
 
 from coord import client
+from tests.client.recipes.fairness import Demand, Processes, fairness_of
 from tests.client.recipes.holds import CONTENDING
-from tests.client.recipes.turns import Demand, Processes, fairness_of
 
 pytestmark = [pytest.mark.costly, pytest.mark.fake_only("the speed for crowds")]
 

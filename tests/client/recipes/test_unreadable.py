@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from coord.client import NoAuth
-from tests.client.acls import PRIVATE
 from tests.client.conftest import at_real_servers
+from tests.client.support.acls import PRIVATE
 
 
 @at_real_servers

@@ -9,9 +9,9 @@ import trio
 from coord import client
 from coord.client.recipes._writes import exactly_once
 from coord.wire.numbers import OpCode
-from tests.client import mishaps
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import is_taken, is_waited_for, leave, until_quiet
+from tests.client.support import fault_injection
+from tests.client.support.waiting import is_taken, is_waited_for, leave, until_quiet
 
 ASKED = (OpCode.MULTI, OpCode.SYNC, OpCode.GET_DATA)
 """What puts, claims and ends of entries rest on."""
@@ -157,7 +157,7 @@ async def test_buckets_take_a_bounded_number_of_entries_and_go_when_empty(fake, 
     assert fake.tree.names("/q/entries") == ["0000000003", "0000000004"]
 
 
-@pytest.mark.parametrize("kind", mishaps.KINDS)
+@pytest.mark.parametrize("kind", fault_injection.KINDS)
 async def test_a_put_is_applied_once_whatever_is_lost_even_if_the_entry_is_gone(fake, queue, kind):
     consumed: list[str] = []
 
@@ -168,7 +168,7 @@ async def test_a_put_is_applied_once_whatever_is_lost_even_if_the_entry_is_gone(
 
     await queue.put(b"0")
     consume()
-    for name, mishap in mishaps.everywhere(ASKED, kind):
+    for name, mishap in fault_injection.everywhere(ASKED, kind):
         for eager in (False, True):
             consumed.clear()
             mishap(fake)
@@ -180,14 +180,14 @@ async def test_a_put_is_applied_once_whatever_is_lost_even_if_the_entry_is_gone(
             assert consumed == [id_], name
 
 
-@pytest.mark.parametrize("kind", mishaps.KINDS)
+@pytest.mark.parametrize("kind", fault_injection.KINDS)
 async def test_a_claim_and_its_end_are_right_whatever_gets_lost(fake, zk, queue, kind):
-    for name, mishap in mishaps.everywhere(ASKED, kind):
+    for name, mishap in fault_injection.everywhere(ASKED, kind):
         await queue.put(b"1")
         mishap(fake)
         async with queue.claim() as claim:
             assert [each.rpartition("-")[0] for each in taken(fake)] == [claim.id]
-            mishaps.strike(fake, kind, OpCode.MULTI)
+            fault_injection.strike(fake, kind, OpCode.MULTI)
         fake.forget_mishaps()
         await zk.sync()
         assert names(fake) == taken(fake) == [], name
@@ -266,9 +266,9 @@ async def test_a_worker_that_has_lost_its_claim_cannot_finish_the_entry(fake, zk
     assert await queue.size() == 0
 
 
-@pytest.mark.parametrize("kind", mishaps.KINDS)
+@pytest.mark.parametrize("kind", fault_injection.KINDS)
 async def test_an_effect_is_applied_once_whatever_message_is_lost(fake, zk, queue, kind):
-    for name, mishap in mishaps.everywhere(ASKED, kind):
+    for name, mishap in fault_injection.everywhere(ASKED, kind):
         await queue.put(b"1")
         fake.before(OpCode.MULTI, lambda mishap=mishap: mishap(fake))
         await finish_one(zk)

@@ -12,7 +12,6 @@ from coord import client
 from coord.client import OPEN_ACL
 from coord.state.record import STAT_SIZE, VERSION
 from coord.wire.numbers import OpCode
-from tests.client.mishaps import KINDS, interfere
 from tests.client.requests.lost_writes import (
     CREATE,
     EXISTS,
@@ -23,6 +22,7 @@ from tests.client.requests.lost_writes import (
     judge,
     outcome,
 )
+from tests.client.support.fault_injection import KINDS, interfere
 
 
 @pytest.mark.parametrize("name", WRITES)

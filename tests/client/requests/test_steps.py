@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from coord.client._requests.steps import Flag, Run, Timers
-from tests.client.waiting import until_quiet
+from tests.client.support.waiting import until_quiet
 
 
 def taking(*steps, log=None):

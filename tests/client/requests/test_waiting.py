@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.client.waiting import enter, told
+from tests.client.support.waiting import enter, told
 
 
 async def test_a_timedelta_as_the_limit_of_a_wait_keeps_its_fraction(zk, other):

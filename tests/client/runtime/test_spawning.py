@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord import client
-from tests.client.cancelling import ephemerals
+from tests.client.support.cancelling import ephemerals
 from tests.support.pages import ROOT
 
 

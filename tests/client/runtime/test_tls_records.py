@@ -28,7 +28,7 @@ from coord.wire.frames import encode_frame, encode_notification, encode_reply
 from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectResponse
 from coord.wire.requests import SetDataRequest
-from tests.client.waiting import until_quiet
+from tests.client.support.waiting import until_quiet
 from tests.support.certificates import Authority
 
 

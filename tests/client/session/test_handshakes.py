@@ -15,7 +15,7 @@ from coord.client import testing
 from coord.client._network.distances import Distances
 from coord.client._network.near_servers import NearServers
 from coord.wire.numbers import OpCode
-from tests.client.fake import Fake, fake_ensemble
+from tests.client.support.fake import Fake, fake_ensemble
 
 PATIENCE = 1.0
 """The time limit of an attempt, with five servers and the default session timeout."""

@@ -9,7 +9,7 @@ import trio
 from coord.admin_requests import whereabouts
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import until_quiet
+from tests.client.support.waiting import until_quiet
 from tests.support.servers import ZooKeeperEnsemble
 
 

@@ -9,7 +9,7 @@ from coord.client._session.listeners import EventQueue
 from coord.client._session.watch_registry import WatchRegistry
 from coord.wire.connection import Reply
 from coord.wire.numbers import OpCode, WatcherType
-from tests.client.waiting import says_nothing, until_quiet
+from tests.client.support.waiting import says_nothing, until_quiet
 
 
 def test_a_listener_covers_its_subtree_and_no_sibling_with_a_longer_name():

@@ -15,7 +15,7 @@ from coord.gateway.client_internals import events_with_gaps
 from coord.state.sessions import LOCAL_IDS
 from coord.wire.numbers import OpCode
 from coord.wire.requests import GetDataRequest
-from tests.client.waiting import States
+from tests.client.support.waiting import States
 
 FAR = ("replica", 1)
 NEAR = ("replica", 2)

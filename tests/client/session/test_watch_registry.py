@@ -12,8 +12,8 @@ from coord.wire.connection import ClientConnection, Notification
 from coord.wire.frames import encode_frame, encode_notification
 from coord.wire.numbers import EventType, OpCode, WatcherType
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
-from tests.client.tree import grow
-from tests.client.waiting import says_nothing
+from tests.client.support.fake_znodes import grow
+from tests.client.support.waiting import says_nothing
 
 CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED
 SET, CHILDREN = EventType.NODE_DATA_CHANGED, EventType.NODE_CHILDREN_CHANGED

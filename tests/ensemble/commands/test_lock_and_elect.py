@@ -13,7 +13,7 @@ import trio
 
 from coord.cli.locks.hold import Holding
 from coord.client import blocking, connect
-from tests.client.waiting import without_twins
+from tests.client.support.waiting import without_twins
 from tests.ensemble.support.lock_command_deadline import lose, verify
 from tests.support.commands import run_coord
 from tests.support.servers import CoordEnsemble

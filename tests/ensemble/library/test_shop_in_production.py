@@ -11,7 +11,7 @@ from http.client import HTTPConnection
 import pytest
 
 from coord.client import blocking
-from tests.client.acls import PRIVATE
+from tests.client.support.acls import PRIVATE
 from tests.support.commands import ENVIRONMENT, Background, run_python
 from tests.support.pages import EXAMPLES
 from tests.support.processes import PATIENCE_S, ServerProcess, reserve_ports, stretched, wait_for

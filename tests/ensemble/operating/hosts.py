@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.client.flavours.obedient import obedient
+from tests.client.flavours.scripted_programs import scripted_program
 from tests.support.commands import ENVIRONMENT, run
 from tests.support.processes import ALONE, PATIENCE_S, stretched
 
@@ -97,7 +97,7 @@ def network(folder):
     for name, text in PROGRAMS.items():
         (folder / "bin" / name).write_text(text)
         (folder / "bin" / name).chmod(0o755)
-    with obedient([*ALONE, "bash", "-ec", NETWORK], folder) as tell:
+    with scripted_program([*ALONE, "bash", "-ec", NETWORK], folder) as tell:
         hosts = Hosts(folder, tell)
         hosts.run(DESK, "true")  # returns when the hosts exist
         yield hosts

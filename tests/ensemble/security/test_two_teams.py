@@ -13,7 +13,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
 from coord.client import AuthFailed, LockLost, NoAuth, Tls, blocking
-from tests.client.flavours.obedient import obedient
+from tests.client.flavours.scripted_programs import scripted_program
 from tests.ensemble.security.go_host import HERE, build_go_host
 from tests.ensemble.security.secure_ensemble import await_health, serve, succeeds
 from tests.support.other_clients import CLASSPATH, JAVA, JVM
@@ -90,7 +90,7 @@ def start(tmp_path):
     java = ["java", *JVM, "-cp", ":".join((str(tmp_path), CLASSPATH, *NETTY)), "TeamHost"]
 
     def program(command, login):
-        return obedient([*command, os.environ["COORD_HOSTS"], login, AUTHORITY])
+        return scripted_program([*command, os.environ["COORD_HOSTS"], login, AUTHORITY])
 
     ways = (coords_host, kazoos_host, partial(program, java), partial(program, [built]))
     return lambda library, login: ways[LIBRARIES.index(library)](login)

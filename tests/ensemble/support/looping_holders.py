@@ -27,7 +27,7 @@ import trio
 from coord import client
 from coord.client._runtime.proofs import MARGIN
 from coord.client.threads import THREADS
-from tests.client.flavours.through import Through, Way
+from tests.client.flavours.trio_adapter import TrioAdapter, Way
 
 PATH = "/locks/shared"
 FENCE = "/fence"
@@ -167,7 +167,7 @@ class ThreadHolder(AsyncioHolder):
     kind = "threads"
 
     def connect(self, *given: Any, **settings: Any) -> Any:
-        return Through(client.blocking.connect(*given, **settings), Way(THREADS))
+        return TrioAdapter(client.blocking.connect(*given, **settings), Way(THREADS))
 
     async def step(self, held: client.Held) -> None:
         held.check()

@@ -12,11 +12,11 @@ from coord import client
 from coord.client import testing
 from coord.wire.locks.names import number_of
 from coord.wire.numbers import OpCode
-from tests.client.fake import FakeConnection
-from tests.client.pairs import OURS
 from tests.client.recipes.attempts import KAZOOS
-from tests.client.recipes.room import Room
-from tests.client.waiting import contenders, is_taken, is_waited_for, until_quiet
+from tests.client.recipes.occupancy import Occupancy
+from tests.client.support.exclusive_recipes import OURS
+from tests.client.support.fake import FakeConnection
+from tests.client.support.waiting import contenders, is_taken, is_waited_for, until_quiet
 
 STRANGER = 77
 """The owner of znodes that another client has created."""
@@ -311,7 +311,7 @@ async def test_a_waiter_that_loses_a_znode_joins_again_before_it_enters(
 
 @pytest.mark.parametrize("layout", ["coord", "kazoo", "curator"])
 async def test_writers_behind_two_of_their_client_join_without_a_listing(fake, zk, other, layout):
-    room = Room()
+    room = Occupancy()
     async with trio.open_nursery() as nursery, other.lock("/x", layout="kazoo"):
         names = await room.line_up(nursery, [zk.lock("/x", layout=layout) for _ in range(30)])
         assert len(contenders(fake, "/x")) == 1 + 30
@@ -320,7 +320,7 @@ async def test_writers_behind_two_of_their_client_join_without_a_listing(fake, z
 
 
 async def test_a_resting_writer_waits_for_the_contenders_that_it_has_not_seen(zk, other):
-    room = Room()
+    room = Occupancy()
     async with trio.open_nursery() as nursery, other.lock("/x", layout="kazoo"):
         holds = [each.lock("/x", layout="kazoo") for each in (zk, zk, other, zk, other, zk)]
         names = await room.line_up(nursery, holds)
@@ -329,7 +329,7 @@ async def test_a_resting_writer_waits_for_the_contenders_that_it_has_not_seen(zk
 
 @pytest.mark.parametrize("mishap", ["drop_request", "defer_request", "drop_reply"])
 async def test_resting_writers_all_enter_after_a_lost_create(fake, zk, other, mishap):
-    room = Room()
+    room = Occupancy()
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery, other.lock("/x"):
             await room.line_up(nursery, [zk.lock("/x") for _ in range(3)])
@@ -342,7 +342,7 @@ async def test_resting_writers_all_enter_after_a_lost_create(fake, zk, other, mi
 
 async def test_a_resting_writer_rejoins_when_its_znode_is_deleted(fake, zk, other):
     async with trio.open_nursery() as nursery, other.lock("/x"):
-        await Room().line_up(nursery, [zk.lock("/x") for _ in range(5)])
+        await Occupancy().line_up(nursery, [zk.lock("/x") for _ in range(5)])
         await other.delete(f"/x/{contenders(fake, '/x')[-1]}")
         await until_quiet()
         assert len(contenders(fake, "/x")) == 1 + 5
@@ -351,7 +351,7 @@ async def test_a_resting_writer_rejoins_when_its_znode_is_deleted(fake, zk, othe
 async def test_no_writer_rests_for_ever_while_curator_takes_it_for_the_first(fake, zk, other):
     """Curator's read/write lock misreads the twin of `lock`, but not that of `write_lock`."""
     name = "_c_12345678-1234-4234-8234-123456789012-__WRIT__"
-    room = Room()
+    room = Occupancy()
     async with trio.open_nursery() as nursery:
         async with other.lock("/x"):
             await room.line_up(nursery, [other.write_lock("/x") for _ in range(2)])

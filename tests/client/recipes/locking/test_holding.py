@@ -21,10 +21,10 @@ from coord.client._process.exit_and_fork import ProcessClients
 from coord.client._requests.waiting import LATE_SECONDS, with_wait_limit
 from coord.client.recipes._locking.janitor import PATIENCE_SECONDS
 from coord.wire.numbers import OpCode
-from tests.client.cancelling import CancelAt, leaving_soon, left_by_holds
 from tests.client.recipes.attempts import OURS
 from tests.client.recipes.holds import KINDS, PROVED, Take, held_once, zk
-from tests.client.waiting import compute_until, is_taken, is_waited_for, leave, until_quiet
+from tests.client.support.cancelling import CancelAt, leaving_soon, left_by_holds
+from tests.client.support.waiting import compute_until, is_taken, is_waited_for, leave, until_quiet
 
 __all__ = ["zk"]
 

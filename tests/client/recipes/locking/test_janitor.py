@@ -8,7 +8,7 @@ import trio.testing
 from coord import client
 from coord.client.recipes._locking.places import Place
 from coord.wire.numbers import OpCode
-from tests.client.waiting import contenders, is_waited_for, leave, until_quiet
+from tests.client.support.waiting import contenders, is_waited_for, leave, until_quiet
 
 
 async def test_an_inherited_lock_stays_for_the_timeout_of_its_earlier_client(fake):

@@ -11,7 +11,7 @@ import trio
 from coord import client
 from coord.client.recipes._locking import kazoo_lease
 from coord.wire.numbers import OpCode
-from tests.client.waiting import is_taken
+from tests.client.support.waiting import is_taken
 
 TERM = 10.0
 DAY_MS = 86_400_000

@@ -10,8 +10,8 @@ from coord import client
 from coord.client._requests.steps import Run, Timers
 from coord.client.recipes._locking.local_waiters import Lines
 from tests.client.recipes.crowds import distant_clients
-from tests.client.recipes.room import Room
-from tests.client.waiting import contenders, enter, is_taken, is_waited_for, until_quiet
+from tests.client.recipes.occupancy import Occupancy
+from tests.client.support.waiting import contenders, enter, is_taken, is_waited_for, until_quiet
 
 QUEUEING = {
     "lock": lambda zk: zk.lock("/x"),
@@ -72,7 +72,7 @@ async def test_a_reader_that_leaves_admits_no_second_writer_of_its_client(fake, 
 
 @pytest.mark.parametrize("recipe", QUEUEING)
 async def test_callers_of_two_clients_enter_in_the_order_in_which_they_asked(zk, other, recipe):
-    room = Room()
+    room = Occupancy()
     names = [f"w{number}" for number in range(9)]
     clients = [zk, zk, zk, other, zk, other, zk, zk, other]
     async with trio.open_nursery() as nursery:
@@ -85,7 +85,7 @@ async def test_callers_of_two_clients_enter_in_the_order_in_which_they_asked(zk,
 
 
 async def test_readers_and_writers_that_ask_within_one_round_trip_keep_their_order(fake, other):
-    room = Room()
+    room = Occupancy()
     names = [f"{'wrw'[number % 3]}{number}" for number in range(45)]
     async with (
         distant_clients(fake, 1, 0.1) as [far],
@@ -102,7 +102,7 @@ async def test_readers_and_writers_that_ask_within_one_round_trip_keep_their_ord
 
 
 async def test_waiters_keep_their_order_when_their_session_expires(fake, zk, other):
-    room = Room()
+    room = Occupancy()
     async with trio.open_nursery() as nursery, other.lock("/x"):
         names = await room.line_up(nursery, [zk.lock("/x") for _ in range(8)])
         fake.expire(zk.session.id)
@@ -113,7 +113,7 @@ async def test_waiters_keep_their_order_when_their_session_expires(fake, zk, oth
 async def test_waiters_keep_their_order_when_they_rejoin_for_curators_sake(fake, other):
     name = "_c_12345678-1234-4234-8234-123456789012-__WRIT__"
     curators = await other.create(f"/x/{name}", ephemeral=True, sequence=True, makepath=True)
-    room = Room()
+    room = Occupancy()
     async with distant_clients(fake, 1, 0.02) as [far], trio.open_nursery() as nursery:
         names = await room.line_up(nursery, [far.lock("/x") for _ in range(30)])
         await trio.sleep(1)
@@ -140,7 +140,7 @@ async def test_a_lost_block_that_runs_on_keeps_out_its_own_client_and_no_other(
                 with trio.CancelScope(shield=True):
                     await trio.sleep(20)
 
-    room = Room()
+    room = Occupancy()
     async with trio.open_nursery() as nursery:
         await nursery.start(outstay)
         holders = fake.tree.names("/x")
@@ -176,7 +176,7 @@ async def test_no_upgrade_begins_while_a_lost_upgrade_runs_on(fake, zk, other):
 
 async def test_a_single_try_behind_a_waiter_of_its_client_fails_without_a_request(zk, other):
     async with trio.open_nursery() as nursery, other.lock("/x"):
-        await Room().line_up(nursery, [zk.lock("/x")])
+        await Occupancy().line_up(nursery, [zk.lock("/x")])
         with pytest.raises(client.WouldBlock, match="another thread or task of this client"):
             await enter(zk.lock("/x", wait=False))
 

@@ -6,7 +6,7 @@ import trio
 from coord import client
 from coord.wire.numbers import OpCode
 from tests.client.recipes.crowds import distant_clients
-from tests.client.waiting import contenders, enter
+from tests.client.support.waiting import contenders, enter
 
 either_way = pytest.mark.parametrize("instruments", [[], [client.Instrument()]], ids=["no", "one"])
 

@@ -6,14 +6,14 @@ import trio
 from coord import client
 from coord.wire.numbers import OpCode, WatcherType
 from tests.client.conftest import at_real_servers, layouts
-from tests.client.recipes.room import Room
-from tests.client.waiting import contenders, is_taken, is_waited_for, until_quiet
+from tests.client.recipes.occupancy import Occupancy
+from tests.client.support.waiting import contenders, is_taken, is_waited_for, until_quiet
 
 
 @at_real_servers
 @layouts
 async def test_readers_share_and_writers_are_alone_in_the_order_they_came(fake, zk, other, layout):
-    room = Room()
+    room = Occupancy()
     async with fake.connect() as third, trio.open_nursery() as nursery:
         for number, name in enumerate(["r1", "r2", "w1", "r3", "w2", "r4", "r5"]):
             who = (zk, other, third)[number % 3]
@@ -37,7 +37,7 @@ async def test_a_lock_waits_for_readers_in_every_layout(zk):
 
 async def test_a_reader_is_woken_by_nobody_but_the_writer_before_it(fake, zk, other):
     # Neither by readers that leave nor by those that come behind.
-    room = Room()
+    room = Occupancy()
     async with trio.open_nursery() as nursery:
         for name, lock, seconds in (
             ("r1", other.read_lock("/x"), 1),

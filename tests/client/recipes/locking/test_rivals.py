@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from coord.client import testing
-from tests.client.pairs import OURS
-from tests.client.waiting import is_taken, until_quiet
+from tests.client.support.exclusive_recipes import OURS
+from tests.client.support.waiting import is_taken, until_quiet
 
 IN_LAYOUTS = {
     f"{name} {layout}": partial(OURS[name], layout=layout)

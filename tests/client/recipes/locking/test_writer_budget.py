@@ -8,7 +8,7 @@ from coord.client.recipes._locking.writer_budget import (
     SHARED_BYTES,
     WriterBudget,
 )
-from tests.client.waiting import contenders, enter, until_quiet
+from tests.client.support.waiting import contenders, enter, until_quiet
 
 LONG = "/" + "x" * 2000
 """Ten writers at such a path fill the budget."""

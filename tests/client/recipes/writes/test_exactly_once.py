@@ -10,8 +10,8 @@ from coord import client
 from coord.client.recipes._writes import exactly_once
 from coord.client.znodes import new_marker
 from coord.wire.numbers import OpCode
-from tests.client import mishaps
-from tests.client.waiting import until_quiet
+from tests.client.support import fault_injection
+from tests.client.support.waiting import until_quiet
 
 pytestmark = pytest.mark.short
 
@@ -54,7 +54,7 @@ async def test_a_lost_reply_never_counts_twice(fake, zk, counter, kind, disturbe
         others += 1
         fake.tree.put("/c", b"%d" % (int(fake.tree["/c"].data or b"0") + 1))
 
-    for number, (name, mishap) in enumerate(mishaps.everywhere(WHILE_ADDING, kind), 1):
+    for number, (name, mishap) in enumerate(fault_injection.everywhere(WHILE_ADDING, kind), 1):
         mishap(fake)
         if expires:
             fake.before(OpCode.SYNC, lambda: fake.expire(zk.session.id))

@@ -1,4 +1,4 @@
-"""Our recipes that exclude somebody, for the tests that run each pair of recipes on one path."""
+"""The recipes that exclude other clients, for the tests that run each pair of them on one path."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import trio
 
 from coord.client import OPEN_ACL
-from tests.client.acls import ANN, MINE
-from tests.client.waiting import until_contended
+from tests.client.support.acls import ANN, MINE
+from tests.client.support.waiting import until_contended
 from tests.support.processes import PATIENCE_S, stretched, wait_for
 
 WAITS_S = 0.3

@@ -1,4 +1,4 @@
-"""Mishaps for tests: one at the n-th request, or one after the other from a seed."""
+"""Injects faults into the fake ensemble: at the n-th request, or at random from a seed."""
 
 import itertools
 import os
@@ -12,7 +12,7 @@ import trio
 from trio._core import _run
 
 from coord.wire.numbers import OpCode
-from tests.client.fake import Fake
+from tests.client.support.fake import Fake
 
 REQUESTS = (
     *(OpCode.CREATE2, OpCode.DELETE, OpCode.GET_DATA, OpCode.GET_CHILDREN2, OpCode.SET_DATA),
@@ -61,7 +61,7 @@ def make_repeatable(seed: int) -> random.Random:
 
 
 @attrs.define(eq=False)
-class Hunt:
+class FaultRun:
     """One run from a seed: clients at work amid mishaps; then all is healed, and must be right."""
 
     fake: Fake

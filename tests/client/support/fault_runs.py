@@ -1,6 +1,6 @@
-"""Clients at work while everything goes wrong: one seed is one run.
+"""Runs clients under random faults, then heals the faults and checks the result. A seed is one run.
 
-    python -m tests.client.hunts locks --rounds 100 --seed 0
+    python -m tests.client.support.fault_runs locks --rounds 100 --seed 0
 
 Connections break, requests and replies get lost, servers fall silent, are cut off from their leader
 or left alone, and sessions expire. Then all is healed, and it must be seen that:
@@ -12,7 +12,7 @@ work: every entry was finished exactly once, no two claims of it overlapped, eac
     outside at any moment (in odd seeds) nobody can be told before it happens: there claims may
     overlap, but only one can finish.
 requests: what a client said of a write was true, and it came through.
-watchers: see `tests.client.watchers`.
+watchers: see `tests.client.support.watcher_fault_run`.
 """
 
 import argparse
@@ -27,14 +27,14 @@ import trio.testing
 from trio._core import _run
 
 from coord import client
-from tests.client.cancelling import ephemerals
-from tests.client.fake import fake_ensemble
-from tests.client.mishaps import Hunt
-from tests.client.watchers import Watchers
+from tests.client.support.cancelling import ephemerals
+from tests.client.support.fake import fake_ensemble
+from tests.client.support.fault_injection import FaultRun
+from tests.client.support.watcher_fault_run import Watchers
 
 
 @attrs.define(eq=False)
-class Locks(Hunt):
+class Locks(FaultRun):
     LIMIT = 2
 
     readers: set[object] = attrs.field(factory=set)
@@ -114,7 +114,7 @@ class Locks(Hunt):
 
 
 @attrs.define(eq=False)
-class Work(Hunt):
+class Work(FaultRun):
     ENTRIES = 12
     PRODUCERS = 2
 
@@ -214,7 +214,7 @@ REFUSALS = (
 
 
 @attrs.define(eq=False)
-class Requests(Hunt):
+class Requests(FaultRun):
     """Tasks of one client, each with a znode of its own, so that it knows what must be there."""
 
     async def run(self) -> Counter[str]:
@@ -278,7 +278,9 @@ HUNTS = {"locks": Locks, "work": Work, "requests": Requests, "watchers": Watcher
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m tests.client.hunts", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.client.support.fault_runs", description=__doc__
+    )
     parser.add_argument("kind", choices=HUNTS)
     parser.add_argument("--rounds", type=int, default=100)
     parser.add_argument("--seed", type=int, default=0, help="the first seed")

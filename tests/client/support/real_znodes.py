@@ -1,4 +1,4 @@
-"""Somebody else's hand in the znodes of real servers, and what it finds: the fake's `tree`.
+"""Reads and changes znodes on real servers, as a second client.
 
 Everything here blocks until the servers have answered, so it takes no time on a test's clock.
 """
@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NoReturn
 
-from tests.client.tree import TIMEOUT_MS, Znodes
+from tests.client.support.fake_znodes import TIMEOUT_MS, Znodes
 from tests.support import frames
 from tests.support.probe import OPEN, ClosedError, Probe, RawReply, ResumableSession, remove_tree
 from tests.support.processes import PATIENCE_S

@@ -25,7 +25,7 @@ from coord import client
 from coord.client import blocking, testing
 from coord.client.threads import THREADS
 from coord.wire.numbers import OpCode
-from tests.client.service import Service
+from tests.client.support.sample_service import Service
 from tests.support.processes import PATIENCE_S
 
 SECONDS = 3.0

@@ -1,7 +1,7 @@
-"""The znodes of an ensemble, by somebody else's hand: what tests change there, and look at.
+"""Reads and changes the znodes of an ensemble directly, without the client under test.
 
 Here is that of the fake ensemble: a replica's real state, which no connection leads to. That of
-real servers is in `tests.client.hand`.
+real servers is in `tests.client.support.real_znodes`.
 """
 
 from collections.abc import Callable

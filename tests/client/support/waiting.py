@@ -12,12 +12,12 @@ import trio.testing
 
 from coord import client
 from coord.client import State
-from tests.client.fake import StagedEnsemble
+from tests.client.support.fake import StagedEnsemble
 
 Hold = AbstractAsyncContextManager[Any]
 
 UNTIL_QUIET: trio.lowlevel.RunVar[Callable[[], Awaitable[None]]] = trio.lowlevel.RunVar("quiet")
-"""How to wait where answers of real servers may be under way: see `tests.client.relay.Pace`."""
+"""How to wait where answers of real servers may be under way: see `relay.Pace`."""
 
 
 async def until_quiet() -> None:

@@ -1,4 +1,4 @@
-"""Tests for Trio's client, run with those for threads and for asyncio.
+"""Adapts the clients for threads and asyncio, so that tests for Trio's client can run on them.
 
 The test is a task of Trio, and so are its servers. What it asks of a client goes another way: a
 call is made by a thread, or by a loop in a thread, and comes back to this run of Trio.
@@ -55,7 +55,7 @@ class Way:
 
     def wrap(self, value: Any) -> Any:
         is_block = hasattr(type(value), self.flavour.names.get("__aenter__", "__aenter__"))
-        return Through(value, self) if isinstance(value, Remote) or is_block else value
+        return TrioAdapter(value, self) if isinstance(value, Remote) or is_block else value
 
 
 @attrs.frozen
@@ -71,7 +71,7 @@ class Detour(Way):
             return self.wrap(await trio.to_thread.run_sync(self.run, call))
 
 
-class Through:
+class TrioAdapter:
     """Something of another flavour that looks like Trio's."""
 
     def __init__(self, there: Any, way: Way) -> None:
@@ -163,7 +163,7 @@ def interrupting(way: Detour, number: int) -> Iterator[InterruptAt]:
         trio.lowlevel.remove_instrument(instrument)
 
 
-async def interrupted_at(way: Detour, number: int, attempt: Through) -> bool:
+async def interrupted_at(way: Detour, number: int, attempt: TrioAdapter) -> bool:
     """Enter and leave, interrupted at a checkpoint; return whether that came."""
     with interrupting(way, number) as instrument, suppress(way.interruption):
         async with attempt:
@@ -172,4 +172,4 @@ async def interrupted_at(way: Detour, number: int, attempt: Through) -> bool:
 
 
 def through(way: Detour, zk: client.Client) -> Any:
-    return Through(way.flavour.wrap(zk, way.thread), way)
+    return TrioAdapter(way.flavour.wrap(zk, way.thread), way)

@@ -1,4 +1,4 @@
-"""What the tests of configurations share: a small class of settings, and a release's state."""
+"""A small class of settings, and a reader of a release's state, for the tests of configurations."""
 
 import attrs
 

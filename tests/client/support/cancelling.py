@@ -12,8 +12,8 @@ import trio
 
 from coord import client
 from coord.wire.numbers import OpCode
-from tests.client.fake import Fake
-from tests.client.waiting import Hold, leave, until_quiet
+from tests.client.support.fake import Fake
+from tests.client.support.waiting import Hold, leave, until_quiet
 
 Attempt = Callable[[client.Client], Hold]
 """Makes what is tried, for one client."""

@@ -1,6 +1,6 @@
 """Watchers under random changes, while connections break, sessions expire and servers fall silent.
 
-    python -m tests.client.hunts watchers --rounds 100
+    python -m tests.client.support.fault_runs watchers --rounds 100
 
 Every state of a subtree must be one that the servers had; every event must be given, in order,
 unless a gap is named; at the end everybody must know the last state. In each third seed the servers
@@ -20,8 +20,8 @@ from coord.client.watches import Iteration
 from coord.operations.sessions import AttachRequest
 from coord.wire.numbers import AddWatchMode, EventType, OpCode
 from coord.wire.requests import AddWatchRequest
-from tests.client.mishaps import Hunt
-from tests.client.tree import TIMEOUT_MS, FakeZnodes
+from tests.client.support.fake_znodes import TIMEOUT_MS, FakeZnodes
+from tests.client.support.fault_injection import FaultRun
 from tests.operations.server import MachineClient
 
 ROOT = "/t"
@@ -160,7 +160,7 @@ class EventWitness(StateWitness):
 
 
 @attrs.define(eq=False)
-class Watchers(Hunt):
+class Watchers(FaultRun):
     """Watch, change and disturb; heal, and demand that everybody knows the last state."""
 
     witnesses: list[StateWitness] = attrs.field(factory=list)

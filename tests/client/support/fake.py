@@ -1,8 +1,8 @@
 """A small ensemble in memory that does what a test tells it to.
 
 `Fake.open_stream` takes the place of `trio.open_tcp_stream`. What its clients ask for is done by a
-replica's state machine (`tests.client.tree`); here are the connections, the sessions and the
-mishaps. What a test may have happen is in `StagedEnsemble`, for `tests.client.relay` does the same
+replica's state machine (`fake_znodes`); here are the connections, the sessions and the
+mishaps. What a test may have happen is in `StagedEnsemble`, for `relay` does the same
 with real servers.
 """
 
@@ -22,7 +22,7 @@ from coord.wire.errors import AuthFailed, NotReadOnly, SessionExpired, Unimpleme
 from coord.wire.frames import FrameError, encode_notification, encode_reply
 from coord.wire.numbers import OpCode, WatcherType, Xid
 from coord.wire.records import ConnectRequest, ConnectResponse
-from tests.client.tree import FakeZnodes, answered
+from tests.client.support.fake_znodes import FakeZnodes, answered
 from tests.operations.server import MachineClient
 
 

@@ -1,4 +1,4 @@
-"""Stands in for a hold that rests on a session."""
+"""A stand-in for a hold that depends on a session. It records when it was lost."""
 
 import attrs
 import trio
@@ -7,7 +7,7 @@ from coord.client.session import Prove
 
 
 @attrs.define(eq=False)
-class Rest:
+class StubHold:
     prove: Prove
     lost_at: float | None = None
 

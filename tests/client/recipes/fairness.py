@@ -15,8 +15,8 @@ import attrs
 import trio
 
 from coord import client
-from tests.client.fake import Fake
 from tests.client.recipes.crowds import DelayedLink, distant_clients
+from tests.client.support.fake import Fake
 
 READ_SECONDS = 0.001
 JUDGED_MIN = 8

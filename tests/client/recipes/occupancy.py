@@ -3,7 +3,7 @@
 import trio
 
 
-class Room:
+class Occupancy:
     """Who is inside, how many were at most, and the order in which they came."""
 
     def __init__(self):

@@ -1,4 +1,4 @@
-"""Programs of other libraries and releases that do as they are told."""
+"""Runs a program of another library or release, which answers each line of input with one line."""
 
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
@@ -7,7 +7,9 @@ from pathlib import Path
 
 
 @contextmanager
-def obedient(command: Sequence[str], folder: Path | None = None) -> Iterator[Callable[[str], str]]:
+def scripted_program(
+    command: Sequence[str], folder: Path | None = None
+) -> Iterator[Callable[[str], str]]:
     """Run a program that answers each line with one; gives what tells it a line."""
     with subprocess.Popen(
         command, cwd=folder, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE

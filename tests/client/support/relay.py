@@ -27,10 +27,10 @@ from coord.wire.errors import Unimplemented
 from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame, encode_reply
 from coord.wire.numbers import OpCode, Xid
 from coord.wire.records import ConnectRequest, ConnectResponse
-from tests.client.fake import StagedEnsemble, StagedMishap, StagedSession
-from tests.client.hand import SPUR_SECONDS, SPURS, RealZnodes, only_the_fake
-from tests.client.tree import TIMEOUT_MS
-from tests.client.waiting import UNTIL_QUIET
+from tests.client.support.fake import StagedEnsemble, StagedMishap, StagedSession
+from tests.client.support.fake_znodes import TIMEOUT_MS
+from tests.client.support.real_znodes import SPUR_SECONDS, SPURS, RealZnodes, only_the_fake
+from tests.client.support.waiting import UNTIL_QUIET
 from tests.support.probe import RefusedError, ResumableSession
 from tests.support.servers import ProcessEnsemble
 

@@ -1,4 +1,4 @@
-"""Tries a hold of the client for threads, beside the clients of other libraries."""
+"""Tries once to take a hold with the client for threads, and says whether it was taken."""
 
 import trio
 
