@@ -2,7 +2,9 @@
 
 try:
     from tests.client.support.fake import Fake
+    from tests.simulation.replica_switching import make_clients_switch
 except ModuleNotFoundError:
     from tests.client.fake import Fake
+    from tests.simulation.restless import make_clients_restless as make_clients_switch
 
-__all__ = ["Fake"]
+__all__ = ["Fake", "make_clients_switch"]

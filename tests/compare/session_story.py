@@ -11,8 +11,8 @@ from coord.client.client import running
 from coord.wire.errors import NoAuth, ThrottledOp
 from coord.wire.numbers import OpCode
 from coord.wire.pings import NO_PROOF, PROOF
+from tests.compare.older_revisions import make_clients_switch
 from tests.compare.story import Story
-from tests.simulation.restless import make_clients_restless
 
 PORTS = (1, 2, 3)
 PASSWORDS = (b"ann:1", b"ann:2", b"bob:1", b"bob:2")
@@ -27,7 +27,7 @@ class SessionStory(Story, client.Instrument):
         self.proves = rng.choice((["sync"], ["sync"], ["ping"], ["sync", "ping"]))
         self.servers.tree.put("/value", b"")
         if rng.random() < 0.25:
-            make_clients_restless(self.patch, Counter())
+            make_clients_switch(self.patch, Counter())
             self.patch.setattr(returning, "WAIT_SECONDS", (self.timeout / 8, self.timeout / 2))
             self.patch.setattr(returning, "POLL_SECONDS", 0.13)
         if rng.random() < 0.2:

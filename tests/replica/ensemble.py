@@ -8,7 +8,7 @@ from coord.wire.opcodes import OpCode
 from coord.wire.requests import AuthRequest
 from tests.replica.served import ServedClient
 from tests.simulation.ensemble import SimulatedEnsemble
-from tests.simulation.life import Life
+from tests.simulation.replica_process import ReplicaProcess
 
 
 class WakingClient(ServedClient):
@@ -35,7 +35,7 @@ class ServedEnsemble(SimulatedEnsemble):
         ensemble.run(2000)
         return ensemble
 
-    def __getitem__(self, number: int) -> Life:
+    def __getitem__(self, number: int) -> ReplicaProcess:
         life = self.hosts[number].life
         assert life is not None, f"replica {number} is down"
         return life

@@ -8,7 +8,7 @@ from coord.wire.requests import ReconfigRequest
 from tests.replica.disk_space import ROOMY
 from tests.replica.ensemble import ServedEnsemble, superuser
 from tests.replica.served import ServedClient
-from tests.simulation import stock
+from tests.simulation import checkpoints
 from tests.support.episodes import twice
 
 pytestmark = pytest.mark.costly
@@ -159,7 +159,7 @@ EPISODES = [
 
 @pytest.mark.parametrize("episode", EPISODES)
 def test_an_episode_leaves_nothing_behind(episode, monkeypatch):
-    monkeypatch.setattr(stock, "CHUNK_RECORDS", 1)
+    monkeypatch.setattr(checkpoints, "CHUNK_RECORDS", 1)
     ensemble = ServedEnsemble.led(3, flush_every=1)
     leader = ensemble.leader
     (follower, bystander) = ensemble.followers

@@ -20,7 +20,7 @@ from coord.replica.peers import snapshot_transfers
 from coord.wire.opcodes import OpCode
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.peers.greetings import hello
-from tests.simulation import stock
+from tests.simulation import checkpoints
 from tests.storage.samples import snapshot_named
 
 
@@ -84,7 +84,7 @@ def test_nothing_is_added_to_the_backlog_of_a_slow_link(ensemble):
 @pytest.fixture
 def with_trees(monkeypatch):
     """An ensemble that sends trees, in many chunks, and a follower that was stopped."""
-    monkeypatch.setattr(stock, "CHUNK_RECORDS", 1)
+    monkeypatch.setattr(checkpoints, "CHUNK_RECORDS", 1)
     monkeypatch.setattr(snapshot_transfers, "STANDSTILL_MS_MAX", 3000)
     ensemble = ServedEnsemble.led(3, flush_every=1)
     stopped = ensemble.followers[0]

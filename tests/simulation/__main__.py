@@ -21,8 +21,7 @@ import traceback
 from collections import Counter
 
 from tests.simulation.combinations import COMBINATIONS
-from tests.simulation.crashing import FATES
-from tests.simulation.impatience import ImpatientRun
+from tests.simulation.crashing_holders import FATES
 from tests.simulation.library import LibraryRun
 from tests.simulation.liveness.plan import COMBINATIONS as LIVENESS_COMBINATIONS
 from tests.simulation.liveness.plan import Fault
@@ -31,6 +30,7 @@ from tests.simulation.network import NAMES
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 from tests.simulation.sharding import ShardingRun
+from tests.simulation.timeouts import TimeoutsRun
 
 TRACE_LINES = 60
 LINE_LENGTH = 220
@@ -94,7 +94,7 @@ PARTS = {
     "library": LibraryRun,
     "reservations": ReservingRun,
     "shards": ShardingRun,
-    "timeouts": ImpatientRun,
+    "timeouts": TimeoutsRun,
     "liveness": LivenessRun,
 }
 ON_SLOW_LINKS = {"Piece", "Padding", "PaddingReply", "TrialRequest", "TrialReply"}

@@ -22,7 +22,7 @@ from tests.simulation.clock import MS
 from tests.simulation.history import Request
 from tests.simulation.invariants import require
 from tests.simulation.plan import draw_quorums, with_fast
-from tests.simulation.roll import MemberDisk, Roll
+from tests.simulation.voter_disks import MemberDisk, VoterDisks
 
 CREDENTIAL = b"super:secret"
 REPLICAS_MAX = 8
@@ -57,7 +57,9 @@ class Administrator(SimulatedClient):
         if not world.invariants.sequence:
             # The first entry, perhaps in no log yet, names the disks that promised.
             founders = range(1, world.plan.voters + 1)
-            roll = Roll(world.system, frozenset((n, world.hosts[n].disk.disk_id) for n in founders))
+            roll = VoterDisks(
+                world.system, frozenset((n, world.hosts[n].disk.disk_id) for n in founders)
+            )
             if not (roll.elects(whole) and roll.replicates(whole)):
                 return False
         return all(self._outlasts(each, whole) for each in configurations)
@@ -244,7 +246,7 @@ def _ids(text: bytes) -> Iterator[int]:
 def _can_go_on(configuration: Configuration, whole: set[MemberDisk]) -> bool:
     """Whether these disks can elect and replicate."""
     try:
-        roll = Roll.of(configuration)
+        roll = VoterDisks.of(configuration)
     except QuorumError:
         return True  # it is refused
     return roll.elects(whole) and roll.replicates(whole)

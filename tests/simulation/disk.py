@@ -13,7 +13,7 @@ from coord.consensus.log import LogEntry, LogPosition, follows, position_after
 from coord.storage.errors import DamagedEntry, DamagedTree, DiskFull
 from coord.virtual.disk import MemoryDisk
 from tests.simulation.invariants import require
-from tests.simulation.tree import Image
+from tests.simulation.tree_image import TreeImage
 
 
 class Crash(Exception):  # noqa: N818 - named for what happens
@@ -169,7 +169,7 @@ class ReplicaDisk(HostDisk):
         super().__init__(disk_id)
         self.start = first_start
         self.tree = "tree.1"
-        self.images: dict[str, Image] = {"tree.1": Image()}
+        self.images: dict[str, TreeImage] = {"tree.1": TreeImage()}
         self.distrust = False
         """The named tree must not be used: another one has to come from the leader."""
         self.configuration = b""
@@ -263,14 +263,14 @@ class ReplicaDisk(HostDisk):
         """Whether the log is whole without it."""
         return self.base.index == 0 or bool(self.configuration)
 
-    def flush(self, name: str, image: Image) -> None:
+    def flush(self, name: str, image: TreeImage) -> None:
         """A tree is flushed: of what is committed, and durable in this log."""
         if name == self.tree:
             known = self.base.index <= image.point.index <= self.last_index
             require(known, "11: a tree is flushed that is beside the log")
             self.images[name] = image
 
-    def check_fit(self) -> Image:
+    def check_fit(self) -> TreeImage:
         """The tree, which meets the log, as at every start."""
         image = self.images[self.tree]
         point = image.point

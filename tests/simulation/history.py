@@ -15,7 +15,7 @@
 29. If a handshake, ping, sync or write that was sent at t succeeds, the session does not time out
     before t + T, less 1% for the drift of clocks. T is the timeout that the client was last told.
     A local session is exempt once a handshake at another replica has ended it: it owns nothing.
-    Every kind of run checks this: see `promises`.
+    Every kind of run checks this: see `session_promises`.
 30. Replies come in the order of requests.
 31. At no time do two clients have reason to believe that they hold the lock.
 32. In the end every replica holds the model's tree, and no session of a client that is gone.
@@ -51,7 +51,7 @@ from tests.simulation.access import NOBODY, STEADY, WRITE, AccessHistory, Login,
 from tests.simulation.clock import DRIFT_PPM_MAX, MS
 from tests.simulation.invariants import SLACK_US, Violation, require
 from tests.simulation.model import Model, ModelError
-from tests.simulation.roll import differences
+from tests.simulation.voter_disks import differences
 
 WRITES = {
     OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.DELETE,

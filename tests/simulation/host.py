@@ -7,9 +7,9 @@ from coord.replica.peers.links import RemovedError
 from coord.storage.errors import DamagedEntry, DamagedTree, StorageError
 from tests.simulation.clock import DRIFT_PPM_MAX, MS, HostClock
 from tests.simulation.disk import Crash, ReplicaDisk
-from tests.simulation.files import FileDisk
 from tests.simulation.invariants import require
-from tests.simulation.life import Life
+from tests.simulation.real_storage import FileDisk
+from tests.simulation.replica_process import ReplicaProcess
 
 ROUND_US = 200
 """How long a round of the loop takes: what comes meanwhile is handled together in the next."""
@@ -24,14 +24,14 @@ class Host:
         """Members and quorums, as its file has them."""
         self.port = 1
         self.clock = self._new_clock()
-        self.life: Life | None = None
+        self.life: ReplicaProcess | None = None
         self.paused_until = 0
         self.slow_until = 0
         self._disk_stalled_until = 0
         self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         self._is_due = False
         self._busy_until = 0
-        self._alarm: tuple[Life, int] | None = None
+        self._alarm: tuple[ReplicaProcess, int] | None = None
         """Who sleeps, and until when by its clock."""
 
     def _new_disk(self) -> ReplicaDisk | FileDisk:
@@ -123,7 +123,9 @@ class Host:
 
     # -------------------------------------------------------------------------- its rounds
 
-    def input(self, life: Life, handler: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+    def input(
+        self, life: ReplicaProcess, handler: Callable[..., None], arguments: tuple[Any, ...]
+    ) -> None:
         """Something has come for a life: it is handled in the next round."""
         if self.life is life:
             self._inbox.append((handler, arguments))
@@ -139,24 +141,24 @@ class Host:
         at = max(at, self.paused_until)
         self.world.timeline.after(at - self.world.timeline.now, self._round, self.life)
 
-    def _keep_ticking(self, life: Life) -> None:
+    def _keep_ticking(self, life: ReplicaProcess) -> None:
         has_alarm = self._alarm is not None and self._alarm[0] is life
         if self.life is life and not has_alarm:
             self.wake_after(0)
             self.world.timeline.after(life.replica.tick_every_ms * MS, self._keep_ticking, life)
 
-    def _set_alarm(self, life: Life) -> None:
+    def _set_alarm(self, life: ReplicaProcess) -> None:
         due_ms = max(life.replica.due_ms, life.replica.now_ms + 1)
         if self._alarm != (life, due_ms):
             self._alarm = life, due_ms
             delay_us = self.clock.true_us(due_ms) + 1 - self.world.timeline.now
             self.world.timeline.after(max(0, delay_us), self._ring, self._alarm)
 
-    def _ring(self, alarm: tuple[Life, int]) -> None:
+    def _ring(self, alarm: tuple[ReplicaProcess, int]) -> None:
         if alarm is self._alarm and alarm[0] is self.life:
             self.wake_after(0)
 
-    def _round(self, life: Life | None) -> None:
+    def _round(self, life: ReplicaProcess | None) -> None:
         self._is_due = False
         if life is None or self.life is not life:
             if self.life is not None and self._inbox:
@@ -184,7 +186,7 @@ class Host:
             self._note_failure(error)
         self._busy_until = self.world.timeline.now + ROUND_US
 
-    def _crash_in_effects(self, life: Life) -> None:
+    def _crash_in_effects(self, life: ReplicaProcess) -> None:
         """What was handed to the system before the crash goes out, as far as it got."""
         self.world.counts["fault crash between effects"] += 1
         for pipe in life.connections.values():
@@ -211,7 +213,9 @@ class Host:
         """The disk begins with what was staged."""
         self.world.timeline.after(self.disk_us(), self._commit, self.life, commit, done)
 
-    def _commit(self, life: Life, commit: Callable[[], None], done: Callable[[None], None]) -> None:
+    def _commit(
+        self, life: ReplicaProcess, commit: Callable[[], None], done: Callable[[None], None]
+    ) -> None:
         if self.life is not life:
             return
         try:

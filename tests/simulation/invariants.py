@@ -37,7 +37,7 @@ from coord.consensus.log import EntryKind, LogEntry, LogPosition
 from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
 from coord.consensus.role import RoleName
 from coord.replica.messages import BarrierReply, BarrierRequest, decode
-from tests.simulation.roll import MemberDisk, Roll
+from tests.simulation.voter_disks import MemberDisk, VoterDisks
 
 _ACK = Struct(">qqqq")  # epoch, disk_id, stored, gathered
 _HEARTBEAT_REPLY = Struct(">qqqqqq")  # epoch, round, sent_ms, disk_id, stored, gathered
@@ -70,7 +70,7 @@ class Invariants:
         self._counts = counts
         self._named: dict[tuple[int, int], int] = {}
         self._holders: dict[int, set[MemberDisk]] = {}
-        self._rolls: tuple[Roll, ...] = ()
+        self._rolls: tuple[VoterDisks, ...] = ()
         """Those whose quorums the entry needs that is applied next."""
         self._has_votes = False
         self._leaders: dict[int, object] = {}
@@ -114,7 +114,7 @@ class Invariants:
         self.digests.append(digest)
         entry = self.entries[point.chain]
         if entry.kind == EntryKind.CONFIGURATION:
-            self._rolls = (*self._rolls[-1:], Roll.of(Configuration.decode(entry.payload)))
+            self._rolls = (*self._rolls[-1:], VoterDisks.of(Configuration.decode(entry.payload)))
         holders = self._holders.get(point.chain, set())
         stored = all(roll.commits(holders) for roll in self._rolls)
         require(stored, f"5: entry {index} is applied, but stored only by {sorted(holders)}")

@@ -2,7 +2,7 @@
 
 A few clients run one of the `programs`, each in Trio or asyncio. Meanwhile replicas lose power, and
 connections break or fall silent. Then the faults end, and a new client checks what is stored.
-At last, two new workers try to take one job: see `skipping`. Most runs with many replicas leave
+At last, two new workers try to take one job: see `single_tries`. Most runs with many replicas leave
 that out, to save time.
 """
 
@@ -33,12 +33,12 @@ from coord.operations import recent_changes
 from coord.state.genesis import Settings
 from coord.storage import snapshots
 from coord.wire.requests import IntroduceRequest
-from tests.simulation import crashing, lockouts, programs
+from tests.simulation import crashing_holders, lockouts, programs
 from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.clock import MS
 from tests.simulation.combinations import COMBINATIONS, combined
 from tests.simulation.device import Devices
-from tests.simulation.evicting import Evicting
+from tests.simulation.evicted_holders import Evicting
 from tests.simulation.faults import Nemesis
 from tests.simulation.flavours import (
     SECOND,
@@ -63,11 +63,11 @@ from tests.simulation.plan import (
     with_fast,
     with_placement,
 )
-from tests.simulation.promises import ConnectionTap, SessionEnds
-from tests.simulation.refusals import Refusals
-from tests.simulation.restless import make_clients_restless
+from tests.simulation.replica_switching import make_clients_switch
 from tests.simulation.run import RECOVERY_MS, Run
-from tests.simulation.skipping import Skipping
+from tests.simulation.session_promises import ConnectionTap, SessionEnds
+from tests.simulation.single_tries import Skipping
+from tests.simulation.taken_checker import TakenChecker
 from tests.simulation.world import World
 
 PROGRAMS = (
@@ -79,7 +79,7 @@ PROGRAMS = (
     programs.Adding,
     programs.Caching,
     programs.Tailing,
-    crashing.Crashing,
+    crashing_holders.Crashing,
     programs.Releasing,
 )
 CHANGE_SECONDS = 5
@@ -290,7 +290,7 @@ class LibraryWorld(World):
         super().__init__(plan, is_traced=is_traced)
         self.clock = TimelineClock(self.timeline)
         self.session_ends = SessionEnds(self)
-        self.refusals = Refusals(self.counts, self.excuses)
+        self.refusals = TakenChecker(self.counts, self.excuses)
         self.renewed_at = 0.0
         """When a write to the term of a lease was last applied, in seconds."""
         self.counts.update(f"seeds: {name}" for name, has in COMBINATIONS.items() if has(plan))
@@ -379,7 +379,7 @@ class LibraryRun(Run):
             patch.setattr(recent_changes, "REPLY_BYTES", 1)  # replies end within transactions
             patch.setattr(logging.root.manager, "disable", logging.WARNING)
             if seed // len(PROGRAMS) % 2:
-                make_clients_restless(patch, world.counts)
+                make_clients_switch(patch, world.counts)
             with Devices.mounted(patch.setattr) as world.devices:
                 try:
                     yield patch

@@ -31,7 +31,7 @@ class SimulatedLog(WritableLog):
     def stage(
         self, persists: Sequence[Persist], trim_to: int | None = None, configuration: bytes = b""
     ) -> bool:
-        """`Stock` trims this log, whenever a write has become durable."""
+        """`SimulatedCheckpoints` trims this log, whenever a write has become durable."""
         cuts = any(each.snapshot or each.truncate_after is not None for each in persists)
         if self.under_way and (cuts or self._is_alone):
             return False

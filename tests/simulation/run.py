@@ -7,7 +7,7 @@ from coord.state.record import STAT_SIZE
 from tests.simulation.faults import Nemesis
 from tests.simulation.invariants import Violation, require
 from tests.simulation.plan import Plan, draw_protocol_plan
-from tests.simulation.recent import check_changes
+from tests.simulation.recent_changes import check_changes
 from tests.simulation.world import World
 
 RECOVERY_MS = 30_000

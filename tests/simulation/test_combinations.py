@@ -6,16 +6,16 @@ from coord.consensus.node import Node
 from coord.replica.peers.links import Links
 from tests.simulation.combinations import COMBINATIONS
 from tests.simulation.device import needs_device
-from tests.simulation.impatience import ImpatientRun
 from tests.simulation.invariants import Violation
 from tests.simulation.library import LibraryRun
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.sharding import ShardingRun
+from tests.simulation.timeouts import TimeoutsRun
 
 pytestmark = needs_device
 
 
-@pytest.mark.parametrize("kind", [LibraryRun, ReservingRun, ShardingRun, ImpatientRun])
+@pytest.mark.parametrize("kind", [LibraryRun, ReservingRun, ShardingRun, TimeoutsRun])
 def test_each_kind_of_run_draws_each_combination_often(kind):
     plans = [kind.draw_plan(seed) for seed in range(1000, 1300)]
     for name, has in COMBINATIONS.items():

@@ -5,7 +5,6 @@ import pytest
 
 from coord.replica.clients import hidden_events
 from tests.simulation.device import needs_device
-from tests.simulation.impatience import ImpatientRun
 from tests.simulation.library import PROGRAMS, LibraryRun
 from tests.simulation.liveness.limits import Limit
 from tests.simulation.liveness.plan import Fault, draw_liveness_plan
@@ -14,6 +13,7 @@ from tests.simulation.plan import Faults, access_only_plan
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 from tests.simulation.sharding import ShardingRun
+from tests.simulation.timeouts import TimeoutsRun
 from tests.support.commands import run_python
 
 
@@ -113,7 +113,7 @@ def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
 @needs_device
 @pytest.mark.parametrize("seed", [1, 4, 9, 15])
 def test_callers_that_time_out_or_are_cancelled_leave_no_znode_and_lose_no_entry(seed):
-    run = ImpatientRun.of(seed)
+    run = TimeoutsRun.of(seed)
     run.to_the_end()
     assert run.world.counts["a caller times out"] > 0 < run.world.counts["premise 76"]
 
@@ -129,7 +129,7 @@ def test_no_shard_has_two_holders_and_each_gets_an_owner_after_the_faults(seed):
 
 
 @needs_device
-@pytest.mark.parametrize("kind", [LibraryRun, ImpatientRun, ShardingRun])
+@pytest.mark.parametrize("kind", [LibraryRun, TimeoutsRun, ShardingRun])
 def test_clients_come_back_after_a_dropped_password_and_a_revoked_grant(kind):
     run = kind.of(102)
     run.to_the_end()

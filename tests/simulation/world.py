@@ -15,6 +15,7 @@ from coord.state.permissions import digest_id
 from coord.virtual.process import leader_among
 from coord.virtual.timeline import Timeline
 from tests.simulation.access import STEADY
+from tests.simulation.access_administrator import TEAMS, AccessAdministrator
 from tests.simulation.administrator import CREDENTIAL, Administrator
 from tests.simulation.client import SimulatedClient
 from tests.simulation.clock import MS
@@ -22,11 +23,10 @@ from tests.simulation.device import Devices
 from tests.simulation.history import ObservedHistory
 from tests.simulation.host import Host
 from tests.simulation.invariants import Invariants
-from tests.simulation.life import Life
 from tests.simulation.network import SimulatedNetwork
 from tests.simulation.plan import CONGESTION_TICKS_MAX, Faults, Plan
-from tests.simulation.promises import SessionEnds
-from tests.simulation.warden import TEAMS, Warden
+from tests.simulation.replica_process import ReplicaProcess
+from tests.simulation.session_promises import SessionEnds
 from tests.simulation.workload import LOCK, USERS, Workload
 
 SYNCS_MAX = 40
@@ -44,7 +44,7 @@ class World:
     devices: Devices
     session_ends: SessionEnds | None = None
     """Set where clients are real, so that `history` does not follow the log."""
-    life_class = Life
+    life_class = ReplicaProcess
     network_class = SimulatedNetwork
 
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
@@ -82,7 +82,9 @@ class World:
         for _ in range(plan.clients):
             self.add_client()
         self.administrator = Administrator(self) if plan.faults.change else None
-        self.warden = Warden(self) if plan.faults.access and not plan.has_files else None
+        self.warden = (
+            AccessAdministrator(self) if plan.faults.access and not plan.has_files else None
+        )
 
     @property
     def replicas(self) -> tuple[int, ...]:

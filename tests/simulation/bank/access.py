@@ -7,7 +7,7 @@ from coord.operations.grant_checks import check_read, check_write
 from coord.operations.sessions import ExpireRequest, Internal
 from coord.replica.clients.connections import Connection
 from tests.simulation.bank.sessions import a_late_handshake_silences_a_lagging_replica
-from tests.simulation.life import Life
+from tests.simulation.replica_process import ReplicaProcess
 
 LAX = 2
 """The id of the replica that the planted bugs make skip its permission checks."""
@@ -37,9 +37,9 @@ def a_watch_outlives_its_grant(patch: pytest.MonkeyPatch) -> None:
 
 def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
     """Expire a removed user's session at once, instead of blocking it until its timeout."""
-    kept = Life.__init__
+    kept = ReplicaProcess.__init__
 
-    def initialise(life: Life, host: object) -> None:
+    def initialise(life: ReplicaProcess, host: object) -> None:
         kept(life, host)
         submit = life.clients.origin.submit
 
@@ -51,7 +51,7 @@ def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
 
         life.clients.origin.submit = end
 
-    patch.setattr(Life, "__init__", initialise)
+    patch.setattr(ReplicaProcess, "__init__", initialise)
 
 
 def a_removal_passes_a_lock_on_at_once(patch: pytest.MonkeyPatch) -> None:

@@ -13,19 +13,21 @@ from coord.consensus.log import HardState
 from coord.consensus.messages import Ack
 from coord.consensus.node import Node
 from coord.replica.rounds import Rounds
+from tests.simulation.checkpoints import SimulatedCheckpoints
 from tests.simulation.disk import ReplicaDisk
-from tests.simulation.life import Life
 from tests.simulation.logs import SimulatedLog
-from tests.simulation.stock import Stock
+from tests.simulation.replica_process import ReplicaProcess
 
 
-def _forget_promises(patch: pytest.MonkeyPatch, is_forgotten: Callable[[Life, int], bool]) -> None:
+def _forget_promises(
+    patch: pytest.MonkeyPatch, is_forgotten: Callable[[ReplicaProcess, int], bool]
+) -> None:
     kept = SimulatedLog.stage
 
     def stage(log: SimulatedLog, persists: list[Persist], *trimming: object) -> bool:
         return kept(log, [_forgetful(log._life, each) for each in persists], *trimming)
 
-    def _forgetful(life: Life, each: Persist) -> Persist:
+    def _forgetful(life: ReplicaProcess, each: Persist) -> Persist:
         hard = each.hard
         if hard is None or not is_forgotten(life, hard.promised):
             return each
@@ -87,28 +89,28 @@ def current_epoch_before_the_history(patch: pytest.MonkeyPatch) -> None:
 
 
 def uncommitted_tail_applied_at_restart(patch: pytest.MonkeyPatch) -> None:
-    kept = Stock.recovered_hard
+    kept = SimulatedCheckpoints.recovered_hard
 
-    def recovered_hard(stock: Stock, applied_index: int) -> HardState:
+    def recovered_hard(stock: SimulatedCheckpoints, applied_index: int) -> HardState:
         return attrs.evolve(
             kept(stock, applied_index), commit_index=stock._life.host.disk.last_index
         )
 
-    patch.setattr(Stock, "recovered_hard", recovered_hard)
+    patch.setattr(SimulatedCheckpoints, "recovered_hard", recovered_hard)
 
 
 def damaged_entries_taken_for_missing(patch: pytest.MonkeyPatch) -> None:
     """A log that ends where the first entry cannot be read takes that for its end."""
     patch.setattr(Journal, "owed", property(lambda _journal: None))
-    kept = Stock.recovered_hard
+    kept = SimulatedCheckpoints.recovered_hard
 
-    def recovered_hard(stock: Stock, applied_index: int) -> HardState:
+    def recovered_hard(stock: SimulatedCheckpoints, applied_index: int) -> HardState:
         disk = stock._life.host.disk
         commit_index = min(disk.hard.commit_index, disk.last_index)
         disk.hard = attrs.evolve(disk.hard, commit_index=commit_index)
         return kept(stock, applied_index)
 
-    patch.setattr(Stock, "recovered_hard", recovered_hard)
+    patch.setattr(SimulatedCheckpoints, "recovered_hard", recovered_hard)
 
 
 def histories_compared_by_the_last_entry(patch: pytest.MonkeyPatch) -> None:

@@ -15,7 +15,7 @@ from coord.operations.slices import BUDGET
 from coord.quorums import parse
 from coord.replica import rounds
 from coord.replica.clients.origin import OvertakenError
-from tests.simulation import crashing, programs
+from tests.simulation import crashing_holders, programs
 from tests.simulation.bank import (
     access,
     changes,
@@ -141,10 +141,10 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     client.a_lease_counts_from_the_reply: _runs(programs.Leasing),
     client.a_session_is_proved_from_the_reply: _runs(programs.Locking),
     client.a_lost_hold_cancels_nothing: _runs(programs.Locking),
-    client.any_close_is_trusted: _runs(crashing.Crashing),
-    client.the_close_of_a_proxy_is_trusted: _runs(crashing.Crashing),
-    client.a_living_client_closes_in_order: _runs(crashing.Crashing),
-    client.an_export_leaves_the_lifeline_armed: _runs(crashing.Crashing),
+    client.any_close_is_trusted: _runs(crashing_holders.Crashing),
+    client.the_close_of_a_proxy_is_trusted: _runs(crashing_holders.Crashing),
+    client.a_living_client_closes_in_order: _runs(crashing_holders.Crashing),
+    client.an_export_leaves_the_lifeline_armed: _runs(crashing_holders.Crashing),
     client.a_guard_guards_nothing: _runs(programs.Locking),
     client.a_waiter_does_not_watch_its_own_znodes: _three_run_for_election,
     client.a_fence_forgets_its_token: _runs(programs.Fencing),

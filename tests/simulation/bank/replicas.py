@@ -26,29 +26,31 @@ from coord.replica.clients.session_endings import Endings
 from coord.replica.peers.links import RollbackDetector
 from coord.replica.session_expiry import SessionExpiry
 from coord.wire.numbers import EventType, OpCode, Permission
-from tests.simulation.life import Life
 from tests.simulation.pipe import ClientPipe
+from tests.simulation.replica_process import ReplicaProcess
 
 _BUNDLE = Struct(">BIQII")
 _ATTACHMENT = Struct(">I")
 
 
-def _change_effects(patch: pytest.MonkeyPatch, change: Callable[[Life, Effects], Effects]) -> None:
+def _change_effects(
+    patch: pytest.MonkeyPatch, change: Callable[[ReplicaProcess, Effects], Effects]
+) -> None:
     """Let something else reach a replica than what its consensus hands over."""
-    kept = Life.__init__
+    kept = ReplicaProcess.__init__
 
-    def initialise(life: Life, host: object) -> None:
+    def initialise(life: ReplicaProcess, host: object) -> None:
         kept(life, host)
         take_effects = life.node.take_effects
         life.node.take_effects = lambda: change(life, take_effects())  # type: ignore[method-assign]
 
-    patch.setattr(Life, "__init__", initialise)
+    patch.setattr(ReplicaProcess, "__init__", initialise)
 
 
 def _rewrite_entries(patch: pytest.MonkeyPatch, rewrite) -> None:  # type: ignore[no-untyped-def]
     """Let replicas apply something else than what was committed, all of them alike."""
 
-    def change(life: Life, effects: Effects) -> Effects:
+    def change(life: ReplicaProcess, effects: Effects) -> Effects:
         # One at a time: what an entry is rewritten to depends on the state before it.
         entries = tuple(
             attrs.evolve(entry, payload=rewrite(life.clients.machine, entry.payload))
@@ -172,21 +174,21 @@ def watches_set_again_from_now_on(patch: pytest.MonkeyPatch) -> None:
 
 def a_snapshot_installed_under_live_watches(patch: pytest.MonkeyPatch) -> None:
     """Connections are not closed when the tree is replaced: they are out of sight at that time."""
-    install = Life.install
+    install = ReplicaProcess.install
 
-    def hide(life: Life, effects: Effects) -> Effects:
+    def hide(life: ReplicaProcess, effects: Effects) -> Effects:
         if effects.install is not None:
             life.hidden = life.clients.connections
             life.clients.connections = set()
         return effects
 
-    def install_blind(life: Life) -> StateMachine:
+    def install_blind(life: ReplicaProcess) -> StateMachine:
         # A replica that reloads its state has none to hide.
         life.clients.connections = life.__dict__.pop("hidden", life.clients.connections)
         return install(life)
 
     _change_effects(patch, hide)
-    patch.setattr(Life, "install", install_blind)
+    patch.setattr(ReplicaProcess, "install", install_blind)
 
 
 def watch_events_for_who_may_not_read(patch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,7 @@ from tests.simulation.access import change_of, credential_of
 from tests.simulation.administrator import CREDENTIAL
 from tests.simulation.flavours import SECOND
 from tests.simulation.liveness.server import CLIENT_PORT, ip_of, replica_at
-from tests.simulation.promises import ConnectionTap
+from tests.simulation.session_promises import ConnectionTap
 from tests.simulation.tcp import Machine, Socket
 
 PROGRAM: ContextVar[str] = ContextVar("program", default="a program")

@@ -7,7 +7,7 @@ import trio
 
 from tests.simulation.flavours import SECOND
 from tests.simulation.liveness.clients import PROGRAM, ClientMachine
-from tests.simulation.liveness.deaths import STEP_S, Deaths
+from tests.simulation.liveness.dying_holders import STEP_S, DyingHolders
 from tests.simulation.liveness.plan import RELINK_S, Fault
 from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.tcp import SEGMENT_BYTES
@@ -16,7 +16,7 @@ OUTAGE_SHARE_MAX = 1 / 5
 
 
 class RecurringFault:
-    def __init__(self, world: LivenessWorld, deaths: Deaths) -> None:
+    def __init__(self, world: LivenessWorld, deaths: DyingHolders) -> None:
         """Choose the victim, and stop the replica that is to be down. Some replica must lead."""
         self._world = world
         self._plan = plan = world.plan

@@ -2,14 +2,14 @@
 
 Under the lasting faults that `plan` states:
 
-90. No hold is lost. `deaths` names the causes for which a doomed holder may lose its own.
+90. No hold is lost. `dying_holders` names the causes for which a doomed holder may lose its own.
 91. No program's session expires.
 92. Every write of a program is answered within the plan's bound. At the end every program writes.
 93. No election but a hand-over begins while data keep arriving in both directions between the
     leader and a replication quorum: see `elections`.
 94. While a line is narrow, every holder's watch shows each change within WATCH_BOUND_S.
 
-Under the recurring faults too, with T as the dead holder's session timeout (see `deaths`):
+Under the recurring faults too, with T as the dead holder's session timeout (see `dying_holders`):
 
 95. The waiter behind a dead holder enters within 3T and two ticks, and within T + 1 s if there is
     no fault. The time counts from the death or the last election. It counts from the fault's end
@@ -51,7 +51,7 @@ from tests.simulation.liveness.clients import (
     client_log_in,
     put_clients_on_tcp,
 )
-from tests.simulation.liveness.deaths import Deaths
+from tests.simulation.liveness.dying_holders import DyingHolders
 from tests.simulation.liveness.faults import FaultInjector
 from tests.simulation.liveness.lossy_leader import LossyLeader
 from tests.simulation.liveness.narrow_line import NarrowLine
@@ -76,7 +76,7 @@ class LivenessRun(Run):
         super().__init__(plan, is_traced=is_traced)
         rng = random.Random(f"events {plan.seed}")
         self._programs = Programs(self.world, rng)
-        self._deaths = Deaths(self.world)
+        self._deaths = DyingHolders(self.world)
         injector = INJECTORS.get(plan.fault, FaultInjector)
         self._injector = injector(self.world, self._programs, rng)
 

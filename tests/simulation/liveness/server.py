@@ -18,7 +18,7 @@ from coord.status.four_letter_words import _isro
 from coord.status.status import _mode
 from coord.virtual.process import ConnectionEnd
 from coord.wire.address import Address
-from tests.simulation.life import Life
+from tests.simulation.replica_process import ReplicaProcess
 from tests.simulation.tcp import CLIENT_HELLO_BYTES, SERVER_HELLO_BYTES, Socket, TcpNetwork
 
 CLIENT_PORT = 2181
@@ -136,7 +136,7 @@ class TcpConnection(ConnectionEnd):
         """Nothing is left to do: the network closes the sockets of a process that has ended."""
 
 
-class ServerLife(Life):
+class ServerLife(ReplicaProcess):
     """One process of a replica. It listens and dials while `serve` runs."""
 
     def __init__(self, host) -> None:

@@ -7,7 +7,7 @@ import trio
 
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariants import require
-from tests.simulation.liveness.deaths import Deaths
+from tests.simulation.liveness.dying_holders import DyingHolders
 from tests.simulation.liveness.faults import FaultInjector
 from tests.simulation.liveness.limits import Limit
 from tests.simulation.liveness.programs import Programs
@@ -18,7 +18,7 @@ AFTER_ELECTION_S = 3
 
 
 class StalledDisks(FaultInjector):
-    def __init__(self, world: LivenessWorld, programs: Programs, deaths: Deaths) -> None:
+    def __init__(self, world: LivenessWorld, programs: Programs, deaths: DyingHolders) -> None:
         super().__init__(world, programs, random.Random(f"stalled disks {world.plan.seed}"))
         self._stall = world.plan.disk_stall
         self._deaths = deaths

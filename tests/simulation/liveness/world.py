@@ -13,7 +13,7 @@ from tests.simulation.liveness.elections import Elections
 from tests.simulation.liveness.hand_overs import HandOvers
 from tests.simulation.liveness.plan import DELAYS_MS, LivenessPlan
 from tests.simulation.liveness.server import ServerLife
-from tests.simulation.promises import SessionEnds
+from tests.simulation.session_promises import SessionEnds
 from tests.simulation.tcp import Line, Machine, TcpNetwork
 from tests.simulation.world import World
 

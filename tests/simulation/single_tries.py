@@ -1,7 +1,7 @@
-"""Two new workers that skip a job if it is taken. They run after the faults of the replicas.
+"""Two new workers that try a lock once, and skip the job if it is taken. They run after the faults.
 
 Their callers begin before the first session, during reconnects, and behind an unsent release.
-Invariant 60 of refusals.py applies. In addition:
+Invariant 60 of taken_checker.py applies. In addition:
 
 61. Without faults, simultaneous single tries at a free lock or lease let one caller in. While it
     holds, all others get `Taken`.
@@ -15,7 +15,7 @@ from functools import partial
 
 from coord import client
 from tests.simulation.invariants import require
-from tests.simulation.refusals import NAME_LETTERS, NESTED
+from tests.simulation.taken_checker import NAME_LETTERS, NESTED
 
 PATH = "/job"
 SESSION_SECONDS = 10

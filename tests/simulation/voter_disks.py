@@ -1,4 +1,4 @@
-"""The roll of a configuration: whose disks it counts, and which of them are a quorum."""
+"""The disks of a configuration's voters, and which sets of those disks are a quorum."""
 
 from collections.abc import Iterator, Set
 
@@ -13,14 +13,14 @@ MemberDisk = tuple[int, int]
 
 
 @attrs.frozen
-class Roll:
+class VoterDisks:
     """It knows nothing of how the code under test counts."""
 
     system: QuorumSystem
     disks: frozenset[MemberDisk]
 
     @classmethod
-    def of(cls, configuration: Configuration) -> "Roll":
+    def of(cls, configuration: Configuration) -> "VoterDisks":
         """That of a configuration; raises QuorumError."""
         voters = [m for m in configuration.members if m.role == MemberRole.VOTER]
         system = parse(configuration.quorums, [m.id for m in voters])

@@ -41,7 +41,7 @@ class Succession:
     has_passed: bool = False
 
 
-class Deaths:
+class DyingHolders:
     def __init__(self, world: LivenessWorld) -> None:
         self._world = world
         self._plan = world.plan

@@ -199,7 +199,7 @@ class FileLog(SimulatedLog):
         self._log.note()
 
 
-class FileStock(Checkpoints):
+class FileCheckpoints(Checkpoints):
     """The real log and `Checkpointer` of one life, with limits that a short run reaches."""
 
     def __init__(self, life) -> None:

@@ -1,4 +1,4 @@
-"""One life of a replica: the real one and its real `Rounds`, put together as the server does it."""
+"""A replica's process until it ends: the real replica and `Rounds`, wired as in the server."""
 
 from coord import jute
 from coord.consensus.effects import Persist
@@ -12,11 +12,11 @@ from coord.replica.messages import MemberAddresses
 from coord.replica.rounds import Rounds
 from coord.state.store import Store
 from coord.virtual.process import VirtualProcess
+from tests.simulation.checkpoints import SimulatedCheckpoints
 from tests.simulation.disk import Crash
-from tests.simulation.files import FileStock
 from tests.simulation.logs import SimulatedLogWriter
 from tests.simulation.network import QueuedEnd
-from tests.simulation.stock import Stock
+from tests.simulation.real_storage import FileCheckpoints
 
 GATHER_US = 1000
 """While writes are gathered, the loop comes again after this time."""
@@ -29,7 +29,7 @@ HAND_OVERS = {
 """Maps a phrase in a replica's log messages to the coverage counter that it increments."""
 
 
-class Life(VirtualProcess):
+class ReplicaProcess(VirtualProcess):
     """One process of a replica, which may crash between any two effects."""
 
     def __init__(self, host) -> None:
@@ -46,7 +46,7 @@ class Life(VirtualProcess):
         self._away_ms = 0
         self._crash_share = world.faults.crash_in_effects
         world.counts["premise 14"] += 1
-        self.stock = FileStock(self) if plan.has_files else Stock(self)
+        self.stock = FileCheckpoints(self) if plan.has_files else SimulatedCheckpoints(self)
         recovered = self.stock.recovered()
         super().__init__(
             ReplicaSettings(

@@ -10,7 +10,7 @@ from coord.client._network.near_servers import NearServers
 from coord.client._session import returning
 
 
-class RestlessServers(NearServers):
+class SwitchingServers(NearServers):
     """Always recommends moving to another replica, even one that is down or has no leader."""
 
     may_have_better_server = True
@@ -34,7 +34,9 @@ class RestlessServers(NearServers):
         self._counts["client moved"] += 1
 
 
-def make_clients_restless(patch: pytest.MonkeyPatch, counts: Counter) -> None:
-    patch.setattr("coord.client.client.servers_for", lambda *given: RestlessServers(*given, counts))
+def make_clients_switch(patch: pytest.MonkeyPatch, counts: Counter) -> None:
+    patch.setattr(
+        "coord.client.client.servers_for", lambda *given: SwitchingServers(*given, counts)
+    )
     patch.setattr(returning, "WAIT_SECONDS", (0.02, 0.3))
     patch.setattr(returning, "DOUBLINGS_MAX", 0)

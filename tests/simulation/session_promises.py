@@ -1,4 +1,4 @@
-"""Checks the promise of sessions (invariant 29 of `history`) for clients of the real library.
+"""Checks that the real client's sessions last as long as promised (invariant 29 of `history`).
 
 The check trusts neither side. It reads the promises from the bytes of each connection, and the ends
 of sessions from the state after each entry.

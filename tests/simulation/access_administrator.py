@@ -1,4 +1,4 @@
-"""The super user who changes users, grants and the mode of access while the ensemble serves."""
+"""A super user who changes users, grants and the access mode while the ensemble serves."""
 
 from coord.wire.numbers import OpCode, UserAction
 from coord.wire.requests import ReconfigRequest
@@ -12,7 +12,7 @@ PATHS = ("/", "/a", "/a", "/b", "/b", "/c", "/k", "/a/0", "/c/1")
 MODES = ("closed", "closed", "closed", "warn", "open")
 
 
-class Warden(SimulatedClient):
+class AccessAdministrator(SimulatedClient):
     def __init__(self, world) -> None:
         self._serial = 0
         super().__init__(world, 0, (CREDENTIAL,))

@@ -1,4 +1,4 @@
-"""Compares each `Taken` with the znodes that the servers had.
+"""Checks each `Taken` error against the znodes that the servers had during the call.
 
 60. `Taken` is true: during the call, the servers had a znode of another client, or one of this
     client that had not been released or withdrawn. After a lockout, the znodes of the client's
@@ -75,7 +75,7 @@ class Contender:
         return "60, a refused delete" if self.is_delete_refused else "60, a locked-out session"
 
 
-class Refusals(Audience):
+class TakenChecker(Audience):
     """Applies the log to a tree of its own, and notes when each contender was deleted."""
 
     def __init__(self, counts: Counter[str], excuses: Counter[str]) -> None:

@@ -1,4 +1,4 @@
-"""Rule 37 of `history`: what a replica answers to CHANGES is what the model has."""
+"""Checks a replica's answers to CHANGES against the model (invariant 37 of `history`)."""
 
 from collections import defaultdict
 

@@ -1,4 +1,4 @@
-"""The log and the trees of one life on the disk model: flushes, trimming and transfers."""
+"""A replica's checkpoints on the disk model: flushes of the tree, log trimming and snapshots."""
 
 from collections.abc import Callable
 
@@ -10,13 +10,13 @@ from coord.replica.peers.snapshot_transfers import TransferBrokenError
 from coord.replica.rounds_interface import Checkpoints
 from coord.state.store import Store
 from tests.simulation.logs import SimulatedLog
-from tests.simulation.tree import Image
+from tests.simulation.tree_image import TreeImage
 
 CHUNK_RECORDS = 8
 
 
-class Stock(Checkpoints):
-    """The driver's half of storage and of transfers. `FileStock` does the same with real files."""
+class SimulatedCheckpoints(Checkpoints):
+    """The driver's half of storage and of transfers. `FileCheckpoints` uses real files instead."""
 
     def __init__(self, life) -> None:
         self._life = life
@@ -28,13 +28,13 @@ class Stock(Checkpoints):
         self._unflushed_bytes = self._frozen_bytes = 0
         """The entries that stand for the memtable, and the part that the present flush covers."""
         self._is_flushing = False
-        self._waiting: tuple[int, Image] | None = None
+        self._waiting: tuple[int, TreeImage] | None = None
         """A frozen tree, and the log write that must be durable before it is flushed."""
 
     def recovered(self) -> RecoveredState:
         disk = self._life.host.disk
         counts = self._life.host.world.counts
-        image = Image(configuration=disk.configuration)
+        image = TreeImage(configuration=disk.configuration)
         if not disk.distrust:
             image = disk.check_fit()
             counts["premise 10"] += 1
@@ -79,7 +79,7 @@ class Stock(Checkpoints):
         if self._waiting is None and not self._is_flushing and self._is_due():
             self._unflushed = 0
             self._frozen_bytes = self._unflushed_bytes
-            image = Image.of(life.replica.machine.store, applied, configuration)
+            image = TreeImage.of(life.replica.machine.store, applied, configuration)
             self._waiting = (handed_out, image)
         if self._waiting is not None and self._waiting[0] <= self._stored:
             image = self._waiting[1]
@@ -93,7 +93,7 @@ class Stock(Checkpoints):
         is_half_full = 0 < plan.memtable_bytes_max < 2 * self._unflushed_bytes
         return is_half_full or self._unflushed >= plan.flush_every
 
-    def _flushed(self, name: str, image: Image) -> None:
+    def _flushed(self, name: str, image: TreeImage) -> None:
         self._is_flushing = False
         self._unflushed_bytes -= self._frozen_bytes
         self._life.host.disk.flush(name, image)
@@ -145,7 +145,7 @@ class Stock(Checkpoints):
 
 
 class Export:
-    def __init__(self, life, image: Image) -> None:
+    def __init__(self, life, image: TreeImage) -> None:
         self.point: LogPosition = image.point
         self.configuration = image.configuration
         self._life = life
@@ -167,7 +167,7 @@ class Import:
     def __init__(self, life, name: str) -> None:
         self.name = name
         self._life = life
-        self._image = Image()
+        self._image = TreeImage()
         self._number = 0
         self._is_abandoned = False
 

@@ -1,4 +1,4 @@
-"""Trees as they lie on a disk, and as they travel between replicas in checksummed chunks."""
+"""A flushed tree on the disk model, and the checksummed chunks in which replicas transfer it."""
 
 import random
 from struct import Struct
@@ -21,7 +21,7 @@ _POINT = Struct(">qqQ")
 
 
 @attrs.define
-class Image:
+class TreeImage:
     """A flushed tree; records and rows bear checksums of their own."""
 
     point: LogPosition = ORIGIN
@@ -31,7 +31,7 @@ class Image:
     rows: dict[tuple[int, bytes], bytes] = attrs.field(factory=dict)
 
     @classmethod
-    def of(cls, store: Store, point: LogPosition, configuration: bytes) -> "Image":
+    def of(cls, store: Store, point: LogPosition, configuration: bytes) -> "TreeImage":
         image = cls(point, configuration)
         paths = [b"/"] if store.get(b"/") is not None else []
         for path in paths:

@@ -1,7 +1,7 @@
-"""Callers of every recipe that queues, who time out and are cancelled at any step.
+"""The run `timeouts`: callers of every recipe that queues time out, or are cancelled at any step.
 
 Each client has several callers at once. The invariants 50, 51, 55 and 59 of programs.py apply,
-and so does 60 of refusals.py. In addition:
+and so does 60 of taken_checker.py. In addition:
 
 75. A call enters its block or raises at most 1 s after its timeout, or a single try's 10 s.
 76. Once the faults have ended, no znode of a caller stays, although its session lives.
@@ -22,7 +22,7 @@ from tests.simulation.combinations import combined
 from tests.simulation.library import LibraryRun, draw_library_plan
 from tests.simulation.plan import Faults, Plan
 from tests.simulation.programs import CONVERGENCE_SECONDS, LEASE_SECONDS, Queueing
-from tests.simulation.refusals import NAME_LETTERS, NESTED
+from tests.simulation.taken_checker import NAME_LETTERS, NESTED
 
 RECIPES = {
     "lock": lambda zk, **how: zk.lock("/a", **how),
@@ -215,7 +215,7 @@ class Impatient(Queueing):
         self.require(not dead, f"77: {dead} have died")
 
 
-class ImpatientRun(LibraryRun):
+class TimeoutsRun(LibraryRun):
     """Every tenth seed has claims with one attempt, and neither faults nor cancellations."""
 
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
