@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 import attrs
 
-from benchmarks.bulk import write_znodes
+from benchmarks.bulk_znodes import write_znodes
 from tests.ensemble.support.load_under_kills import LoadUnderKills
 from tests.support.processes import wait_for
 from tests.support.runs import ensemble_of, options

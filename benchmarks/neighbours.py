@@ -16,9 +16,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from benchmarks import hogs
+from benchmarks import neighbour_loads
 from benchmarks.ensemble import TICK_MS
-from benchmarks.trial import SESSION_MS, Trial
+from benchmarks.neighbour_run import SESSION_MS, NeighbourRun
 from coord.client import ZooKeeperError
 from tests.support.probe import ClosedError
 from tests.support.runs import KINDS, options, print_version
@@ -30,10 +30,10 @@ from tests.support.servers import (
 )
 
 
-class HogRow(NamedTuple):
+class LoadRow(NamedTuple):
     """One line of the table."""
 
-    load: Callable[[Trial, int], None]
+    load: Callable[[NeighbourRun, int], None]
     size: int
     about: str
     """What is done; the size goes between the braces."""
@@ -41,19 +41,21 @@ class HogRow(NamedTuple):
 
 
 ROWS = {
-    "ephemerals": HogRow(hogs.ephemerals, 100_000, "a session with {} ephemerals ends"),
-    "sets": HogRow(hogs.deep_sets, 1000, "1,000 sets below {} levels and a quota"),
-    "creates": HogRow(hogs.deep_creates, 3000, "1,000 creates below {} levels"),
-    "unfinished": HogRow(hogs.unfinished, 300, "{} unfinished requests of 1 MB"),
-    "makepath": HogRow(hogs.makepath, 1000, "makepath with {} levels"),
-    "search": HogRow(hogs.search, 1_000_000, "the console searches {} children", ["coord"]),
-    "shell": HogRow(hogs.shell, 20_000, "ls -R, setAcl -R, deleteall of {} znodes"),
-    "import": HogRow(hogs.importing, 300_000, "import of {} znodes", ["coord"]),
-    "fan-out": HogRow(hogs.fan_out, 100, "5,000 changes for {} recursive watchers"),
-    "crowd": HogRow(hogs.crowd, 1500, "one set for {} watchers"),
-    "pipelines": HogRow(hogs.pipelines, 12, "{} pipelines of 20,000 reads"),
-    "quota": HogRow(hogs.quota, 900_000, "a quota on {} znodes, 20 times"),
-    "watches": HogRow(hogs.watches, 3_456_000, "{} watches come and go"),
+    "ephemerals": LoadRow(neighbour_loads.ephemerals, 100_000, "a session with {} ephemerals ends"),
+    "sets": LoadRow(neighbour_loads.deep_sets, 1000, "1,000 sets below {} levels and a quota"),
+    "creates": LoadRow(neighbour_loads.deep_creates, 3000, "1,000 creates below {} levels"),
+    "unfinished": LoadRow(neighbour_loads.unfinished, 300, "{} unfinished requests of 1 MB"),
+    "makepath": LoadRow(neighbour_loads.makepath, 1000, "makepath with {} levels"),
+    "search": LoadRow(
+        neighbour_loads.search, 1_000_000, "the console searches {} children", ["coord"]
+    ),
+    "shell": LoadRow(neighbour_loads.shell, 20_000, "ls -R, setAcl -R, deleteall of {} znodes"),
+    "import": LoadRow(neighbour_loads.importing, 300_000, "import of {} znodes", ["coord"]),
+    "fan-out": LoadRow(neighbour_loads.fan_out, 100, "5,000 changes for {} recursive watchers"),
+    "crowd": LoadRow(neighbour_loads.crowd, 1500, "one set for {} watchers"),
+    "pipelines": LoadRow(neighbour_loads.pipelines, 12, "{} pipelines of 20,000 reads"),
+    "quota": LoadRow(neighbour_loads.quota, 900_000, "a quota on {} znodes, 20 times"),
+    "watches": LoadRow(neighbour_loads.watches, 3_456_000, "{} watches come and go"),
 }
 """The largest come last: what they leave behind slows no other row at ZooKeeper."""
 COLUMNS = {
@@ -104,11 +106,11 @@ def line(title: str, figures: Mapping[str, float]) -> str:
     return f"  {title:<10}" + "".join(f"{cell:>12}" for cell in cells).rstrip()
 
 
-def run(row: HogRow, size: int, servers: HostingServers) -> bool:
+def run(row: LoadRow, size: int, servers: HostingServers) -> bool:
     """Print the line of one kind of servers. Return False if coord has failed."""
     is_coord = servers.kind == "coord"
     try:
-        with Trial(servers.ensemble) as trial:
+        with NeighbourRun(servers.ensemble) as trial:
             row.load(trial, size)
     except FAILURES as error:
         print(f"  {servers.kind:<10}fails: {error!r}", flush=True)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import attrs
 
-from benchmarks.bulk import read_znodes, write_znodes
+from benchmarks.bulk_znodes import read_znodes, write_znodes
 from benchmarks.workloads import VALUE_BYTES
 from tests.support.probe import ClosedError, Probe
 from tests.support.processes import wait_for

@@ -71,7 +71,7 @@ class Clients(ExitStack):
         for flavour in FLAVOURS:
             self._start(flavour, self._program("application", flavour))
         # The installation need not have kazoo.
-        self._start("outsiders", self._program("outsiders", python=sys.executable))
+        self._start("other_clients", self._program("other_clients", python=sys.executable))
         self.require_progress()
         self._restart_misplaced()
         self._start("rival", self._program("rival"))
@@ -100,7 +100,7 @@ class Clients(ExitStack):
     def _misplaced(self) -> list[str]:
         """Name the programs that have too few connections to the sick replica."""
         sick = self._plan.sick
-        wanted = dict.fromkeys(("backup", "gateway", "elect", "writers", "outsiders"), 1)
+        wanted = dict.fromkeys(("backup", "gateway", "elect", "writers", "other_clients"), 1)
         for flavour in FLAVOURS:
             wanted[flavour] = sum(role.replica == sick for role in self._plan.roles(flavour))
         found = self._servers.network.connections_to(sick)

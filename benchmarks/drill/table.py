@@ -10,8 +10,8 @@ import traceback
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from benchmarks.drill.course import run_row
 from benchmarks.drill.network import network_missing
+from benchmarks.drill.row_runner import run_row
 from benchmarks.drill.rows import ROWS
 from benchmarks.drill.verdict import LIMITS_S, failures, longest_waits
 from tests.support.runs import options

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from benchmarks import plot
-from benchmarks.papers import clouds, failures, links, processes, slides, windows
+from benchmarks.papers import failures, fast_path, links, processes, slides, synchronous_clients
 from benchmarks.papers.findings import Finding
 
 BENCHMARKS: dict[str, tuple[Callable[[], Finding], ...]] = {
@@ -19,11 +19,11 @@ BENCHMARKS: dict[str, tuple[Callable[[], Finding], ...]] = {
     "B2": (links.smaller_quorums,),
     "B3": (links.variable_links,),
     "B4": (links.slow_followers,),
-    "B5": (clouds.contended_znode, processes.seven_clients),
-    "B6": (clouds.one_disk_less, processes.one_client),
-    "B7": (clouds.columns,),
+    "B5": (synchronous_clients.contended_znode, processes.seven_clients),
+    "B6": (synchronous_clients.one_disk_less, processes.one_client),
+    "B7": (synchronous_clients.columns,),
     "B8": (failures.leader_killed,),
-    "B9": (windows.without_the_leader, processes.sites_apart),
+    "B9": (fast_path.without_the_leader, processes.sites_apart),
 }
 
 

@@ -1,8 +1,8 @@
 """B5, B6 and B9 again, on real processes: what the simulated time may hide.
 
-The messages between them take 1 ms and an exponential part of 3 ms on average, as in `clouds`; for
-B9 they take 25 ms. Both ensembles stand from the beginning, and take turns: what else the machine
-does meets both.
+The messages between them take 1 ms and an exponential part of 3 ms on average, as in
+`synchronous_clients`; for B9 they take 25 ms. Both ensembles stand from the beginning, and take
+turns: what else the machine does meets both.
 """
 
 import argparse

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from benchmarks import neighbours
-from benchmarks.trial import Trial
+from benchmarks.neighbour_run import NeighbourRun
 from tests.support.servers import PATIENT_MS
 
 
@@ -27,7 +27,7 @@ def servers():
 @pytest.mark.parametrize("name", neighbours.ROWS)
 def test_each_row_measures_all_of_its_figures(name, servers):
     row = neighbours.ROWS[name]
-    with Trial(servers.ensemble) as trial:
+    with NeighbourRun(servers.ensemble) as trial:
         row.load(trial, max(1, row.size // 1000))
     assert trial.figures["took_s"] > 0
     assert trial.figures["megabytes"] > 0

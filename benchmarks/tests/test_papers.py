@@ -3,7 +3,7 @@
 import pytest
 
 from benchmarks.papers import main
-from benchmarks.papers.windows import meet
+from benchmarks.papers.fast_path import meet
 
 
 def test_the_leader_decides_a_collision_and_tells_the_voters() -> None:

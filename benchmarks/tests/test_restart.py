@@ -5,7 +5,7 @@ A part of what `python -m benchmarks restart` shows with a million, and with a c
 
 from mmap import PROT_READ, mmap
 
-from benchmarks.bulk import write_znodes
+from benchmarks.bulk_znodes import write_znodes
 from benchmarks.restart import looked_at, restart, tree_file
 from coord.storage.lmdb_pages import meta_pages
 from coord.storage.tree import CHECKED_BYTES_MAX

@@ -9,12 +9,12 @@ import sys
 import pytest
 
 from benchmarks import uses
-from benchmarks.uses import evidence
-from benchmarks.uses.crew import Failed
+from benchmarks.uses import round_counters
+from benchmarks.uses.client_processes import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
+from benchmarks.uses.measurement import Figure
 from benchmarks.uses.rates import passed_share
 from benchmarks.uses.rows import BARE, PLAIN, WRITES
-from benchmarks.uses.stage import Figure
 from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.processes import REPOSITORY, stretched
 
@@ -99,11 +99,13 @@ def test_the_cost_of_tls_and_of_a_timeout_is_printed_for_every_flavour(tmp_path)
 
 
 def test_the_slowest_rounds_of_watchers_are_listed_with_what_took_the_time():
-    parts = [{evidence.CLIENTS: 40, evidence.SERVERS: 10, evidence.OTHERS: 57}]
-    parts += [{evidence.COLLECTING: 15}] * 2
-    rest = dict.fromkeys(evidence.COLUMNS, 0)
-    rounds = [evidence.round_of([rest, {evidence.WAIT: ms}, *parts]) for ms in (900, 100, 200)]
-    median, slowest = (line.split() for line in evidence.table_of(rounds)[2:])
+    parts = [{round_counters.CLIENTS: 40, round_counters.SERVERS: 10, round_counters.OTHERS: 57}]
+    parts += [{round_counters.COLLECTING: 15}] * 2
+    rest = dict.fromkeys(round_counters.COLUMNS, 0)
+    rounds = [
+        round_counters.round_of([rest, {round_counters.WAIT: ms}, *parts]) for ms in (900, 100, 200)
+    ]
+    median, slowest = (line.split() for line in round_counters.table_of(rounds)[2:])
     assert (median[:2], slowest) == (
         ["3", "200"],
         ["1", "900", "0", "40", "30", "10", "7", "0", "0"],

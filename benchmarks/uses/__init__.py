@@ -30,10 +30,10 @@ import attrs
 
 from benchmarks import ensemble, etcd
 from benchmarks.uses import rates, servers
-from benchmarks.uses.crew import Failed
+from benchmarks.uses.client_processes import Failed
 from benchmarks.uses.libraries import Coord, Kazoo, PeerLibrary
+from benchmarks.uses.measurement import Figure, Setup
 from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, TIMES, UseRow, comparison
-from benchmarks.uses.stage import Figure, UseStage
 from tests.support.machine import NotCompiled
 from tests.support.postgres import PostgresServer, postgres_missing
 from tests.support.servers import ProcessEnsemble, zookeeper_missing
@@ -93,7 +93,7 @@ def warm_up(zookeeper: ProcessEnsemble, seconds: float) -> None:
         ensemble.measure(zookeeper, ensemble.Row(load, 8, 100), warm_up=0, seconds=seconds / 6)
     for locks, count in ((rates.own_locks, 100), (rates.one_lock, 4)):
         with suppress(Failed):  # the rows report what fails
-            locks(UseStage(zookeeper, Kazoo, seconds / 3, 1), count)
+            locks(Setup(zookeeper, Kazoo, seconds / 3, 1), count)
 
 
 def measure(
@@ -108,7 +108,7 @@ def measure(
     failures: dict[str, str] = {}
     for _ in range(options.rounds if row.unit == RATE else 1):
         for label, (way, library) in ways.items():
-            stage = UseStage(standing[library.server], library, options.seconds, options.samples)
+            stage = Setup(standing[library.server], library, options.seconds, options.samples)
             try:
                 if label not in failures:
                     rounds[label].append(way(stage, count_of(row, options)))

@@ -19,10 +19,10 @@ from pathlib import Path
 from time import monotonic as now
 from typing import Any, Final
 
-from benchmarks.uses.crew import Failed
+from benchmarks.uses.client_processes import Failed
+from benchmarks.uses.latencies import REST_S, figure_of
 from benchmarks.uses.libraries import LASTING_S, Address, Block, Heard, PeerLibrary
-from benchmarks.uses.stage import Figure, UseStage
-from benchmarks.uses.waits import REST_S, figure_of
+from benchmarks.uses.measurement import Figure, Setup
 from tests.support.gateways import GatewayProcess
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 
@@ -164,7 +164,7 @@ def _json(fields: object) -> bytes:
 
 @contextmanager
 def _connected(
-    stage: UseStage, addresses: Sequence[Address]
+    stage: Setup, addresses: Sequence[Address]
 ) -> Iterator[tuple[list[HttpClient], list[ServerProcess]]]:
     """Yield a client for each of the servers' addresses, and the gateways in between."""
     kind = stage.library
@@ -199,7 +199,7 @@ def _wait_until_idle(gateways: Sequence[ServerProcess]) -> None:
     wait_for(are_idle, "the gateways are idle")
 
 
-def locks(stage: UseStage, _count: int) -> Figure:
+def locks(stage: Setup, _count: int) -> Figure:
     """Measure how many times per second one client acquires and releases a lock."""
     with _connected(stage, stage.addresses(1)) as ([client], gateways):
         block = client.lock(stage.name)
@@ -219,7 +219,7 @@ def locks(stage: UseStage, _count: int) -> Figure:
     return Figure(count / seconds, {who: 1e6 * each / count for who, each in used_s.items()})
 
 
-def last_waiter(stage: UseStage, count: int) -> Figure:
+def last_waiter(stage: Setup, count: int) -> Figure:
     """Time from a write until the value reaches the last waiter's socket, without parsing."""
     waits = []
     with _connected(stage, stage.addresses(1 + count)) as ([writer, *waiters], gateways):
@@ -239,7 +239,7 @@ def last_waiter(stage: UseStage, count: int) -> Figure:
     return figure_of(waits[1:])
 
 
-def memory(stage: UseStage, _count: int) -> Figure:
+def memory(stage: Setup, _count: int) -> Figure:
     """Measure a gateway's peak memory while many long polls each wait for a different znode."""
     with _connected(stage, stage.addresses(1) * (1 + WAITING)) as ([writer, *waiters], [gateway]):
         writer.put(stage.name, b"")

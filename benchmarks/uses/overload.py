@@ -15,9 +15,9 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
-from benchmarks.uses.crew import Crew, Failed, Report, crew_of
+from benchmarks.uses.client_processes import ClientProcesses, Failed, Report, start_processes
 from benchmarks.uses.libraries import Coord, PeerLibrary
-from benchmarks.uses.stage import Figure, UseStage
+from benchmarks.uses.measurement import Figure, Setup
 from tests.support.machine import slow_links
 from tests.support.processes import reserve_ports
 
@@ -98,7 +98,7 @@ def _arrivals(start: float, offered: float, seconds: float) -> list[float]:
     return [start + (each + chance.random()) / offered for each in range(round(offered * seconds))]
 
 
-def _next_load(crew: Crew, seconds: float) -> tuple[float, float]:
+def _next_load(crew: ClientProcesses, seconds: float) -> tuple[float, float]:
     """Let the processes offer their next load; return the holds a second, and the longest wait."""
     start = now()
     crew.tell(start)
@@ -107,7 +107,7 @@ def _next_load(crew: Crew, seconds: float) -> tuple[float, float]:
     return counted / seconds, max((each.answered - each.asked for each in calls), default=0)
 
 
-def goodput(stage: UseStage, processes: int) -> Figure:
+def goodput(stage: Setup, processes: int) -> Figure:
     """Return the lowest goodput at the judged loads, in per cent of the library's own capacity."""
     seconds = LENGTH * stage.seconds
 
@@ -123,7 +123,10 @@ def goodput(stage: UseStage, processes: int) -> Figure:
     [port] = reserve_ports(1)
     [(_, replica)] = stage.addresses(1)
     parts = [partial(part, number) for number in range(processes)]
-    with slow_links(stage.servers.folder, DELAY_MS, {port: replica}), crew_of(parts) as crew:
+    with (
+        slow_links(stage.servers.folder, DELAY_MS, {port: replica}),
+        start_processes(parts) as crew,
+    ):
         crew.hear()
         capacity, _ = _next_load(crew, seconds)
         rates, waits = zip(*[_next_load(crew, seconds) for _ in LOADS], strict=True)

@@ -16,10 +16,10 @@ from typing import Any, NamedTuple
 
 import trio
 
-from benchmarks.uses.bare import ENDINGS, BareLock
-from benchmarks.uses.crew import Failed, Part, Report, crew_of
+from benchmarks.uses.bare_lock import ENDINGS, BareLock
+from benchmarks.uses.client_processes import Failed, Part, Report, start_processes
 from benchmarks.uses.libraries import Address, PeerLibrary
-from benchmarks.uses.stage import Figure, UseStage
+from benchmarks.uses.measurement import Figure, Setup
 from coord import client
 
 WARM_UP_SHARE = 0.25
@@ -105,22 +105,22 @@ def writing(library: PeerLibrary, name: str) -> Step:
     return step
 
 
-def own_locks(stage: UseStage, threads: int) -> Figure:
+def own_locks(stage: Setup, threads: int) -> Figure:
     """Threads of one process take a lock each."""
     return _of_one_process(stage, threads, taking)
 
 
-def own_znodes(stage: UseStage, threads: int) -> Figure:
+def own_znodes(stage: Setup, threads: int) -> Figure:
     """Measure the baseline for `own_locks`: each thread creates and deletes its own znodes."""
     return _of_one_process(stage, threads, creating)
 
 
-def own_writes(stage: UseStage, threads: int) -> Figure:
+def own_writes(stage: Setup, threads: int) -> Figure:
     """The two writes of `own_locks` alone, without the listing and the recipe."""
     return _of_one_process(stage, threads, creating_three)
 
 
-def one_lock(stage: UseStage, processes: int, *, is_bare: bool = False) -> Figure:
+def one_lock(stage: Setup, processes: int, *, is_bare: bool = False) -> Figure:
     """Processes take the same lock; raises `Failed` if two have held it at once."""
     step = partial(taking, body_s=BODY_S, is_bare=is_bare)
     parts = [_threads(stage, at, [stage.name], step) for at in stage.addresses(processes)]
@@ -129,7 +129,7 @@ def one_lock(stage: UseStage, processes: int, *, is_bare: bool = False) -> Figur
     return figure
 
 
-def one_writer(stage: UseStage, _processes: int) -> Figure:
+def one_writer(stage: Setup, _processes: int) -> Figure:
     """Measure the baseline for `one_lock`: sequential writes, one for each lock handover."""
     return _of_one_process(stage, 1, writing)
 
@@ -145,7 +145,7 @@ def passed_share(holders: Sequence[Sequence[Span]]) -> float:
     return passes / max(1, len(holds) - 1)
 
 
-def task_locks(stage: UseStage, tasks: int) -> Figure:
+def task_locks(stage: Setup, tasks: int) -> Figure:
     """Trio tasks of one client take a lock each."""
 
     async def step(zk: client.Client, name: str) -> None:
@@ -155,7 +155,7 @@ def task_locks(stage: UseStage, tasks: int) -> Figure:
     return _run(stage, [_tasks(stage, tasks, step)])[0]
 
 
-def task_znodes(stage: UseStage, tasks: int) -> Figure:
+def task_znodes(stage: Setup, tasks: int) -> Figure:
     """Measure the baseline for `task_locks`: each task creates and deletes its own znodes."""
 
     async def step(zk: client.Client, name: str) -> None:
@@ -164,7 +164,7 @@ def task_znodes(stage: UseStage, tasks: int) -> Figure:
     return _run(stage, [_tasks(stage, tasks, step)])[0]
 
 
-def task_writes(stage: UseStage, tasks: int) -> Figure:
+def task_writes(stage: Setup, tasks: int) -> Figure:
     """The two writes of `task_locks` alone, without the listing and the recipe."""
 
     async def step(zk: client.Client, name: str) -> None:
@@ -173,15 +173,13 @@ def task_writes(stage: UseStage, tasks: int) -> Figure:
     return _run(stage, [_tasks(stage, tasks, step)])[0]
 
 
-def _of_one_process(
-    stage: UseStage, threads: int, step: Callable[[PeerLibrary, str], Step]
-) -> Figure:
+def _of_one_process(stage: Setup, threads: int, step: Callable[[PeerLibrary, str], Step]) -> Figure:
     names = [f"{stage.name}-{number}" for number in range(threads)]
     return _run(stage, [_threads(stage, stage.addresses(1)[0], names, step)])[0]
 
 
-def _run(stage: UseStage, parts: Sequence[Part]) -> tuple[Figure, list[StepsDone]]:
-    with crew_of(parts) as crew:
+def _run(stage: Setup, parts: Sequence[Part]) -> tuple[Figure, list[StepsDone]]:
+    with start_processes(parts) as crew:
         crew.hear()
         begin = now() + WARM_UP_SHARE * stage.seconds
         end = begin + stage.seconds
@@ -205,7 +203,7 @@ def _growth(clock: Callable[[], float], begin: float, end: float) -> float:
 
 
 def _threads(
-    stage: UseStage,
+    stage: Setup,
     address: Address,
     names: Sequence[str],
     step_of: Callable[[PeerLibrary, str], Step],
@@ -231,7 +229,7 @@ def _threads(
     return part
 
 
-def _tasks(stage: UseStage, tasks: int, step: TaskStep) -> Part:
+def _tasks(stage: Setup, tasks: int, step: TaskStep) -> Part:
     host, port = stage.addresses(1)[0]
     names = [f"{stage.name}-{number}" for number in range(tasks)]
     spans: list[Span] = []

@@ -6,10 +6,10 @@ from functools import partial
 
 import trio
 
-from benchmarks.uses.crew import Failed, Report, crew_of
+from benchmarks.uses.client_processes import Failed, Report, start_processes
+from benchmarks.uses.latencies import REST_S, figure_of, now
 from benchmarks.uses.libraries import SESSION_S_MAX, Address
-from benchmarks.uses.stage import Figure, Measure, UseStage
-from benchmarks.uses.waits import REST_S, figure_of, now
+from benchmarks.uses.measurement import Figure, Measure, Setup
 from tests.support.processes import PATIENCE_S
 
 PROCESSES = 4
@@ -19,13 +19,15 @@ PROCESSES = 4
 def of_files(files: int) -> Measure:
     """Measure from the commit that changes all `files`, of 100 bytes each, to the last object."""
 
-    def last_reader(stage: UseStage, readers: int) -> Figure:
+    def last_reader(stage: Setup, readers: int) -> Figure:
         at = stage.addresses(readers)
         shares = [share for first in range(PROCESSES) if (share := at[first::PROCESSES])]
         waits = []
-        with crew_of([partial(_publish, stage, at[0], files)]) as writer:
+        with start_processes([partial(_publish, stage, at[0], files)]) as writer:
             writer.hear()
-            with crew_of([partial(_run_readers, stage, files, each) for each in shares]) as crew:
+            with start_processes(
+                [partial(_run_readers, stage, files, each) for each in shares]
+            ) as crew:
                 crew.hear()
                 for number in range(1, 1 + stage.samples):
                     crew.tell(number)
@@ -37,7 +39,7 @@ def of_files(files: int) -> Measure:
     return last_reader
 
 
-def _publish(stage: UseStage, address: Address, files: int, report: Report) -> None:
+def _publish(stage: Setup, address: Address, files: int, report: Report) -> None:
     paths = [f"{stage.name}/file-{number}.json" for number in range(files)]
     with stage.connect(address) as library:
         library.handle.put_many(dict.fromkeys(paths, b"%-100d" % 0))
@@ -49,11 +51,11 @@ def _publish(stage: UseStage, address: Address, files: int, report: Report) -> N
                 began = now()
 
 
-def _run_readers(stage: UseStage, files: int, addresses: Sequence[Address], report: Report) -> None:
+def _run_readers(stage: Setup, files: int, addresses: Sequence[Address], report: Report) -> None:
     trio.run(_read, stage, files, addresses, report)
 
 
-async def _read(stage: UseStage, files: int, addresses: Sequence[Address], report: Report) -> None:
+async def _read(stage: Setup, files: int, addresses: Sequence[Address], report: Report) -> None:
     send, arrivals = trio.open_memory_channel[tuple[set[int], float]](len(addresses))
 
     async def read(host: str, port: int) -> None:

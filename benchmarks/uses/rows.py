@@ -6,7 +6,17 @@ from functools import partial
 
 import attrs
 
-from benchmarks.uses import costs, over_http, overload, rates, releases, shards, trips, turns, waits
+from benchmarks.uses import (
+    fairness,
+    latencies,
+    over_http,
+    overload,
+    processor_time,
+    rates,
+    releases,
+    round_trips,
+    shards,
+)
 from benchmarks.uses.libraries import (
     LIBRARIES,
     Coord,
@@ -16,8 +26,8 @@ from benchmarks.uses.libraries import (
     KazooWithTimeout,
     PeerLibrary,
 )
+from benchmarks.uses.measurement import Measure
 from benchmarks.uses.over_http import CoordHttp, EtcdHttp, EtcdHttpLeasing
-from benchmarks.uses.stage import Measure
 
 PLAIN = "plain calls"
 WRITES = "a lock's writes alone"
@@ -85,8 +95,8 @@ ROWS = {
     ),
     "two": _one_lock(2),
     "sixteen": _one_lock(16),
-    "cost-tls": _cost("TLS against plain", costs.of_tls),
-    "cost-limit": _cost("with timeout= against without", costs.of_timeout),
+    "cost-tls": _cost("TLS against plain", processor_time.of_tls),
+    "cost-limit": _cost("with timeout= against without", processor_time.of_timeout),
     "threads": _own_locks("{} threads, a lock each", 100),
     "tasks": UseRow(
         "{} Trio tasks, a lock each",
@@ -99,14 +109,14 @@ ROWS = {
         bounds={WRITES: rates.task_writes},
     ),
     "watchers": UseRow(
-        "a change reaches the last of {} watchers", waits.last_watcher, MS, count=1000
+        "a change reaches the last of {} watchers", latencies.last_watcher, MS, count=1000
     ),
     "release": _release(100, 100),
     "fleet": _release(100, 1000),
     "large": _release(900, 100),
     "kill": UseRow(
         "the next holder has the lock after kill -9",
-        waits.after_a_kill,
+        latencies.after_a_kill,
         MS,
         beside=None,
         libraries=(CoordReleasingOnCrash, *LIBRARIES),
@@ -135,27 +145,27 @@ ROWS = {
     ),
     "web": UseRow(
         "a web process asks ten times a second for a lock that {} workers keep busy",
-        turns.served,
+        fairness.served,
         "% served",
         beside=None,
         count=3,
         libraries=(Coord, Kazoo),
     ),
-    "enter": _trips("entering a free lock", trips.entering(lambda zk, path: zk.lock(path))),
+    "enter": _trips("entering a free lock", round_trips.entering(lambda zk, path: zk.lock(path))),
     "enter-new": _trips(
         "entering a lock whose path is new",
-        trips.entering(lambda zk, path: zk.lock(f"{path}/{uuid.uuid4()}")),
+        round_trips.entering(lambda zk, path: zk.lock(f"{path}/{uuid.uuid4()}")),
     ),
     "try": _trips(
-        "entering with wait=False", trips.entering(lambda zk, path: zk.lock(path, wait=False))
+        "entering with wait=False", round_trips.entering(lambda zk, path: zk.lock(path, wait=False))
     ),
-    "pass": _trips("a lock passes", trips.passing(lambda zk, path: zk.lock(path))),
-    "term": _trips("a leadership passes", trips.passing(lambda zk, path: zk.lead(path, b""))),
+    "pass": _trips("a lock passes", round_trips.passing(lambda zk, path: zk.lock(path))),
+    "term": _trips("a leadership passes", round_trips.passing(lambda zk, path: zk.lead(path, b""))),
     "semaphore": _trips(
-        "entering a semaphore", trips.entering(lambda zk, path: zk.semaphore(path, 3))
+        "entering a semaphore", round_trips.entering(lambda zk, path: zk.semaphore(path, 3))
     ),
-    "hundred": _trips("{} tasks take and release a lock each", trips.many_locks, count=100),
-    "read": _trips("a read that sees every earlier write", trips.fresh_read),
+    "hundred": _trips("{} tasks take and release a lock each", round_trips.many_locks, count=100),
+    "read": _trips("a read that sees every earlier write", round_trips.fresh_read),
     "http-lock": _over_http("one HTTP client takes and releases", over_http.locks, RATE),
     "http-lease": attrs.evolve(
         _over_http(

@@ -7,9 +7,9 @@ from functools import partial
 from statistics import median
 from typing import Any
 
-from benchmarks.uses.crew import Crew, Failed, Report, crew_of
+from benchmarks.uses.client_processes import ClientProcesses, Failed, Report, start_processes
 from benchmarks.uses.libraries import Address, Kazoo
-from benchmarks.uses.stage import Figure, UseStage
+from benchmarks.uses.measurement import Figure, Setup
 from tests.support.processes import PATIENCE_S
 
 SHARDS = 256
@@ -51,7 +51,7 @@ def _partition(zk: Any, path: str, note: Note, stop: threading.Event) -> None:
                 note(name, False)  # noqa: FBT003
 
 
-def _worker(stage: UseStage, address: Address, path: str, number: int, report: Report) -> None:
+def _worker(stage: Setup, address: Address, path: str, number: int, report: Report) -> None:
     """Report the changes so far whenever asked. Join once the order is a count above `number`."""
     changes: list[Change] = []
     stop = threading.Event()
@@ -69,7 +69,7 @@ def _worker(stage: UseStage, address: Address, path: str, number: int, report: R
         thread.join(PATIENCE_S)
 
 
-def _settled(crew: Crew, workers: int) -> list[Change]:
+def _settled(crew: ClientProcesses, workers: int) -> list[Change]:
     """Have so many workers take part, and wait for equal shares. Return all changes in order."""
     deadline = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline:
@@ -96,16 +96,18 @@ def gaps(changes: list[Change]) -> list[float]:
     return found
 
 
-def _one_join(stage: UseStage, workers: int, path: str) -> list[float]:
+def _one_join(stage: Setup, workers: int, path: str) -> list[float]:
     places = enumerate(stage.addresses(workers + 1))
-    with crew_of([partial(_worker, stage, at, path, number) for number, at in places]) as crew:
+    with start_processes(
+        [partial(_worker, stage, at, path, number) for number, at in places]
+    ) as crew:
         crew.hear()
         _settled(crew, workers)
         joined_at = time.monotonic()
         return gaps([each for each in _settled(crew, workers + 1) if each[0] > joined_at])
 
 
-def without_owner(stage: UseStage, workers: int) -> Figure:
+def without_owner(stage: Setup, workers: int) -> Figure:
     """Add up the time for which each shard has no owner, when one more worker joins."""
     joins = [_one_join(stage, workers, f"{stage.name}/{each}") for each in range(stage.samples)]
     return Figure(median(map(sum, joins)), {"shards interrupted": median(map(len, joins))})

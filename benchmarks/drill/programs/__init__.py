@@ -1,7 +1,7 @@
 """The programs that use the servers. Each gets its `Plan` as JSON, and runs until it is killed.
 
-All but `outsiders` run in the installation under test, so they may import only coord's public
-client, Trio, and the drill's `plan` and `notes`.
+All but `other_clients` run in the installation under test, so they may import only coord's
+public client, Trio, and the drill's `plan` and `notes`.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Client processes that do their parts at the same time, and report to the benchmark."""
+"""Forks client processes that work at the same time, and exchanges messages with them."""
 
 import ctypes
 import multiprocessing
@@ -16,7 +16,7 @@ from tests.support.processes import PATIENCE_S
 PR_SET_PDEATHSIG = 1
 
 Report = Callable[[Any], Any]
-"""Hands a value to `Crew.hear`, waits for the next `Crew.tell`, and returns what that says."""
+"""Hands a value to `ClientProcesses.hear`, waits for the next `tell` and returns its value."""
 Part = Callable[[Report], None]
 
 
@@ -24,7 +24,7 @@ class Failed(Exception):  # noqa: N818 - it names what was found
     """A measurement has no result; the text says why."""
 
 
-class Crew:
+class ClientProcesses:
     """A process for each part. They are forks, so the benchmark itself must start no thread."""
 
     def __init__(self) -> None:
@@ -85,9 +85,9 @@ class Crew:
 
 
 @contextmanager
-def crew_of(parts: Sequence[Part]) -> Iterator[Crew]:
+def start_processes(parts: Sequence[Part]) -> Iterator[ClientProcesses]:
     """A scope in which the parts run. At its end each must wait in its last report."""
-    crew = Crew()
+    crew = ClientProcesses()
     try:
         crew.start(parts)
         yield crew

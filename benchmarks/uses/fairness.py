@@ -1,14 +1,14 @@
-"""The turns of a web process, whose many short calls share one lock with a few busy workers."""
+"""Measures how many short calls of a web process get a lock that a few busy workers also use."""
 
 import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from benchmarks.uses.crew import Report, crew_of
+from benchmarks.uses.client_processes import Report, start_processes
 from benchmarks.uses.libraries import Address
+from benchmarks.uses.measurement import Figure, Setup
 from benchmarks.uses.overload import Call, call, holds_among, lock_of
-from benchmarks.uses.stage import Figure, UseStage
 
 WORKER_BODY_S = 0.2
 WEB_BODY_S = 0.005
@@ -20,13 +20,13 @@ LENGTH = 7.5
 now = time.monotonic
 
 
-def served(stage: UseStage, workers: int) -> Figure:
+def served(stage: Setup, workers: int) -> Figure:
     """Return the calls of the web process that got the lock, in per cent."""
     count = max(1, round(LENGTH * stage.seconds * CALLS_A_SECOND))
     first, *others = stage.addresses(1 + workers)
     parts = [partial(_web, stage, first, count)]
     parts += [partial(_worker, stage, each, count / CALLS_A_SECOND + TIMEOUT_S) for each in others]
-    with crew_of(parts) as crew:
+    with start_processes(parts) as crew:
         crew.hear()
         crew.tell(now())
         of_web, *of_workers = crew.hear()
@@ -36,7 +36,7 @@ def served(stage: UseStage, workers: int) -> Figure:
     return Figure(100 * ours / count, notes=[note])
 
 
-def _web(stage: UseStage, address: Address, count: int, report: Report) -> None:
+def _web(stage: Setup, address: Address, count: int, report: Report) -> None:
     with stage.connect(address) as library, ThreadPoolExecutor(count) as threads:
         lock = lock_of(library, stage.name)
         chance = random.Random(0)
@@ -48,7 +48,7 @@ def _web(stage: UseStage, address: Address, count: int, report: Report) -> None:
         report([each.result() for each in calls])
 
 
-def _worker(stage: UseStage, address: Address, seconds: float, report: Report) -> None:
+def _worker(stage: Setup, address: Address, seconds: float, report: Report) -> None:
     with stage.connect(address) as library:
         lock = lock_of(library, stage.name)
         end = report(None) + seconds

@@ -1,4 +1,4 @@
-"""B9: what it is worth to commit without the leader, and what is left of it when writes meet.
+"""B9: how much a commit without the leader saves, and how much of that remains when writes collide.
 
 The figures follow from "Fast Flexible Paxos" (2020): two writes are offered to all voters at once,
 each voter takes the one that comes first, and a fast quorum has to agree.

@@ -1,4 +1,4 @@
-"""One row of `neighbours` on one ensemble: the clients of its load, and a neighbour that reads."""
+"""Runs one row of `neighbours`: clients that make the load, and a reader that times its reads."""
 
 import multiprocessing
 import time
@@ -45,7 +45,7 @@ def read_on(address: tuple[str, int], pid: int, parent: Connection) -> None:
             parent.send({"wait_s": wait_s, "loop_s": loop_s, "megabytes": megabytes})
 
 
-class Trial(ExitStack):
+class NeighbourRun(ExitStack):
     """All clients are at the leader, which has most to do; they are dropped in the end."""
 
     def __init__(self, started: Callable[[], ProcessEnsemble]) -> None:

@@ -1,4 +1,4 @@
-"""What each measurement is given, and what it returns."""
+"""The input and the result of each measurement of `uses`."""
 
 import uuid
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from tests.support.servers import ProcessEnsemble
 
 
 @attrs.frozen
-class UseStage:
+class Setup:
     """Running servers, and the library that is measured with them."""
 
     servers: ProcessEnsemble
@@ -67,5 +67,5 @@ class Figure:
     """What --plot draws: the holds a second, by the callers a second."""
 
 
-Measure = Callable[[UseStage, int], Figure]
+Measure = Callable[[Setup, int], Figure]
 """Measures with so many processes, threads, tasks or watchers."""

@@ -1,4 +1,4 @@
-"""What one client does in the rows of `neighbours`. Each function takes a trial and a size."""
+"""The heavy calls that one client makes in the rows of `neighbours`."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 from urllib.parse import urlencode
 from zlib import adler32
 
-from benchmarks.trial import Trial, own_megabytes
+from benchmarks.neighbour_run import NeighbourRun, own_megabytes
 from coord.client import blocking
 from coord.zookeeper.snapshots import HEAD, STORED_STAT
 from tests.support import frames as f
@@ -83,7 +83,7 @@ def skip(client: Probe, size: int) -> None:
         size -= len(piece)
 
 
-def ephemerals(trial: Trial, count: int) -> None:
+def ephemerals(trial: NeighbourRun, count: int) -> None:
     owner = trial.client()
     fill(owner, "/owned", count, f.EPHEMERAL)
     with trial.measured():
@@ -91,7 +91,7 @@ def ephemerals(trial: Trial, count: int) -> None:
     assert not trial.client().stat("/owned").children, "ephemeral znodes are left"
 
 
-def deep_sets(trial: Trial, levels: int) -> None:
+def deep_sets(trial: NeighbourRun, levels: int) -> None:
     """The quickest of five at each depth: a ratio of such short times is mostly noise else.
 
     Both paths have about as many bytes, so that the ratio tells of the depth alone.
@@ -107,7 +107,7 @@ def deep_sets(trial: Trial, levels: int) -> None:
     trial.figures["took_s"] = took_s[1]
 
 
-def deep_creates(trial: Trial, levels: int) -> None:
+def deep_creates(trial: NeighbourRun, levels: int) -> None:
     client = trial.client()
     bottom = nest(client, "/nested", levels)
     with trial.measured():
@@ -115,7 +115,7 @@ def deep_creates(trial: Trial, levels: int) -> None:
         pipe(client, creates, 1 + 3_000_000 // levels)  # more, and replies would pile up unread
 
 
-def quota(trial: Trial, count: int) -> None:
+def quota(trial: NeighbourRun, count: int) -> None:
     client, at = trial.client(), "/zookeeper/quota/large/zookeeper_"
     fill(client, "/large", count)
     with trial.measured():
@@ -128,7 +128,7 @@ def quota(trial: Trial, count: int) -> None:
             trial.pause()
 
 
-def watches(trial: Trial, count: int) -> None:
+def watches(trial: NeighbourRun, count: int) -> None:
     """Set them as after a reconnect. Over the replica's budget, some connections are closed."""
     clients = [trial.client() for _ in range(max(12, count // WATCHES_OF_ONE))]
     each = count // len(clients)
@@ -144,7 +144,7 @@ def watches(trial: Trial, count: int) -> None:
         time.sleep(SETTLE_S)
 
 
-def unfinished(trial: Trial, count: int) -> None:
+def unfinished(trial: NeighbourRun, count: int) -> None:
     request = framed(f.SET_DATA, f.text("/") + f.buffer(bytes(1_040_000)) + f.int32(-1))
     left = {trial.client().socket: memoryview(request)[:-1] for _ in range(count)}
     for each in left:
@@ -158,13 +158,13 @@ def unfinished(trial: Trial, count: int) -> None:
             trial.pause()
 
 
-def makepath(trial: Trial, levels: int) -> None:
+def makepath(trial: NeighbourRun, levels: int) -> None:
     with blocking.connect(trial.hosts) as zk, trial.measured():
         zk.create("/a" * levels, b"", makepath=True)
         assert zk.exists("/a" * levels), "the znode is missing"
 
 
-def search(trial: Trial, count: int) -> None:
+def search(trial: NeighbourRun, count: int) -> None:
     fill(trial.client(), "/wide", count)
     query = {"path": "/", "text": f"n{count - 1}", "after": ""}
     with trial.measured():
@@ -178,7 +178,7 @@ def search(trial: Trial, count: int) -> None:
             assert told["after"], "the search has missed the znode without a word"
 
 
-def shell(trial: Trial, count: int) -> None:
+def shell(trial: NeighbourRun, count: int) -> None:
     fill(trial.client(), "/tree", count)
     with trial.measured():
         for line in ("ls -R /tree", "setAcl -R /tree world:anyone:cdrwa", "deleteall /tree"):
@@ -196,7 +196,7 @@ def snapshot_parts(count: int) -> Iterator[bytes]:
     yield f.text("/")
 
 
-def importing(trial: Trial, count: int) -> None:
+def importing(trial: NeighbourRun, count: int) -> None:
     """No server takes part: the memory is that of the command."""
     folder, checksum = Path(trial.enter_context(TemporaryDirectory())), 1
     with (folder / "snapshot.0").open("wb") as snapshot:
@@ -218,7 +218,7 @@ def importing(trial: Trial, count: int) -> None:
     trial.figures |= {"took_s": time.monotonic() - begun, "megabytes": megabytes}
 
 
-def fan_out(trial: Trial, count: int) -> None:
+def fan_out(trial: NeighbourRun, count: int) -> None:
     writer, watchers = trial.client(), [trial.client() for _ in range(count)]
     paths = [f"/watched/{number:04}" for number in range(5000)]
     writer.create("/watched")
@@ -230,7 +230,7 @@ def fan_out(trial: Trial, count: int) -> None:
             skip(watcher, sum(32 + len(path) for path in paths))
 
 
-def crowd(trial: Trial, count: int) -> None:
+def crowd(trial: NeighbourRun, count: int) -> None:
     writer, watchers = trial.client(), [trial.client() for _ in range(count)]
     writer.create("/popular")
     for watcher in watchers:
@@ -241,7 +241,7 @@ def crowd(trial: Trial, count: int) -> None:
             watcher.wait_event()
 
 
-def pipelines(trial: Trial, count: int) -> None:
+def pipelines(trial: NeighbourRun, count: int) -> None:
     requests = b"".join(framed(f.EXISTS, f.text(f"/{n}") + b"\1") for n in range(20_000))
     clients = [trial.client() for _ in range(count)]
     with ThreadPoolExecutor(2 * count) as threads, trial.measured():

@@ -1,4 +1,4 @@
-"""The least that any client must send for a lock, from a blocking socket: what the servers allow.
+"""A minimal lock on a blocking socket, which shows how fast the servers allow any client to be.
 
 This is no lock to use. It has no thread that pings, watches none of its own znodes, and enters as
 soon as the contender ahead is gone.

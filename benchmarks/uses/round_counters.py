@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from benchmarks.uses.crew import Crew
+from benchmarks.uses.client_processes import ClientProcesses
 from tests.support.servers import ProcessEnsemble
 
 SLOWEST = 5
@@ -47,7 +47,7 @@ class FullCollections:
                 self._collecting_s += time.thread_time() - self._began
 
 
-def machine_counters(servers: ProcessEnsemble, clients: Crew) -> Counts:
+def machine_counters(servers: ProcessEnsemble, clients: ClientProcesses) -> Counts:
     """Return the time of clients and servers so far, and the whole machine's counters.
 
     `OTHERS` includes the clients and servers, until `round_of` subtracts them.

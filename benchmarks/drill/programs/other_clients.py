@@ -1,4 +1,4 @@
-"""Those who do not use coord's client: kazoo, the gateway's callers, and the backup's reader."""
+"""The programs without coord's client: kazoo, the gateway's callers, and the backup's reader."""
 
 import base64
 import http.client

@@ -1,4 +1,4 @@
-"""Many znodes, written and read back with the load generator of the benchmarks."""
+"""Writes many znodes with the load generator, and reads them back."""
 
 from benchmarks import workloads
 from benchmarks.load import Load, LoadSession, Measurement, Pipeline, close

@@ -1,4 +1,4 @@
-"""Round trips of coord's recipes: their time over that of one `set`, through a slow relay."""
+"""Counts the round trips of coord's recipes: their time over that of one `set`, on a slow link."""
 
 import statistics
 import time
@@ -8,8 +8,8 @@ from typing import Any
 
 import trio
 
-from benchmarks.uses.crew import Report, crew_of
-from benchmarks.uses.stage import Figure, Measure, UseStage
+from benchmarks.uses.client_processes import Report, start_processes
+from benchmarks.uses.measurement import Figure, Measure, Setup
 from coord.client import Client
 from tests.support.machine import slow_links
 from tests.support.processes import reserve_ports
@@ -29,7 +29,7 @@ now = time.monotonic
 def in_trips(timed: Timed) -> Measure:
     """Return the measurement of a step. Its first run does not count."""
 
-    async def sample(stage: UseStage, count: int, hosts: str) -> float:
+    async def sample(stage: Setup, count: int, hosts: str) -> float:
         async with stage.connect_trio(hosts) as zk, stage.connect_trio(hosts) as other:
             await zk.create(stage.name, b"")
             medians = []
@@ -38,13 +38,16 @@ def in_trips(timed: Timed) -> Measure:
                 medians.append(statistics.median(times[1:]))
         return medians[0] / medians[1]
 
-    def measure(stage: UseStage, count: int) -> Figure:
+    def measure(stage: Setup, count: int) -> Figure:
         def part(report: Report) -> None:
             report(trio.run(sample, stage, count, f"127.0.0.1:{port}"))
 
         [port] = reserve_ports(1)
         [(_, replica)] = stage.addresses(1)
-        with slow_links(stage.servers.folder, DELAY_MS, {port: replica}), crew_of([part]) as crew:
+        with (
+            slow_links(stage.servers.folder, DELAY_MS, {port: replica}),
+            start_processes([part]) as crew,
+        ):
             return Figure(crew.hear()[0])
 
     return measure

@@ -18,9 +18,9 @@ import trio
 
 from benchmarks.ensemble import TICK_MS
 from benchmarks.login import SUBTREE, coord_options
-from benchmarks.uses.crew import Report, crew_of
+from benchmarks.uses.client_processes import Report, start_processes
 from benchmarks.uses.libraries import LASTING_S, SESSION_S_MAX
-from benchmarks.uses.stage import Figure, UseStage
+from benchmarks.uses.measurement import Figure, Setup
 from coord import client
 from tests.support.secure_servers import SecureCoordEnsemble
 from tests.support.servers import CoordEnsemble
@@ -45,27 +45,27 @@ Connects = Mapping[bool, Callable[[Any], Any]]
 """By whether the servers are secure: calls the `connect` of a flavour's module."""
 
 
-def of_tls(stage: UseStage, _count: int) -> Figure:
+def of_tls(stage: Setup, _count: int) -> Figure:
     """Compare TLS with a plain connection."""
     return _compare(stage, [(Variant(is_secure=True), Variant(is_secure=False))])
 
 
-def of_timeout(stage: UseStage, _count: int) -> Figure:
+def of_timeout(stage: Setup, _count: int) -> Figure:
     """Compare a lock with `timeout=` to one without, on both kinds of connection."""
     return _compare(stage, [(Variant(each, LASTING_S), Variant(each)) for each in (True, False)])
 
 
-def _compare(stage: UseStage, pairs: Sequence[Pair]) -> Figure:
+def _compare(stage: Setup, pairs: Sequence[Pair]) -> Figure:
     is_secure = stage.login is not None
     folder = stage.servers.folder / stage.name.rpartition("/")[2]
     other = CoordEnsemble(folder, 3, tick_ms=TICK_MS) if is_secure else SecureCoordEnsemble(folder)
     path = f"{SUBTREE}/{folder.name}"
     ratios, notes = [], []
     with other:
-        beside = UseStage(other, stage.library, stage.seconds, stage.samples)
+        beside = Setup(other, stage.library, stage.seconds, stage.samples)
         connects = {is_secure: _connect_at(stage), not is_secure: _connect_at(beside)}
         for flavour, take in FLAVOURS.items():
-            with crew_of(
+            with start_processes(
                 [partial(_take_turns, partial(take, connects, path), stage.seconds, pairs)]
             ) as crew:
                 [spent] = crew.hear()
@@ -106,7 +106,7 @@ def _take_turns(
     report(blocks.spent)
 
 
-def _connect_at(stage: UseStage) -> Callable[[Any], Any]:
+def _connect_at(stage: Setup) -> Callable[[Any], Any]:
     host, port = stage.addresses(1)[0]
     options = coord_options(stage.login)
     return lambda flavour: flavour.connect(

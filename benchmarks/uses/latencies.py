@@ -1,4 +1,4 @@
-"""Milliseconds until something arrives: a change at its last watcher, a dead holder's lock."""
+"""Measures how soon a change reaches its last watcher, and a dead holder's lock its next holder."""
 
 import statistics
 import threading
@@ -9,10 +9,10 @@ from functools import partial
 
 import attrs
 
-from benchmarks.uses import evidence
-from benchmarks.uses.crew import Crew, Failed, Report, crew_of
+from benchmarks.uses import round_counters
+from benchmarks.uses.client_processes import ClientProcesses, Failed, Report, start_processes
 from benchmarks.uses.libraries import TIMEOUT_S, Address
-from benchmarks.uses.stage import Figure, UseStage
+from benchmarks.uses.measurement import Figure, Setup
 from tests.support.processes import PATIENCE_S
 
 WATCHERS_A_PROCESS = 100
@@ -22,35 +22,40 @@ REST_S = 0.3
 now = time.monotonic
 
 
-def last_watcher(stage: UseStage, watchers: int) -> Figure:
+def last_watcher(stage: Setup, watchers: int) -> Figure:
     """From the call that changes a value until the last watcher has it; each has a connection."""
     at = stage.addresses(watchers)
     shares = [at[first:][:WATCHERS_A_PROCESS] for first in range(0, watchers, WATCHERS_A_PROCESS)]
-    with crew_of([partial(_change, stage, at[0])]) as writer:
+    with start_processes([partial(_change, stage, at[0])]) as writer:
         writer.hear()
-        with crew_of([partial(_watch, stage, share) for share in shares]) as readers:
+        with start_processes([partial(_watch, stage, share) for share in shares]) as readers:
             readers.hear()
             values = (b"%0100d" % number for number in range(1 + stage.samples))
             rounds = [_round(stage, writer, readers, value) for value in values][1:]
-    figure = figure_of([each[evidence.WAIT] / 1000 for each in rounds])
-    return attrs.evolve(figure, notes=evidence.table_of(rounds))
+    figure = figure_of([each[round_counters.WAIT] / 1000 for each in rounds])
+    return attrs.evolve(figure, notes=round_counters.table_of(rounds))
 
 
-def _round(stage: UseStage, writer: Crew, readers: Crew, value: bytes) -> evidence.Counts:
+def _round(
+    stage: Setup, writer: ClientProcesses, readers: ClientProcesses, value: bytes
+) -> round_counters.Counts:
     time.sleep(REST_S)
     readers.tell(value)
     readers.hear()
-    before = evidence.machine_counters(stage.servers, readers)
+    before = round_counters.machine_counters(stage.servers, readers)
     readers.tell()
     writer.tell(value)
     lasts, counts = zip(*readers.hear(), strict=True)
-    machine = evidence.growth(before, evidence.machine_counters(stage.servers, readers))
+    machine = round_counters.growth(before, round_counters.machine_counters(stage.servers, readers))
     [(began, written)] = writer.hear()
-    times = {evidence.WAIT: 1000 * (max(lasts) - began), evidence.WRITE: 1000 * (written - began)}
-    return evidence.round_of([times, machine, *counts])
+    times = {
+        round_counters.WAIT: 1000 * (max(lasts) - began),
+        round_counters.WRITE: 1000 * (written - began),
+    }
+    return round_counters.round_of([times, machine, *counts])
 
 
-def _change(stage: UseStage, address: Address, report: Report) -> None:
+def _change(stage: Setup, address: Address, report: Report) -> None:
     with stage.connect(address) as library:
         library.create(stage.name)
         began = 0.0
@@ -59,7 +64,7 @@ def _change(stage: UseStage, address: Address, report: Report) -> None:
             library.put(stage.name, value)
 
 
-def _watch(stage: UseStage, addresses: Sequence[Address], report: Report) -> None:
+def _watch(stage: Setup, addresses: Sequence[Address], report: Report) -> None:
     arrivals: dict[bytes, dict[int, float]] = {}
     complete = threading.Condition()
 
@@ -76,7 +81,7 @@ def _watch(stage: UseStage, addresses: Sequence[Address], report: Report) -> Non
     with ExitStack() as stack:
         for watcher, address in enumerate(addresses):
             stack.enter_context(stage.connect(address)).watch(stage.name, partial(heard, watcher))
-        collections = evidence.FullCollections()
+        collections = round_counters.FullCollections()
         found = None
         while value := report(found):
             report(None)
@@ -84,19 +89,19 @@ def _watch(stage: UseStage, addresses: Sequence[Address], report: Report) -> Non
             with complete:
                 if not complete.wait_for(is_complete, PATIENCE_S / 2):
                     raise Failed("a change has not reached every watcher")
-            found = max(arrivals[value].values()), evidence.growth(before, collections.read())
+            found = max(arrivals[value].values()), round_counters.growth(before, collections.read())
 
 
-def after_a_kill(stage: UseStage, _count: int) -> Figure:
+def after_a_kill(stage: Setup, _count: int) -> Figure:
     """From SIGKILL for an idle holder until the waiter has the lock; a lock for each sample."""
     at = stage.addresses(stage.samples + 1)
     locks = [f"{stage.name}-{number}" for number in range(stage.samples)]
     killed = []
     holding = [partial(_hold, stage, *each) for each in zip(locks, at, strict=False)]
     waiting = [partial(_wait, stage, *each) for each in zip(locks, at[1:], strict=True)]
-    with crew_of(holding) as holders:
+    with start_processes(holding) as holders:
         holders.hear()
-        with crew_of(waiting) as waiters:
+        with start_processes(waiting) as waiters:
             waiters.hear()
             waiters.tell()
             for number in range(stage.samples):
@@ -109,12 +114,12 @@ def after_a_kill(stage: UseStage, _count: int) -> Figure:
     return figure_of(waits)
 
 
-def _hold(stage: UseStage, name: str, address: Address, report: Report) -> None:
+def _hold(stage: Setup, name: str, address: Address, report: Report) -> None:
     with stage.connect(address, TIMEOUT_S) as library, library.lock(name)():
         report(None)
 
 
-def _wait(stage: UseStage, name: str, address: Address, report: Report) -> None:
+def _wait(stage: Setup, name: str, address: Address, report: Report) -> None:
     with stage.connect(address, TIMEOUT_S) as library:
         block = library.lock(name)
         report(None)

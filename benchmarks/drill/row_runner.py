@@ -1,4 +1,4 @@
-"""The course of one row: set-up, fault, recovery, and the reading of the trees."""
+"""Runs one row of the drill: set-up, fault, recovery, and the reading of the trees."""
 
 import time
 from collections.abc import Iterator
