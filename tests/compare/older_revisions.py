@@ -1,5 +1,8 @@
 """Hides what was renamed in `tests/` after release 0.15, as this tool also runs in old trees."""
 
+import re
+from collections import Counter
+
 try:
     from tests.client.support.fake import Fake
     from tests.simulation.replica_switching import make_clients_switch
@@ -7,4 +10,11 @@ except ModuleNotFoundError:
     from tests.client.fake import Fake
     from tests.simulation.restless import make_clients_restless as make_clients_switch
 
-__all__ = ["Fake", "make_clients_switch"]
+__all__ = ["Fake", "make_clients_switch", "rename_counts"]
+
+
+def rename_counts(counts: Counter[str]) -> None:
+    """Give a run's counts of invariants today's keys, because its summary has a hash of them."""
+    for key in list(counts):
+        if old := re.fullmatch(r"premise (\d+)", key):
+            counts[f"invariant {old[1]} exercised"] = counts.pop(key)

@@ -22,6 +22,7 @@ from collections import Counter
 
 from tests.simulation.combinations import COMBINATIONS
 from tests.simulation.crashing_holders import FATES
+from tests.simulation.invariant_table import exercised
 from tests.simulation.library import LibraryRun
 from tests.simulation.liveness.plan import COMBINATIONS as LIVENESS_COMBINATIONS
 from tests.simulation.liveness.plan import Fault
@@ -71,7 +72,7 @@ ACCESS = (
     "handshake of a barred session", "write of a barred session",
     "ping at a replica without the bar",
 )  # fmt: skip
-PREMISES = (*range(1, 15), 16, *range(20, 30), *range(31, 35), 38, *range(42, 46))
+PROTOCOL_INVARIANTS = (*range(1, 15), 16, *range(20, 30), *range(31, 35), 38, *range(42, 46))
 LIBRARY_FAULTS = (
     "power cut", "power cut in a flush", "page kept", "page lost", "page torn", "name lost",
     "rotten page", "full disk", "wiped disk", "client cut", "silent client", "late replies",
@@ -106,31 +107,31 @@ EXPECTED = {
         *OTHERS,
         *(f"change: {name}" for name in CHANGES),
         *(f"access: {name}" for name in ACCESS),
-        *(f"premise {number:02}" for number in PREMISES),
+        *map(exercised, PROTOCOL_INVARIANTS),
     ),
     "library": (
         *COMBINED,
         *(f"fault {name}" for name in LIBRARY_FAULTS),
         *LIBRARY_OTHERS,
-        *(f"premise {number}" for number in (29, 40, 41, *range(50, 62), 70, 71)),
+        *map(exercised, (29, 40, 41, *range(50, 62), 70, 71)),
     ),
     "reservations": (
         *COMBINED,
         *("fault clock jump", "fault pause", "snapshot installed", "windows: by_votes"),
         *("fault congestion", "fault blackout", "a holder lingers"),
         *("a second block is refused", "a second block takes over"),
-        *(f"premise {number}" for number in (29, *range(50, 55), 59, 60, 61, *range(80, 86))),
+        *map(exercised, (29, *range(50, 55), 59, 60, 61, *range(80, 86))),
     ),
     "shards": (
         *COMBINED,
         *("fault power cut", "fault pause", "fault silent client", "flavour asyncio"),
         *("a worker stops", "a last batch is written"),
-        *(f"premise {number}" for number in (29, *range(87, 90))),
+        *map(exercised, (29, *range(87, 90))),
     ),
     "timeouts": (
         *COMBINED,
         *("a caller times out", "a caller is cancelled", "a body begins after its timeout"),
-        *(f"premise {number}" for number in (29, 50, 51, 55, 59, 60, 61, 75, 76, 77, 78)),
+        *map(exercised, (29, 50, 51, 55, 59, 60, 61, 75, 76, 77, 78)),
     ),
     "liveness": (
         *(f"seeds: {name}" for name in LIVENESS_COMBINATIONS),
@@ -140,7 +141,7 @@ EXPECTED = {
         *("hand-over for a site", "hand-over for links", "hand-over for loss"),
         *("far behind", "change during lag", "change during lag: refused"),
         *("fault one replica down", "a doomed holder moves", "a lock outlasts the fault"),
-        *("released on a crash", *(f"premise {number}" for number in (29, *range(90, 101)))),
+        *("released on a crash", *map(exercised, (29, *range(90, 101)))),
     ),
 }
 """For each kind of run, the events that many seeds should cover. The summary lists missing ones."""

@@ -22,6 +22,7 @@ from coord.state.passwords import proof_of, salted
 from coord.wire.numbers import CreateFlag, OpCode, UserAction
 from coord.wire.records import Id
 from coord.wire.requests import ChangeUserRequest, CreateRequest
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.model import (
     NO_AUTH,
@@ -117,7 +118,7 @@ class AccessHistory:
         if rules.zxid:
             verdict = "served" if is_served else "refused"
             self._counts[f"access: {what} {verdict}"] += rules.mode == "closed"
-            self._counts["premise 42"] += 1
+            self._counts[exercised(42)] += 1
             if is_served != self.now.serves(login, path, right):
                 self._counts[f"access: {what} by older rules"] += 1
         return is_served
@@ -125,7 +126,7 @@ class AccessHistory:
     def check_login(self, shown: Login, proven: list[Login]) -> None:
         is_right = proven == [shown] or (not proven and shown not in self.now.passwords)
         require(is_right, f"43: the password {shown} has proven {proven}")
-        self._counts["premise 43"] += bool(proven)
+        self._counts[exercised(43)] += bool(proven)
 
     def guard(self, login: Login):
         """Return a function that raises if `login` lacks the grant for a write operation."""

@@ -20,6 +20,7 @@ from coord.wire.requests import ReconfigRequest
 from tests.simulation.client import SimulatedClient
 from tests.simulation.clock import MS
 from tests.simulation.history import Request
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.plan import draw_quorums, with_fast
 from tests.simulation.voter_disks import MemberDisk, VoterDisks
@@ -197,7 +198,7 @@ class Administrator(SimulatedClient):
         joined = set(_ids((wanted.joining or wanted.new_members or "").encode()))
         require(joined <= told, "34: who was to join is no member")
         require(wanted.leaving is None or int(wanted.leaving) not in told, "34: one did not leave")
-        world.counts["premise 34"] += 1
+        world.counts[exercised(34)] += 1
 
     # ------------------------------------------------------------------------------- machines
 

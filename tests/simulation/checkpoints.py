@@ -9,6 +9,7 @@ from coord.replica.driver_interface import RecoveredState
 from coord.replica.peers.snapshot_transfers import TransferBrokenError
 from coord.replica.rounds_interface import Checkpoints
 from coord.state.store import Store
+from tests.simulation.invariant_table import exercised
 from tests.simulation.logs import SimulatedLog
 from tests.simulation.tree_image import TreeImage
 
@@ -37,7 +38,7 @@ class SimulatedCheckpoints(Checkpoints):
         image = TreeImage(configuration=disk.configuration)
         if not disk.distrust:
             image = disk.check_fit()
-            counts["premise 10"] += 1
+            counts[exercised(10)] += 1
         return RecoveredState(
             start=disk.start,
             log=disk,
@@ -97,7 +98,7 @@ class SimulatedCheckpoints(Checkpoints):
         self._is_flushing = False
         self._unflushed_bytes -= self._frozen_bytes
         self._life.host.disk.flush(name, image)
-        self._life.host.world.counts["premise 11"] += 1
+        self._life.host.world.counts[exercised(11)] += 1
 
     def install(self) -> tuple[LogPosition, Store]:
         """Serve the tree that the log names; a waiting flush of the old one is dropped."""

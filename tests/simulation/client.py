@@ -12,6 +12,7 @@ from coord.wire.requests import AuthRequest, GetChildren2Reply, SetWatchesReques
 from tests.simulation.access import EXIST, NOBODY, READ, logins_among
 from tests.simulation.clock import MS
 from tests.simulation.history import Request, Sent, promised_until_us
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation, require
 from tests.simulation.model import NO_AUTH, NO_NODE, Model, ZnodeState, permits
 from tests.simulation.pipe import ClientPipe
@@ -331,7 +332,7 @@ class SimulatedClient:
         if world.is_traced:
             world.trace("reply", self.number, request.opcode.name, request.xid, reply)
         require(reply.zxid >= self._zxid, f"24: {reply.zxid} came after {self._zxid}")
-        world.counts["premise 24"] += 1
+        world.counts[exercised(24)] += 1
         is_served = request.is_write or self._is_served(request, reply.zxid)
         if request.opcode == OpCode.SET_WATCHES:
             require(reply.error == (0 if is_served else NO_AUTH), f"42: setWatches got {reply}")
@@ -367,11 +368,11 @@ class SimulatedClient:
             require((reply.error, reply.body) == (NO_AUTH, b""), f"42: {request} got {reply}")
         elif request.opcode == OpCode.SYNC:
             require(reply.zxid >= request.floor, "22: a sync shows less than was seen before it")
-            world.counts["premise 22"] += 1
+            world.counts[exercised(22)] += 1
         elif request.opcode in WATCHING:
             check_read(history.model, request, reply, self._who)
             history.check_shown(request.record.path, reply.zxid)
-            world.counts["premise 23"] += 1
+            world.counts[exercised(23)] += 1
             self._watch(request, reply)
 
     def _is_served(self, request: Request, zxid: int) -> bool:
@@ -411,7 +412,7 @@ class SimulatedClient:
             others = [each for each in world.clients if each is not self]
             holders = [each.number for each in others if each.believes_in_lock(now)]
             require(not holders, f"31: {self.number} and {holders} hold the lock")
-            world.counts["premise 31"] += 1
+            world.counts[exercised(31)] += 1
             self.holds_lock = True
 
 

@@ -49,6 +49,7 @@ from coord.wire.numbers import OpCode
 from coord.wire.records import Id
 from tests.simulation.access import NOBODY, STEADY, WRITE, AccessHistory, Login, logins_among
 from tests.simulation.clock import DRIFT_PPM_MAX, MS
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import SLACK_US, Violation, require
 from tests.simulation.model import Model, ModelError
 from tests.simulation.voter_disks import differences
@@ -156,7 +157,7 @@ class ObservedHistory:
         self._writers: dict[tuple[int, int], Sent] = {}
 
     def _met(self, number: int) -> None:
-        self._world.counts[f"premise {number}"] += 1
+        self._world.counts[exercised(number)] += 1
 
     def attached(self, session: int, attachment: int, sent: Sent) -> None:
         self._writers[session, attachment] = sent

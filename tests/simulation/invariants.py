@@ -24,7 +24,7 @@
 16. A read barrier covers all that was applied anywhere when its request left, and no leader of a
     later epoch had begun by then.
 
-What clients see has numbers from 20 on: see `history`.
+`invariant_table` lists the invariants of all modules.
 """
 
 from collections import Counter
@@ -37,6 +37,7 @@ from coord.consensus.log import EntryKind, LogEntry, LogPosition
 from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
 from coord.consensus.role import RoleName
 from coord.replica.messages import BarrierReply, BarrierRequest, decode
+from tests.simulation.invariant_table import exercised
 from tests.simulation.voter_disks import MemberDisk, VoterDisks
 
 _ACK = Struct(">qqqq")  # epoch, disk_id, stored, gathered
@@ -81,7 +82,7 @@ class Invariants:
         """By replica and token: the last applied index, and the newest epoch that had a leader."""
 
     def _met(self, number: int) -> None:
-        self._counts[f"premise {number:02}"] += 1
+        self._counts[exercised(number)] += 1
 
     # ------------------------------------------------------------------------------ the log
 

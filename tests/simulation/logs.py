@@ -7,6 +7,7 @@ from typing import Any
 from coord.consensus.effects import Persist
 from coord.replica.rounds_interface import WritableLog
 from tests.simulation.clock import MS
+from tests.simulation.invariant_table import exercised
 
 
 class SimulatedLog(WritableLog):
@@ -46,7 +47,7 @@ class SimulatedLog(WritableLog):
 
     def finish(self) -> None:
         if self._disk.finish():
-            self._world.counts["premise 13"] += 1
+            self._world.counts[exercised(13)] += 1
             self._life.host.report_durable()
 
 

@@ -27,6 +27,7 @@ from functools import partial
 import attrs
 
 from coord import client
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation, require
 
 LEASE_SECONDS = 1.2
@@ -51,7 +52,7 @@ class Program:
 
     def require(self, condition: bool, rule: str) -> None:
         require(condition, rule)
-        self._counts[f"premise {rule[:2]}"] += 1
+        self._counts[exercised(int(rule[:2]))] += 1
 
     def new_name(self) -> str:
         self._names += 1
@@ -67,7 +68,7 @@ class Program:
             await user.flavour.sleep(self.rng.expovariate(1 / 0.4))
         while not await self._try(user, zk):
             pass
-        self._counts["premise 59"] += 1
+        self._counts[exercised(59)] += 1
 
     async def _try(self, user, zk: client.Client) -> bool:
         try:

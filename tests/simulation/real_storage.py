@@ -26,6 +26,7 @@ from coord.storage.checkpoint import CHECKPOINT_LIMITS, CheckpointLimits
 from coord.storage.storage import Storage
 from tests.simulation.device import Device
 from tests.simulation.disk import HostDisk
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.logs import SimulatedLog
 from tests.storage.samples import write_without_flush
@@ -74,7 +75,7 @@ class FileDisk(HostDisk):
             require(bool(self._writes), lost)
             self.sync(self._writes.popleft())
         self.forget_writes()
-        world.counts["premise 40"] += 1
+        world.counts[exercised(40)] += 1
         self.entries += self.hidden
         self.hide_after(last)
         return "log shown up to damage" if self.hidden else ""
@@ -91,7 +92,7 @@ class FileDisk(HostDisk):
         )
         self.may_lack_tree = True
         require(self.is_damaged or not self.storage.warnings, f"41: {self.storage.warnings}")
-        self._world.counts["premise 41"] += 1
+        self._world.counts[exercised(41)] += 1
         self._world.counts["tree distrusted"] += self.storage.lacks_tree
         return self.storage
 

@@ -11,6 +11,7 @@ from coord.state.permissions import SUPER
 from coord.wire.numbers import EventType, OpCode, Permission
 from coord.wire.requests import ALL_OF_ZXID, ChangesReply, ChangesRequest
 from tests.simulation.access import NOBODY, READ
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.model import permits
 
@@ -63,4 +64,4 @@ def check_changes(world, machine: StateMachine) -> None:
     for identities, expected in (((SUPER,), every), ((), public))[: 1 + is_public]:
         caller = Caller(0, identities, None, lambda *_event: None)
         require(_told(machine, caller) == expected, "37: a replica tells other changes")
-    world.counts["premise 37"] += bool(every)
+    world.counts[exercised(37)] += bool(every)

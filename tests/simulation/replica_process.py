@@ -14,6 +14,7 @@ from coord.state.store import Store
 from coord.virtual.process import VirtualProcess
 from tests.simulation.checkpoints import SimulatedCheckpoints
 from tests.simulation.disk import Crash
+from tests.simulation.invariant_table import exercised
 from tests.simulation.logs import SimulatedLogWriter
 from tests.simulation.network import QueuedEnd
 from tests.simulation.real_storage import FileCheckpoints
@@ -45,7 +46,7 @@ class ReplicaProcess(VirtualProcess):
         self._last_round_ms = self._back_ms = clock.now_ms()
         self._away_ms = 0
         self._crash_share = world.faults.crash_in_effects
-        world.counts["premise 14"] += 1
+        world.counts[exercised(14)] += 1
         self.stock = FileCheckpoints(self) if plan.has_files else SimulatedCheckpoints(self)
         recovered = self.stock.recovered()
         super().__init__(

@@ -33,6 +33,7 @@ from coord.wire.reservations import ENDINGS, SIGN, Act, ReservationReply, Reserv
 from tests.simulation.clock import DRIFT_PPM_MAX, MS
 from tests.simulation.combinations import combined
 from tests.simulation.flavours import SECOND
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import SLACK_US, require
 from tests.simulation.library import LibraryRun, LibraryWorld, draw_library_plan
 from tests.simulation.plan import Plan, draw_quorums, sometimes, with_congestion, with_fast
@@ -78,7 +79,7 @@ class Witness(Audience):
 
     def _require(self, condition: bool, rule: str) -> None:
         require(condition, rule)
-        self._world.counts[f"premise {rule[:2]}"] += 1
+        self._world.counts[exercised(int(rule[:2]))] += 1
 
     def apply(self, entry: LogEntry) -> None:
         if entry.kind == EntryKind.CONFIGURATION:

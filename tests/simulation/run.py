@@ -5,6 +5,7 @@ from hashlib import sha256
 from coord.state.paths import child_of
 from coord.state.record import STAT_SIZE
 from tests.simulation.faults import Nemesis
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation, require
 from tests.simulation.plan import Plan, draw_protocol_plan
 from tests.simulation.recent_changes import check_changes
@@ -73,14 +74,14 @@ class Run:
             self._check_tree(host.id)
             check_changes(world, host.life.clients.machine)
             world.invariants.ended(host.life)
-        world.counts["premise 32"] += 1
+        world.counts[exercised(32)] += 1
 
     def _require_evictions(self) -> None:
         """Require that every session that has lost its access is evicted (invariant 45)."""
         world = self.world
         self._demand("bring everybody level", self._all_applied)
         self._demand("bar who has lost a right", lambda: not world.history.unbarred())
-        world.counts["premise 45"] += bool(world.history.bars)
+        world.counts[exercised(45)] += bool(world.history.bars)
 
     def _demand(self, what: str, holds) -> None:  # type: ignore[no-untyped-def]
         if not self.world.run(RECOVERY_MS, holds):

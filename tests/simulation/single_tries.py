@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 from coord import client
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.taken_checker import NAME_LETTERS, NESTED
 
@@ -100,7 +101,7 @@ class Skipping:
         await user.flavour.together(self._callers, try_once)
         entered = self._arrivals[f"entered {when}"]
         require(entered == 1, f"61: {when}, {entered} callers have entered")
-        self._world.counts["premise 61"] += 1
+        self._world.counts[exercised(61)] += 1
         await self._meet(user, f"released {when}")
 
     async def _follow_own_release(self, user, zk: client.Client, timeout: float) -> None:

@@ -26,6 +26,7 @@ from coord.operations.context import Audience
 from coord.operations.machine import StateMachine
 from coord.state.dict_store import DictStore
 from coord.wire.numbers import EventType
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 
 NAME_LETTERS = 32
@@ -125,7 +126,7 @@ class TakenChecker(Audience):
                 others = (each for each in near if each.call is not call)
                 ahead = [each for each in others if each.blocks_until(zk) >= began]
                 require(bool(ahead), f"60: nobody was ahead, but a caller got Taken: {refusal}")
-                self._counts["premise 60"] += 1
+                self._counts[exercised(60)] += 1
                 if all(excuses := {each.excuse(zk, began) for each in ahead}):
                     self._excuses.update(excuses)
             raise

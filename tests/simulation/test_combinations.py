@@ -6,6 +6,7 @@ from coord.consensus.node import Node
 from coord.replica.peers.links import Links
 from tests.simulation.combinations import COMBINATIONS
 from tests.simulation.device import needs_device
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation
 from tests.simulation.library import LibraryRun
 from tests.simulation.reserving import ReservingRun
@@ -27,22 +28,22 @@ def test_shards_have_one_holder_while_five_voters_with_flexible_quorums_lose_mes
     run.to_the_end()
     configuration = run.world.history.configuration
     assert (len(configuration.voters()), configuration.quorums) == (5, "simple L=4 R=2")
-    assert run.world.counts["fault loss"] > 0 < run.world.counts["premise 87"]
+    assert run.world.counts["fault loss"] > 0 < run.world.counts[exercised(87)]
     assert run.world.counts["seeds: real client, five voters"] == 1
 
 
 def test_a_cache_at_an_observer_converges_although_messages_are_lost():
     run = LibraryRun.of(66)
     run.to_the_end()
-    assert {"reply from an observer", "fault loss", "premise 58"} <= set(+run.world.counts)
+    assert {"reply from an observer", "fault loss", exercised(58)} <= set(+run.world.counts)
 
 
 def test_an_election_goes_on_while_members_with_real_files_join_and_leave():
     run = LibraryRun.of(463)
     run.to_the_end()
     met = set(+run.world.counts)
-    assert {"change: one joins", "change: one leaves", "fault power cut", "premise 40"} <= met
-    assert {"reply from a member that has joined", "premise 50"} <= met
+    assert {"change: one joins", "change: one leaves", "fault power cut", exercised(40)} <= met
+    assert {"reply from a member that has joined", exercised(50)} <= met
 
 
 def test_a_removed_replica_that_runs_on_without_a_cause_is_found(monkeypatch):

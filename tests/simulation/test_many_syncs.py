@@ -3,6 +3,7 @@
 import attrs
 import pytest
 
+from tests.simulation.invariant_table import exercised
 from tests.simulation.plan import Faults, Plan, draw_plan
 from tests.simulation.run import Run
 
@@ -21,4 +22,4 @@ def plan_of(seed: int, quorums: str) -> Plan:
 def test_no_barrier_is_stale_while_members_disks_and_leaders_change(quorums):
     run = Run(plan_of(0, quorums))
     run.to_the_end()
-    assert run.world.counts["premise 16"] > 50
+    assert run.world.counts[exercised(16)] > 50

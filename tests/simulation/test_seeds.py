@@ -5,6 +5,7 @@ import pytest
 
 from coord.replica.clients import hidden_events
 from tests.simulation.device import needs_device
+from tests.simulation.invariant_table import exercised
 from tests.simulation.library import PROGRAMS, LibraryRun
 from tests.simulation.liveness.limits import Limit
 from tests.simulation.liveness.plan import Fault, draw_liveness_plan
@@ -43,7 +44,7 @@ def test_sessions_that_lose_access_are_evicted_safely_while_a_replica_lags():
     run = Run(access_only_plan(0))
     run.to_the_end()
     met = {name for name, count in run.world.counts.items() if count}
-    assert {"access: barred for a password", "access: barred for a grant", "premise 44"} <= met
+    assert {"access: barred for a password", "access: barred for a grant", exercised(44)} <= met
     assert {"access: read refused", "access: ping at a replica without the bar"} <= met
 
 
@@ -59,7 +60,7 @@ def test_sessions_last_as_promised_while_entries_and_handshakes_are_held_back():
     run = Run.of(47)
     run.to_the_end()
     met = {name for name, count in run.world.counts.items() if count}
-    assert {"held back: Propose", "held back: Forward", "premise 29"} <= met
+    assert {"held back: Propose", "held back: Forward", exercised(29)} <= met
 
 
 @needs_device
@@ -89,7 +90,7 @@ def test_each_recipe_keeps_its_invariants_through_power_cuts_on_real_storage(see
     run = LibraryRun.of(seed)  # repeat with: python -m tests.simulation --only library --seeds A:B
     run.to_the_end()
     assert run.world.counts["fault power cut"]
-    assert run.world.counts["premise 59"] == run.plan.clients
+    assert run.world.counts[exercised(59)] == run.plan.clients
 
 
 @needs_device
@@ -107,7 +108,7 @@ def test_recipes_keep_their_invariants_while_clients_move_between_replicas():
 def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
     run = ReservingRun.of(seed)
     run.to_the_end()
-    assert run.world.counts["fault clock jump"] > 0 < run.world.counts["premise 81"]
+    assert run.world.counts["fault clock jump"] > 0 < run.world.counts[exercised(81)]
 
 
 @needs_device
@@ -115,7 +116,7 @@ def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
 def test_callers_that_time_out_or_are_cancelled_leave_no_znode_and_lose_no_entry(seed):
     run = TimeoutsRun.of(seed)
     run.to_the_end()
-    assert run.world.counts["a caller times out"] > 0 < run.world.counts["premise 76"]
+    assert run.world.counts["a caller times out"] > 0 < run.world.counts[exercised(76)]
 
 
 @needs_device
@@ -123,7 +124,7 @@ def test_callers_that_time_out_or_are_cancelled_leave_no_znode_and_lose_no_entry
 def test_no_shard_has_two_holders_and_each_gets_an_owner_after_the_faults(seed):
     run = ShardingRun.of(seed)
     run.to_the_end()
-    assert run.world.counts["premise 87"] > 10
+    assert run.world.counts[exercised(87)] > 10
     assert run.world.counts["a worker stops"] > run.plan.clients
     assert run.world.counts["a check fails"] > 0
 
@@ -185,8 +186,8 @@ def test_leadership_moves_to_a_preferred_site_and_away_from_slow_links_under_fau
         (4, Fault.STALLS, {"client moved"}),
         (25, Fault.SLOW_LINKS, {"hand-over for links"}),
         (46, Fault.ONE_SERVER, {"drain"}),
-        (48, Fault.NARROW_LINE, {"far behind", "planned stop", "premise 94"}),
-        (828, Fault.NARROW_LINE, {"far behind", "change during lag", "premise 94"}),
+        (48, Fault.NARROW_LINE, {"far behind", "planned stop", exercised(94)}),
+        (828, Fault.NARROW_LINE, {"far behind", "change during lag", exercised(94)}),
     ],
 )
 def test_nobody_loses_a_lock_under_a_fault_that_never_heals(seed, fault, met):
@@ -194,7 +195,7 @@ def test_nobody_loses_a_lock_under_a_fault_that_never_heals(seed, fault, met):
     run = LivenessRun.of(seed)
     run.to_the_end()
     counted = {name for name, count in run.world.counts.items() if count}
-    assert {f"fault {fault.value}", "premise 29", "premise 90", "premise 95", *met} <= counted
+    assert {f"fault {fault.value}", exercised(29), exercised(90), exercised(95), *met} <= counted
 
 
 @pytest.mark.parametrize(
@@ -213,7 +214,7 @@ def test_a_dead_holders_lock_passes_on_in_time_under_a_fault_that_recurs(seed, f
     run = LivenessRun.of(seed)
     run.to_the_end()
     counted = {name for name, count in run.world.counts.items() if count}
-    assert {f"fault {fault.value}", "premise 29", "premise 95", "premise 97", *met} <= counted
+    assert {f"fault {fault.value}", exercised(29), exercised(95), exercised(97), *met} <= counted
 
 
 @pytest.mark.parametrize(("kind", "seed"), [(Run, 460012), (LivenessRun, 7)])
@@ -229,14 +230,14 @@ def test_holders_in_the_farthest_site_outlast_large_writes_on_lossy_lines_with_p
     assert plan.fault is Fault.LARGE_WRITES
     run = LivenessRun(attrs.evolve(plan, prove="ping"))
     run.to_the_end()
-    assert run.world.counts["premise 90"] == 30
+    assert run.world.counts[exercised(90)] == 30
 
 
 @pytest.mark.parametrize("seed", [50, 52, 53, 194])
 def test_nobody_loses_a_lock_while_disks_stall(seed):
     run = LivenessRun.of(seed)
     run.to_the_end()
-    assert all(run.world.counts[f"premise {number}"] for number in (90, 95, 98))
+    assert all(run.world.counts[exercised(number)] for number in (90, 95, 98))
 
 
 @pytest.mark.parametrize(

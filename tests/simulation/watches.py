@@ -5,6 +5,7 @@ from collections import Counter
 from coord.wire.connection import Notification
 from coord.wire.numbers import EventType, Permission
 from coord.wire.records import Acl, Id
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation, require
 from tests.simulation.model import Model, ZnodeState, parent_of, permits
 
@@ -67,8 +68,8 @@ class ClientWatches:
             same = due is not None and (due.zxid, due.event) == (event.zxid, its_type)
             require(same, f"26: {path} was told as {event}, not {due}")
             del self.set[kind, path]
-            self._counts["premise 26"] += 1
-            self._counts["premise 27"] += 1
+            self._counts[exercised(26)] += 1
+            self._counts[exercised(27)] += 1
 
     def _told_late(self, path: str, event: int, seen_zxid: int) -> None:
         """The replica has sent this in some state from `seen_zxid` on."""
@@ -104,7 +105,7 @@ class ClientWatches:
             due = self._model.first_trigger(path, since, HEARD[kind])
             if due is None:
                 continue
-            self._counts["premise 25"] += 1
+            self._counts[exercised(25)] += 1
             if due.zxid > zxid:
                 continue
             if self._may_know(due.acl) and not self.may_be_silent:
@@ -144,7 +145,7 @@ class ClientWatches:
                 else:
                     self._used_up.add((kind, path))
                 del self.set[kind, path]
-                self._counts["premise 28"] += 1
+                self._counts[exercised(28)] += 1
             else:
                 self.set[kind, path] = zxid
         require(sorted(told) == sorted(due), f"28: setWatches told {told}, not {due}")

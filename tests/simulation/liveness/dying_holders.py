@@ -9,6 +9,7 @@ import attrs
 import trio
 
 from coord import client
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation, require
 from tests.simulation.liveness.clients import PROGRAM, ClientMachine
 from tests.simulation.liveness.plan import Fault
@@ -165,7 +166,7 @@ class DyingHolders:
         def entered(_holds: list) -> None:
             early_s = self._trusted_until(succession) - trio.current_time()
             require(early_s <= 0, f"97: /{succession.recipe} passes on {early_s:.2f} s early")
-            self._world.counts["premise 97"] += 1
+            self._world.counts[exercised(97)] += 1
             self._world.trace("the waiter enters", succession.recipe)
             self._check_wait(succession)
             succession.has_passed = True
@@ -226,7 +227,7 @@ class DyingHolders:
             waited_s <= bound_s,
             f"{number}: a dead holder has /{succession.recipe} for over {bound_s:.1f} s",
         )
-        self._world.counts[f"premise {number}"] += 1
+        self._world.counts[exercised(number)] += 1
         if trio.current_time() - succession.died_at > self._bound_s(succession, succession.died_at):
             cause = "a major fault" if self.bounded_from > succession.died_at else "an election"
             self._world.excuses[f"95 or 96, {cause}"] += 1

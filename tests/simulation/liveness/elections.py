@@ -4,6 +4,7 @@ from functools import partial
 
 from coord.consensus.epochs import owner_of
 from tests.simulation.clock import MS
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.tcp import Machine
 
@@ -81,7 +82,7 @@ class Elections:
             f"93: replica {candidate} begins an election, while data keep arriving in both"
             f" directions between leader {leader.id} and {sorted(hearing)}",
         )
-        world.counts["premise 93"] += 1
+        world.counts[exercised(93)] += 1
 
     def _hears(self, receiver: int, sender: Machine) -> bool:
         now = self._world.timeline.now

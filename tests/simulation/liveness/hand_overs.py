@@ -3,6 +3,7 @@
 import math
 import re
 
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 
 ANNOUNCEMENT = re.compile(r"replica (\d+) will take over as leader|replica stands for election")
@@ -39,7 +40,7 @@ class HandOvers:
         cause = self._cause(leader)
         require(cause is not None, f"100: leader {leader.id} resigns without a cause")
         self._world.counts[f"resignation for {cause}"] += 1
-        self._world.counts["premise 100"] += 1
+        self._world.counts[exercised(100)] += 1
 
     def _cause(self, leader) -> str | None:
         if leader.is_stopping:

@@ -2,6 +2,7 @@
 
 import trio
 
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.liveness.faults import FaultInjector
 from tests.simulation.liveness.plan import LEADER_LOSS, LOSSY_LEADER_BOUND_S
@@ -24,7 +25,7 @@ class LossyLeader(FaultInjector):
         moves = world.counts["hand-over for loss"]
         await trio.sleep(AFTERWARDS_S)
         require(world.counts["hand-over for loss"] == moves, "99: the next leader hands over too")
-        world.counts["premise 99"] += 1
+        world.counts[exercised(99)] += 1
 
     def _lose_packets(self, leader: int) -> None:
         world = self.world

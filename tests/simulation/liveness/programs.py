@@ -14,6 +14,7 @@ from itertools import count
 import trio
 
 from coord import client
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation, require
 from tests.simulation.library import first_in
 from tests.simulation.liveness.clients import (
@@ -112,7 +113,7 @@ class Programs:
             try:
                 await work(program, zk, task_status)
                 require(zk.session is session, f"91: {name} has lost its session")
-                self.world.counts["premise 91"] += 1
+                self.world.counts[exercised(91)] += 1
             except Exception as error:  # noqa: BLE001 - the first failure ends the run
                 self.world.clock.fail(first_in(error))
             self._working -= 1
@@ -141,7 +142,7 @@ class Programs:
             finally:  # LockLost comes only after the release, which needs a server
                 if term.lost:
                     self.world.clock.fail(Violation(f"90: {name} has lost its leadership"))
-        self.world.counts["premise 90"] += 1
+        self.world.counts[exercised(90)] += 1
 
     async def _hold_busily(self, program: ClientMachine, zk: client.Client, task_status) -> None:
         name = program.machine.name
@@ -163,7 +164,7 @@ class Programs:
             finally:
                 if term.lost:
                     self.world.clock.fail(Violation(f"90: busy {name} has lost its leadership"))
-        self.world.counts["premise 90"] += 1
+        self.world.counts[exercised(90)] += 1
 
     async def _write(self, program: ClientMachine, zk: client.Client, task_status) -> None:
         await self._put(program, zk)
@@ -212,4 +213,4 @@ class Programs:
         if not is_large:
             self.longest_s = max(self.longest_s, seconds)
         world.answered += 1
-        world.counts["premise 92"] += 1
+        world.counts[exercised(92)] += 1

@@ -6,6 +6,7 @@ import random
 import trio
 
 from tests.simulation.flavours import SECOND
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.liveness.dying_holders import DyingHolders
 from tests.simulation.liveness.faults import FaultInjector
@@ -76,7 +77,7 @@ class StalledDisks(FaultInjector):
             else:
                 require(self.plan.loss > 0, f"98: replica {number} has no lease while disks stall")
                 world.excuses["98, lost packets"] += 1
-        world.counts["premise 98"] += 1
+        world.counts[exercised(98)] += 1
 
     def _victims(self) -> list[int]:
         world = self.world

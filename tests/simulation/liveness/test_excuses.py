@@ -8,6 +8,7 @@ from coord import client
 from coord.replica.peers.placement import leader_choice, trickle
 from tests.simulation.clock import MS
 from tests.simulation.flavours import SECOND
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import Violation
 from tests.simulation.liveness.elections import Elections
 from tests.simulation.liveness.limits import Limit
@@ -132,7 +133,7 @@ def test_far_holders_outlast_the_same_large_writes_with_pings(monkeypatch):
     monkeypatch.setattr(LivenessPlan, "bound_s", 120)
     run = holders_beside_large_writes(Limit.FAR_HOLDER, prove="ping")
     run.to_the_end()
-    assert run.world.counts["premise 90"] == 12
+    assert run.world.counts[exercised(90)] == 12
 
 
 @pytest.mark.parametrize(("plan", "invariant"), KNOWN_FAILURES)
@@ -255,7 +256,7 @@ def test_an_election_is_right_if_the_leaders_data_arrive_but_the_answers_do_not(
         run.write(site, 6000, per_second=20)
         run.change_lines(site, loss=0.22)
         assert await run.within(30, lambda: run.leader_site not in (None, site))
-        assert run.world.counts["premise 93"] > 0
+        assert run.world.counts[exercised(93)] > 0
 
     Story(story, seed=2).to_the_end()
 

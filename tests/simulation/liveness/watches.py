@@ -3,6 +3,7 @@
 import trio
 
 from coord import client
+from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 from tests.simulation.liveness.plan import WATCH_BOUND_S
 
@@ -31,7 +32,7 @@ class WatchedZnode:
         async for znode in zk.watch(PATH):
             if znode is not None:
                 self._seen[name] = int(znode.data)
-                self._world.counts["premise 94"] += 1
+                self._world.counts[exercised(94)] += 1
 
     async def keep_checking(self) -> None:
         while True:
