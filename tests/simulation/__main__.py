@@ -31,7 +31,7 @@ from tests.simulation.network import NAMES
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 from tests.simulation.sharding import ShardingRun
-from tests.simulation.timeouts import TimeoutsRun
+from tests.simulation.timeouts import ImpatientRun
 
 TRACE_LINES = 60
 LINE_LENGTH = 220
@@ -95,7 +95,7 @@ PARTS = {
     "library": LibraryRun,
     "reservations": ReservingRun,
     "shards": ShardingRun,
-    "timeouts": TimeoutsRun,
+    "timeouts": ImpatientRun,
     "liveness": LivenessRun,
 }
 ON_SLOW_LINKS = {"Piece", "Padding", "PaddingReply", "TrialRequest", "TrialReply"}

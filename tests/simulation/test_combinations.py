@@ -11,12 +11,12 @@ from tests.simulation.invariants import Violation
 from tests.simulation.library import LibraryRun
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.sharding import ShardingRun
-from tests.simulation.timeouts import TimeoutsRun
+from tests.simulation.timeouts import ImpatientRun
 
 pytestmark = needs_device
 
 
-@pytest.mark.parametrize("kind", [LibraryRun, ReservingRun, ShardingRun, TimeoutsRun])
+@pytest.mark.parametrize("kind", [LibraryRun, ReservingRun, ShardingRun, ImpatientRun])
 def test_each_kind_of_run_draws_each_combination_often(kind):
     plans = [kind.draw_plan(seed) for seed in range(1000, 1300)]
     for name, has in COMBINATIONS.items():

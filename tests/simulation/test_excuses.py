@@ -12,7 +12,7 @@ from tests.simulation.library import LibraryRun
 from tests.simulation.plan import Faults
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
-from tests.simulation.timeouts import TimeoutsRun
+from tests.simulation.timeouts import ImpatientRun
 
 pytestmark = needs_device
 
@@ -26,8 +26,8 @@ pytestmark = needs_device
         (LibraryRun, 350, {"50, a cancellation is ignored"}),
         (ReservingRun, 25, {"60, a znode without a label", "82, no leader or quorum"}),
         (ReservingRun, 65, {"82, a new leader"}),
-        (TimeoutsRun, 710070, {"60, a locked-out session"}),
-        (TimeoutsRun, 820003, {"60, a refused delete"}),
+        (ImpatientRun, 710070, {"60, a locked-out session"}),
+        (ImpatientRun, 820003, {"60, a refused delete"}),
     ],
 )
 def test_a_seed_needs_its_excuses(kind, seed, excuses):

@@ -14,7 +14,7 @@ from tests.simulation.plan import Faults, access_only_plan
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 from tests.simulation.sharding import ShardingRun
-from tests.simulation.timeouts import TimeoutsRun
+from tests.simulation.timeouts import ImpatientRun
 from tests.support.commands import run_python
 
 
@@ -114,7 +114,7 @@ def test_reservations_last_their_ttl_while_server_clocks_jump(seed):
 @needs_device
 @pytest.mark.parametrize("seed", [1, 4, 9, 15])
 def test_callers_that_time_out_or_are_cancelled_leave_no_znode_and_lose_no_entry(seed):
-    run = TimeoutsRun.of(seed)
+    run = ImpatientRun.of(seed)
     run.to_the_end()
     assert run.world.counts["a caller times out"] > 0 < run.world.counts[exercised(76)]
 
@@ -130,7 +130,7 @@ def test_no_shard_has_two_holders_and_each_gets_an_owner_after_the_faults(seed):
 
 
 @needs_device
-@pytest.mark.parametrize("kind", [LibraryRun, TimeoutsRun, ShardingRun])
+@pytest.mark.parametrize("kind", [LibraryRun, ImpatientRun, ShardingRun])
 def test_clients_come_back_after_a_dropped_password_and_a_revoked_grant(kind):
     run = kind.of(102)
     run.to_the_end()

@@ -215,7 +215,7 @@ class Impatient(Queueing):
         self.require(not dead, f"77: {dead} have died")
 
 
-class TimeoutsRun(LibraryRun):
+class ImpatientRun(LibraryRun):
     """Every tenth seed has claims with one attempt, and neither faults nor cancellations."""
 
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
