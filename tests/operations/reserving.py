@@ -1,4 +1,4 @@
-"""A state machine with shorthands for the requests about reservations."""
+"""A `LoneReplica` with helper methods for reservations, which are locks with a TTL."""
 
 from coord.client import OPEN_ACL
 from coord.operations.sessions import ElapseRequest, Internal

@@ -1,4 +1,4 @@
-"""A replica reduced to its state machine, for tests: requests in, replies and events out."""
+"""A state machine without consensus or network, to which tests send requests directly."""
 
 from collections.abc import Iterable
 
@@ -31,7 +31,7 @@ TIME_MS = 1_700_000_000_000
 
 
 class StrictStore(DictStore):
-    """Holds who uses it to the rules of `coord.state.store`."""
+    """An in-memory store that asserts that its callers obey the rules of `coord.state.store`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -67,7 +67,7 @@ def founded(settings: Settings = SETTINGS) -> StateMachine:
 
 
 def grant(machine: StateMachine, **access: object) -> None:
-    """Change the `ReplicaAccess` of a machine that a fixture has made."""
+    """Change fields of the machine's `ReplicaAccess`, such as its super users or backups."""
     machine._view.access = attrs.evolve(machine._view.access, **access)
 
 
@@ -95,7 +95,7 @@ class RecordingAudience(Audience):
 
 
 class MachineClient:
-    """A client's connection; raises what its requests answer as errors."""
+    """A client session on a `LoneReplica`. An error reply is raised as an exception."""
 
     def __init__(self, server: "LoneReplica", attached: Attached) -> None:
         self.server = server
@@ -132,13 +132,13 @@ class MachineClient:
         return self.server.write(self.operation(opcode, body))
 
     def operation(self, opcode: int, body: bytes) -> bytes:
-        """The write that asks for it, as replicas hand it on."""
+        """Encode a request of this session as the operation that a replica would propose."""
         head = batch.operation_head(self.session_id, self.attachment, self.caller.identities)
         return batch.encode_operation(head, batch.encode_request(opcode, body))
 
 
 class LoneReplica:
-    """One replica that is an ensemble by itself; each write is an entry."""
+    """A state machine that applies each write at once, as a log entry of its own."""
 
     def __init__(self, settings: Settings = SETTINGS) -> None:
         self.machine = founded(settings)
@@ -177,7 +177,7 @@ class LoneReplica:
 
 
 class Fan(RecordingAudience):
-    """Writes down what happens, and delivers events as a replica does."""
+    """Records the state machine's callbacks, and delivers watch events as a replica does."""
 
     def __init__(self, server: LoneReplica) -> None:
         self.heard = server.audience.heard
@@ -192,7 +192,7 @@ class Fan(RecordingAudience):
 
 
 def error_of(ask, *arguments) -> int:
-    """The code of the error that a request answers; 0 for none."""
+    """Call `ask(*arguments)` and return the code of the ZooKeeper error it raises, or 0."""
     try:
         ask(*arguments)
     except ZooKeeperError as error:

@@ -1,20 +1,24 @@
-"""A small language for cases: `create /a x; set /a y 0; get /a` gives what the last one answers.
+"""A small script language for testing the state machine.
+
+A script such as `create /a x; set /a y 0; get /a` returns the reply to its last command.
 
     create[:FLAGS] PATH [DATA] [ACL]      create2, container, ttl[:FLAGS] (then MS before DATA)
     set PATH DATA [VERSION]               delete PATH [VERSION]       setacl PATH ACL [VERSION]
     get[w] PATH   exists[w] PATH   ls[w] PATH   acl PATH   stat PATH FIELD,FIELD   count PATH
     eph PREFIX    auth SCHEME CREDENTIAL  whoami      addwatch PATH MODE
-    checkwatch PATH TYPE   unwatch PATH TYPE          events (of this connection, taken)
-    login USER (is over, by SASL)         access MODE
-    user ACTION NAME [PASSWORD] [r:PATH] [w:PATH] (by a super user; answers with the refusal)
-    setwatches ZXID DATA EXIST CHILD (paths with commas between; - for none)
-    close         sync PATH               wait MS (time passes)       reap (what may go)
-    takeover (its session, by another connection)     expire ATTACHMENT
+    checkwatch PATH TYPE   unwatch PATH TYPE          events (since the last `events`)
+    login USER (as if a SASL login had succeeded)     access MODE
+    user ACTION NAME [PASSWORD] [r:PATH] [w:PATH] (as super user; returns the refusal, if any)
+    setwatches ZXID DATA EXIST CHILD (comma-separated paths; - for none)
+    close         sync PATH               wait MS (advance the clock)
+    reap (delete the containers and TTL znodes that are due)
+    takeover (another connection resumes the session)     expire ATTACHMENT
     multi WRITE + check PATH VERSION + …  multiread get PATH + ls PATH + …
 
-A number and a colon first choose the connection (1 unless said; made when first used). DATA `null`
-is null, `""` empty. An ACL is `scheme:id:perms` with commas between, and `:perms` is for everybody;
-`""` is none. Errors are answered as their codes.
+A prefix such as `2: ` chooses the connection. The default is 1, and a connection is opened when it
+is first used. DATA `null` is null, and `""` is empty. An ACL is a comma-separated list of
+`scheme:id:perms`; `:perms` is for everybody, and `""` is the empty list. A command that fails
+returns its error code.
 """
 
 from collections.abc import Callable
@@ -48,7 +52,7 @@ EVENTS = {1: "created", 2: "deleted", 3: "changed", 4: "children"}
 
 
 def answers(*cases: tuple[str, str, str]) -> Callable[[str, str], None]:
-    """A test for each case: what it shows, a script, and what its last command answers."""
+    """Build a parametrized test from cases: (title, script, expected reply to its last command)."""
     made = [pytest.param(script, answer, id=title) for title, script, answer in cases]
 
     @pytest.mark.parametrize(("script", "answer"), made)
@@ -86,7 +90,7 @@ def created_for_ms(flags: int, path: str, ttl_ms: str, data: str = "x") -> Field
 
 
 def versioned(read: Callable[[str], object] | None = None) -> Callable[..., Fields]:
-    """A path, perhaps something more, and a version."""
+    """Return a parser for the arguments `PATH [VERSION]`, or `PATH WORD [VERSION]` with `read`."""
     if read is None:
         return lambda _, path, version="-1": (path, int(version))
     return lambda _, path, word, version="-1": (path, read(word), int(version))
@@ -131,7 +135,7 @@ REQUESTS: dict[str, tuple[OpCode, Callable[..., Fields], Callable[[Any], object]
     "checkwatch": (OpCode.CHECK_WATCHES, plain, lambda _: "yes"),
     "unwatch": (OpCode.REMOVE_WATCHES, plain, lambda _: "gone"),
 }
-"""Verb -> op code, the fields of its request from its words, and what is shown of the reply."""
+"""For each verb: its op code, a parser of its arguments, and a formatter of its reply."""
 
 
 def user_change(action: str, name: str, *words: str) -> r.ChangeUserRequest:

@@ -1,4 +1,7 @@
-"""A state machine with small slices, whose store counts its calls."""
+"""Helpers to test that the state machine splits long jobs into slices of bounded work.
+
+The machine gets a small budget for each log entry, and its store counts the calls made to it.
+"""
 
 from collections import Counter
 
@@ -18,7 +21,7 @@ LIMITS, STATS = f"{QUOTA}/zookeeper_limits", f"{QUOTA}/zookeeper_stats"
 
 
 class TalliedStore(StrictStore):
-    """Counts the nodes and rows that are read and written."""
+    """A store that counts the reads and writes of znodes and table rows."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,7 +43,11 @@ class TalliedStore(StrictStore):
 
 
 class SlicingShell(MachineShell):
-    """One whose entries hold many operations, and that sweeps and counts as a leader when told."""
+    """A `MachineShell` with a small work budget, which can apply many operations in one entry.
+
+    `sweep` and `count` apply what a leader would propose: deleting the ephemeral znodes of an ended
+    session, and counting the usage of a quota.
+    """
 
     def __init__(self, budget: Budget = SMALL, settings=SETTINGS) -> None:
         super().__init__(settings)
@@ -62,7 +69,7 @@ class SlicingShell(MachineShell):
         return self.connection(int(number) if colon else 1).operation(opcode, jute.encode(request))
 
     def entry(self, commands) -> int:
-        """Apply them as one entry; return its work."""
+        """Apply the commands as one log entry, and return the number of calls to the store."""
         operations = [self.operation(command) for command in commands]
         bundle = batch.encode_bundle(1, 1, self.server.n + 1, operations)
         self.server.n += len(operations)
@@ -72,7 +79,7 @@ class SlicingShell(MachineShell):
         return self.store.calls.total()
 
     def sweep(self, session_id: int) -> list[str]:
-        """Return what one SWEEP has deleted."""
+        """Delete the next slice of an ended session's ephemeral znodes; return their paths."""
         self.server.internal(Internal.SWEEP, SessionRequest(session_id))
         return self.deleted()
 

@@ -1,4 +1,4 @@
-"""A script that creates two users with grants, and a secret of one of them."""
+"""A `MachineShell` script that creates two users with grants, and a znode private to one."""
 
 TEAMS = (
     "user add shop pw w:/teams/shop r:/common; user add blog pw w:/teams/blog w:/common;"

@@ -1,4 +1,4 @@
-"""Permissions, identities and ACLs as clients meet them."""
+"""ACL permissions, client identities and invalid ACLs, tested through clients' requests."""
 
 import attrs
 
@@ -90,7 +90,7 @@ test_a_script_answers = answers(*PERMISSIONS, *DIGEST, *SASL, *INVALID)
 
 
 def test_by_the_older_rules_no_acl_names_a_user_of_sasl():
-    """Replicas of the releases before refuse it, and their states are compared with ours."""
+    """Format level 1 must refuse `sasl` ACLs as older releases do, or replicas would diverge."""
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=1))
     assert shell.run("login bob; create /a x sasl:bob:31") == "-114"
     assert shell.run("create /a x auth::31") == "-114"
@@ -106,7 +106,7 @@ def test_identities_of_a_connection_and_the_expansion_of_auth_are_bounded():
 
 
 class OneStepLogin(Login):
-    """Proves the user that its first token names."""
+    """A fake SASL login that authenticates the user named in its first token."""
 
     def __init__(self, token: bytes) -> None:
         self.user = token.decode()

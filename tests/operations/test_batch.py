@@ -1,4 +1,4 @@
-"""The encoding of entries."""
+"""The encoding of log entries, and of the bundles of writes in them."""
 
 import pytest
 

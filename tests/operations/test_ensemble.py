@@ -1,4 +1,4 @@
-"""What concerns the ensemble."""
+"""Requests about the ensemble itself: reconfig, /zookeeper/config, and reading the log."""
 
 import attrs
 import pytest
@@ -23,7 +23,10 @@ from tests.operations.shell import MachineShell
 
 
 def test_a_change_of_members_needs_permission():
-    """Only who may write the configuration may change it; what else is wrong is told first."""
+    """Reconfig needs write access to /zookeeper/config.
+
+    A malformed request or a wrong version is reported before the missing permission.
+    """
     client = MachineShell().connection(1)
     server = "server.9=a:1:2:observer;3"
     for request, code in (
@@ -59,7 +62,10 @@ def test_the_configuration_node_names_the_servers_for_clients():
     ],
 )
 def test_zookeepers_own_classes_get_two_ports_and_a_host_for_clients(peer, client, line, level):
-    """By the first rules a server has one port: replicas write this into what is compared."""
+    """Format level 1 must keep its old text, which repeats the peer port.
+
+    The text is part of the replicated state, which replicas compare with each other.
+    """
     member = EnsembleMember(9, 1, MemberRole.OBSERVER, peer, client)
     settings = attrs.evolve(SETTINGS, format_level=level)
     text = configuration_text(Configuration(1, b"", "majority", (member,)), 26, settings)

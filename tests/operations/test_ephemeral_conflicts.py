@@ -1,4 +1,4 @@
-"""Which writes conflict with the undeleted znodes of a session that has ended."""
+"""Writes that touch the ephemeral znodes of an ended session before all of them are deleted."""
 
 import attrs
 import pytest
@@ -11,7 +11,10 @@ from tests.state.trees import check
 
 
 def partly_swept(parents: int, settings=SETTINGS) -> SlicingShell:
-    """Session 1 has ended, and still owns /a/9 and most of /wide/N/e. /a has a quota."""
+    """Return a shell in which session 1 has ended, but its ephemeral znodes are only partly gone.
+
+    The session still owns /a/9 and most of /wide/N/e. /a has a quota.
+    """
     shell = SlicingShell(SMALL, settings)
     shell.entry(["create /wide", *(f"create /wide/{n}" for n in range(parents))])
     shell.entry(f"create:1 /wide/{n}/e" for n in range(parents))

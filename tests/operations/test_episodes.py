@@ -1,4 +1,8 @@
-"""Each episode leaves the state machine as it found it, and goes the same way the second time."""
+"""The state machine keeps nothing from a quota, session, watch or multi that has ended.
+
+Each test is an episode: steps that end where they began. `tests.support.episodes` runs the steps
+twice, and checks that the results and the machine's state are the same both times.
+"""
 
 import pytest
 

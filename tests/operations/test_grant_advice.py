@@ -1,4 +1,4 @@
-"""An operator who runs every grant that the log names opens no team's subtree to others."""
+"""Running every `coord user grant` that the log suggests opens no team's subtree to others."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""While access is closed, every request needs its grant, and a team needs nothing else."""
+"""With `access=closed`, each request needs a grant, and a team's own grants are enough for it."""
 
 import attrs
 import pytest
@@ -146,7 +146,10 @@ def test_a_read_grant_allows_no_report_folder_next_to_a_lease_or_queue_znode(nam
 
 
 def test_a_status_report_without_a_grant_is_counted_as_a_missing_read_grant():
-    """Otherwise the log would suggest giving a reader write access to the configuration."""
+    """A reader's report on the release it uses must not count as a write.
+
+    Otherwise the log would suggest giving the reader write access to the configuration.
+    """
     shell = MachineShell()
     refusals = shell.server.machine.refusals
     refusals.replica = 1

@@ -1,4 +1,4 @@
-"""The count of sessions by password."""
+"""Counting the sessions that have logged in with each password of a user."""
 
 from coord.operations.login_counts import ADDRESSES_MAX, LoginCounts
 from coord.state.access_rows import Password

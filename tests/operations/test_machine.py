@@ -1,4 +1,4 @@
-"""The state machine: exactly once, deterministic, total."""
+"""The state machine applies each write once, is deterministic, and survives any request."""
 
 import itertools
 import random
@@ -50,7 +50,7 @@ def outcomes(audience: RecordingAudience) -> list[tuple]:
 
 
 def begun() -> StateMachine:
-    """A session is attached, by the first write of replica 1 in its start 1."""
+    """Return a new state machine with one session, which the first write of replica 1 opened."""
     machine = founded()
     machine.apply(entry(batch.encode_bundle(1, 1, 1, [ATTACH])), RecordingAudience())
     return machine
@@ -85,7 +85,10 @@ EXACTLY_ONCE = {
     "what failed is done": [(1, 1, 2, [ORPHAN], [(2, 2, -101)]), (1, 1, 2, [A], [])],
     "an empty one is nothing": [(1, 1, 2, [], []), (1, 2, 1, [], []), (1, 1, 2, [A], [(2, 2, 0)])],
 }
-"""Bundles (replica, start, first, operations), and what is accepted of them: (n, zxid, error)."""
+"""For each case, a list of bundles (replica, start, first, operations, accepted writes).
+
+An accepted write is (its number, zxid, error).
+"""
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -168,14 +171,14 @@ def random_request(rng: random.Random, depth: int = 0) -> tuple[OpCode, object]:
 
 
 def random_operations(seed: int, count: int = 150) -> list[bytes]:
-    """Writes of a few sessions, some attached again or gone, as one origin sends them."""
+    """Return random writes of a few sessions, some with a wrong session id or attachment."""
     rng = random.Random(seed)
     operations = [ATTACH] * 3
     for _ in range(count):
         if rng.random() < 0.05:
             operations.append(ATTACH)
             continue
-        if rng.random() < 0.1:  # one after the other below one parent
+        if rng.random() < 0.1:  # several creates in a row under one parent
             operations += [create(rng.choice(["/s", "/a/s"]), rng.choice([0, 2, 3]))] * 5
         opcode, request = random_request(rng)
         identities = rng.choice([(), (ADDRESS,), (ADDRESS, Id("digest", "bob:x"))])
@@ -185,7 +188,7 @@ def random_operations(seed: int, count: int = 150) -> list[bytes]:
 
 
 def applied(operations: list[bytes], cuts: Iterable[int]) -> tuple[StateMachine, RecordingAudience]:
-    """Apply the operations of one origin in entries that end at the cuts."""
+    """Apply the operations to a new machine, split into log entries at the indexes `cuts`."""
     machine, audience = founded(), RecordingAudience()
     for first, last in itertools.pairwise([0, *sorted(set(cuts)), len(operations)]):
         machine.apply(entry(batch.encode_bundle(1, 1, first + 1, operations[first:last])), audience)
@@ -209,9 +212,9 @@ def test_the_same_entries_give_the_same_state_and_results_however_they_are_cut(s
     assert 20 < sum(error == 0 for error in errors) < len(errors)
 
 
-# Children that are created one after the other: the parent's record is written once for them.
+# When children are created in a row, the parent's record is written only once for all of them.
 class ReadingAudience(RecordingAudience):
-    """Reads the root as soon as an operation has passed, as a client that pipelines does."""
+    """Reads the root's Stat right after each write is applied, as a pipelining client would."""
 
     def __init__(self, shell: MachineShell) -> None:
         super().__init__()
@@ -232,7 +235,7 @@ def test_a_read_between_two_creates_sees_the_first():
     assert recompute_digest(machine.store) == machine.digest
 
 
-# Bytes that nobody meant.
+# Corrupted requests.
 
 REQUESTS = [
     (OpCode.SET_ACL, r.SetAclRequest("/a", ACLS[3], -1)),
@@ -250,7 +253,7 @@ REQUESTS = [
 
 @st.composite
 def mangled(draw) -> tuple[int, bytes]:
-    """A request with some of its bytes replaced, removed or repeated."""
+    """Draw a request with some of its bytes replaced, removed or inserted."""
     opcode, request = draw(
         st.one_of(
             st.integers(0, 10**6).map(lambda seed: random_request(random.Random(seed))),
@@ -292,7 +295,7 @@ def test_apply_handles_every_request_that_check_accepts(requests):
 
 @pytest.mark.parametrize(("level", "time_ms"), [(1, 9), (7, 4)])
 def test_the_time_of_the_state_follows_a_clock_that_is_set_back_by_the_newer_rules(level, time_ms):
-    """Replicas of the first release, whose states are compared with ours, keep the latest."""
+    """At format level 1 the state's time never goes back, so that it equals the first release's."""
     machine = founded(attrs.evolve(SETTINGS, format_level=level))
     for entry_ms in (9, 4):
         machine.apply(batch.encode_entry(TIME_MS + entry_ms, []), RecordingAudience())

@@ -1,4 +1,4 @@
-"""Random operations answer, and leave, what a naive model says."""
+"""Random operations give the same replies and the same tree as a naive model of ZooKeeper."""
 
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
@@ -38,7 +38,7 @@ PARTS = st.one_of(
     request(OpCode.DELETE, r.DeleteRequest, PATHS, VERSIONS),
     request(OpCode.CHECK, r.CheckRequest, PATHS, VERSIONS),
 )
-"""What a multi may have."""
+"""A strategy for the operations that a multi may contain."""
 WRITES = st.one_of(
     PARTS.filter(lambda part: part.opcode != OpCode.CHECK),
     request(OpCode.SET_ACL, r.SetAclRequest, PATHS, OPEN, VERSIONS),
@@ -130,7 +130,7 @@ def below(path, paths):
 
 
 def is_reapable(node, now_ms):
-    """Whether a znode goes by itself: a TTL was set, or a container is used no more."""
+    """Whether the server should now delete this znode: an expired TTL, or an unused container."""
     if node.children or (node.is_container and node.version and node.data):
         return False
     is_old = now_ms > node.mtime + (node.ttl_ms or 300_000)

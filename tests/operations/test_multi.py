@@ -1,4 +1,4 @@
-"""multi is all or nothing; multiRead is each by itself."""
+"""A multi applies all of its parts or none; a multiRead answers each part separately."""
 
 import pytest
 

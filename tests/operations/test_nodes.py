@@ -6,7 +6,7 @@ import pytest
 from tests.operations.server import SETTINGS
 from tests.operations.shell import MachineShell, answers
 
-# (what it shows, script, what its last command answers)
+# Each case is (title, script, expected reply to its last command).
 CREATE = [
     ("data is kept", "create /a hello; get /a", "hello"),
     ("null data stays null", "create /a null; get /a", "null"),
@@ -97,7 +97,7 @@ STAT = [
     ("the configuration has no version", "stat /zookeeper/config version,aversion", "-1 -1"),
     ("a clock set back counts", "wait 9; create /a; wait -5; create /b; stat /b ctime", "4"),
 ]
-"""What operations do to a Stat, and which znodes go by themselves, `test_model` shows."""
+"""Cases for the Stat. `test_model` covers how writes change it, and which znodes expire."""
 
 test_a_script_answers = answers(*CREATE, *SEQUENCE, *DELETE, *SET, *STAT)
 

@@ -1,4 +1,4 @@
-"""Znodes that are placed as they are at other servers."""
+"""The PLACE request, which copies a znode from another ensemble with its Stat unchanged."""
 
 import attrs
 import pytest
@@ -12,7 +12,7 @@ from tests.operations.server import SETTINGS, error_of
 from tests.operations.shell import OPEN, MachineShell
 
 THERE = StatRecord(0x101, 0x105, 1000, 2000, 4, 9, 1, 0, 4, 1, 0x106)
-"""5 children were created below it, and 4 of them deleted."""
+"""The Stat of the znode at the source. It has had 5 children, of which 4 were deleted."""
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def test_a_placed_znode_has_the_sources_data_and_stat(shell):
     assert shell.run("get /a") == "here"
     assert shell.run("get /a/b") == "null"
     assert shell.run("acl /a") == "digest:ann:hash:31"
-    place(shell, "/zookeeper-like")  # only the name itself is the ensemble's own
+    place(shell, "/zookeeper-like")  # only /zookeeper is reserved, not names that start so
     assert shell.run("get /zookeeper-like") == "here"
 
 

@@ -1,4 +1,4 @@
-"""What reads answer, and when they refuse."""
+"""The replies and the errors of read requests."""
 
 import pytest
 
@@ -44,7 +44,7 @@ def text(path: str | None) -> bytes:
 
 
 def answer_of(opcode: OpCode, body: bytes) -> bytes:
-    """What bytes are answered with, where there is one ephemeral node."""
+    """Return the encoded reply to an encoded read, on a tree with the ephemeral znode /a."""
     shell = MachineShell()
     shell.run("create:1 /a")
     return shell.server.machine.answer(shell.connection(1).caller, opcode, bytes(8) + body)

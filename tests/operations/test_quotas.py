@@ -1,4 +1,4 @@
-"""Quotas: what counts, what is refused, and that every replica counts the same."""
+"""Quotas: which znodes count, which writes are refused, and that all replicas count alike."""
 
 from random import Random
 
@@ -36,7 +36,7 @@ COUNTED = [
     ("without limits nothing is counted", f"delete {LIMITS}; create /a/c", "count=2,bytes=8"),
     ("the nearest quota counts", f"{limited('', '/a/in')}; create /a/in/c", "count=4,bytes=16"),
 ]
-"""What it shows, a script, and what is used then."""
+"""Each case is (title, script, the quota's expected usage afterwards)."""
 LIMITED = [
     ("a hard limit of znodes", "countHardLimit=2", "create /a/c", "-125"),
     ("up to it there is room", "countHardLimit=3", "create /a/c", "/a/c"),
@@ -55,7 +55,7 @@ LIMITED = [
     ("counting changes no version", "count=9", f"create /a/c; stat {STATS} version", "0"),
     ("but the length", "count=9", f"create /a/c; stat {STATS} data_length", "15"),
 ]
-"""What it shows, limits, a script, and what its last command answers."""
+"""Each case is (title, limits, script, expected reply to its last command)."""
 
 test_a_script_answers = answers(
     *((title, f"{limited('count=-1')}; {script}; {USED}", used) for title, script, used in COUNTED),
@@ -64,7 +64,7 @@ test_a_script_answers = answers(
 
 
 def test_quota_znodes_are_ordinary_until_the_format_level_enforces_them():
-    """Replicas of the first release, whose states are compared with ours, count nothing."""
+    """Format level 1 must ignore quotas as the first release does, or replicas would diverge."""
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=1))
     assert shell.run(limited("countHardLimit=2") + "; create /a/c") == "/a/c"
     assert shell.run(USED) == "count=0,bytes=0"
@@ -73,7 +73,7 @@ def test_quota_znodes_are_ordinary_until_the_format_level_enforces_them():
     assert shell.run("create /a/d") == "-125"
 
 
-# What is said to be used is what a recount gives, however writes and reads fall together.
+# The recorded usage equals a recount, however writes and reads are interleaved.
 BEGIN = f"create {LIMITS} countHardLimit=3 + create:1 {STATS}"
 PATHS = ("/a", "/a/b", "/a/c", "/a/b/d", "/a/b/e", "/a/b/d/f", "/ab", f"{STATS}/g")
 WRITES = (
@@ -85,7 +85,7 @@ WRITES = (
 
 
 class Reader(RecordingAudience):
-    """Somebody who reads between two writes of one entry."""
+    """After each write of a log entry, sends a read and checks the quota's recorded usage."""
 
     def __init__(self, client) -> None:
         super().__init__()
@@ -97,7 +97,7 @@ class Reader(RecordingAudience):
 
 
 def check_count(store: Store) -> None:
-    """Compare what the quota says with what there is."""
+    """Assert that the usage recorded for the quota on /a equals a recount of the subtree."""
     told, waiting, nodes, size = store.get(STATS.encode()), [b"/a"], 0, 0
     if told is None or store.get(LIMITS.encode()) is None:
         return
@@ -126,7 +126,10 @@ def operation(client, opcode, request):
 
 @pytest.mark.parametrize("seed", range(10))
 def test_replicas_count_alike_and_right(seed):
-    """One is read from after each write, the other starts again after each entry."""
+    """Two replicas apply the same random writes, and must record the same, correct usage.
+
+    One replica serves a read after each write. The other restarts after each log entry.
+    """
     chance, read_from, restarted = Random(seed), LoneReplica(), LoneReplica()
     clients = [read_from.connect(), read_from.connect()]
     restarted.connect(), restarted.connect()

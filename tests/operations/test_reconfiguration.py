@@ -1,4 +1,4 @@
-"""The next configuration, from a request or from what the leader sees."""
+"""How the ensemble's next configuration is computed, on request or by the leader itself."""
 
 import attrs
 import pytest

@@ -1,4 +1,4 @@
-"""Layouts agree with the records, and raise nothing but errors of ZooKeeper."""
+"""The `RequestLayout` parsers agree with jute's decoder, and raise only ZooKeeper errors."""
 
 import pytest
 from hypothesis import example, given, settings
@@ -79,7 +79,7 @@ LONG_ACL = (Acl(1, Id("digest", "b:" + "x" * ACL_BYTES_MAX)),)
             int_(1) + b"/" + int_(1) + int_(31) + int_(1) + b"\xff" + int_(-1),
             MarshallingError,
         ),
-        # So many entries that they are not even read, and too many bytes.
+        # An ACL with too many entries, which are not even read, and an ACL with too many bytes.
         (OpCode.SET_ACL, int_(1) + b"/" + int_(501), InvalidAcl),
         (OpCode.SET_ACL, jute.encode(r.SetAclRequest("/a", LONG_ACL, -1)), InvalidAcl),
     ],
@@ -109,7 +109,7 @@ def test_a_request_passes_exactly_if_it_can_be_decoded(row, body):
     request = EXCHANGES[row.opcode][0]
     decoded_end = end_of(lambda data: jute.decode(request, data)[1], body)
     if end != decoded_end:
-        # The characters of a path are judged when it is applied, as BadArguments.
+        # A layout does not check a path's characters: applying it fails with BadArguments.
         assert decoded_end is None
         assert b"\xff" in body
 

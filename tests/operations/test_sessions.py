@@ -1,4 +1,4 @@
-"""Sessions: attached, taken over, closed, expired."""
+"""Opening, resuming, closing and expiring sessions in the state machine."""
 
 import attrs
 import pytest
@@ -73,7 +73,8 @@ def test_a_close_deletes_the_ephemeral_nodes_in_order_of_their_paths_then_ends()
 @pytest.mark.parametrize(
     ("script", "answer"),
     [
-        # SessionMoved: another connection has it. SessionExpired: nobody has.
+        # -118 (SessionMoved): another connection has the session. -112 (SessionExpired): the
+        # session has ended.
         ("create /a; takeover; set /a y", "-118"),
         ("create /a; takeover; set /a y; 2: get /a", "x"),
         ("create:1 /e; takeover; close", "-118"),

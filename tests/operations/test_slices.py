@@ -1,4 +1,8 @@
-"""No entry does much more than it names: the work is counted in calls of the store."""
+"""Long jobs are split into slices, so that applying one log entry takes bounded work.
+
+Examples are ending a session with many ephemeral znodes, and counting a quota. The tests measure
+work as the number of calls to the store.
+"""
 
 import tracemalloc
 from collections import Counter
@@ -210,7 +214,7 @@ def test_limits_of_a_megabyte_are_read_in_linear_time():
         assert shell.run("create /a/b") == "-125"
 
 
-# Depth.
+# Deep trees.
 
 
 def nested(depth: int, settings=SETTINGS) -> tuple[SlicingShell, str]:
@@ -291,12 +295,12 @@ def test_a_walk_in_one_step_reads_few_long_names(asked):
     assert shell.descendants(bottom) == 100
 
 
-# Others.
+# Other limits on work and memory.
 
 
 @pytest.mark.parametrize("is_multi", [False, True])
 def test_a_parent_is_written_once_for_all_creates_and_deletes_in_a_row(is_multi):
-    """It may have a megabyte of data."""
+    """Rewriting the parent for each child would be slow, since it may hold a megabyte of data."""
     shell = owning(100)
     commands = [each for n in range(100) for each in (f"delete /a/{n}", "create:2 /a/s")]
     shell.entry([" + ".join(commands)] if is_multi else commands)
@@ -307,7 +311,7 @@ def test_a_parent_is_written_once_for_all_creates_and_deletes_in_a_row(is_multi)
 
 @pytest.mark.parametrize("fails", [True, False])
 def test_a_multi_that_would_keep_too_much_in_memory_fails_as_a_whole(fails):
-    """Not before format level 8: replicas of an older release would apply it."""
+    """The limit applies only from format level 8 on: older releases would apply such a multi."""
     shell = owning(0, SMALL, SETTINGS if fails else OLDER)
     count = CHANGED_BYTES_MAX // 10**6 + 2
     shell.entry([f"create /a/0 {'x' * 10**6}"])

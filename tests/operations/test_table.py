@@ -1,4 +1,4 @@
-"""The table names every op code once, and everything else follows from it."""
+"""`coord.operations.table` has one row for each op code, and its lookups agree with the rows."""
 
 from collections import Counter
 

@@ -1,4 +1,4 @@
-"""Watches as clients meet them: which events come, how often, and in which order."""
+"""Which watch events a client receives, how often, and in which order."""
 
 import pytest
 
@@ -33,7 +33,7 @@ EVENTS = [
     ("own changes are told too", "create /a; getw /a; set /a y", "changed /a"),
     ("a failed write tells nothing", "create /a; getw /a; 2: set /a y 7", ""),
     ("a session's end", "2: create:1 /e; getw /e; lsw /; 2: close", "deleted /e children /"),
-    # Watches that stay.
+    # Persistent watches.
     (
         "a persistent watch hears all of its node",
         f"addwatch /a {PERSISTENT}; 2: create /a; 2: set /a y; 2: create /a/b; 2: set /a/b y;"
@@ -48,7 +48,7 @@ EVENTS = [
         " changed /a",
     ),
     ("the root may be watched so", f"addwatch / {RECURSIVE}; 2: create /a", "created /a"),
-    # Who may not read.
+    # Watchers without permission to read the znode.
     ("nothing is told", f"existsw /a; 2: create /a x {HIDDEN}", ""),
     ("but it is spent", f"create /a; getw /a; setacl /a {HIDDEN}; 2: delete /a; 2: create /a", ""),
     ("a list goes by its own", f"create /a; lsw /a; 2: create /a/b x {HIDDEN}", "children /a"),
@@ -59,7 +59,7 @@ EVENTS = [
     ),
     ("recursive watches, too", f"addwatch / {RECURSIVE}; 2: create /a x {HIDDEN}", ""),
     ("those set again, too", f"create /a x {HIDDEN}; setwatches 0 /a /a /a", ""),
-    # Watches that are set again.
+    # Watches that setWatches restores after a reconnect.
     ("nothing was missed", "create /a; setwatches 2 /a /no /a", ""),
     ("an empty path is the root, as for reads", "setwatches 9 , - ,", ""),
     ("a change is heard then", "create /a; setwatches 2 /a /no /a; 2: set /a y", "changed /a"),
@@ -71,7 +71,7 @@ EVENTS = [
         "children /a",
     ),
 ]
-"""What it shows, a script in which connection 2 makes the changes, and what connection 1 hears."""
+"""Each case is (title, script, the events that connection 1 then receives)."""
 
 CHECKING = [
     ("a mode nobody knows", "addwatch /a 2", "-5"),
@@ -97,7 +97,7 @@ test_a_script_answers = answers(
 
 
 def test_events_carry_the_zxid_of_the_change_but_for_those_that_set_watches_catches_up_with():
-    """Nor are these watched any more."""
+    """An event that setWatches sends for a missed change has zxid -1, and leaves no watch set."""
     shell = MachineShell()
     shell.run("create /a; getw /a; 2: set /a y")
     assert shell.connection(1).event_zxids == [shell.server.machine.zxid]

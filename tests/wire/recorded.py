@@ -1,4 +1,4 @@
-"""What a ZooKeeper 3.8.0 answered: the bodies of requests it took and of the replies it gave."""
+"""Request and reply bodies that were recorded from a real ZooKeeper 3.8.0 server."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Addresses as people write them: read as they are meant, or refused with the cause."""
+"""Parsing `host:port` addresses, and the error messages for malformed ones."""
 
 import pytest
 

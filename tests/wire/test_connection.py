@@ -1,4 +1,4 @@
-"""The two ends of a connection, and what they say when they are put together."""
+"""The state machines for the server's and the client's end of a connection, without I/O."""
 
 import itertools
 import struct
@@ -65,7 +65,7 @@ def _open_client() -> ClientConnection:
     return client
 
 
-# The server's end: the greeting.
+# The server's end: the first bytes of a connection.
 @pieces
 @pytest.mark.parametrize("request_", [CONNECT, OLD_CONNECT, attrs.evolve(CONNECT, password=None)])
 @pytest.mark.parametrize("more", [b"", b"unknown fields"])
@@ -100,7 +100,7 @@ def test_the_response_has_its_last_byte_only_where_the_request_had_it(read_only)
 
 
 def test_a_refusal_is_of_zeros():
-    """Recorded from ZooKeeper 3.8.0, for a session it did not know."""
+    """The expected bytes are ZooKeeper 3.8.0's response to a client with an unknown session."""
     zeros = bytes(16)
     old, new = _attaching_server(OLD_CONNECT), _attaching_server()
     assert old.refuse() == bytes.fromhex("00000024") + bytes(16) + b"\0\0\0\x10" + zeros

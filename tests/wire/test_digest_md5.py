@@ -1,4 +1,4 @@
-"""The proof of DIGEST-MD5."""
+"""Computing the response value of SASL DIGEST-MD5, and rejecting a bad challenge."""
 
 from hashlib import md5
 

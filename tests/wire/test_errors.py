@@ -1,4 +1,4 @@
-"""The errors of ZooKeeper, by number."""
+"""ZooKeeper's error codes and their exception classes."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Frames out of a stream, and into one."""
+"""Splitting a byte stream into length-prefixed frames, and encoding frames."""
 
 import struct
 import tracemalloc
@@ -39,7 +39,10 @@ def test_the_longest_and_the_shortest_frame_pass_and_one_byte_more_or_less_does_
 
 
 def test_a_large_frame_in_small_pieces_is_put_together_once():
-    """Memory is watched, not time: a buffer that copied all it holds for each piece would show."""
+    """`FrameBuffer` must not copy all that it holds each time that a piece arrives.
+
+    The test detects such copies by peak memory, not by time.
+    """
     frame = bytes(100_000)
     stream = encode_frame(frame)
     pieces = [stream[at : at + 100] for at in range(0, len(stream), 100)]

@@ -1,4 +1,4 @@
-"""Several operations in one request."""
+"""Encoding and decoding multi requests and their replies."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The table of op codes covers a real server's exchanges."""
+"""The table of op codes agrees with the requests and replies recorded from ZooKeeper."""
 
 from coord.wire.opcodes import EXCHANGES, OpCode
 from tests.wire.recorded import INTERNAL, RECORDED

@@ -1,4 +1,4 @@
-"""The records that ZooKeeper's documents and a real server fix byte for byte."""
+"""The protocol's records encode to exactly the bytes that ZooKeeper uses."""
 
 from typing import Any
 

@@ -1,0 +1,1 @@
+"""Tests of `coord.zookeeper`: importing and exporting ZooKeeper's snapshots and logs."""

@@ -1,4 +1,4 @@
-"""Writes ZooKeeper's snapshots and transaction logs."""
+"""Helpers that build snapshots and transaction logs in ZooKeeper's file formats."""
 
 from base64 import b64decode
 from zlib import adler32
@@ -15,7 +15,7 @@ def create(path, creates=1, *, is_ephemeral=False):
 
 
 def write_log(folder, transactions):
-    """Write {zxid: (kind, body)} as one file, and return its path."""
+    """Write {zxid: (kind, body)} as one ZooKeeper transaction log, and return its path."""
     data = b"ZKLG" + bytes(12)
     for zxid, (kind, body) in transactions.items():
         record = jute.encode(Header(1, 0, zxid, 0, kind)) + body
@@ -35,11 +35,11 @@ SNAPPY = b64decode(
     "DToRO94BACgKL3pvb2tlZXBlcgFD/lYADVYAERlWGC9jb25maWcBXQ0BAdaSAQABjUopAAAQHV0QcXVvdGEBJAEsAQEB"
     "DOoBACwBLwAAAAC4ojtJAAANDQ0BAAINCDQAAAAAAJW5PVkAAAABLw=="
 )
-"""What ZooKeeper 3.8 writes before its first transaction."""
+"""The Snappy-compressed snapshot that ZooKeeper 3.8 writes before its first transaction."""
 
 
 def snapshot_of(count, size):
-    """So many znodes of a size, below the root."""
+    """Return a ZooKeeper snapshot with `count` znodes of `size` bytes each below the root."""
     stat = STORED_STAT.pack(-1, *[0] * 9)
     paths = [b"", b"/zookeeper", *(b"/%d" % number for number in range(count))]
     znodes = (

@@ -1,4 +1,4 @@
-"""ZooKeeper's znodes keep their kinds and counters on their way to coord and back."""
+"""Converting ZooKeeper's data to a coord backup keeps zxids, sessions and kinds of znodes."""
 
 import io
 from types import SimpleNamespace
@@ -21,7 +21,10 @@ from tests.zookeeper.files import create, snapshot_of
 
 @pytest.mark.parametrize(("logged", "mzxid", "pzxid"), [(50, 7, 8), (5, 50, 8), (5, 7, 50)])
 def test_an_imported_state_goes_on_from_its_newest_zxid(tmp_path, logged, mzxid, pzxid):
-    """A fuzzy snapshot is ahead of logs that were cut short, and tokens must still grow."""
+    """The imported zxid must be the highest of the log's and of every znode's Stat.
+
+    A fuzzy snapshot can be ahead of truncated logs, and fencing tokens must still increase.
+    """
     with scratch_tree(tmp_path) as tree:
         tree.begin_as_new_server()
         tree.put(b"/a", StoredZnode(b"", OPEN_ACL, 1, mzxid, 0, 0, 0, 0, 0, 0, pzxid))
@@ -65,7 +68,11 @@ def test_an_import_warns_of_hashes_that_no_password_fits(capsys, monkeypatch):
 @pytest.mark.parametrize("server", [1, 128, 255])
 @pytest.mark.parametrize("source", ["snapshot", "log"])
 def test_the_session_of_any_server_is_not_taken_for_a_ttl(tmp_path, server, source):
-    """The rest of the id is the uptime of the server's host, which begins with zeros."""
+    """ZooKeeper marks a TTL znode by an owner that starts with 0xFF and zeros.
+
+    A session id of server 255 can look the same: after the server's id comes its host's uptime,
+    which begins with zeros.
+    """
     session = int.from_bytes((server << 56 | 60_000 << 16).to_bytes(8), signed=True)
     with scratch_tree(tmp_path) as tree:
         tree.begin_as_new_server()

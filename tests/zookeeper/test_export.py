@@ -1,4 +1,4 @@
-"""A backup becomes a snapshot with the same znodes."""
+"""Exporting a coord backup gives a ZooKeeper snapshot with the same znodes."""
 
 import io
 

@@ -1,4 +1,4 @@
-"""Snappy's blocks, literals and references."""
+"""Decompressing Snappy blocks: literals, back-references and damaged input."""
 
 import pytest
 

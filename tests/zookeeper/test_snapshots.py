@@ -77,6 +77,6 @@ def test_a_znode_gets_the_acl_that_the_snapshot_names_by_number_or_is_sealed(tmp
     with scratch_tree(tmp_path) as tree:
         read_snapshot(tree, path, 0, lambda *_: None)
         assert {znode.acl for _path, znode in tree.znodes()} == {stored_acl(acl)}
-        path.write_bytes(resealed(HEAD + bytes(4) + znodes))  # a fuzzy one may lack the ACL
+        path.write_bytes(resealed(HEAD + bytes(4) + znodes))  # a fuzzy snapshot may lack the ACL
         read_snapshot(tree, path, 0, lambda *_: None)
         assert {znode.acl for _path, znode in tree.znodes()} == {SEALED_ACL}

@@ -1,4 +1,4 @@
-"""The rules that recognise a semaphore agree with the znodes that the client creates."""
+"""The functions that recognise a semaphore agree with the znodes that the client creates."""
 
 import pytest
 

@@ -24,7 +24,10 @@ def kazoos(year):
 
 
 class Stage:
-    """One replica, and its three observers. They all have the replica's clock."""
+    """One replica whose locks are viewed in three ways: client, `coord locks` and console.
+
+    All three use the replica's clock.
+    """
 
     def __init__(self, servers, zk, nursery):
         self.servers, self.zk, self._nursery = servers, zk, nursery
@@ -43,7 +46,11 @@ class Stage:
             await trio.sleep(1)
 
     async def create(self, znodes):
-        """A path that ends with "#" is ephemeral and sequential; with "!", only ephemeral."""
+        """Create the znodes of a {path: data} dict.
+
+        A path that ends with "#" is ephemeral and sequential; one that ends with "!" is only
+        ephemeral.
+        """
         for path, data in znodes.items():
             flags = {"ephemeral": path[-1] in "#!", "sequence": path[-1] == "#"}
             await self.zk.create(path.rstrip("#!"), data.encode(), makepath=True, **flags)

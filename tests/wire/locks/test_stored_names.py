@@ -1,4 +1,4 @@
-"""The contenders of a queue, recognised by the names that each library gives them."""
+"""Recognising a lock's contenders, and their client library, from their znode names."""
 
 import pytest
 
@@ -19,7 +19,7 @@ UUID = "00000000-0000-0000-0000-000000000000"
         (f"_c_{UUID}-lock-0000000007", "Curator"),
         (f"_c_{UUID}-latch-0000000007", "Curator"),
         (f"_c_{HEX}-lock-0000000007", "go-zookeeper"),
-        (f"{HEX}-{1:016x}__lock__0000000007", None),  # a twin
+        (f"{HEX}-{1:016x}__lock__0000000007", None),  # a twin: a contender's extra znode
         (f"{HEX}-{1:016x}-latch-0000000007", None),
         ("lock-0000000007", ""),  # as in ZooKeeper's manual
         (f"{HEX}-0000000007", None),  # a claim in a work queue
