@@ -28,6 +28,7 @@ from collections import Counter
 from pathlib import Path
 
 from tests.faults.catalog import ROOT, ListedFault, listed_faults, sample
+from tests.faults.changed_modules import NoHistoryError, changed_since_release
 from tests.faults.trial import STARTUP_S, CheckoutCopy
 
 SLOW_CASE = re.compile(r"tests/(ensemble|exploration|models|simulation)/[^[]*\[[\w.-]+\]")
@@ -46,7 +47,14 @@ def parse_options() -> argparse.Namespace:
     add("-k", default="", metavar="TEXT", help="only faults whose `what` contains this text")
     add("--new", action="store_true", help="only faults that name no test yet")
     add("--sample", type=int, metavar="N", help="only N of the selected faults, chosen by --seed")
-    add("--seed", type=int, default=0, help="seed of the sample; default: 0")
+    add(
+        "--changed",
+        type=int,
+        metavar="N",
+        help="only up to N faults in modules that have changed since the last release;\n"
+        "with --sample, up to N such faults in addition",
+    )
+    add("--seed", type=int, default=0, help="seed of --sample and --changed; default: 0")
     add("--seconds", type=float, default=90, help="time limit for each test; default: 90")
     add("--verbose", action="store_true", help="print pytest's output")
     add("--list", action="store_true", help="print module, fault and test; run nothing")
@@ -56,6 +64,22 @@ def parse_options() -> argparse.Namespace:
 
 def is_below(paths: list[Path], *candidates: Path) -> bool:
     return not paths or any(x.is_relative_to(path.resolve()) for x in candidates for path in paths)
+
+
+def chosen_among(faults: list[ListedFault], options: argparse.Namespace) -> list[ListedFault]:
+    """Apply --sample and --changed. The same files and the same seed give the same choice."""
+    if options.sample is None and options.changed is None:
+        return faults
+    chosen = sample(faults, options.sample or 0, options.seed)
+    if options.changed:
+        try:
+            changed = changed_since_release(ROOT)
+        except NoHistoryError as error:
+            print(f"--changed selects no fault: {error}", file=sys.stderr)
+        else:
+            others = [fault for fault in faults if fault.module in changed and fault not in chosen]
+            chosen += sample(others, options.changed, options.seed)
+    return chosen
 
 
 def try_fault(
@@ -109,8 +133,7 @@ def main() -> int:
         and options.k in fault.what
         and not (options.new and fault.names_a_test)
     ]
-    if options.sample is not None:
-        faults = sample(faults, options.sample, options.seed)
+    faults = chosen_among(faults, options)
     if options.check:
         lines = [f"{x.file.name}: {x.module}: {x.what} {y}" for x in faults for y in x.problems()]
     elif options.list:
