@@ -1,9 +1,8 @@
-"""Fixtures: an ensemble in memory on a clock that jumps, and real servers.
+"""Fixtures for the client's tests: a fake ensemble in memory on a virtual clock, and real servers.
 
-    python -m pytest tests/client --servers zookeeper
-
-runs everything against an ensemble of three real servers, but for what only the fake can do. It
-fails if no test has passed there. CI adds `--sample`.
+`python -m pytest tests/client --servers zookeeper` runs the tests against an ensemble of three real
+servers instead, and skips those that need a feature of the fake. It fails if no test has passed
+against the real servers. CI adds `--sample`.
 """
 
 import uuid
@@ -24,31 +23,37 @@ from tests.support.plugins.selection import uses_servers
 from tests.support.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
 
 PATIENCE_SECONDS = 300
-"""On the clock that jumps: a test that hangs fails in no time."""
+"""The time limit of a test that uses `fake`, in virtual time, so that a hung test fails at once."""
 
 THREADS_GRACE_SECONDS = 0.005
-"""The real time without work before the clock jumps: a thread that was answered comes back."""
+"""In a test with threads, how much real time Trio must be idle before the virtual clock jumps.
+
+It gives a thread that has just got an answer the time to make its next call.
+"""
 
 TICK_MS = 2000
-"""So sessions last as long as `tests.client.support.real_znodes` asks for: 20 ticks."""
+"""The real servers' tick.
+
+A session timeout is at most 20 ticks, and `tests.client.support.real_znodes` asks for that much.
+"""
 
 SESSION_SECONDS = 40
-"""For clients of real servers, so that a session outlasts a stall of the machine."""
+"""The session timeout at real servers: long enough for a session to outlast a machine's stall."""
 
 MET = "servers"
-"""The property of a test that has met the servers asked for."""
+"""The key of the user property that marks a test as having run against the `--servers` ensemble."""
 
 MEMORY = "memory"
 KINDS = ("coord", "zookeeper")
 
 at_real_servers = pytest.mark.usefixtures("real_server")
-"""For tests of `fake`: they are run in memory, and with a real server of each kind."""
+"""Marks a test that uses `fake` to run in memory, and also on a real server of each kind."""
 
 layouts = pytest.mark.parametrize("layout", ["coord", "kazoo", "curator"])
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Part of the protocol of pytest: which real servers there are."""
+    """A pytest hook: parametrize the fixture `real_server` with the kinds of server to test on."""
     if "real_server" in metafunc.fixturenames:
         kinds = (MEMORY, *KINDS) if "fake" in metafunc.fixturenames else KINDS
         if asked := metafunc.config.getoption("--servers"):
@@ -59,7 +64,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Part of the protocol of pytest: tell how many tests have met the servers asked for."""
+    """A pytest hook: print how many tests have passed against the servers of `--servers`."""
     kind = terminalreporter.config.getoption("--servers")
     if kind is not None:
         met = count_met(terminalreporter, kind)
@@ -71,7 +76,7 @@ def count_met(reporter: pytest.TerminalReporter, kind: str) -> int:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Part of the protocol of pytest: fail if no test has met the servers asked for."""
+    """A pytest hook: fail if `--servers` was given, but no test has passed against them."""
     config = session.config
     kind = config.getoption("--servers")
     if kind is None or config.option.collectonly or hasattr(config, "workerinput"):
@@ -82,7 +87,7 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Part of the protocol of pytest: skip what the servers asked for cannot serve."""
+    """A pytest hook: with `--servers`, skip the tests marked as unable to run on those servers."""
     kind = item.config.getoption("--servers")
     if kind and (mark := item.get_closest_marker("fake_only")):
         pytest.skip(f"only the fake has {mark.args[0]}")
@@ -92,7 +97,10 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Function) -> Generator[None, object, object]:
-    """Part of the protocol of pytest: skip what only the fake can do."""
+    """A pytest hook: skip a test that asks real servers for something that only the fake can do.
+
+    Also mark each test that uses servers, so that the summary can count those tests.
+    """
     if uses_servers(item):
         item.user_properties.append((MET, item.config.getoption("--servers")))
     try:
@@ -114,7 +122,7 @@ def _sentence(group: BaseExceptionGroup[OnlyTheFakeError]) -> str:
 
 
 def behind_fake(request: pytest.FixtureRequest) -> ProcessEnsemble | None:
-    """Return the real servers that the fake ones stand for; None: these have all in memory."""
+    """Return the real servers to which this test's `fake` relays, or None if it is in memory."""
     if request.config.getoption("--servers"):
         return request.getfixturevalue("three_servers")
     return request.getfixturevalue("real_server") if "real_server" in request.fixturenames else None
@@ -122,14 +130,21 @@ def behind_fake(request: pytest.FixtureRequest) -> ProcessEnsemble | None:
 
 @pytest.fixture
 def autojump_clock(request) -> trio.testing.MockClock:
-    """With real servers it does not jump by itself: see `tests.client.support.relay`."""
+    """Trio's virtual clock, which jumps to the next timer whenever all tasks wait.
+
+    If `fake` relays to real servers, the relay moves the clock instead: see
+    `tests.client.support.relay`.
+    """
     is_real = "fake" in request.fixturenames and behind_fake(request) is not None
     return trio.testing.MockClock(autojump_threshold=inf if is_real else 0)
 
 
 @pytest.fixture
 def beside_threads(autojump_clock) -> None:
-    """For a test with threads. The clock jumps on while a thread is slow, so no limit is set."""
+    """For a test with threads: let the virtual clock wait a moment of real time before it jumps.
+
+    The clock still jumps while a thread is slow, so `fake` sets no time limit for such a test.
+    """
     autojump_clock.autojump_threshold = THREADS_GRACE_SECONDS
 
 
@@ -154,7 +169,7 @@ other = pytest.fixture(connected, name="other")
 
 
 def ensemble_of(kind: str, folder: Path, size: int) -> ProcessEnsemble:
-    """Real servers that have a super user, and know znodes with a time to live."""
+    """Return an ensemble of real servers that has a super user and supports TTL znodes."""
     if kind == "zookeeper":
         require_zookeeper()
         super_user = f"-Dzookeeper.DigestAuthenticationProvider.superDigest={digest_id(SUPER)}"
@@ -172,7 +187,7 @@ def three_servers(request, tmp_path_factory) -> Iterator[ProcessEnsemble]:
 
 @pytest.fixture(scope="session")
 def real_server(request, tmp_path_factory) -> Iterator[ProcessEnsemble | None]:
-    """One real server, shared by all tests; the three if they were asked for."""
+    """One real server that all tests share, or the three of `--servers`; None for `MEMORY`."""
     kind: str = request.param
     if kind == MEMORY:
         yield None

@@ -55,7 +55,11 @@ HUNG = WHOLE, math.inf
 
 
 def keep_histories(servers, zk, *histories):
-    """Give the replicas, in the client's order, an answer and the seconds that each byte takes."""
+    """Give each replica a scripted answer to history requests; return the replicas' addresses.
+
+    `histories` has a pair for each replica, in the order of the client's server list: the answer,
+    and the seconds that each byte of it takes.
+    """
     began = trio.current_time()
 
     def sending(answer, byte_s):

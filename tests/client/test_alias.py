@@ -1,6 +1,7 @@
-"""The name to import the client by: none of the user's own files is in its way.
+"""`from coord import client` works even beside a user's own file or folder named `client`.
 
-Each program runs in a process of its own, with the repository on its path as a library is.
+The older `import client` leads to the same modules. Each program runs in a process of its own, with
+the repository on its path like an installed library.
 """
 
 import pytest

@@ -1,6 +1,6 @@
-"""What no fake shows: requests that only real servers know the answers to.
+"""Client requests that are tested only against real servers, since a fake would prove nothing.
 
-The tests that are marked `at_real_servers` are run with them, too.
+Tests in other files also run against real servers if they are marked `at_real_servers`.
 """
 
 import pytest
@@ -62,7 +62,8 @@ async def test_a_login_grants_the_permissions_of_its_identity(zk, hosts):
 
 async def test_any_client_reads_the_configuration_and_only_an_administrator_changes_it(zk):
     assert (await zk.get_config()).stat.ephemeral_owner == 0
-    # ZooKeeper has it switched off; a server that stands alone does not even look at that.
+    # ZooKeeper has reconfiguration switched off, and a standalone server does not even check that
+    # setting.
     with pytest.raises((client.NoAuth, client.ReconfigDisabled, client.Unimplemented)):
         await zk.reconfig(leaving="1")
 

@@ -50,7 +50,10 @@ def machine_of(servers, replica):
 
 
 def forget(servers, *replicas):
-    """As after a restart from a checkpoint: the kit's replicas replay their whole logs."""
+    """Make these replicas forget their recent changes, as a restart from a checkpoint would.
+
+    Restarting them would not do that, because the test kit's replicas replay their whole logs.
+    """
     for replica in replicas:
         machine = machine_of(servers, replica)
         machine.recent.lost_zxid = machine.zxid

@@ -1,4 +1,4 @@
-"""A `Client` as a whole: its block, its chroot, its exported session, and where it may be used."""
+"""A `Client` as a whole: its `with` block, its chroot, session export, and use after a fork."""
 
 import multiprocessing
 from concurrent.futures import ThreadPoolExecutor
@@ -69,10 +69,13 @@ async def test_an_exported_session_has_the_timeout_that_the_server_gave(fake):
         assert zk.export_session().timeout == 40
 
 
-# The end.
+# Closing.
 @pytest.mark.parametrize("is_cancelled", [False, True])
 async def test_leaving_the_block_closes_the_session_and_ends_the_client(fake, is_cancelled):
-    """What has tasks of its own says so too, and not that a nursery is closed."""
+    """Afterwards, recipes with background tasks raise ClientClosed too, not an error of Trio.
+
+    Otherwise they would fail with "nursery is closed".
+    """
     with trio.CancelScope() as scope:
         async with fake.connect() as zk:
             await zk.create("/e", ephemeral=True)
@@ -91,11 +94,12 @@ async def test_leaving_the_block_closes_the_session_and_ends_the_client(fake, is
             await use("/a").__aenter__()
 
 
-# Elsewhere.
+# Use in another process or another run of Trio.
 async def test_a_fork_can_neither_use_the_client_nor_end_its_session(fake):
-    """In the child there are neither the tasks nor the connection: nothing would ever answer.
+    """A forked child lacks the client's tasks and connection, so its calls raise and do not hang.
 
-    Where it leaves the block as well, as sys.exit does, it says nothing to the server.
+    If the child also leaves the block of `connect`, as sys.exit does, it sends nothing to the
+    server, and the parent's session lives on.
     """
     connected = fake.connect()
     zk = await connected.__aenter__()
@@ -108,7 +112,7 @@ async def test_a_fork_can_neither_use_the_client_nor_end_its_session(fake):
         with pytest.raises(client.ForeignUse):
             zk.get("/").send(None)
         with pytest.raises(client.LockLost, match="fork"):
-            held.check()  # nobody would tell when the lock is given back
+            held.check()  # the child would not learn of the lock's release
         connected.__aexit__(None, None, None).send(None)
         assert zk.pending() == []
 

@@ -1,4 +1,4 @@
-"""Two clients at two replicas begin the same write in the same moment, on paths that are new."""
+"""No write is lost or applied twice when two clients at two replicas race on a new path."""
 
 from contextlib import suppress
 
@@ -18,7 +18,7 @@ class Tally:
 
 
 async def both(work, clients):
-    """What each call has returned."""
+    """Run `work` with all clients concurrently; return the results in the order of completion."""
     results = []
 
     async def call(number, zk):

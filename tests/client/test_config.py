@@ -1,4 +1,7 @@
-"""The settings of a client: from a call, TOML, the environment, a URL; all faults at once."""
+"""A client's settings come from a call, TOML, the environment or a URL.
+
+All invalid settings are reported together.
+"""
 
 import pickle
 import re
@@ -105,13 +108,13 @@ async def test_settings_given_to_connect_go_over_those_of_the_configuration(fake
 
 OTHERS = {
     "PATH": "/bin",
-    "COORD_PURE": "1",  # the server's
+    "COORD_PURE": "1",  # a variable of the server
     "COORD_SCRATCH_DATA": "1",
     "COORD_HTTP": "http://127.0.0.1:4181",
-    "COORD_LOG_LEVEL": "debug",  # a replica's
+    "COORD_LOG_LEVEL": "debug",  # a replica's setting
     "COORD_LIFT_QUARANTINE": "b6d1c0ffee000001-1",
-    "COORD_LOCK_TOKEN": "7",  # that of a command, to its child
-    # What Kubernetes says of services named coord and coord-tls, and Docker of a link:
+    "COORD_LOCK_TOKEN": "7",  # set by `coord lock` for its child process
+    # Kubernetes sets these for services named coord and coord-tls, and Docker for a link:
     "COORD_SERVICE_HOST": "10.0.0.7",
     "COORD_SERVICE_PORT": "2181",
     "COORD_SERVICE_PORT_CLIENT": "2181",
@@ -142,7 +145,8 @@ def test_quotes_and_line_ends_of_env_files_and_secrets_are_stripped(around):
     config = ClientConfig.from_env({name: around % text for name, text in ENVIRON.items()})
     own, *also = (each.credential for each in config.auth)
     assert own.strip() == SECRET.encode()
-    # Who had a newline behind it had another identity in the first release, which is shown, too.
+    # In coord's first release, a trailing newline was part of the password, and so gave another
+    # identity. The client presents that identity too.
     newline = around[2:].encode() if around.startswith("%s") else b""
     assert also == ([own + newline] if newline else [])
     assert (config.hosts, config.tls) == (EXPECTED.hosts, EXPECTED.tls)
@@ -169,7 +173,7 @@ def test_an_empty_variable_counts_as_unset_and_a_url_overrides_other_variables()
     assert (config.session_timeout, config.auth) == (9, EXPECTED.auth)
 
 
-# Faults.
+# Invalid settings.
 def keys(error):
     return " ".join(fault.partition(":")[0] for fault in error.faults)
 
@@ -221,7 +225,7 @@ def test_unreadable_tls_files_are_reported_together(tmp_path):
         ClientConfig("a", tls={"key": "x"})
 
 
-# Times.
+# Durations.
 
 
 TIMES = {"1500ms": 1.5, "2.5": 2.5, "1m": 60, "1min": 60, "1h30m": 5400, "2 d": 172800, 7: 7}

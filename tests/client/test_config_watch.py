@@ -1,4 +1,4 @@
-"""`zk.config`: the current settings, valid and whole, also while the servers are away."""
+"""`zk.config` always has valid settings from one whole release, even during an outage."""
 
 from dataclasses import dataclass
 from datetime import timedelta
@@ -539,7 +539,11 @@ async def test_reading_the_settings_after_their_block_warns_once(zk, caplog):
 
 
 async def test_a_named_reader_comes_to_rest_after_its_znode_has_lost_its_data(autojump_clock):
-    """The reader then adds a recursive watch beside its watch on the znode's children."""
+    """A reader that reports its status does not keep adding watches once its znode is emptied.
+
+    The files below the znode then become the configuration, so the reader adds one recursive watch
+    beside its watch on the znode's children.
+    """
     async with testing.ensemble(1) as kit, kit.connect() as zk:
         await zk.put("/app", b'{"rate": 500}')
         async with zk.config("/app", Rate, name="web") as config:

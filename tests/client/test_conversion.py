@@ -1,4 +1,4 @@
-"""Whatever `typed` writes, it reads back equal."""
+"""An object that `zk.typed` writes is read back as an equal object, or the write is refused."""
 
 import dataclasses
 import enum

@@ -1,4 +1,4 @@
-"""Paths with more levels than Python has frames."""
+"""The client handles paths that have more levels than Python's recursion limit has frames."""
 
 import sys
 from contextlib import suppress
@@ -19,7 +19,7 @@ DEEP = "/a" * (FRAMES + 50)
 
 @pytest.fixture(autouse=True)
 def few_frames():
-    """A lower limit than 1,000 keeps the paths short, and the tests quick."""
+    """Lower Python's recursion limit from 1,000, to keep the paths short and the tests quick."""
     before = sys.getrecursionlimit()
     sys.setrecursionlimit(FRAMES)
     yield
@@ -39,7 +39,7 @@ async def test_many_missing_levels_cost_few_round_trips(servers):
         line.delay = 1.0
         began = trio.current_time()
         await zk.ensure_path(path)
-        assert trio.current_time() - began < 100  # one level at a time: 500
+        assert trio.current_time() - began < 100  # one level at a time would take 500 s
         assert await zk.exists(path)
 
 
@@ -49,7 +49,7 @@ async def test_the_pipeline_leaves_out_the_levels_that_exist(servers):
         before = (await zk.set("/a", b"")).mzxid
         await zk.ensure_path(DEEP + "/b" * 20)
         writes = (await zk.set("/a", b"")).mzxid - before
-        assert writes < 20 + 3 * MANY_LEVELS  # failed ones take a zxid too
+        assert writes < 20 + 3 * MANY_LEVELS  # failed creates take a zxid too
 
 
 async def test_the_pipeline_gives_each_level_its_acl_and_hides_no_refusal(zk):

@@ -21,7 +21,7 @@ REFERENCE = reference.Reference()
 EXAMPLES = [(each.name, code) for each in [*NAMES, *modules()] for code in each.examples]
 
 ONLY_CODE = {"ClientConfig.from_toml", "OpenStream", "Tls", "client.config"}
-"""What would need files, or another machine."""
+"""Names whose examples are only parsed, not run, because they need files or another machine."""
 
 
 def shown(word, codes):
@@ -30,9 +30,10 @@ def shown(word, codes):
 
 @pytest.mark.short
 def test_every_public_name_has_an_example():
-    """A class and a function in its own documentation; a method there, or in that of its class.
+    """A class or function needs an example in its own docstring.
 
-    The methods of a client have one each.
+    A method may have it in its class's docstring instead, except that each method of `Client` needs
+    its own.
     """
     everywhere = [code for _, code in EXAMPLES]
     missing = []
@@ -63,13 +64,17 @@ def pages():
 
 @pytest.fixture(scope="module")
 def entries(pages):
-    """The text below each heading of the reference."""
+    """The sections of the client's API reference: a dict from each heading to the text below."""
     sections = [each for text in pages.values() for each in re.split(r"\n##+ ", text)[1:]]
     return dict(each.removeprefix("testing.").split("\n", 1) for each in sections)
 
 
 def test_no_field_or_parameter_is_described_twice(entries):
-    """A class that users construct describes its fields itself; any other, at each field."""
+    """No section of the API reference lists the same field or parameter twice.
+
+    A class that users construct describes its fields in its own docstring. Any other class
+    describes them in the fields' docstrings.
+    """
     for entry in entries.values():
         described = re.findall(r"(?m)^\* `(\w+)`: ", entry)
         assert len(described) == len(set(described)), entry
@@ -134,12 +139,16 @@ def test_each_blocking_example_in_the_reference_runs_like_its_trio_original(exam
 
 
 async def test_examples_run(autojump_clock):
-    """One that imports the client would not get the one here, but look for the hosts it names."""
+    """The examples in the client's docstrings run against an ensemble in memory.
+
+    No example may import the client: it would bypass the stand-in that the test provides, and try
+    to reach the hosts that it names.
+    """
     async with testing.ensemble(replicas=1) as shared:
         for number, (name, code) in enumerate(EXAMPLES):
             try:
                 assert "import client" not in code
-                used = names_in(code)  # so it is code
+                used = names_in(code)  # this also checks that the example parses
                 if name in ONLY_CODE:
                     continue
                 if "servers" not in used:

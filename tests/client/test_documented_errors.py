@@ -1,8 +1,9 @@
-"""The documentation of a call names the errors that come out of it.
+"""The docstring of each client method names the errors that the method raises.
 
-Whatever the library offers is called where it must fail: on znodes that are missing, that are there
-or have children, below an ephemeral one, without a right; with another version; while it is held
-already, after a loss, and after its end. What may come out of any call is told once, by `Client`.
+The test calls the library's methods where they must fail: on a znode that is missing, exists or has
+children, below an ephemeral znode, without permission, and with a wrong version. It also asks for a
+hold (such as a lock) that it already has, loses the hold, and uses the hold after its end. The
+errors that any call may raise are documented once, in the docstring of `Client`.
 """
 
 import inspect
@@ -46,7 +47,7 @@ GIVEN: dict[str, tuple[object, ...]] = {
     "version": (-1, 99),
     "work": (task,),
 }
-"""What is given for a parameter."""
+"""The values to try for each parameter, by the parameter's name."""
 
 MADE: dict[str, Callable[[client.Client, str], Any]] = {
     "Client": lambda zk, _path: zk,
@@ -57,7 +58,10 @@ MADE: dict[str, Callable[[client.Client, str], Any]] = {
     "Value": lambda zk, path: zk.value(path),
     "WorkQueue": lambda zk, path: zk.queue(path),
 }
-"""What has methods, beside what is held."""
+"""For each class whose methods are called, a function that makes an instance for a path.
+
+Holds, such as locks, are not listed: the test gets them by entering their blocks.
+"""
 
 
 def is_told(name, error):
@@ -66,7 +70,7 @@ def is_told(name, error):
 
 
 def calls(target, path):
-    """Yield each method of an object, with each of what may be given to it."""
+    """Yield the name and a ready call of each documented method, for each mix of arguments."""
     for name in dir(type(target)):
         full, method = f"{type(target).__name__}.{name}", getattr(type(target), name)
         if full not in TEXTS or not callable(method):
@@ -82,14 +86,18 @@ def calls(target, path):
 
 
 class Examiner:
-    """Calls, and keeps what comes out and is not told."""
+    """Calls methods of the client, and records each raised error that their docstrings omit."""
 
     def __init__(self):
         self.untold: dict[str, set[str]] = {}
         self._ended: set[type] = set()
 
     async def call(self, name, function, path, *, again=True):
-        """Call something; if it opens a hold, once more inside, and lose it."""
+        """Call `function`, and record its error if the docstring of `name` does not mention it.
+
+        If the call gives a hold, such as a lock, enter the block, make the same call again inside,
+        and then lose the hold. Afterwards call the methods of the ended hold, once for each class.
+        """
         held = None
         try:
             with trio.move_on_after(0.1):

@@ -1,4 +1,7 @@
-"""COORD_ENV_FILE in the library: it never leads a program to other servers, or to another login."""
+"""A client reads the file in COORD_ENV_FILE, and never ends up with other servers or logins.
+
+For example, an environment variable that names other servers than the file is refused.
+"""
 
 import os
 import pickle

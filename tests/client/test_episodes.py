@@ -1,4 +1,4 @@
-"""After an outage, a watch or a call from another thread, a client is as it was before."""
+"""A client keeps no leftover state after an outage, a watch, or a call from another thread."""
 
 import asyncio  # noqa: TID251
 import threading
@@ -172,7 +172,10 @@ def servers():
 
 
 def bridge_state(servers):
-    """What the bridge keeps outside of any client."""
+    """Return the process-wide state of the bridge between callers and the clients' Trio thread.
+
+    A test compares it before and after a program, to find leaks.
+    """
     tasks = servers._thread.ask(lambda: len(servers._thread._nursery.child_tasks))
     inside = thread_calls._inside.get(), dict(asyncio_tasks._inside)
     return tasks, inside, thread_calls.seconds_left(), len(PROCESS._clients)
@@ -199,7 +202,8 @@ def in_a_task(servers):
                     servers.expire(zk)
                     await asyncio.sleep(60)
             assert asyncio.current_task().cancelling() == 0
-            assert [len(each) for each in asyncio_tasks._inside.values()] == [1]  # the client's
+            # the block of connect()
+            assert [len(each) for each in asyncio_tasks._inside.values()] == [1]
 
     asyncio.run(main())
 

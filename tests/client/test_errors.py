@@ -9,13 +9,16 @@ from coord.client.errors import refusal
 from coord.wire.numbers import OpCode
 from coord.wire.requests import SyncRequest
 
-# Errors name the path that the caller gave, whatever chroot stands before it at the servers.
+# Errors name the path that the caller gave, without the chroot that the servers see before it.
 Use = Callable[[client.Client], Awaitable[object]]
 
 
 @pytest.fixture
 async def inner(fake, zk):
-    """A client whose chroot is named like the beginning of other znodes, and of one below it."""
+    """A client with the chroot /app, where /application and /app/app exist too.
+
+    Those names would expose a client that strips the chroot from a path wrongly.
+    """
     for path in ("/app", "/application", "/app/app"):
         await zk.create(path)
     await zk.create("/app/mine", ephemeral=True)

@@ -19,7 +19,7 @@ WORDS = {CREATED: "created", DELETED: "deleted", SET: "set", CHILDREN: "children
 
 # Events.
 async def told(events, count):
-    """What comes next; in brackets what is synthetic."""
+    """Take the next `count` events, and describe them in one string, synthetic ones in brackets."""
     words = []
     for _ in range(count):
         event = await anext(events)
@@ -30,7 +30,10 @@ async def told(events, count):
 
 @pytest.mark.fake_only("connections that a test can patch")
 async def test_an_event_without_a_zxid_is_not_repeated_after_a_gap(fake, zk, monkeypatch):
-    """ZooKeeper before 3.9 sends such events."""
+    """A change whose event had no zxid yields no synthetic event after a reconnect.
+
+    ZooKeeper before 3.9 sends events without a zxid.
+    """
     tell = FakeConnection.tell
     monkeypatch.setattr(FakeConnection, "tell", lambda *event: tell(*event[:-1], -1))
     await zk.create("/a")
@@ -95,7 +98,7 @@ async def test_recursive_events_cover_the_whole_subtree(fake):
         assert [(await anext(events)).path for _ in range(51)] == ["/", *paths]
         last = await anext(events)
     assert last == client.Event(CREATED, "/0/b", last.zxid)
-    assert last.zxid in (zxid, -1)  # servers before 3.9 do not tell
+    assert last.zxid in (zxid, -1)  # ZooKeeper before 3.9 sends no zxid with an event
 
 
 async def test_a_lost_connection_is_one_gap(fake, zk):
@@ -130,7 +133,7 @@ async def test_more_events_than_are_kept_are_a_gap(fake, zk, fill):
         assert await told(events, 1) == "created /a/b"
 
 
-# Filled: what differs after a gap makes events of its own.
+# With `fill=True`, the differences found after a gap become synthetic events.
 @at_real_servers
 async def test_changes_within_a_gap_become_synthetic_events(fake, zk):
     grow(fake, "/a", "/a/same", "/a/set", "/a/gone", "/a/anew", "/a/anew/x", "/a/visited")
@@ -157,12 +160,12 @@ async def test_an_event_from_before_a_gap_is_not_repeated(fake, zk):
         await anext(events)
         grow(fake, "/a", "/a/b", "/a/b")
         assert await told(events, 3) == "created /a created /a/b set /a/b"
-        assert await says_nothing(events, 1)  # it reads meanwhile
+        assert await says_nothing(events, 1)  # meanwhile the client reads the changed znodes
         fake.tree.put("/a", b"")
         await until_quiet()
         async with cut_off(fake):
             grow(fake, "/a/c")
-        assert await told(events, 1) == "set /a"  # that came before the gap
+        assert await told(events, 1) == "set /a"  # this event came before the gap
         assert await anext(events) == client.Resynced(gap=True)
         assert await told(events, 1) == "(created /a/c)"
 
@@ -182,7 +185,7 @@ async def test_a_gap_is_filled_for_a_single_znode_too(fake, zk):
         assert await told(events, 2) == "(set /a) (children /a)"
         grow(fake, "/a/c")
         assert await told(events, 1) == "children /a"
-        fake.cut()  # before it has read the znode again
+        fake.cut()  # before the client has read the znode again
         assert await anext(events) == client.Resynced(gap=True)
         assert await says_nothing(events)
 

@@ -1,4 +1,7 @@
-"""A few seeds of `python -m tests.client.support.fault_runs`, which says what they check."""
+"""Does short fault runs of the recipes, with a few seeds.
+
+`tests.client.support.fault_runs` injects the random faults, and lists the rules that it checks.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What instruments hear of, and what it costs when one fails."""
+"""Instruments, the client's monitoring hooks: which calls they get, and what if one raises."""
 
 import logging
 
@@ -67,7 +67,7 @@ async def test_instruments_see_lost_and_abandoned_replies(fake, zk, recorder, co
     assert replies == [(1, None, 1.0), (2, LOST, 2.0), (3, 0, 0.0), (4, NO_NODE, 0.0)]
     counts = counting.counts()
     assert counts.requests == {
-        "exists": client.Timing(2, 2.0),  # the one that was lost, and its repetition
+        "exists": client.Timing(2, 2.0),  # the lost request and its retry
         "delete": client.Timing(1, 0.0),
     }
     assert counts.errors == {"exists": 1, "delete": 1}

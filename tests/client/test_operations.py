@@ -1,6 +1,6 @@
 """The operations on znodes, against the fake ensemble.
 
-`test_servers.py` asks real servers.
+`test_at_real_servers.py` has the tests that need real servers.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""Which znodes make up a release of a configuration, and what its name depends on."""
+"""Which znodes make up a release (one version) of a configuration, and what its digest covers."""
 
 from coord.client._configuration.readers import reporting
 from coord.client.releases import files_of, release_of, watch_releases

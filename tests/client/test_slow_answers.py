@@ -1,4 +1,4 @@
-"""Where the client measures a duration, a slow answer counts on the safe side."""
+"""When replies are slow, the client's deadlines and measured durations err on the safe side."""
 
 from contextlib import suppress
 
@@ -29,7 +29,7 @@ async def line(servers):
 
 
 async def most_left(held, seconds):
-    """The longest time for which a hold was proved, over so many seconds."""
+    """Sample `held.seconds_left()` for `seconds`, and return the largest value."""
     most = 0
     for _ in range(seconds * 4):
         most = max(most, held.seconds_left())
@@ -56,7 +56,7 @@ async def test_the_limit_of_a_wait_is_for_its_requests_too(line, servers, hold):
             async with hold(zk, wait=0.5 * DELAY):
                 pass
         assert trio.current_time() - began <= 0.5 * DELAY + 1
-        with trio.fail_after(25):  # before the session could end
+        with trio.fail_after(25):  # shorter than an expiry of the session would take
             async with hold(other):
                 pass
 

@@ -1,4 +1,4 @@
-"""Encrypted connections: whom a client trusts, by which name, and who it says that it is."""
+"""TLS connections: which servers a client trusts, host name checks, and client certificates."""
 
 import tempfile
 
@@ -13,7 +13,7 @@ from tests.support.certificates import Authority
 from tests.support.systems.stubs import is_like_windows
 
 NAMES = ("one", "two", "three")
-"""Of the fake servers."""
+"""The host names of the fake servers."""
 
 
 @pytest.fixture
@@ -23,12 +23,12 @@ def authority(tmp_path):
 
 @pytest.fixture
 def tls(authority):
-    """Trusts the authority, and shows a certificate of it."""
+    """A client's TLS settings: it trusts the test's authority, and has a certificate from it."""
     return Tls(authority.path, *authority.sign("client"))
 
 
 def served(fake, files):
-    """Return how to reach the fake ensemble through TLS."""
+    """Return an `open_stream` function that reaches the fake ensemble through a TLS proxy."""
     context = credentials.contexts(files).client_listener
 
     async def pour(source, sink):
@@ -70,8 +70,11 @@ async def test_a_server_with_a_trusted_certificate_is_accepted(fake, authority, 
 
 
 async def test_a_server_whose_certificate_lacks_its_name_is_refused(fake, authority, tls, caplog):
-    """Elsewhere names are not checked unless one asks for it: whoever holds any certificate of the
-    same authority can stand in for the servers."""
+    """The client checks the server's host name by default.
+
+    Some other clients check it only on request, so anybody with a certificate from the same
+    authority can impersonate the servers.
+    """
     open_stream = served(fake, authority.files("servers", "elsewhere.example", client_auth="none"))
     assert await is_refused(fake, open_stream, tls)
     warnings = [
@@ -116,7 +119,7 @@ async def test_files_work_as_windows_writes_them_and_no_key_is_copied_to_disk(
     files = authority.files("servers", *NAMES)
     for path in {*files.paths, tls.certificate, tls.key}:
         path.write_bytes(ENCODINGS[encoding](path.read_text()))
-    if not is_like_windows():  # there a pipe has no path
+    if not is_like_windows():  # on Windows a pipe has no path
         monkeypatch.setattr(tempfile, "tempdir", "/no/such/folder")
     async with fake.connect(open_stream=served(fake, files), tls=tls) as zk:
         assert await zk.exists("/") is not None

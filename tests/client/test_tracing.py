@@ -34,7 +34,7 @@ async def test_tracing_keeps_no_span_of_a_finished_request(fake):
 
 
 class Telemetry:
-    """A tracer, a meter and a figure, who write down what they are told."""
+    """A fake of OpenTelemetry's tracer, span, meter and metrics, which records calls in `told`."""
 
     def __init__(self, told, name=""):
         self.told = told
@@ -132,7 +132,7 @@ def sdk():
 
 @pytest.fixture
 async def pair(sdk, autojump_clock):
-    """A measured client, and another one."""
+    """Two clients of one ensemble: the first has the OpenTelemetry instrument, the second none."""
     async with (
         testing.ensemble(replicas=1) as servers,
         servers.connect(instruments=[sdk.instrument]) as zk,

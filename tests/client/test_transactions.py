@@ -10,7 +10,7 @@ from tests.client.conftest import at_real_servers
 from tests.client.support.waiting import until_quiet
 
 
-# Several at once.
+# Transactions and batches.
 @at_real_servers
 async def test_a_transaction_is_applied_whole_or_not_at_all(fake, zk):
     both = zk.transaction()
@@ -53,14 +53,14 @@ async def test_a_batch_gives_each_request_its_outcome_once_it_was_sent(zk):
         none = batch.get("/b")
         names = batch.get_children("/a")
         gone = batch.delete("/a/n-0000000000")
-        large = batch.create("/large", bytes(2**20))  # cannot be sent: that is its outcome alone
+        large = batch.create("/large", bytes(2**20))  # too large to send: only this one fails
     assert data.result().data == b"1"
     assert made.result() == "/a/n-0000000000"
     assert stat.result().version == there.result().version == 1
     assert missing.result() is None
     assert names.result() == ["n-0000000000"]
     assert gone.result() is None
-    await batch.send()  # nothing is left
+    await batch.send()  # nothing is left to send
     for error, answer in ((client.BadVersion, stale), (client.NoNode, none), (ValueError, large)):
         with pytest.raises(error):
             answer.result()
@@ -108,7 +108,7 @@ async def test_a_batch_that_was_never_handed_over_is_sent_again_in_its_order(fak
     options = {"open_stream": open_stream, "in_flight": in_flight}
     async with fake.connect(**options) as zk, trio.open_nursery() as nursery:
         await zk.create("/a")
-        streams[0].send_stream.send_all_hook = trio.sleep_forever  # the network takes no more
+        streams[0].send_stream.send_all_hook = trio.sleep_forever  # sending now blocks
         nursery.start_soon(zk.exists, "/")  # fills the connection
         await until_quiet()
         batch = zk.batch()

@@ -1,4 +1,7 @@
-"""A znode as an object: checked when it is read, changed exactly once, followed as it changes."""
+"""`zk.typed` stores an object in a znode: reads validate it, updates apply exactly once.
+
+A watch yields the object again after each change.
+"""
 
 import json
 from typing import Literal
@@ -81,7 +84,7 @@ async def test_wrong_data_and_wrong_objects_are_refused_with_all_that_is_wrong(f
         await zk.typed("/none", Service).update(more)
 
 
-# What is followed: each state an object, or what is wrong.
+# Watching: each state is either an object or a `BadConfig` that says what is wrong.
 async def test_a_bad_state_says_all_that_is_wrong_and_keeps_the_last_good_one(fake, zk, service):
     async with zk.config(PATH, Service) as states, service.watch() as same:
         missing = await anext(states)
@@ -156,7 +159,7 @@ class WorkerSettings:
     ],
 )
 def test_each_field_is_checked_against_its_type_with_a_clear_message(data, problems):
-    for _ in range(2):  # also from the second time on
+    for _ in range(2):  # the second decode must say the same
         with pytest.raises(client.BadData) as caught:
             client.JSON.decode(data, WorkerSettings)
         assert list(caught.value.problems) == problems
@@ -171,7 +174,7 @@ def test_an_object_without_a_json_form_is_not_written():
     with pytest.raises(ValueError, match="JSON"):
         client.JSON.encode(float("nan"), float)
     with pytest.raises(ValueError, match="must be an instance of Service, not None"):
-        client.JSON.encode(None, Service)  # as of a change that returns nothing
+        client.JSON.encode(None, Service)  # as when an update's function returns nothing
     with pytest.raises(TypeError) as caught:
         client.JSON.encode(object(), object)
     assert "strict_converter()" in caught.value.__notes__[0]

@@ -1,7 +1,8 @@
-"""A program of a user: what mypy makes of it, in strict mode, is what users get to see.
+"""A sample user program for Trio, whose types mypy checks in strict mode as a user's mypy would.
 
-`assert_type` says which type each name must have; the tests show that it has. What the clients of
-all kinds have is in `flavours/usage.py`, whose types are made from those of this one.
+`assert_type` states the type that each expression must have, and a test runs the program.
+`flavours/usage.py` does the same for the clients for threads and asyncio, whose types are generated
+from those of the Trio client.
 """
 
 import tomllib
@@ -23,7 +24,7 @@ class AppSettings:
 
 
 class Slow(Instrument):
-    """Remembers what took long."""
+    """A sample instrument that records the requests whose replies took more than a second."""
 
     def __init__(self) -> None:
         self.found: list[str] = []

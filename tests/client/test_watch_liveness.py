@@ -1,4 +1,4 @@
-"""A watch delivers within a bounded time, or says that it cannot."""
+"""A watch delivers each change within a bounded time, or reports that it is stale or refused."""
 
 import pytest
 import trio
@@ -106,7 +106,11 @@ async def test_watches_check_nothing_while_nobody_writes(fake, zk):
 
 @at_real_servers
 async def test_a_cache_hears_changes_after_reconnects_beside_a_watch_of_its_root(fake, zk):
-    """ZooKeeper 3.8 replaces the cache's watch by the one-time watch, if that comes second."""
+    """A cache still gets events if the same client also has a one-time watch on its root.
+
+    ZooKeeper 3.8 replaces the cache's persistent watch by the one-time watch if that is set second,
+    as may happen after a reconnect.
+    """
     grow(fake, "/app", "/app/rate")
 
     async def follow():

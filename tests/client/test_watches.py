@@ -1,6 +1,6 @@
-"""Watches as iterators of states: the first at once, then the latest after each change.
+"""Watches are iterators of states: the current one at once, then the latest after each change.
 
-Where a test says what happens elsewhere, watches of other libraries are known to fail so.
+Some tests name a failure that watches of other ZooKeeper libraries are known to have.
 """
 
 import gc
@@ -21,13 +21,19 @@ from tests.client.support.slow_line import SlowLine
 from tests.client.support.waiting import cut_off, says_nothing, until_quiet
 
 REPLIES = 12
-"""More than any case needs before it waits."""
+"""A test makes an event arrive with each of a client's first replies in turn, up to this many.
+
+That is more replies than any case gets before it begins to wait.
+"""
 
 
 # States.
 @at_real_servers
 async def test_children_come_sorted_and_again_after_each_change(fake, zk):
-    """Also when their parent was deleted and made anew: elsewhere that is the end, in silence."""
+    """The watch also survives when the parent is deleted and created again.
+
+    In some other libraries, that silently ends the watch.
+    """
     async with zk.watch_children("/a") as states:
         for digit in "12":
             assert await anext(states) is None
@@ -44,7 +50,10 @@ async def test_children_come_sorted_and_again_after_each_change(fake, zk):
 @pytest.mark.parametrize("kind", ["watch", "watch_tree", "cache"])
 @pytest.mark.parametrize("is_away", [False, True])
 async def test_a_znode_that_was_deleted_and_made_anew_is_a_change(fake, zk, kind, is_away):
-    """Its version and its data are the same as before: elsewhere that is no change."""
+    """The new znode has the same version and data as the old one, but the watch still yields it.
+
+    Some other libraries see no change here.
+    """
 
     async def latest():
         if kind == "cache":
@@ -72,7 +81,10 @@ async def test_a_znode_that_was_deleted_and_made_anew_is_a_change(fake, zk, kind
 
 @pytest.mark.parametrize("opcode", [OpCode.GET_DATA, OpCode.EXISTS])
 async def test_a_change_between_event_and_reading_is_not_missed(fake, zk, opcode):
-    """Elsewhere it is lost between the read and the new watch."""
+    """The watch yields a change that comes after an event, just before the znode is read again.
+
+    Some other libraries lose a change between their read and their new watch.
+    """
     fake.tree.put("/a", b"1")
     async with zk.watch("/a") as states:
         await anext(states)
@@ -106,10 +118,14 @@ async def test_a_reconnect_yields_a_state_only_if_the_znode_has_changed(fake, zk
 
 @pytest.mark.parametrize("kind", ["watch", "watch_tree"])
 async def test_after_an_error_and_a_cancelled_wait_the_state_stays_due(fake, zk, kind):
-    """Elsewhere a watch that could not be set again was simply gone."""
+    """If reading a changed znode fails or is cancelled, the next `anext` still yields the change.
+
+    In some other libraries, a watch that could not be set again was simply gone.
+    """
     async with getattr(zk, kind)("/a") as states:
         await anext(states)
-        fake.tree.put("/a", b"first")  # a first event without a zxid costs a read of the abilities
+        # A first event without a zxid makes the client read the server's abilities.
+        fake.tree.put("/a", b"first")
         await anext(states)
         fake.refuse_next(OpCode.GET_DATA, client.MarshallingError.code)
         fake.tree.put("/a", b"2")
@@ -138,8 +154,9 @@ async def test_an_event_is_known_before_the_reply_that_shows_the_change(zk):
     ("kind", "opcode"), [("watch", OpCode.GET_DATA), ("watch_children", OpCode.GET_CHILDREN2)]
 )
 async def test_an_event_right_behind_the_reply_that_set_its_watch_is_heard(fake, zk, kind, opcode):
-    # Whoever waits only once the reply was handled waits for ever: the event has found nobody.
-    # Both are sent at once where the change comes before the reply is written: every other time.
+    # A client that begins to wait only after it has handled the reply misses the event, and waits
+    # for ever. The reply and the event are sent together if the change comes before the reply is
+    # written, which happens every other time.
     async def change():
         grow(fake, "/a", f"/a/{fake.tree.zxid}")
 
@@ -152,7 +169,10 @@ async def test_an_event_right_behind_the_reply_that_set_its_watch_is_heard(fake,
 
 
 async def test_leaving_a_loop_or_giving_up_a_wait_removes_the_watch(fake, zk):
-    """Elsewhere each wait that timed out left one."""
+    """No watch stays at the server or in the client after a `break` or a timeout.
+
+    In some other libraries, each wait that timed out leaked a watch.
+    """
     fake.tree.put("/a", b"1")
     for watch in (zk.watch, zk.watch_children, zk.watch_tree):
         async for _ in watch("/a"):
