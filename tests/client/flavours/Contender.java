@@ -14,7 +14,7 @@ import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
 import org.apache.curator.framework.recipes.locks.Lease;
 import org.apache.curator.retry.RetryOneTime;
 
-/** Does with Curator what each line of the input says, and prints one line when it is done. */
+/** A Curator client that runs one command for each line of input, and then prints one line. */
 public class Contender {
     public static void main(String[] arguments) throws Exception {
         var curator = CuratorFrameworkFactory.newClient(arguments[0], new RetryOneTime(100));
@@ -66,7 +66,7 @@ public class Contender {
         curator.close();
     }
 
-    /** Tries a recipe once; returns what releases it, or null. */
+    /** Tries once to acquire a recipe; returns a handle that releases it, or null. */
     static AutoCloseable take(CuratorFramework curator, String recipe, String path) throws Exception {
         if (recipe.equals("semaphore")) {
             return new InterProcessSemaphoreV2(curator, path, 10).acquire(60, TimeUnit.SECONDS);
@@ -83,7 +83,7 @@ public class Contender {
         return lock.acquire(0, TimeUnit.SECONDS) ? lock::release : null;
     }
 
-    /** Waits for a recipe's turn; returns what releases it. */
+    /** Waits until a recipe is acquired; returns a handle that releases it. */
     static AutoCloseable enter(CuratorFramework curator, String recipe, String path) throws Exception {
         if (recipe.equals("latch")) {
             var latch = new LeaderLatch(curator, path, "theirs");

@@ -1,0 +1,1 @@
+"""Tests of the clients for threads and asyncio, also beside kazoo, Curator and go-zookeeper."""

@@ -7,7 +7,7 @@ from coord.client import testing
 
 
 def in_asyncio(test):
-    """Run a test in a loop of its own, with servers and a client."""
+    """Decorate an async test to run in a new asyncio loop, with `servers` in memory and `zk`."""
 
     async def run():
         ensemble = client.asyncio.entered(testing.ensemble(replicas=1))

@@ -1,4 +1,7 @@
-"""A client of one replica in memory, for threads and for asyncio."""
+"""Fixtures and helpers that give a test a client for threads or asyncio, or a shared client.
+
+The server is one replica in memory.
+"""
 
 import asyncio
 import socket
@@ -34,7 +37,7 @@ def no_servers(monkeypatch):
 
 @contextmanager
 def intercepting(rate):
-    """Lead the shared clients to a replica that has the znode /rate."""
+    """In this block, shared clients reach a replica in memory whose znode /rate holds `rate`."""
     with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.intercept():
         blocking.shared().put("/rate", rate)
         yield

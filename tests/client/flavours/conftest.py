@@ -1,4 +1,4 @@
-"""Fixtures: our client beside those of others."""
+"""Fixtures: a client for threads at a real server, and a disabled garbage collector."""
 
 import gc
 
@@ -16,7 +16,7 @@ def zk(hosts):
 
 @pytest.fixture
 def without_collector():
-    """For a test that watches each call: the garbage collector calls functions at any moment."""
+    """Disable the garbage collector: its finalizers would disturb a test that traces calls."""
     gc.disable()
     yield
     gc.enable()

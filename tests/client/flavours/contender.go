@@ -1,4 +1,4 @@
-// Does with go-zookeeper's Lock what it is told, and answers each line with one.
+// Locks or unlocks a go-zookeeper Lock for each line of input, and prints the error or <nil>.
 package main
 
 import (

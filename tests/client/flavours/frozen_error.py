@@ -1,8 +1,8 @@
-"""An exception that cannot be changed on its way through a block."""
+"""An immutable exception, to test that the client's `with` blocks pass exceptions on unchanged."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
 class FrozenError(Exception):
-    """It refuses all assignments, also that of its traceback."""
+    """An exception that refuses every assignment to an attribute, including `__traceback__`."""

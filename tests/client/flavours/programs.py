@@ -1,6 +1,7 @@
-"""The programs of docs/guide/programs.md, for Trio; `rewriting` makes the other flavours.
+"""The client calls of the programs in docs/guide/programs.md, for type checkers and for a test.
 
-What a program does beside using the client is left out.
+They are written for Trio, and `rewriting` turns them into programs for asyncio and threads.
+Whatever those programs do besides using the client is left out.
 """
 
 from typing import assert_type

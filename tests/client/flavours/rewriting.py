@@ -1,4 +1,4 @@
-"""Rewrites a program for Trio as its author would for asyncio or for threads."""
+"""Rewrites the source of a Trio program to use the client for asyncio or for threads."""
 
 import re
 

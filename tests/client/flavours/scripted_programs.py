@@ -10,7 +10,7 @@ from pathlib import Path
 def scripted_program(
     command: Sequence[str], folder: Path | None = None
 ) -> Iterator[Callable[[str], str]]:
-    """Run a program that answers each line with one; gives what tells it a line."""
+    """Run `command`, and yield a function that sends it a line and returns its one-line answer."""
     with subprocess.Popen(
         command, cwd=folder, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as program:

@@ -1,4 +1,4 @@
-"""Tries once to take a hold with the client for threads, and says whether it was taken."""
+"""A helper that enters a `wait=False` lock of the client for threads, to see if it is taken."""
 
 import trio
 

@@ -1,4 +1,4 @@
-"""The stubs for threads and asyncio, generated anew and parsed."""
+"""The type stubs of the clients for threads and asyncio, freshly generated and parsed."""
 
 import ast
 

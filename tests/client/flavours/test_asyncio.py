@@ -1,4 +1,4 @@
-"""The client for asyncio, against replicas in memory that live in the thread of its clients."""
+"""The client for asyncio, against replicas in memory that run in the client's background thread."""
 
 import asyncio
 import gc
@@ -72,7 +72,7 @@ async def test_a_leader_works_in_the_task_that_asked_for_it(servers, zk):
             await asyncio.sleep(60)
         return await zk.counter("/terms").add(len(tasks))
 
-    assert await zk.run_leader("/service", AsyncMock(wraps=work)) == 2  # as users' tests
+    assert await zk.run_leader("/service", AsyncMock(wraps=work)) == 2  # users' tests pass mocks
     assert tasks == [asyncio.current_task()] * 2
 
 
@@ -81,7 +81,7 @@ async def test_callbacks_of_recipes_may_be_coroutines(servers, zk):
     async def change(data):
         return data + (await zk.get("/a")).data
 
-    creating = zk.create("/a", b"1")  # if nobody awaits it, Python tells its name
+    creating = zk.create("/a", b"1")  # Python's "never awaited" warning would show this name
     assert (creating.__qualname__, await creating) == ("Operations.create", "/a")
     assert await zk.value("/value").update(change) == b"1"
     assert await zk.value("/value").update(lambda data: data * 2) == b"11"
@@ -98,7 +98,8 @@ async def test_a_task_that_is_cancelled_from_outside_stays_cancelled(servers, zk
     def begin(hold, seconds):
         return asyncio.create_task(work(hold, held := asyncio.Event(), seconds)), held
 
-    staying, _ = begin(zk.double_barrier("/phase", 2), 60)  # who else leaves it waits for this one
+    # the next one to leave the barrier has to wait for this task
+    staying, _ = begin(zk.double_barrier("/phase", 2), 60)
     for hold, seconds in ((zk.lock("/lock"), 60), (zk.double_barrier("/phase", 2), 0)):
         task, held = begin(hold, seconds)
         await held.wait()

@@ -1,6 +1,7 @@
-"""An asyncio body that drops its cancellation still ends, and its cleanup is not cut short.
+"""asyncio code in a lost lock's block is ended even if it swallows its CancelledError.
 
-The loop's clock jumps while the test says that it may, so the limits cost no real time.
+Its cleanup is not cut short, though. The tests' event loop has a virtual clock, so the time limits
+cost no real time.
 """
 
 import asyncio
@@ -15,7 +16,7 @@ from coord.client._flavours.asyncio_cancelling import CLEANUP_SECONDS, DROPPED_S
 
 
 class Hurried(asyncio.SelectorEventLoop):
-    """While `hurries`, each turn of the loop takes 10 ms. Otherwise its clock stands still."""
+    """An event loop with a virtual clock: each turn takes 10 ms while `hurries` is set, else 0."""
 
     hurries, now = False, 0.0
 
@@ -42,7 +43,10 @@ def run(test):
 
 @asynccontextmanager
 async def timed(seconds):
-    """Hurry from the task's cancellation on; append how long the block took from there."""
+    """Start the loop's virtual clock once this task is cancelled, and time the rest of the block.
+
+    The duration is appended to `seconds`.
+    """
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
 
     def begin():
@@ -96,7 +100,7 @@ DROPPERS = [in_a_loop, once, in_a_task_group, in_a_group_of_anyio, in_a_task, wi
 
 
 def lose_soon(*holds):
-    """Lose the holds once the body waits, and the tasks that it has started do."""
+    """Lose the holds three turns of the loop later, when the body and its child tasks wait."""
     loop = asyncio.get_running_loop()
     for each in holds:
         loop.call_soon(loop.call_soon, loop.call_soon, each.lose, "somebody says so")

@@ -20,7 +20,7 @@ def servers():
 
 @pytest.fixture
 def zk(servers):
-    """It has no instrument, so its reads need no task."""
+    """A client for threads. It has no instrument, so its reads run without a Trio task."""
     reach = servers.open_stream
     with blocking.connect(servers.hosts, open_stream=reach, session_timeout=40) as connected:
         yield connected
@@ -28,7 +28,7 @@ def zk(servers):
 
 @pytest.fixture
 def ended(zk):
-    """A hold whose block has ended, as the Trio thread has it."""
+    """A lock that is already released: the Trio client's own object, not the proxy for threads."""
     with zk.lock("/ended") as held:
         return held._target
 

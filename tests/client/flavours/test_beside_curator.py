@@ -1,4 +1,7 @@
-"""Curator's recipes and ours exclude each other on one path, where Curator is installed."""
+"""Curator's recipes and coord's exclude each other on one path.
+
+The tests need Curator installed.
+"""
 
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -23,7 +26,7 @@ pytestmark = pytest.mark.costly
 
 @pytest.fixture(scope="session")
 def contender(tmp_path_factory):
-    """Where Contender.java is compiled to."""
+    """Compile Contender.java, and return the folder of its class files."""
     require_curator()
     folder = str(tmp_path_factory.mktemp("curator"))
     source = Path(__file__).with_name("Contender.java")
@@ -33,7 +36,7 @@ def contender(tmp_path_factory):
 
 @pytest.fixture
 def curator(contender, hosts):
-    """Does what it is told, and returns what it answers when it is done."""
+    """A function that sends a command to a Curator client in Java, and returns its answer."""
     with scripted_program(
         ["java", *JVM, "-cp", f"{contender}:{CLASSPATH}", "Contender", hosts]
     ) as tell:
@@ -109,7 +112,11 @@ def test_each_of_our_recipes_excludes_each_of_curators_on_one_path(zk, curator):
 
 @pytest.mark.parametrize(("ours", "theirs"), [("lock", "write"), ("write_lock", "acquire")])
 def test_a_waiter_of_another_recipe_of_curators_keeps_its_place_ahead(zk, curator, ours, theirs):
-    """It would take our usual twin for the first of the queue, and wait for us as we do for it."""
+    """Our waiter does not deadlock with an earlier Curator waiter that uses another lock recipe.
+
+    That waiter would take our usual twin, the znode that we create for Curator to see, for the
+    first of the queue. It would then wait for us while we wait for it.
+    """
 
     def contend():
         with OURS[ours](zk, "/x", timeout=60):

@@ -1,4 +1,4 @@
-"""The Lock of go-zookeeper and ours exclude each other on one path, where Go is installed."""
+"""The Lock of go-zookeeper and coord's exclude each other on one path. The tests need Go."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""kazoo's recipes and ours exclude each other on one path, without being told and in its layout."""
+"""kazoo's recipes and coord's exclude each other on one path, with or without layout="kazoo"."""
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -28,7 +28,8 @@ layouts = pytest.mark.parametrize("layout", ["coord", "kazoo"])
 @pytest.fixture
 def kazoo(hosts):
     with connected_kazoo(hosts, timeout=SESSION_SECONDS) as theirs:
-        theirs.ensure_path("/x")  # made by kazoo, as in a migration, it outlives who contends there
+        # Created by kazoo, as in a migration, so it stays after its last contender has left.
+        theirs.ensure_path("/x")
         yield theirs
 
 
@@ -87,7 +88,7 @@ def test_a_semaphore_that_is_shared_with_kazoo_keeps_its_limit(zk, kazoo, layout
         assert not theirs.acquire(blocking=False)
         assert layout == "coord" or theirs.lease_holders() == ["ours"]
     with zk.semaphore("/s", 1, layout=layout):
-        pass  # kazoo was here, and has gone
+        pass  # kazoo's semaphore has used this path, and has left it
     kazoo.delete("/s", recursive=True)
     with Semaphore(kazoo, "/s", max_leases=1):
         if layout == "coord":
@@ -107,7 +108,7 @@ def test_our_lease_and_kazoos_exclude_each_other(zk, kazoo):
         assert not kazoo.NonBlockingLease("/l", a_minute, "theirs")
     assert kazoo.NonBlockingLease("/l", a_minute, "theirs")
     assert is_taken(zk.lease("/l", 60, wait=False))
-    assert kazoo.NonBlockingLease("/l", no_time, "theirs")  # renewed, and over
+    assert kazoo.NonBlockingLease("/l", no_time, "theirs")  # renewed, but already expired
     with zk.lease("/l", 60, wait=False):
         assert not kazoo.NonBlockingLease("/l", a_minute, "theirs")
 
@@ -115,7 +116,7 @@ def test_our_lease_and_kazoos_exclude_each_other(zk, kazoo):
 def test_counters_and_barriers_are_shared_with_kazoo(zk, kazoo):
     theirs = kazoo.Counter("/count")
     with ThreadPoolExecutor() as threads:
-        adding = [threads.submit(theirs.__add__, 1) for _ in range(3)]  # it counts in place
+        adding = [threads.submit(theirs.__add__, 1) for _ in range(3)]  # `+` changes the counter
         for _ in range(3):
             zk.counter("/count").add()
         assert [each.result() for each in adding] == [theirs] * 3
@@ -172,8 +173,12 @@ def test_a_double_barrier_at_which_kazoo_waits_is_refused(zk, kazoo):
 
 
 def kazoo_takes(kazoo, recipe, path):
-    """Try one of kazoo's recipes once. Its Election is a Lock."""
-    if recipe == "NonBlockingLease":  # it would wait for this lock
+    """Try once to acquire one of kazoo's recipes, and return whether that succeeded.
+
+    kazoo's Election needs no case of its own, because it is a Lock.
+    """
+    # kazoo's lease would block on this lock, so try the lock first
+    if recipe == "NonBlockingLease":
         lock = Lock(kazoo, path)
         is_free = lock.acquire(blocking=False) and lock.release()
         return is_free and bool(kazoo.NonBlockingLease(path, timedelta(seconds=60), "theirs"))
@@ -196,7 +201,7 @@ def test_each_of_our_recipes_excludes_each_of_kazoos_on_one_path(zk, kazoo):
             ours_entered.add((ours, theirs))
     assert ours_entered == {("read_lock", "ReadLock")}
     cannot_be_had = {
-        *product(OURS, ["Semaphore"]),  # beside ours, it stays within the limit
+        *product(OURS, ["Semaphore"]),  # with our holder, it is still within its limit
         *product(["lease"], locks),
         *product(["read_lock"], ["Lock", "NonBlockingLease"]),  # as beside kazoo's own ReadLock
     }

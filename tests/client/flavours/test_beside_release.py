@@ -1,4 +1,4 @@
-"""Programs of each release and today's exclude each other, on one path, at the same time."""
+"""The locks of each past release of coord and those of the current code exclude each other."""
 
 import sys
 import time
@@ -31,7 +31,10 @@ async def main():
 
 trio.run(main)
 """
-"""Holds what it reads until it reads on; ends with an empty line."""
+"""A program for an older client. It reads an expression such as `zk.lock("/x")`, and enters it.
+
+It holds until the next line of input. An empty line in place of an expression ends the program.
+"""
 
 
 @pytest.mark.parametrize("revision", RELEASES)

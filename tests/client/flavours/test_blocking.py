@@ -1,4 +1,4 @@
-"""The client for threads, against replicas in memory that live in the thread of its clients."""
+"""The client for threads, against replicas in memory that run in the client's background thread."""
 
 import inspect
 import os
@@ -104,8 +104,8 @@ def test_a_lost_lock_raises_at_the_next_call_and_again_at_the_end_of_its_block(s
         for _ in "12":
             with pytest.raises(client.LockLost) as caught:
                 zk.get("/")
-            threads.submit(other.__exit__, None, None, None).exception()  # and again
-    assert caught.value.path == "/lock"  # the other one has been left
+            threads.submit(other.__exit__, None, None, None).exception()  # then the same again
+    assert caught.value.path == "/lock"  # the block of /other has been left by now
 
 
 @pytest.mark.parametrize("timeout", [None, 60], ids=["without a task", "with one"])
@@ -119,10 +119,11 @@ def test_a_body_that_goes_on_after_a_loss_is_named_and_writes_nothing(
         for _ in "12":
             with pytest.raises(client.LockLost) as caught:
                 zk.create("/late")
-    assert "compute_until" in caplog.text or "held.lose(" in caplog.text  # where it was then
-    assert "is no longer held" not in caplog.text  # that is about a body in a Trio task
+    assert "compute_until" in caplog.text or "held.lose(" in caplog.text  # the body's line then
+    assert "is no longer held" not in caplog.text  # that warning is for Trio tasks
     assert zk.exists("/late") is None
-    assert len(set(map(str, caught.traceback))) == len(caught.traceback)  # only this use
+    # no frames of earlier raises
+    assert len(set(map(str, caught.traceback))) == len(caught.traceback)
 
 
 def test_a_lost_lock_is_not_released_while_its_body_still_runs(servers, zk):
@@ -145,7 +146,7 @@ def test_a_generator_that_is_closed_in_the_clients_thread_releases_its_lock(serv
             yield
 
     next(forgotten := hold())
-    bridge.trio_thread().ask(forgotten.close)  # as Python does with garbage that it finds there
+    bridge.trio_thread().ask(forgotten.close)  # as the garbage collector may do in that thread
     with blocking.fail_after(60), servers.connect() as other, other.lock("/lock"):
         pass
 
@@ -227,11 +228,12 @@ def test_an_interrupt_leaves_nothing_behind(servers, zk):
         assert len(without_twins(other.get_children("/lock"))) == 1
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # a finalizer's
+# an interrupt may hit a finalizer
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_the_lock_is_free_after_an_interrupt_at_any_point(zk):
     def interrupt(frame, event, _called):
         never = event == "c_call" or (event, frame.f_code.co_name) == ("return", "__enter__")
-        if next(left, None) is None and not never:  # no signal comes just there
+        if next(left, None) is None and not never:  # a real signal never comes at those points
             raise KeyboardInterrupt
 
     def interrupt_who_leaves(frame, _event, _argument):
@@ -247,7 +249,7 @@ def test_the_lock_is_free_after_an_interrupt_at_any_point(zk):
                 zk.value("/value").update(bytes)
         sys.setprofile(None)
         sys.settrace(None)
-        with zk.lock("/lock"):  # else this thread would wait for itself
+        with zk.lock("/lock"):  # if the lock were still held, this thread would wait for itself
             pass
 
 

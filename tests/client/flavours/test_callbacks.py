@@ -47,7 +47,7 @@ def zk(servers):
 
 
 def run(loop, servers, program):
-    """Run a program with a client for Trio or for asyncio, in real time because of the threads."""
+    """Run `program` with a client for Trio or asyncio, in real time because threads take part."""
 
     async def in_trio():
         with trio.fail_after(10):

@@ -24,7 +24,7 @@ early = partial(blocking.shared, HOSTS, wait=False, connect_timeout=0.1)
 
 @pytest.fixture
 def servers(monkeypatch, tmp_path):
-    """A stopped replica with the rate 2. The file `cache` has the rate 1."""
+    """A stopped replica whose znode /rate holds 2, and a cache file `cache` that still holds 1."""
     monkeypatch.setattr(shared, "_clients", {})
     monkeypatch.chdir(tmp_path)
     with blocking.entered(testing.ensemble(replicas=1)) as ensemble, ensemble.intercept():
@@ -45,7 +45,7 @@ def ready(config):
 
 
 def watch_of(config):
-    """Look behind a configuration, which is no use of it."""
+    """Return the watch inside a shared client's `zk.config`, without making it reconnect."""
     return config._forkable.latest.watch
 
 
@@ -81,7 +81,7 @@ def test_cached_settings_stay_stale_until_the_servers_return(servers, flavour, c
     servers.start(1)
     wait_for(lambda: config.current == 2 and not config.is_stale, "the new settings")
     lines = [each.message for each in caplog.records if each.name.endswith(".readers")]
-    assert len(lines) == 2  # of the cache file, and of the first timeout
+    assert len(lines) == 2  # one about the cache file, one about the first timeout
     assert all(each.endswith("config.current, connects again") for each in lines)
 
 
@@ -158,7 +158,7 @@ def test_a_use_that_cannot_open_a_client_still_gets_the_settings(servers):
     config = early().config("/rate", int, cache_file="cache")
     config.ready()
     until_given_up(config)
-    assert config._forkable.latest.thread.ask(lambda: config.current) == 1  # as an instrument
+    assert config._forkable.latest.thread.ask(lambda: config.current) == 1  # like an instrument
     with blocking.fail_after(0):
         assert config.current == 1
 

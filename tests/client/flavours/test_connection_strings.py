@@ -1,6 +1,7 @@
-"""A connection string means the same servers, path and settings to all who read it, or is refused.
+"""Each client and command reads the same servers, chroot and settings from a connection string.
 
-Else two programs that were told "the same" hold one lock at once.
+Or else all of them refuse it. If they differed, two programs that were given the same string could
+hold one lock at once.
 """
 
 import asyncio
@@ -156,7 +157,8 @@ def test_all_flavours_and_commands_parse_a_connection_string_alike(text, meant):
     assert ClientConfig.of(for_any_client(text)) == meant, "the command of `coord lock`"
     if "?" in text or meant.tls:
         with pytest.raises(ClientConfigError, match=r"settings after|with the setting `tls`"):
-            ClientConfig(text)  # as the key `hosts` of a file, beside which the settings stand
+            # like the key `hosts` of a file, whose settings have keys of their own
+            ClientConfig(text)
     else:
         assert ClientConfig(text) == meant
 

@@ -1,6 +1,6 @@
-"""How a hold ends: each kind of hold, each way in which it can end, in each flavour.
+"""How each kind of hold (lock, lease, leadership) ends, in each way, with Trio, asyncio or threads.
 
-A program is written once, with `async`. For threads its calls block, so it never suspends.
+Each test program is written once, with `async`. With threads its calls block, so it never suspends.
 """
 
 import asyncio
@@ -51,7 +51,10 @@ SHARED = ("read lock", "round")
 
 @attrs.define
 class Stage:
-    """The servers, the holder's client, and the flavour in which its program runs."""
+    """A test's setup: the servers, the holder's and a rival's client, and how the holder runs.
+
+    The holder's program runs in a Trio task, in an asyncio task, or in a thread.
+    """
 
     servers: testing.Ensemble
     zk: client.Client
@@ -60,7 +63,7 @@ class Stage:
     nursery: trio.Nursery
     clock: trio.testing.MockClock
     detour: Detour | None
-    """None for Trio."""
+    """Runs the program in a thread or an asyncio loop. None if the program runs in Trio."""
     token: trio.lowlevel.TrioToken = attrs.field(factory=trio.lowlevel.current_trio_token)
 
     @property
@@ -68,7 +71,7 @@ class Stage:
         return self.detour is not None and self.detour.flavour is THREADS
 
     async def run(self, program: Callable[[Any], Awaitable[Any]]) -> Any:
-        """Run a program with the holder's client in its flavour."""
+        """Call `program` with the holder's client, in Trio, in asyncio or in a thread."""
         if self.detour is None:
             return await program(self.zk)
         zk = self.detour.flavour.wrap(self.zk, self.detour.thread)
@@ -77,14 +80,17 @@ class Stage:
         return await self.detour.go(partial(program, zk))
 
     async def outside(self, action: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
-        """Stop the program while something happens around it."""
+        """Run `action` in the test's Trio loop, while the holder's program waits for it.
+
+        The end of the hold does not cancel the action.
+        """
         if self.detour is not None:
             return trio.from_thread.run(action, *arguments, trio_token=self.token)
         with trio.CancelScope(shield=True):
             return await action(*arguments)
 
     async def work(self, zk: Any) -> None:
-        """Do what a body that has to end must not finish: a thread's request, or a task's wait."""
+        """Do work that a hold's end must interrupt: a thread's request, or a task's sleep."""
         if self.has_threads:
             await zk.sync()
         else:
@@ -128,7 +134,7 @@ flavours = pytest.mark.parametrize("flavour", ["threads", "asyncio", "trio"])
 
 
 class Interrupt(BaseException):
-    """Like KeyboardInterrupt, which would end the test's event loop."""
+    """Stands in for KeyboardInterrupt, because a real one would end the test's event loop."""
 
 
 # The ways in which a hold ends. Each runs inside the body.
@@ -178,7 +184,7 @@ async def resigns(_stage, term):
 
 
 async def is_resigned(stage, term):
-    """Another thread resigns; with Trio, another task."""
+    """End the term by a `resign()` from another thread. With Trio, call it directly."""
     if stage.detour is None:
         term.resign()
     else:
@@ -197,10 +203,13 @@ async def resigns_to(stage, term):
 
 @attrs.frozen
 class Seen:
-    """What a program has seen of the end of its hold. Each error is given by its class."""
+    """The exception classes that a program has seen at the end of its hold; None for no error.
+
+    They come from the body's further work, from `held.check()`, and from the `with` block.
+    """
 
     stopped_by: type | None = None
-    """What the body's further work raised."""
+    """The class of the exception that ended the body."""
     check: type | None = None
     block: type | None = None
 
@@ -227,7 +236,7 @@ def expected(kind, ending, flavour):
         return Seen(client.ClientClosed, check=LockLost, block=LockLost)  # closing does not wait
     if ending in LOSSES:
         return Seen(CANCELLED.get(flavour, LockLost), check=LockLost, block=LockLost)
-    if ending in RESIGNATIONS:  # the cleanup of a task still holds, and may check that
+    if ending in RESIGNATIONS:  # a task still holds during its cleanup, so `check()` passes
         return Seen(Ended, check=Ended) if flavour == "threads" else Seen(CANCELLED[flavour])
     return Seen(BY_THE_BODY[ending], block=BY_THE_BODY[ending])
 
@@ -237,7 +246,10 @@ def expected(kind, ending, flavour):
 @pytest.mark.parametrize("ending", [*BY_THE_BODY, *LOSSES, *RESIGNATIONS])
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_hold_ends_as_the_table_says(autojump_clock, kind, ending, flavour):
-    """For a resignation, a hold that is no term stands inside the block of one."""
+    """Each ending of each kind of hold raises the errors that `expected` lists, and frees the hold.
+
+    Only a leader can resign, so for a resignation any other hold is nested inside `zk.lead`.
+    """
     take, wanted, seen = KINDS[kind], expected(kind, ending, flavour), {}
 
     async def body(zk, term, held):
@@ -277,7 +289,10 @@ async def test_a_hold_ends_as_the_table_says(autojump_clock, kind, ending, flavo
 @flavours
 @pytest.mark.parametrize("ending", [is_resigned, is_deleted, expires, is_cut_off])
 async def test_run_leader_stands_again_after_its_work_was_stopped(autojump_clock, ending, flavour):
-    """A thread's work returns when `on_lost` tells it to, as in the README."""
+    """`run_leader` rejoins the election and calls the work again after its term was ended.
+
+    In a thread, the work returns when its `on_lost` callback is called, as in the README.
+    """
     tokens = []
 
     async def work(term):

@@ -1,4 +1,4 @@
-"""What must hold for every client, with those for threads and for asyncio."""
+"""Repeats checks of the Trio client, such as for lost replies, with threads and asyncio."""
 
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -20,7 +20,7 @@ from tests.client.recipes.attempts import CASES
 from tests.client.requests.lost_writes import judge
 from tests.client.support.cancelling import leaves_nothing, leaving_soon
 
-zk = conftest.zk  # not the one for threads that other files here have
+zk = conftest.zk  # the Trio client, not the one for threads that this folder's conftest has
 
 
 @pytest.fixture(params=["threads", "asyncio"])

@@ -106,7 +106,10 @@ def test_only_a_daemon_thread_pauses_at_exit(monkeypatch, is_daemon):
 
 
 def test_a_fork_connects_while_another_thread_of_its_parent_starts_the_clients_thread(monkeypatch):
-    """That thread holds a lock, and the fork has no such thread to release it."""
+    """The thread that starts the clients' Trio thread holds a mutex at the moment of the fork.
+
+    The child lacks that thread, so nothing there would release the mutex. It must still connect.
+    """
     parent, running, begin = os.getpid(), bridge.trio_thread(), bridge.TrioThread.begin
     is_starting, has_forked = threading.Event(), threading.Event()
 

@@ -1,4 +1,7 @@
-"""A signal handler that raises in one thread leaves the clients' thread within reach of all."""
+"""The queue of calls to the clients' Trio thread still works after an interrupt in a caller.
+
+A signal handler that raises in one thread must not cut off the other threads.
+"""
 
 import socket
 import sys

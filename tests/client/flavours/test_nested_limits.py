@@ -1,4 +1,4 @@
-"""Of time limits inside one another the earliest one counts, and its own scope reports it."""
+"""Of nested time limits the earliest one ends the wait, and its own scope raises the error."""
 
 import asyncio
 from contextlib import asynccontextmanager, contextmanager
@@ -22,7 +22,7 @@ HOLDS = {
 pytestmark = pytest.mark.parametrize("hold", HOLDS.values(), ids=HOLDS)
 
 ORDERS = {"outer": (SOON, LATE, LATE), "inner": (LATE, SOON, LATE), "wait": (LATE, LATE, SOON)}
-"""The limits of an outer scope, an inner scope and `wait`, by the one that ends first."""
+"""Three limits in seconds (outer scope, inner scope, `wait=`), keyed by the one that ends first."""
 
 
 @contextmanager
@@ -40,7 +40,10 @@ async def trios_limit(seconds):
 
 
 async def nest(servers, hold, limit, too_slow):
-    """Wait for what another client holds, inside two limits and a hold with a limit of its own."""
+    """Wait for a hold that another client has, under nested time limits, in each of `ORDERS`.
+
+    Check that only the earliest limit raises. The waits run inside a hold with a limit of its own.
+    """
     async with servers.connect() as zk, servers.connect() as other:
         for path in ("/taken", "/own"):
             await zk.queue(f"{path}-jobs").put(b"")
@@ -58,7 +61,7 @@ async def nest(servers, hold, limit, too_slow):
                         await zk.sync()
                 assert ended == [first]
         await zk.queue("/taken-jobs").put(b"")
-        async with hold(other, "/taken", wait=LATE):  # nothing of the waits is left
+        async with hold(other, "/taken", wait=LATE):  # the cancelled waits have left no znode
             pass
 
 

@@ -19,7 +19,7 @@ from tests.support.processes import PATIENCE_S
 
 
 def properties_of(cls):
-    """The public properties by their functions, which a subclass shares with its base."""
+    """Map the getter of each public property to its name. Subclasses share their base's getters."""
     found = inspect.getmembers_static(cls, lambda each: isinstance(each, property))
     return {each.fget: name for name, each in found if name[0] != "_" and name not in FOR_TRIO}
 
@@ -83,7 +83,7 @@ def test_a_streams_zxid_does_not_pass_a_change_whose_consumer_was_cancelled():
     async def consume(stream, thread):
         waiting = asyncio.create_task(anext(stream))
         await asyncio.sleep(0)
-        while stream._target._reader.fetched:  # blocks the loop, so the task does not get it
+        while stream._target._reader.fetched:  # blocks the loop, so the task cannot take the change
             thread.ask(int)
         zk.sync()
         with kept_busy(thread):
@@ -109,7 +109,10 @@ def test_a_streams_zxid_does_not_pass_a_change_whose_consumer_was_cancelled():
 async def test_no_zxid_runs_ahead_of_its_changes_wherever_the_clients_thread_is_interrupted(
     autojump_clock,
 ):
-    """Another thread may read between any two lines, as the trace function does here."""
+    """The `zxid` of a cache or change stream never covers a write that it has not yet delivered.
+
+    Another thread may read it between any two lines of the client, as the trace function does here.
+    """
     of_cache, of_stream = set(), set()
 
     def read(frame, _event, _argument):

@@ -1,4 +1,8 @@
-"""A hold belongs to its block: which thread or task may ask for it again, and which is refused."""
+"""A thread or task that asks for a lock that it holds is refused if it would certainly deadlock.
+
+If another thread or task could still leave the first block, the caller waits instead, and a likely
+deadlock is logged.
+"""
 
 import asyncio
 import gc
@@ -33,7 +37,7 @@ def zk(servers):
 
 @pytest.fixture
 def pool():
-    """One more thread, which could leave a block."""
+    """A pool with one started thread, to which a test can pass a lock's open block."""
     with ThreadPoolExecutor(1, "pool") as threads:
         threads.submit(int).result()
         yield threads
@@ -41,14 +45,14 @@ def pool():
 
 @pytest.fixture
 def named(monkeypatch, caplog):
-    """Gives the warnings so far about a wait. They come after 10 ms."""
+    """A function that returns the "possible deadlock" warnings so far. They come after 10 ms."""
     monkeypatch.setattr(standstill, "PATIENCE_SECONDS", 0.01)
     return lambda: [line for line in caplog.messages if " waits for " in line]
 
 
 @pytest.fixture
 def until_named(monkeypatch, named):
-    """The time limit of a thread passes as soon as a wait has been named."""
+    """Make a thread's time limit expire as soon as a "possible deadlock" warning is logged."""
     monkeypatch.setattr(thread_calls, "LOOK_SECONDS", 0.01)
     monkeypatch.setattr(thread_calls, "monotonic", lambda: monotonic() + 60 * len(named()))
 
@@ -229,7 +233,7 @@ def test_a_lock_in_a_fixture_brings_no_advice_until_it_is_lost(servers, caplog):
             await asyncio.sleep(0.01)
 
     theirs, generator = client.asyncio.ASYNCIO.wrap(servers._target, servers._thread), fixture()
-    with asyncio.Runner() as runner:  # a task for each step, as pytest-asyncio has it
+    with asyncio.Runner() as runner:  # a new task for each step, as in pytest-asyncio
         zk, held = runner.run(step())
         runner.run(held.client.create("/written"))
         assert caplog.messages == []

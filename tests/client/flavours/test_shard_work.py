@@ -1,4 +1,4 @@
-"""Each shard's work has a thread or an asyncio task of its own."""
+"""With threads or asyncio, `zk.run_shards` gives each shard's work its own thread or task."""
 
 import asyncio
 import signal

@@ -22,7 +22,10 @@ def servers():
 
 
 def test_a_shared_counter_follows_its_client_to_a_new_connection():
-    """A fork, or a failed first attempt, gives the shared client another client."""
+    """A counter made from a shared client uses whichever real client is behind that at the moment.
+
+    The real client is replaced after a fork, or after a failed first attempt to connect.
+    """
     shared = SimpleNamespace(_target="the parent's")
     counter = _Lasting(shared, lambda zk: f"{zk} counter")
     assert counter._target == "the parent's counter"
@@ -115,13 +118,13 @@ def test_a_fork_does_not_inherit_the_connection_of_a_shared_client(monkeypatch):
     monkeypatch.setattr(shared, "_clients", {})
     sharing = Sharing.of("one:1", {})
     sharing._opened = "the parent's scope", "the parent's client"
-    sharing._opening.acquire()  # by a thread that the fork lacks
+    sharing._opening.acquire()  # as if held by a thread that the child lacks
     shared._forget_all()
     assert (sharing._opened, sharing._opening.locked()) == (None, False)
 
 
 def test_a_signal_handler_may_call_the_client_at_any_line_of_another_call(servers):
-    """This includes the first call, during which the shared client connects."""
+    """A nested call succeeds at every line, even while the outer call is connecting the client."""
 
     def trace(frame, event, _argument):
         if event == "line" and "client" in frame.f_code.co_filename:

@@ -1,4 +1,7 @@
-"""The stubs of both flavours say what is there at run time, and the committed ones are current."""
+"""The type stubs for threads and asyncio match the runtime objects.
+
+The committed stubs also equal freshly generated ones.
+"""
 
 import ast
 import asyncio
@@ -25,7 +28,7 @@ PROGRAMS = Path(programs.__file__).read_text()
 
 
 def declared(body):
-    """The public names that statements of a stub make."""
+    """Yield the public names that these statements of a type stub declare."""
     for node in body:
         if isinstance(node, ast.ImportFrom):
             yield from (each.name for each in node.names if each.asname == each.name)
@@ -43,7 +46,7 @@ def parameters(function):
 
 
 def made_from(node):
-    """The function that a stub declares."""
+    """Return a real function with the parameters of a stub's `def`, for `inspect.signature`."""
     names = {}
     exec(f"from __future__ import annotations\ndef f({ast.unparse(node.args)}): ...", names)
     return names["f"]
@@ -77,7 +80,7 @@ def test_a_class_for_threads_has_the_methods_and_the_documentation_of_its_stub(n
     for base in map(ast.unparse, tree.bases):
         assert base not in CLASSES or issubclass(cls, getattr(blocking, base))
     for node in tree.body:
-        if isinstance(node, ast.FunctionDef) and node.name != "on_lost":  # which a block adds
+        if isinstance(node, ast.FunctionDef) and node.name != "on_lost":  # a hold's block adds it
             member, decorators = getattr(cls, node.name), [each.id for each in node.decorator_list]
             assert isinstance(member, property) == ("property" in decorators)
             assert words(ast.get_docstring(node)) == words(member.__doc__)
@@ -99,7 +102,7 @@ def inherited(name):
 def test_the_stub_for_threads_lacks_no_method_that_is_for_users(name):
     cls = getattr(blocking, name)
     there = {each for each in dir(cls) if not each.startswith("_")}
-    left = there - inherited(name) - {"get", "items", "keys", "values"}  # those of a Mapping
+    left = there - inherited(name) - {"get", "items", "keys", "values"}  # a Mapping's methods
     assert left == set()
 
 

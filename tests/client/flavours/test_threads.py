@@ -1,4 +1,4 @@
-"""Blocks and holds in threads."""
+"""The client for threads: `with` blocks, lost locks, interrupts, and garbage collection."""
 
 import ctypes
 import gc
@@ -32,7 +32,7 @@ def servers():
 
 @pytest.fixture
 def zk(servers):
-    """It has no instrument, so its reads need no task."""
+    """A client for threads. It has no instrument, so its reads run without a Trio task."""
     reach = servers.open_stream
     with blocking.connect(servers.hosts, open_stream=reach, session_timeout=40) as connected:
         yield connected

@@ -1,4 +1,4 @@
-"""A time limit that passes says what was waited for, in threads and in asyncio as in Trio."""
+"""With threads and asyncio, as with Trio, a timeout's error says what the call was waiting for."""
 
 import asyncio
 import socket
@@ -14,7 +14,7 @@ from tests.client.support.waiting import enter, told
 
 @pytest.fixture
 def dead():
-    """The address of a port of this test at which nobody listens."""
+    """A local address that refuses connections: its port is bound, but nothing listens there."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         yield f"127.0.0.1:{bound.getsockname()[1]}"

@@ -19,7 +19,11 @@ def until_waiting(zk, count):
 
 
 def story_of_a_loss(zk, other, lose):
-    """Two threads join behind `other`. The first enters, loses the lock, and runs on."""
+    """Let a thread lose its lock and run on; return the order of the callers' entries and exits.
+
+    Two threads of `zk` and then one of the client `other` queue for the lock. When the first thread
+    has entered, `lose` takes the lock from it.
+    """
     story = []
     may_end = Event()
 

@@ -1,4 +1,4 @@
-"""A program with threads or asyncio needs no name of Trio."""
+"""A program with threads or asyncio can use the client without importing anything from Trio."""
 
 import asyncio
 import queue
@@ -49,7 +49,10 @@ with client.blocking.entered(client.testing.ensemble(1)) as servers, servers.con
 
 
 def test_stale_since_is_a_time_of_the_standard_clock():
-    """In a process of its own, because the suite replaces Trio's clock."""
+    """`stale_since` can be compared with `time.monotonic()`.
+
+    The check runs in a process of its own, because the test suite replaces Trio's clock.
+    """
     assert run_python("-c", STALE) == "True\n"
 
 

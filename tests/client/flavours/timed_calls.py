@@ -1,4 +1,4 @@
-"""Each call of a shared client that takes a time limit, found from the signatures."""
+"""Finds each call of a shared client that takes a time limit, from the signatures, and makes it."""
 
 import asyncio
 import inspect
@@ -35,7 +35,10 @@ def _calls() -> Iterator[tuple[str, ...]]:
 
 
 CALLS = sorted(_calls())
-"""The methods to call one after another, and then the name of the last one's limit."""
+"""Each call as a tuple: a chain of method names, then the last method's time limit parameter.
+
+An example is ("queue", "claim", "timeout").
+"""
 
 
 def _call(target, name, **options):
@@ -54,7 +57,7 @@ async def _finish(result):
 
 
 def error_of(zk, call, *, has_limit=True):
-    """Make one of CALLS in the client's flavour, and return what it raises."""
+    """Make one of `CALLS` with a shared client; return its timeout error, or None without one."""
     *makers, name, limit = call
     try:
         for each in makers:
@@ -70,5 +73,5 @@ def error_of(zk, call, *, has_limit=True):
 
 
 def expected_of(call):
-    """Return the class that a connected client raises in an outage."""
+    """Return the class of the error that one of `CALLS` must raise when its time limit passes."""
     return client.TimedOut if call[-1] == "timeout" else client.WouldBlock

@@ -1,7 +1,8 @@
 """Adapts the clients for threads and asyncio, so that tests for Trio's client can run on them.
 
-The test is a task of Trio, and so are its servers. What it asks of a client goes another way: a
-call is made by a thread, or by a loop in a thread, and comes back to this run of Trio.
+The test and its servers are Trio tasks. Each call of the test takes a detour: another thread, or an
+asyncio loop in another thread, makes the call, and the bridge carries it back to the test's Trio
+loop, where the real client runs.
 """
 
 import asyncio
@@ -26,12 +27,12 @@ from coord.client.threads import THREADS
 
 
 class ThisThread(TrioThread):
-    """The test's own Trio run, for a caller elsewhere."""
+    """Makes the test's own Trio loop act as the client's background thread for other threads."""
 
     def __init__(self, mailbox: Mailbox, nursery: trio.Nursery) -> None:
         super().__init__(mailbox, nursery)
         self.errands: list[trio.lowlevel.Task] = []
-        self.blocks: list[Errand] = []  # that begin without a task
+        self.blocks: list[Errand] = []  # lock blocks that begin without a task
 
     def soon(self, function: Callable[..., object], *arguments: object) -> None:
         owners = [getattr(each, "__self__", None) for each in arguments[:1]]
@@ -60,19 +61,20 @@ class Way:
 
 @attrs.frozen
 class Detour(Way):
-    """How the calls of a test go, whose servers are tasks beside it."""
+    """Runs the client calls of a Trio test in another thread or in an asyncio loop."""
 
     thread: ThisThread
-    interruption: type[BaseException]  # ends who waits
+    interruption: type[BaseException]  # the exception that interrupts a waiting caller
     run: Callable[[Callable[[], Any]], Any]
 
     async def go(self, call: Callable[[], Any]) -> Any:
-        with trio.CancelScope(shield=True):  # a test that is cancelled leaves, too: else it hangs
+        # A cancelled test must still leave its blocks, or it would hang.
+        with trio.CancelScope(shield=True):
             return self.wrap(await trio.to_thread.run_sync(self.run, call))
 
 
 class TrioAdapter:
-    """Something of another flavour that looks like Trio's."""
+    """Wraps an object of the client for threads or asyncio in the async interface of Trio's."""
 
     def __init__(self, there: Any, way: Way) -> None:
         self._there = there
@@ -98,7 +100,10 @@ class TrioAdapter:
 
 @asynccontextmanager
 async def way(kind: str) -> AsyncIterator[Detour]:
-    """Have what it takes for clients of a kind: "threads" or "asyncio". Use `beside_threads`."""
+    """Yield a `Detour` that makes a Trio test's calls from "threads" or from "asyncio".
+
+    The test must use the fixture `beside_threads`.
+    """
     async with trio.open_nursery() as nursery:
         thread = ThisThread(Mailbox(trio.lowlevel.current_trio_token().run_sync_soon), nursery)
         if kind == "threads":
@@ -126,9 +131,10 @@ async def way(kind: str) -> AsyncIterator[Detour]:
 
 
 class InterruptAt(trio.abc.Instrument):
-    """Interrupts who waits elsewhere when its errand here has come to its n-th checkpoint.
+    """Interrupts a calling thread or asyncio task at the n-th checkpoint of its call's Trio task.
 
-    While a lock's block has no task, the steps of all tasks count: any of them may drive it.
+    While a lock's block has no task, the steps of all tasks count, because any of them may drive
+    it.
     """
 
     def __init__(self, way: Detour, number: int) -> None:
@@ -164,7 +170,10 @@ def interrupting(way: Detour, number: int) -> Iterator[InterruptAt]:
 
 
 async def interrupted_at(way: Detour, number: int, attempt: TrioAdapter) -> bool:
-    """Enter and leave, interrupted at a checkpoint; return whether that came."""
+    """Enter and leave `attempt`, with an interrupt at checkpoint `number`.
+
+    Return whether that checkpoint was reached.
+    """
     with interrupting(way, number) as instrument, suppress(way.interruption):
         async with attempt:
             pass

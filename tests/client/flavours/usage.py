@@ -1,4 +1,7 @@
-"""A program of a user without Trio: mypy checks its types, and `test_blocking.py` runs it."""
+"""A sample user program for threads and asyncio, whose types mypy checks.
+
+`test_blocking.py` runs its functions `znodes` and `recipes`.
+"""
 
 from typing import assert_type
 
