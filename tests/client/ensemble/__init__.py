@@ -1,0 +1,1 @@
+"""Tests of how a client follows the ensemble's list of members."""

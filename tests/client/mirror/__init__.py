@@ -1,0 +1,1 @@
+"""Tests of the mirror: the consistent local copy of a subtree behind caches and tree watches."""

@@ -1,7 +1,7 @@
-"""The copy of a subtree, against a server and a wire of a model: each state is one of theirs.
+"""The mirror, the client's copy of a subtree, only shows states that the server really had.
 
-The model deals requests, replies and events out one by one, in any order that a server and a
-connection could. One seed is one run.
+A model of a server and a connection delivers requests, replies and events one by one, in any order
+that real ones could. One seed is one run.
 """
 
 import random
@@ -26,7 +26,10 @@ State = dict[str, Znode]
 
 
 class MirroredServer(MachineClient):
-    """A server, a client and the wire between them. Below "/r" is what is mirrored."""
+    """A model of a server, a connection, and a client that mirrors the subtree "/r".
+
+    A test moves each request, reply and event by calling a method.
+    """
 
     def __init__(self, seed, *, piecemeal=False, deep=True):
         self.tree = FakeZnodes()
@@ -63,7 +66,7 @@ class MirroredServer(MachineClient):
             self.remember()
 
     def remember(self):
-        """Keep the state, as the client will know it."""
+        """Record the subtree's current state under its zxid, in the form that the mirror shows."""
         self.history[self.tree.zxid] = {
             path[2:] or "/": Znode(node.data or b"", stat_of(node.stat))
             for path, node in self.tree.items("/r")
@@ -96,7 +99,7 @@ class MirroredServer(MachineClient):
     # The client.
 
     def connect(self):
-        """Lose the connection, all that is on it and all watches; come back."""
+        """Reconnect: drop all requests, replies and watches, and let the mirror begin again."""
         self.wire.clear()
         self.requests.clear()
         self.tree.machine.watches.drop(self)
@@ -115,7 +118,7 @@ class MirroredServer(MachineClient):
             self.check()
 
     def check(self):
-        """Demand that what is published was the state at the moment it is said to be of."""
+        """Assert that the tree that the mirror shows equals the server's tree at the same zxid."""
         if self.mirror.published:
             tree = self.mirror.tree()
             assert dict(tree) == self.history[tree.zxid]
@@ -129,7 +132,10 @@ class MirroredServer(MachineClient):
                 self.kept.append((tree, dict(tree)))
 
     def read_while_these_change(self, *names):
-        """Go through a round; return what was read in it."""
+        """Send all the mirror's reads, write the znodes `names`, and then deliver all replies.
+
+        Return the names of the znodes that were read.
+        """
         while self.mirror.has_reads:
             self.ask()
         read = {each.path[1:] for _era, each in self.requests}
@@ -141,7 +147,10 @@ class MirroredServer(MachineClient):
         return read
 
     def settle(self):
-        """Let all come to rest; demand that the last state is known, and kept ones as they were."""
+        """Deliver messages until the mirror is current, and assert that it has the latest state.
+
+        Also assert that the snapshots that were kept earlier have not changed.
+        """
         while not self.mirror.is_current or self.wire:
             self.ask()
             self.serve()
@@ -168,7 +177,8 @@ def test_every_state_is_that_of_one_moment_and_the_last_is_found(seed, piecemeal
 
 
 def test_znodes_that_change_in_every_round_trip_do_not_hold_up_the_states_for_good():
-    # Each alone spoils the cut that lacks the other, unless both are read in each round.
+    # Each of the two would spoil the cut that lacks it (rule 4 of `mirror`), unless every pass
+    # reads both.
     world = MirroredServer(0)
     world.put("/r", "/r/a", "/r/b")
     world.settle()
@@ -194,7 +204,7 @@ def test_a_znode_that_spoiled_a_snapshot_is_reread_only_while_it_keeps_changing(
 
 
 def test_the_children_of_a_root_that_was_made_anew_are_found():
-    # Its watches went with the one before: nobody would tell of them.
+    # The one-time watches went with the old root, so no event would announce the children.
     world = MirroredServer(0, piecemeal=True)
     world.put("/r")
     world.settle()
@@ -228,7 +238,7 @@ def test_a_mirror_ignores_the_events_of_the_hidden_subtree(path, is_read):
 
 
 class NumberingServer(MirroredServer):
-    """Its events have zxids. `together` gives several changes the same one, as a multi does."""
+    """A server model whose events carry zxids. `together` gives several the same, as in a multi."""
 
     together = None
 
@@ -294,7 +304,7 @@ def test_a_time_in_a_name_is_no_sequence_number():
 
 
 class ClosingServer(MirroredServer):
-    """The client may not read the znodes named "closed", and gets no event of them."""
+    """A server model that sends no events of znodes named "closed", and refuses to read them."""
 
     def __init__(self, seed):
         super().__init__(seed)

@@ -1,0 +1,1 @@
+"""Tests of the client's connections: choosing and dialling servers, pings, and sending requests."""

@@ -1,4 +1,4 @@
-"""`connect()` without servers: COORD_HOSTS, else `coord dev`, and never another server."""
+"""`connect()` without hosts uses COORD_HOSTS, else a local `coord dev`, and no other server."""
 
 import asyncio  # noqa: TID251
 import os
@@ -26,7 +26,10 @@ def plain_environment(monkeypatch):
 
 @pytest.fixture
 def guessed(monkeypatch, nursery):
-    """Put servers with these answers to `tell` at the guessed addresses; None is a free port."""
+    """A function that starts stub servers at the ports where the client looks for `coord dev`.
+
+    Each argument is one server's answer to the four-letter word `tell`, or None for a closed port.
+    """
 
     async def answer(text, stream):
         await stream.receive_some()

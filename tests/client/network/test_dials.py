@@ -1,4 +1,7 @@
-"""The client repeats an unanswered TCP connect to its only address, and a dial that times out."""
+"""A client repeats an unanswered TCP connect to its only address, which may be a load balancer.
+
+It also repeats a *dial*, the opening of a connection to one address, if the dial times out.
+"""
 
 import errno
 import math
@@ -24,7 +27,10 @@ NAMES = {
 
 
 class Socket(trio.socket.SocketType):
-    """A socket whose connect takes the balancer's next answer. It receives nothing."""
+    """A fake socket whose connect has the `Balancer`'s next scripted outcome.
+
+    It receives nothing.
+    """
 
     type = socket.SOCK_STREAM
 
@@ -61,11 +67,14 @@ class Socket(trio.socket.SocketType):
 
 
 class Balancer(trio.abc.SocketFactory, trio.abc.HostnameResolver):
-    """The network behind every address. Its last answer holds for all further connects."""
+    """A fake network and resolver that gives each TCP connect the next outcome in `answers`.
+
+    The last outcome applies to all further connects.
+    """
 
     def __init__(self):
         self.answers = [SILENT]
-        """For each connect: how long it takes, and its error number."""
+        """For each connect: how many seconds it takes, and its errno, or None for success."""
         self.answers_together = False
         self.dialed = []
         self.open = []

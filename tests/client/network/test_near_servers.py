@@ -1,4 +1,4 @@
-"""A client uses a near server, leaves one that fails, and finds out where to return to."""
+"""A client prefers the servers of lowest latency, leaves one that fails, and later returns."""
 
 import math
 import socket
@@ -20,7 +20,7 @@ CLIENTS = 30
 
 
 class Network:
-    """Servers with their round trips in ms. The name "all" has the addresses of all of them."""
+    """Fake servers, each with a round-trip time in ms. The name "all" resolves to all of them."""
 
     def __init__(self, **round_trips_ms):
         self.round_trips_ms = round_trips_ms
@@ -52,7 +52,7 @@ class Network:
 
 
 async def move(servers):
-    """Go to a better server, if there is one; return its name."""
+    """Switch the server list to a better server, and return its name; None if there is none."""
     if (route := await servers.better()) is None:
         return None
     servers.moved_to(route)

@@ -1,4 +1,7 @@
-"""The requests of one connection: their order, their outcomes, and what their replies prove."""
+"""The requests of one connection: their order, and their outcomes if it breaks.
+
+The tests also check which replies prove that the session was alive.
+"""
 
 import os
 
@@ -33,7 +36,7 @@ __all__ = ["attached"]
 
 @pytest.fixture
 async def ends():
-    """An open connection, and the socket at which its bytes arrive."""
+    """An open client connection, and the socket at its other end."""
     ours, theirs = trio.socket.socketpair()
     with ours, theirs:
         stream = trio.SocketStream(ours)
@@ -49,7 +52,7 @@ def write(data):
 async def test_a_cancelled_request_does_not_disturb_the_next(fake, zk):
     with trio.CancelScope() as scope:
         scope.cancel()
-        await zk.create("/never")  # is not even sent
+        await zk.create("/never")  # this is not even sent
     with trio.CancelScope() as scope:
         scope.cancel()
         async with zk.batch() as batch:
@@ -80,7 +83,11 @@ async def test_a_reply_out_of_turn_is_not_taken_for_that_of_another_request(atta
 
 
 async def test_a_lost_request_is_ordered_after_all_replies_except_pings(attached):
-    """A server may answer a ping before a write that it has carried out already."""
+    """A lost request's zxid bound comes from the replies before it, but not from a ping's reply.
+
+    The client uses that bound to find out whether a write was applied. A server may answer a ping
+    before a write that it has already applied, so the ping's zxid could be too high.
+    """
     connection, theirs = attached
     answered, lost = (Pending(OpCode.DELETE, DeleteRequest("/a", -1)) for _ in range(2))
     async with trio.open_nursery() as nursery:
@@ -98,7 +105,11 @@ async def test_a_lost_request_is_ordered_after_all_replies_except_pings(attached
 
 
 async def test_a_lost_request_came_after_a_ping_that_was_answered_before_it(attached, nursery):
-    """The reply to a credential has no zxid, and changes nothing."""
+    """A ping that was answered before a request was sent does raise the request's zxid bound.
+
+    The client uses that bound to find out whether a lost write was applied. The reply to a login
+    has no zxid, and leaves the bound alone.
+    """
     connection, theirs = attached
     nursery.start_soon(connection.run)
     connection.post_ping()
@@ -113,7 +124,10 @@ async def test_a_lost_request_came_after_a_ping_that_was_answered_before_it(atta
 
 
 async def test_a_lost_request_of_a_new_session_is_not_compared_with_older_zxids(attached, nursery):
-    """The session may be in a new ensemble, where the write has got a lower zxid."""
+    """A request that is lost before a new session's first reply has the zxid bound 0.
+
+    The session may be in a new ensemble, where the write has got a lower zxid than any seen before.
+    """
     connection, _theirs = attached
     connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1)))
     nursery.start_soon(connection.run)
@@ -135,7 +149,10 @@ async def test_a_request_counts_as_sent_as_soon_as_the_writer_has_taken_it(attac
 
 
 async def test_a_reply_proves_the_session_as_of_when_its_request_was_sent(attached, nursery):
-    """The server may have heard it then, and the reply may have been on its way since."""
+    """A reply shows only that the session was alive when the request was sent.
+
+    The server may have handled the request at once, and the reply may have been in transit since.
+    """
     connection, theirs = attached
     proofs = connection.session.proofs
     nursery.start_soon(connection.run)
@@ -162,7 +179,7 @@ async def test_a_server_that_does_not_read_is_sent_no_more_bytes_than_fit(attach
     large = SetDataRequest("/a", bytes(OUTBOX_BYTES_MAX // 5), -1)
     while connection.room:
         connection.post(Pending(OpCode.SET_DATA, large))
-    assert len(list(connection.unanswered())) == 5  # of ten, if only their number counted
+    assert len(list(connection.unanswered())) == 5  # the limit on the count would allow ten
     told = []
     connection._on_room = lambda: told.append(connection.room)
     nursery.start_soon(connection.run)
@@ -220,7 +237,11 @@ async def test_a_request_bypasses_the_writer_only_if_no_bytes_are_before_it(ends
 
 
 async def test_a_ping_does_not_wait_for_the_writer_task(ends):
-    """Beside a task that keeps the loop busy, that wait would cost a holder its lock."""
+    """A ping is written to the socket at once.
+
+    While another task keeps the loop busy, waiting for the writer task would cost a holder its
+    lock.
+    """
     connection, theirs = ends
     connection.post_ping()
     assert theirs.is_readable()
@@ -232,13 +253,13 @@ async def test_a_request_does_not_cut_into_a_frame_that_is_half_written(ends, nu
     nursery.start_soon(connection._write)
     connection._send(large)
     await until_quiet()
-    received = os.read(theirs.fileno(), len(large))  # makes room, and the writer does not run
+    received = os.read(theirs.fileno(), len(large))  # makes room before the writer can run
     connection.post(small := write(b"small"))
     while len(received) < len(large) + small.size:
         received += await theirs.recv(len(large))
     assert received.index(b"small") > len(large)
     await until_quiet()
-    assert connection._write_now(b"next") == b""  # nothing is before it any longer
+    assert connection._write_now(b"next") == b""  # no bytes are queued ahead any more
 
 
 async def test_a_refused_ping_proves_nothing(fake, zk):

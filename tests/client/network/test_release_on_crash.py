@@ -252,7 +252,7 @@ async def test_zookeeper_serves_a_client_with_the_option(real_server, caplog):
 
 @pytest.fixture
 async def sockets():
-    """A client's stream, and the server's socket."""
+    """A local TCP connection: the client's Trio stream, and the socket that the server accepted."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         stream = await trio.open_tcp_stream(*listener.getsockname())
         with stream.socket, listener.accept()[0] as accepted:

@@ -49,7 +49,7 @@ async def test_of_two_connections_that_open_together_one_is_closed(autojump_cloc
     opened, closed = [], []
     await ServerList((("a", 1), ("b", 2)), open_stream).reach()
     assert (len(opened), len(closed)) == (2, 1)
-    with trio.move_on_after(0.1):  # and so is one that opens after its search was cancelled
+    with trio.move_on_after(0.1):  # a connection that opens after a cancellation is closed too
         await ServerList((("a", 1),), open_stream).reach()
     assert (len(opened), len(closed)) == (3, 2)
 
@@ -62,7 +62,7 @@ def test_two_servers_share_half_of_the_session_timeout_within_bounds(session_tim
 
 async def test_a_connection_that_opens_too_late_is_closed(fake):
     async def open_stream(host, port):
-        with trio.CancelScope(shield=True):  # as an attempt that notices too late
+        with trio.CancelScope(shield=True):  # like a connect that notices its cancellation too late
             await trio.sleep(0.3)
             return await fake.open_stream(host, port)
 
@@ -74,7 +74,7 @@ async def test_a_connection_that_opens_too_late_is_closed(fake):
 
 
 class Names(trio.abc.HostnameResolver):
-    """Every name leads to these sockets."""
+    """A fake resolver that resolves every name to the addresses of the given sockets."""
 
     def __init__(self, *servers):
         self.found = [(each.family, each.type, 6, "", each.getsockname()) for each in servers]
@@ -88,7 +88,10 @@ class Names(trio.abc.HostnameResolver):
 
 
 async def test_names_are_resolved_at_each_attempt(autojump_clock):
-    """So a server that has moved is found, and one that serves beside others that do not."""
+    """The client looks a host name up again at each attempt, and tries all its addresses.
+
+    So it finds a server that has moved, and a working server among others that do not answer.
+    """
     here = ("127.0.0.1", 0)
     with socket.create_server(here) as mute, socket.create_server(here) as other:
         trio.socket.set_custom_hostname_resolver(names := Names(mute, other))
@@ -97,7 +100,7 @@ async def test_names_are_resolved_at_each_attempt(autojump_clock):
         assert names.asked >= 2
         assert readable([mute, other], 0) == [mute, other]
     names.found = [(socket.AF_INET6, socket.SOCK_STREAM, 6, "", ("fe80::1", 1, 0, 1))]
-    with pytest.raises(OSError, match="fe80::1%"):  # it needs its interface
+    with pytest.raises(OSError, match="fe80::1%"):  # a link-local address needs its interface
         await open_any("moving.example", 1)
 
 

@@ -22,10 +22,13 @@ NAME = "_zk._tcp.example.com"
 
 
 class Dns(dns.nameserver.Do53Nameserver):
-    """A DNS server that knows one service; in memory, unless it has a port."""
+    """A fake DNS server with one service's SRV records.
+
+    It answers in memory, unless it has a port.
+    """
 
     records = ("20 0 3 three.", "10 1 1 one.", "10 3 2 two.")
-    """Of each server: priority, weight, port, host."""
+    """The SRV records, one for each server: priority, weight, port and host."""
 
     def answer(self, query):
         response = dns.message.make_response(query)

@@ -34,8 +34,11 @@ WRITES: dict[str, tuple[OpCode, Write, object, object]] = {
     "permissions": (OpCode.SET_ACL, lambda zk: zk.set_acls("/a", OPEN_ACL, 0), UNKNOWN, None),
     "transaction": (OpCode.MULTI, lambda zk: transact(zk), UNKNOWN, UNKNOWN),
 }
-"""By name: the request that is lost, what asks for it, and how that ends when it was carried out
-before its reply was lost, and when it was not: with an error, or None."""
+"""Each kind of write by name: its op code, a function that sends it, and two expected outcomes.
+
+The first outcome applies if the write was applied and its reply was lost, the second if the request
+was lost. Each is a class of error, or None for success.
+"""
 
 
 async def transact(zk):
@@ -44,7 +47,7 @@ async def transact(zk):
 
 
 async def outcome(write):
-    """What a write is answered with: an error that says what became of it, or None."""
+    """Await a write; return OutcomeUnknown or NodeExists if it raises that, and None on success."""
     try:
         await write
     except (client.OutcomeUnknown, client.NodeExists) as error:
@@ -59,11 +62,17 @@ DONE = {
     OpCode.CREATE2: (1, 0),
     OpCode.DELETE: (0, None),
 }
-"""How many znodes there are beside "/a", and how often that was changed, after one write."""
+"""By op code, the state after the write was applied once.
+
+It is the number of znodes beside "/a", and the number of changes to "/a" (None if deleted).
+"""
 
 
 async def judge(fake, zk, lose, name):
-    """Lose something of a write, and compare what is said of it with what is there."""
+    """Lose the request or reply of the write `name`, and check both its outcome and the znodes.
+
+    `lose` names the method of `fake` that injects the loss.
+    """
     opcode, write, if_done, if_not = WRITES[name]
     await zk.create("/a", b"1")
     getattr(fake, lose)(opcode)

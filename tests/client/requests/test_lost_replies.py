@@ -1,8 +1,9 @@
-"""A reply that was lost: reads are repeated; writes are decided by reading, or OutcomeUnknown.
+"""After a lost reply, the client reads to learn if a write was applied, or raises OutcomeUnknown.
 
-`drop_reply` carries the request out and breaks the connection, `drop_request` breaks it before, and
-`defer_request` lets it come late: its server has passed it on, and a sync goes behind it. Whatever
-the client answers must be true of the znodes, and each write happens once at most.
+`drop_reply` applies the request and then breaks the connection, and `drop_request` breaks it first.
+`defer_request` applies the request late, just before the next sync, as if its server had already
+forwarded it to the leader. Whatever the client reports must be true of the znodes, and each write
+is applied at most once.
 """
 
 import pytest
@@ -37,7 +38,7 @@ async def test_the_reported_outcome_of_a_write_is_true(fake, zk, lose, name):
         ("drop_reply", -1, b"theirs", UNKNOWN),  # ours may have been overwritten
         ("drop_request", 0, b"2", UNKNOWN),  # two increments of a counter look alike
         ("drop_request", 0, b"theirs", client.BadVersion),
-        ("drop_reply", 0, None, UNKNOWN),  # it is gone
+        ("drop_reply", 0, None, UNKNOWN),  # the znode was deleted
     ],
 )
 async def test_a_lost_set_beside_another_clients_set_raises_the_right_error(
@@ -156,7 +157,7 @@ async def test_a_marked_create_that_somebody_may_have_deleted_is_unknown(fake, z
 
 
 async def test_permissions_of_a_znode_that_was_made_anew_are_left_alone(fake, zk):
-    # It bears the name and the version that were meant, and is another one.
+    # The new znode has the expected name and version, but it is another znode.
     def make_anew():
         fake.tree.delete("/a")
         fake.tree.put("/a", b"theirs")
@@ -168,7 +169,7 @@ async def test_permissions_of_a_znode_that_was_made_anew_are_left_alone(fake, zk
     assert (await zk.get_acls("/a"))[1].aversion == 0
 
 
-# Ephemeral znodes: they name their session, though not the task.
+# An ephemeral znode records which session created it, but not which task.
 async def make(zk, outcomes):
     outcomes.append(await outcome(zk.create("/e", b"me", ephemeral=True)))
 
@@ -242,7 +243,7 @@ async def test_a_doubt_about_one_znode_does_not_spread_to_another(fake, zk):
     assert await zk.create("/e", ephemeral=True) == "/e"
 
 
-# Where the connection or the session is gone.
+# Without a connection, or after the session has ended.
 async def test_a_write_that_was_not_applied_is_sent_again_also_in_the_next_session(fake, zk):
     # The connection breaks while the request still waits for the writer.
     await zk.create("/a", b"1")

@@ -1,4 +1,7 @@
-"""Steps do the same whether a task runs them or callbacks do; and the timers of callbacks."""
+"""A lock's steps, a generator of waits, behave the same whether a task or callbacks run them.
+
+The timers that the callbacks use are tested here too.
+"""
 
 import pytest
 import trio
@@ -8,7 +11,7 @@ from tests.client.support.waiting import until_quiet
 
 
 def taking(*steps, log=None):
-    """Take the steps; return what came out of each."""
+    """A generator of steps that yields each given step, and returns the list of their results."""
     results = []
     for step in steps:
         results.append((yield step))

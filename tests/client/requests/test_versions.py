@@ -1,4 +1,4 @@
-"""BadVersion names the present version, at the cost of one read after a user's failed write."""
+"""BadVersion names the znode's current version. That costs one read after the failed write."""
 
 import pytest
 import trio

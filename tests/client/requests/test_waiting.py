@@ -1,4 +1,4 @@
-"""A time limit that passes says what the call waited for."""
+"""When a time limit expires, the error says what the call was waiting for."""
 
 from datetime import timedelta
 

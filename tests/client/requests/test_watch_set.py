@@ -1,4 +1,4 @@
-"""A task waits for a change of any of several znodes."""
+"""A `WatchSet` lets a task wait for a change of any of several znodes."""
 
 import pytest
 import trio

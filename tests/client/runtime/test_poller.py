@@ -1,4 +1,7 @@
-"""The poller serves sockets and callers outside Trio's loop, and holds up nothing of Trio's."""
+"""The poller runs callbacks for sockets and other threads without a turn of Trio's loop.
+
+It must not delay Trio's own tasks, timers or sockets.
+"""
 
 import os
 import select
@@ -22,7 +25,7 @@ pytestmark = pytest.mark.skipif(
 
 
 def polled(test):
-    """Run a test in a Trio run of its own, on the real clock, with a poller and two sockets."""
+    """Decorate a test to run in its own `trio.run`, in real time, with a poller and two sockets."""
 
     async def main():
         poller = await install_poller()

@@ -15,7 +15,8 @@ async def test_ctrl_c_while_the_reader_runs_leaves_no_lock_held(fake):
     class Interrupt(client.Instrument):
         def watch(self, *_event):
             if not trio.lowlevel.currently_ki_protected():
-                raise KeyboardInterrupt  # as Trio's signal handler does; else in the main task
+                # like Trio's signal handler, which otherwise raises in the main task
+                raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
         async with fake.connect(instruments=[Interrupt()]) as zk, zk.lock("/lock"):

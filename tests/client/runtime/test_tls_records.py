@@ -43,7 +43,7 @@ def files(authority):
 
 
 def narrow_pair():
-    """Return two connected sockets whose buffers hold less than one long record."""
+    """Return two connected sockets whose send buffers hold less than one long TLS record."""
     pair = socket.socketpair()
     for end in pair:
         end.setblocking(False)
@@ -105,7 +105,7 @@ def behind_a_cutting_relay(fake, files, seed, shares_records):
 
 
 async def replies_to_random_requests(zk, root, seed):
-    """Send from several tasks, one at a time and in batches; return what each task has read."""
+    """Send random reads and writes from three tasks; return what each task has read."""
 
     async def work(number):
         chance, path = random.Random(f"{seed} {number}"), f"{root}/{number}"
@@ -158,11 +158,14 @@ async def test_open_stream_may_return_an_ssl_stream_of_trio(fake, authority, fil
 
 ALERT, HANDSHAKE, DATA = 21, 22, 23
 KEY_UPDATE = bytes([24, 0, 0, 1, 1])
-"""It requests that the client updates its keys too."""
+"""A TLS 1.3 KeyUpdate message, which asks the client to update its keys too."""
 
 
 class ScriptedServer:
-    """Reads with `ssl`, and encrypts by RFC 8446 with the secret from the key log."""
+    """A TLS 1.3 server with which a test can send any record, such as a key update or an alert.
+
+    It reads with `ssl`, but encrypts by itself as in RFC 8446, with the secret from the key log.
+    """
 
     def __init__(self, end, files, key_log):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -203,7 +206,10 @@ GREETING = encode_frame(jute.encode(ConnectResponse(0, 30_000, 7, bytes(16))))
 
 @pytest.fixture
 async def greeting(authority, files, tmp_path, nursery, autojump_clock):
-    """A connection that waits for the server's greeting, its server, and the events it hears."""
+    """A TLS client connection that awaits the reply to its connect request.
+
+    The fixture yields the connection, its `ScriptedServer`, and the list of watch events received.
+    """
 
     async def run():
         config = ClientConfig("one:1")
@@ -264,7 +270,10 @@ async def test_all_replies_of_one_read_are_handled_at_once(ends):
 
 @pytest.mark.parametrize("cut", [1, 4, 5], ids=["early", "late", "whole"])
 async def test_requests_and_replies_go_on_across_a_key_update(ends, cut):
-    """Amid a key update that takes two records, TLS accepts no request."""
+    """A request is still delivered if it is made between the two records of a split key update.
+
+    TLS accepts no data to encrypt at that moment.
+    """
     connection, server = ends
     for xid in (1, 2):
         await server.send(server.record(KEY_UPDATE[:cut], HANDSHAKE))
@@ -324,7 +333,10 @@ async def test_the_rest_of_a_short_write_leaves_without_a_further_request(ends):
 
 
 async def test_a_living_client_sends_no_close_notify(ends):
-    """With `release_on_crash`, an orderly end would release the locks of a client that goes on."""
+    """A client that drops its connection sends no TLS close_notify.
+
+    With `release_on_crash`, an orderly close would release the locks of a client that still runs.
+    """
     connection, server = ends
     connection.drop("cut")
     assert await server.stream.transport_stream.receive_some() == b""

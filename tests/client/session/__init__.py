@@ -1,0 +1,1 @@
+"""Tests of sessions: handshakes, reconnects, moves between servers, and shared watches."""

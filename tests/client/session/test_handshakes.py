@@ -1,4 +1,4 @@
-"""How long a client waits for its session, and whom it believes that the session has expired."""
+"""How long a client waits for a handshake, and when it believes that its session has expired."""
 
 import itertools
 import math
@@ -18,21 +18,24 @@ from coord.wire.numbers import OpCode
 from tests.client.support.fake import Fake, fake_ensemble
 
 PATIENCE = 1.0
-"""The time limit of an attempt, with five servers and the default session timeout."""
+"""The seconds that one attempt to connect may take, with five servers and the default timeout."""
 LISTS = ("a plain list", "near servers", "one name")
 
 
 @attrs.define
 class Server:
-    """A server as its clients see it. Without an ensemble, it refuses every session."""
+    """A simulated server: its delays, and the fake ensemble behind it.
+
+    Without one, it refuses sessions.
+    """
 
     ensemble: Fake | None
     trip: float = 0.002
-    """The round trip. TCP and TLS take two."""
+    """The round-trip time in seconds. Opening TCP and TLS takes two round trips."""
     commit: float = 0.0
-    """How long a handshake takes in the server."""
+    """How many seconds the server needs to process a session's handshake."""
     isro: bytes | None = b"rw"
-    """None: no answer."""
+    """The server's answer to the four-letter word `isro`, or None if it never answers."""
     handshakes: int = 0
 
 
@@ -45,7 +48,10 @@ def hung(ensemble):
 
 
 class World(dict):
-    """Servers by their ports."""
+    """A dict of simulated servers by port, and the network through which a client reaches them.
+
+    `production` is the client's own ensemble, and `drill` is an unrelated one.
+    """
 
     def __init__(self, nursery, kind, production, drill):
         self._nursery = nursery
@@ -119,7 +125,7 @@ any_list = pytest.mark.parametrize("world", LISTS, indirect=True)
 
 @asynccontextmanager
 async def connected_to_first(world, count=5, **options):
-    """Yield a client whose session's last server has the port 1."""
+    """Yield a client that is connected at port 1, while the other servers refuse sessions."""
     world.place(Server(world.production), *(Server(None) for _ in range(count - 1)))
     async with world.connect(**options) as zk:
         await zk.create("/me", ephemeral=True, sequence=True)
@@ -142,7 +148,11 @@ async def seconds_to_reconnect(world, zk, *servers):
 @any_list
 @pytest.mark.parametrize("trip", [0.08, 0.17, 0.24])
 async def test_a_client_reaches_a_far_server_while_near_ones_refuse_it(world, trip):
-    """The far server is as far from its leader, and the leader's site is cut off."""
+    """The client resumes its session at the only working server, although that is the slowest.
+
+    That server is as far from its leader as from the client. Two near servers refuse the session,
+    and two more, in the leader's site, are unreachable.
+    """
     racing = 1.1 if world.kind != "one name" else 2.1  # a name's addresses get 0.5 s each
     for seed in range(12):
         random.seed(seed)
@@ -267,14 +277,17 @@ async def test_an_exported_session_is_not_given_up_at_the_first_expired(world):
 @any_list
 @pytest.mark.parametrize("old", ["cut off", "refusing", "restored too"])
 async def test_a_client_follows_a_restore_or_a_rescue_within_one_attempt(world, old):
-    """Both found a new ensemble on one host, which knows no session."""
+    """After a restore or a rescue, the client soon gives up its session and opens a new one.
+
+    Both procedures start a new ensemble on one host, and that ensemble knows no earlier session.
+    """
     async with connected_to_first(world) as zk:
         session = zk.session
         other = {"cut off": cut_off(), "refusing": Server(None)}.get(old, Server(world.drill))
         zk._calls.loop.servers._order.sort()
         took = await seconds_to_reconnect(world, zk, other, Server(world.drill), *[other] * 3)
         patience = zk._calls.loop.servers.patience(10)
-        pauses = 0.8 if world.kind == "one name" else 0  # each address of a name is a pass
+        pauses = 0.8 if world.kind == "one name" else 0  # each address takes a pass of its own
         assert took < (patience + 1.1 if old == "cut off" else 0.1 + pauses)
         assert session.ended == "the server has expired the session"
         assert zk.session.id in world.drill.sessions
@@ -333,7 +346,10 @@ async def test_after_a_real_expiry_the_new_session_is_opened_at_the_last_server(
 
 
 async def test_a_local_session_ends_when_another_replica_says_so(autojump_clock, caplog):
-    """That replica has banned the session's writes, although the last one still knows it."""
+    """The client believes any replica that calls its local session expired.
+
+    That replica has banned the session's writes, although the client's last replica still knows it.
+    """
     async with testing.ensemble() as kit:
         for replica in kit.replicas:
             kit._running(replica).clients.admission.local.mode = "upgrade"

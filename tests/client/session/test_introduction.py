@@ -1,4 +1,4 @@
-"""A session that takes a lock tells coord's servers its host and process, once."""
+"""With its first lock, a session sends its host name and process id to coord's servers, once."""
 
 import os
 import socket

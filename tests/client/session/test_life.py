@@ -1,4 +1,7 @@
-"""Each state and each transition of a client's life and of its login. No test here runs Trio."""
+"""Each state and transition of `Life`, the state machine of a client's closing and its login.
+
+No test here runs Trio.
+"""
 
 import pytest
 
@@ -60,7 +63,7 @@ MEANINGS = """
 
 
 def cells(table):
-    """Return the row, the column and the word of each cell."""
+    """Parse a table of text, and return (row label, column label, content) for each cell."""
     columns, *rows = map(str.split, table.strip().splitlines())
     return [(row, *cell) for row, *words in rows for cell in zip(columns, words, strict=True)]
 

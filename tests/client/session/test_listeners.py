@@ -1,4 +1,4 @@
-"""Listeners: which events they get, and what holds while their watch is being added."""
+"""Listeners of persistent watches: their events, and reads made while a watch is being added."""
 
 import pytest
 import trio
@@ -60,7 +60,7 @@ async def test_removing_a_watch_while_it_is_being_added_ends_no_iterator(
         with trio.CancelScope() as scope:
             fake.before(OpCode.ADD_WATCH, scope.cancel)
             nursery.start_soon(states.__anext__)
-            for _ in range(2):  # it is asked for, and not answered yet
+            for _ in range(2):  # until the watch is requested, but not yet confirmed
                 await trio.lowlevel.checkpoint()
             await zk.remove_watches("/a")
         await until_quiet()

@@ -20,7 +20,7 @@ from tests.client.support.waiting import States
 FAR = ("replica", 1)
 NEAR = ("replica", 2)
 MINUTE = 12
-"""The fixture shortens the wait before a move, so this stands for a minute."""
+"""Seconds that stand for a minute here, because the fixture shortens the wait before a move."""
 
 
 class Displaced(NearServers):
@@ -56,7 +56,8 @@ class OneName(NearServers):
         super().__init__((("all", 1),), open_stream, Distances(resolve, connect))
 
     async def _takes_writes(self, _route):
-        return True  # the test kit lacks `isro`, so only the trial session checks the server
+        # The test kit lacks `isro`, so only the client's short test session checks the server.
+        return True
 
 
 def use_one_name(monkeypatch, round_trips_ms):
@@ -424,7 +425,7 @@ async def test_a_client_goes_back_if_the_new_server_does_not_know_its_session(ki
         await zk.create("/me", ephemeral=True)
         session = zk.session
         await until_paused(zk)
-        has_changed = True  # after the trial
+        has_changed = True  # after the client has tested the new server
         await zk.set("/me", b"still here")
         assert drill.requests[OpCode.CREATE_SESSION] == 1
         assert (zk.session, session.ended) == (session, None)
@@ -442,7 +443,7 @@ async def test_a_session_that_expires_during_a_move_ends(kit):
         await until(lambda: session.ended and zk.state is State.CONNECTED)
 
 
-# A sick server.
+# A server that stalls or crashes.
 
 
 @pytest.mark.parametrize("stalls", [until_paused, until_moving])

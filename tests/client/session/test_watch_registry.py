@@ -119,7 +119,7 @@ async def test_below_a_chroot_a_watch_is_set_again_after_the_programs_own_call(f
     async with fake.connect("one:1/app") as zk, zk.events("/a") as events:
         await anext(events)
         await getattr(zk, method)("/a")
-        assert not await says_nothing(events)  # the gap
+        assert not await says_nothing(events)  # the iterator reports a gap
         await zk.create("/a")
         assert (await anext(events)).path == "/a"
 
@@ -142,7 +142,7 @@ async def test_a_watch_that_another_iterator_needs_is_not_removed(fake, zk):
         for data in (b"1", b"2"):
             fake.tree.put("/a", data)
             assert (await anext(one)).data == data
-            await zk.remove_watches("/a")  # by hand, as who does not know of the others
+            await zk.remove_watches("/a")  # like a program that does not know of the iterators
 
 
 async def test_states_and_events_of_one_znode_do_not_disturb_each_other(fake, zk):
