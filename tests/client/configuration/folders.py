@@ -1,4 +1,4 @@
-"""Reads a class of settings from a folder of files, without a server."""
+"""A helper that builds a settings object from a dict of files, as `zk.config` does from znodes."""
 
 from coord import client
 from coord.client._configuration.file_fields import FileFields

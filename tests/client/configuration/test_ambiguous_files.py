@@ -1,4 +1,4 @@
-"""A validator for a list gets the file `17` as a number or as text, whichever it takes."""
+"""A file such as `17` may be a number or text: a list's validator gets the form it accepts."""
 
 from typing import Annotated
 

@@ -1,4 +1,4 @@
-"""A configuration's file on disk lets a program start while the servers are away."""
+"""With `cache_file`, `zk.config` lets a program start on its last settings during an outage."""
 
 import os
 import stat

@@ -1,4 +1,4 @@
-"""A file reaches its field, or the program's own hook, unchanged."""
+"""A configuration file's content reaches its field, or the program's own cattrs hook, unchanged."""
 
 import json
 from dataclasses import make_dataclass

@@ -1,4 +1,7 @@
-"""What running and starting readers make of a document without values."""
+"""How `zk.config` treats a file without values: empty, blank, or with only a comment or `---`.
+
+A reader that is already running and one that is just starting may differ.
+"""
 
 from dataclasses import dataclass, field, make_dataclass
 from typing import Generic, NewType, NotRequired, TypedDict, TypeVar
@@ -18,17 +21,24 @@ class Rate:
 
 @dataclass
 class Emptied:
-    """A running reader keeps its settings. A starting reader warns, and has this value."""
+    """The expected outcome for a document that counts as emptied by accident.
+
+    A running `zk.config` reader refuses it and keeps its settings. A reader that starts on it logs
+    a warning and gets `value`.
+    """
 
     value: object
 
 
 class Unnoticed(Emptied):
-    """The same without the warning: a starting reader sees a folder without files."""
+    """The outcome `Emptied`, except that a starting reader logs no warning.
+
+    That reader takes the empty znode for a folder without files.
+    """
 
 
 INVALID = object()
-"""Running and starting readers refuse the document."""
+"""The expected outcome for a document that both running and starting readers refuse."""
 
 FIELDS = {
     "list": (list[int],),

@@ -1,4 +1,7 @@
-"""A named or `Annotated` type reads a file as the plain type does, and keeps its hooks."""
+"""A field of a NewType, alias or `Annotated` type reads its file as the plain type does.
+
+The type's own hooks and validators still apply.
+"""
 
 import sys
 from dataclasses import dataclass, make_dataclass
@@ -173,7 +176,10 @@ PROGRAM = """
 
 @pytest.mark.parametrize("name", ["Record", "OfAttrs", "Extras", "Settings"])
 def test_only_the_annotations_of_fields_must_be_known(monkeypatch, name):
-    """Before Python 3.14, a program cannot have such annotations without quotes."""
+    """An undefined name in the annotation of a ClassVar or a method does not break reading.
+
+    Before Python 3.14 such an annotation needs quotes, so there the test defines the name.
+    """
     program = ModuleType("deferred")
     monkeypatch.setitem(sys.modules, "deferred", program)
     if sys.version_info < (3, 14):

@@ -1,4 +1,4 @@
-"""A report tells nothing of a secret, and has the whole reasons if nothing is secret."""
+"""A config reader's status report reveals no secret. Without secrets it has the full reasons."""
 
 import base64
 import json
@@ -25,7 +25,7 @@ from tests.client.support.sample_settings import state_of
 from tests.client.support.waiting import until_quiet
 
 SECRETS = ["Tr0ub#dor&x!", "zürich/Wq77%", "4711", "!?", "host", "port.x", "a @ $.host", "host: b"]
-"""Some look like a field, a key or a file."""
+"""The secrets to try. Some of them look like the name of a field, a key or a file."""
 
 
 def spellings(secret):
@@ -125,11 +125,17 @@ STORIES = {
     "settings quote it": (QuotedBySettings, None, str, ".host"),
     "it is a key in settings": (holding(dict[str, int], BaseSettings), None, keys, ".vault"),
 }
-"""The class, the secret's file (None for a variable), its text, and the failing field."""
+"""For each way to leak a secret: the settings class, the secret's file (None for a variable).
+
+Then follow a function that makes the file's text from the secret, and the failing field.
+"""
 
 
 async def refusal_of(ann, stranger, cls, public, restricted):
-    """Return the report that a stranger reads of these files, and the reader's own reasons."""
+    """Publish files that a reader refuses; return its report and its own, unredacted reasons.
+
+    The report is read by `stranger`, a client that may not read the `restricted` files.
+    """
     top = await ann.create("/app", sequence=True)
     await ann.put_many({f"{top}/{name}": data for name, data in public.items()})
     for name, data in restricted.items():

@@ -1,4 +1,4 @@
-"""A refusal of `17,42` or `17` shows how to write a list, dict or class."""
+"""If a file has `17,42` or `17` where a list, dict or class belongs, the error shows an example."""
 
 from dataclasses import make_dataclass
 from enum import Enum

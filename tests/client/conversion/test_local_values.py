@@ -1,4 +1,4 @@
-"""What a `BaseSettings` has only from its process's environment is never written."""
+"""`zk.typed` never publishes a value that a `BaseSettings` has only from the local environment."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""A validation problem keeps its file and key, and programs see it as a plain sentence."""
+"""A validation problem keeps its file and key inside, but programs see a plain sentence."""
 
 import pickle
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""A nested model of pydantic keeps its own rule for unknown keys."""
+"""Unknown keys in settings: each nested pydantic model applies its own `extra` rule."""
 
 from copy import deepcopy
 from datetime import timedelta
@@ -235,7 +235,7 @@ def test_a_published_option_is_not_obeyed_behind_a_validator_or_on_error_omit():
         def nested(cls, raw):
             return {"shop": raw}
 
-    order = {"_cli_parse_args": ["--help"]}  # it would end the program
+    order = {"_cli_parse_args": ["--help"]}  # if obeyed, this would end the program
     assert structured(client.JSON, order, Flat, ignore_unknown=True).shop.rate == 1
     cls = pydantic.RootModel[list[pydantic.OnErrorOmit[Shop]]]
     assert structured(client.JSON, [order], cls, ignore_unknown=True).root == [Shop()]

@@ -1,4 +1,4 @@
-"""Completion shows only what is for users, and released names stay callable."""
+"""Tab completion shows only the public API, but hidden names of past releases still work."""
 
 import inspect
 

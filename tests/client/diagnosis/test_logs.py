@@ -1,4 +1,4 @@
-"""`coord` governs the library's log, and what a program has set for `client` counts as well."""
+"""The client's log obeys the settings of the logger `coord`, and of the older name `client` too."""
 
 import ast
 import logging
@@ -24,7 +24,11 @@ class KeptLines(logging.Handler):
 
 @pytest.fixture
 def heard(monkeypatch):
-    """Loggers as in a new process. Returns who hears which lines, after `dictConfig` of loggers."""
+    """Reset logging as in a new process, and return a function that tries a logging setup.
+
+    The function passes `loggers` to `dictConfig`, logs one info and one warning, and returns the
+    lines that each handler has received.
+    """
     root = logging.RootLogger(logging.WARNING)
     manager = logging.Manager(root)
     for holder in (logging, logging.Logger):

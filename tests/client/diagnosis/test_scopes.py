@@ -25,7 +25,7 @@ async def test_a_lock_that_is_never_entered_warns_at_its_line(zk):
     ("name", "ask"), [("transaction", "delete"), ("batch", "get"), ("snapshot", "get")]
 )
 async def test_a_transaction_or_batch_that_is_never_sent_warns(zk, name, ask):
-    getattr(zk, name)()  # of nothing, nothing is missed
+    getattr(zk, name)()  # an empty one loses nothing, so it does not warn
     collected = getattr(zk, name)()
     getattr(collected, ask)("/a")
     with pytest.warns(RuntimeWarning, match=f"a {name} was dropped") as told:

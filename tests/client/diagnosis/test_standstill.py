@@ -1,4 +1,7 @@
-"""Which line is named: that of the program, wherever its libraries are installed."""
+"""When user code blocks Trio's loop during a hold, the warning names the program's own line.
+
+It names no line of a library, wherever the library is installed.
+"""
 
 import os
 import threading
@@ -16,7 +19,7 @@ __all__ = ["zk"]
 
 
 def named(program, library):
-    """Return the line that is named while one file calls into the other."""
+    """Return the line that `line_of` blames while the file `program` calls the file `library`."""
     names = {"ask": lambda: standstill.line_of(threading.get_ident())}
     exec(compile("def work(): return ask()", library, "exec"), names)
     names["ask"].__code__ = names["ask"].__code__.replace(co_filename=str(library))

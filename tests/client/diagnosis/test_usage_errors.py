@@ -1,4 +1,7 @@
-"""A natural slip raises an error that names the right way, in each flavour."""
+"""A common mistake in using the client raises an error that shows the right way to write it.
+
+This holds with Trio, asyncio and threads.
+"""
 
 import ast
 import asyncio  # noqa: TID251
@@ -69,7 +72,7 @@ WITHOUT_A_CLIENT = {
 
 
 async def told(line, zk=None):
-    """Run a line, and return all that its error says."""
+    """Run a line of code, and return the message, repr and notes of its error, or "no error"."""
     code = compile(line, "a slip", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
     try:
         if running := eval(code, {"client": client, "coord": coord, "zk": zk}):

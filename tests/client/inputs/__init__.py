@@ -1,0 +1,1 @@
+"""Tests of how the client checks its arguments: ACLs, paths, flags and callbacks."""

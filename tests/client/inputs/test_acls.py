@@ -21,7 +21,7 @@ ACL = [client.Acl(client.Permission.READ | client.Permission.CREATE, client.OPEN
 
 @pytest.fixture
 def created(monkeypatch):
-    """The path and the ACL of each create that a client sends, also inside a multi."""
+    """A list of the path and ACL of each create that any client sends, even inside a multi."""
     found, encode = [], ClientConnection.encode_request
 
     def noted(self, xid, opcode, request):
@@ -149,7 +149,9 @@ CREATING = {
 @pytest.mark.parametrize("create", CREATING.values(), ids=CREATING)
 @pytest.mark.parametrize("levels", [2, MANY_LEVELS + 2])
 async def test_every_new_znode_gets_the_acl(fake, zk, create, levels):
-    for _ in range(2):  # before and after the ancestors: as a server without containers
+    # Act as a server without containers: refuse the try before the ancestors exist, and the one
+    # after.
+    for _ in range(2):
         fake.refuse_next(OpCode.CREATE_CONTAINER, client.Unimplemented.code)
     await create(zk, "/a" * levels)
     for level in range(1, levels + 1):

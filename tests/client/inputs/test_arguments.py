@@ -42,7 +42,7 @@ async def test_wait_is_a_time_limit_where_it_is_a_number(fake, zk, name):
     if name == "claim":
         await zk.queue("/all").put(b"")
     async with hold(zk, wait=timedelta(seconds=3)):
-        await trio.sleep(5)  # the limit is not the body's
+        await trio.sleep(5)  # the limit applies only to the wait, not to the body
 
 
 async def test_wait_still_accepts_values_that_count_as_true_or_false(fake, zk):
@@ -163,14 +163,18 @@ async def test_the_invalid_argument_of_a_transaction_is_named(zk):
     [("", "/name"), ("a", "/a"), ("/a/", "/a"), ("//a", "/a"), ("/a//b", "/a/b"), ("a/b/", "/a/b")],
 )
 async def test_a_path_that_is_not_canonical_is_refused(zk, path, meant):
-    """kazoo takes these for the path named, Java's client refuses them: nobody makes two znodes."""
+    """A path such as "a" or "/a//b" is refused, and the error suggests the canonical path.
+
+    kazoo takes it for the canonical path, and Java's client refuses it. So no client makes two
+    znodes out of two spellings.
+    """
     with pytest.raises(ValueError, match=f": write '{meant}'"):
         await zk.get(path)
     with pytest.raises(ValueError, match=f": write '{meant}'"):
         zk.lock(path)
 
 
-# Arguments that cannot be meant.
+# Arguments of the wrong type or value.
 async def bound_permissions(zk):
     async with zk.lock("/locks/x") as lock:
         await lock.client.set_acls("/locks", client.OPEN_ACL)
@@ -215,7 +219,7 @@ async def in_batch(zk):
         (lambda zk: client.connect("a", session="0x1").__aenter__(), r"zk.export_session\(\)"),
         (lambda zk: zk.lock("/a", prove="yes").__aenter__(), 'prove must be "sync" or "ping"'),
         (lambda zk: zk.lock_all("/a").__aenter__(), r"not one string: write \['/a'\]"),
-        (bound_permissions, "cannot send set_acl"),  # no transaction can hold it
+        (bound_permissions, "cannot send set_acl"),  # a transaction cannot contain it
         (lambda zk: zk.lock_all(["/a", "/b", "/a"]), "only once"),
         (lambda zk: zk.member("/a", name="b/c"), "without slashes"),
         (lambda zk: zk.lease("/a", 0), "above 0"),

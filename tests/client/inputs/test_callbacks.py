@@ -1,4 +1,4 @@
-"""Users pass mocks as callbacks in their own tests."""
+"""The client tells async callbacks from plain ones even if they are mocks, as in users' tests."""
 
 from functools import partial
 from unittest.mock import AsyncMock, MagicMock, Mock, create_autospec  # noqa: TID251

@@ -1,4 +1,4 @@
-"""The test kit seeds the sources of randomness."""
+"""The test kit seeds `random` for a block, and restores its state afterwards."""
 
 import random
 

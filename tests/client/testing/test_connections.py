@@ -21,7 +21,8 @@ async def test_a_request_on_a_connection_that_has_broken_uses_up_no_mishap(serve
         servers.drop_next_reply(zk)
         await zk.exists("/")
         dropped = servers.drop_next_request(zk)
-        old.up.send(encode_frame(struct.pack(">ii", 9, OpCode.EXISTS)))  # it was under way
+        # like a request still in transit
+        old.up.send(encode_frame(struct.pack(">ii", 9, OpCode.EXISTS)))
         assert not dropped.is_set()
         await zk.exists("/")
         assert dropped.is_set()

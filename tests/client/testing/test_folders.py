@@ -1,4 +1,7 @@
-"""`testing.load_config` gives what a new reader gets after `coord config apply --delete`."""
+"""`testing.load_config` reads a local folder as a new reader would after `coord config apply`.
+
+The command is taken with `--delete`.
+"""
 
 from dataclasses import dataclass, field
 

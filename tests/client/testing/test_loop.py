@@ -1,4 +1,4 @@
-"""The replicas in memory run on Trio's clock."""
+"""The test kit's replicas in memory take their time from Trio's clock."""
 
 import math
 

@@ -1,4 +1,7 @@
-"""`testing.override` sets what a program reads, and nothing that follows the servers."""
+"""`testing.override` replaces the settings that a program reads from a `zk.config` object.
+
+Iteration, `on_change` and the cache file still follow the servers.
+"""
 
 import asyncio  # noqa: TID251
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,4 @@
-"""The plugin for pytest does in a fresh folder what its documentation says."""
+"""The test kit's pytest plugin does what its documentation says, in a user's fresh folder."""
 
 import re
 
@@ -119,7 +119,7 @@ async def test_anyio(anyio_backend):
 
 
 def run_with_autouse(folder, *options, tests=AUTOUSE):
-    """Return pytest's output, also if tests fail."""
+    """Run pytest on `tests` with the test kit's plugin; return its output, even if tests fail."""
     (folder / "test_it.py").write_text(tests)
     options += ("-p", pytest_plugin.__name__, "-p", "no:asyncio", "-p", "no:xdist", "-q", ".")
     return run_python("-c", f"import pytest; pytest.main({list(options)})", folder=folder)
@@ -245,7 +245,10 @@ def test_the_manuals_conftest_covers(tmp_path, conftest, tests):
 
 
 def test_this_suite_runs_where_pytest_asyncio_is_installed(tmp_path):
-    """The package here warns at the start, as that one does."""
+    """This repository's pytest settings keep the plugin pytest-asyncio from being loaded.
+
+    A stand-in package warns at startup, as pytest-asyncio does, which would fail the run.
+    """
     (tmp_path / "loud.py").write_text("def pytest_configure(): __import__('warnings').warn('a')")
     (told := tmp_path / "loud-1.dist-info").mkdir()
     (told / "METADATA").write_text("Name: loud\nVersion: 1\n")
