@@ -1,4 +1,4 @@
-"""The super user's requests to one replica, and the leader's answer to them."""
+"""Helpers to send a super user's requests to one replica, and to fake the leader's reply."""
 
 from coord import jute
 from coord.replica.messages import ChangeReply

@@ -1,4 +1,4 @@
-"""An ensemble in memory with a user and its grants."""
+"""An in-memory ensemble with one user and its grants, for tests of access control."""
 
 from coord.state.sessions import BARRED
 from coord.wire import requests as r
@@ -52,7 +52,10 @@ class Company:
         client.served.clients.closed(client.connection)
 
     def run(self, duration_ms, *pinging):
-        """Advance time while these clients ping. Close finished connections, as the driver does."""
+        """Advance time while the clients in `pinging` send pings.
+
+        If the replica has cut the connection of such a client, close it, as the driver does.
+        """
         for _ in range(duration_ms // 100):
             for client in pinging:
                 if client.is_cut and not client.connection.closed:

@@ -1,4 +1,4 @@
-"""What most of these tests begin with."""
+"""Fixtures for tests of replicas: one replica's client side, its clients, and an ensemble."""
 
 import pytest
 
@@ -13,7 +13,7 @@ def served(request: pytest.FixtureRequest) -> Served:
 
 @pytest.fixture
 def client(served: Served) -> ServedClient:
-    """One of a replica, its session attached."""
+    """A client of the `served` replica, with an open session."""
     return served.attached()
 
 
@@ -24,11 +24,15 @@ def other(served: Served) -> ServedClient:
 
 @pytest.fixture
 def ensemble() -> ServedEnsemble:
-    """Three replicas, one of which leads."""
+    """An in-memory ensemble of three replicas that has elected a leader."""
     return ServedEnsemble.led(3)
 
 
 @pytest.fixture
 def lagging_replicas_keep_their_clients(monkeypatch):
-    """As they do while writes are slow. A session's promise must hold at any lag."""
+    """Stop a lagging replica from disconnecting its clients, however far behind it is.
+
+    A real replica also keeps them while writes are slow, so the guarantee that a session lasts for
+    its timeout must hold at any lag.
+    """
     monkeypatch.setattr("coord.replica.lag.FAR_MS", 1 << 62)

@@ -1,4 +1,4 @@
-"""What a replica is told about a disk that has plenty of room."""
+"""`ROOMY`: a measurement of disk space that shows plenty of room, to give to a replica."""
 
 from coord.replica.disk_reserve import MIB, Space
 

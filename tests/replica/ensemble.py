@@ -1,4 +1,4 @@
-"""The simulated ensemble with the times of a real one, and clients that a test plays."""
+"""An in-memory ensemble with a real ensemble's timeouts, and clients that a test drives."""
 
 from typing import Any
 
@@ -14,23 +14,26 @@ from tests.simulation.replica_process import ReplicaProcess
 class WakingClient(ServedClient):
     def send_frame(self, body: bytes) -> None:
         super().send_frame(body)
-        self.served.host.wake_after(0)  # as a socket does
+        self.served.host.wake_after(0)  # input on a real socket wakes the replica too
 
 
 class ServedEnsemble(SimulatedEnsemble):
-    """Replicas 1 to `voters`; `ensemble[1]` is the first one."""
+    """Complete replicas in memory, on a simulated network and clock.
+
+    The voters have the ids 1 to `voters`. `ensemble[1]` is the running process of replica 1.
+    """
 
     def __init__(
         self, voters: int, quorums: str = "majority", *, founded_with: Any = (), **plan: Any
     ) -> None:
-        """`founded_with`: settings that are to be others."""
+        """`founded_with` overrides settings of the ensemble, such as `{"ttl_nodes": True}`."""
         self.settings = attrs.evolve(self.settings, **dict(founded_with))
         times = {"heartbeat_ms": 100, "election_ms": 1000, "tick_ms": 2000}
         super().__init__(voters, quorums, **times | plan)
 
     @classmethod
     def led(cls, *arguments: Any, **more: Any) -> "ServedEnsemble":
-        """One that has a leader, whom all others follow."""
+        """Create an ensemble and run it for 2 s, in which it elects a leader."""
         ensemble = cls(*arguments, **more)
         ensemble.run(2000)
         return ensemble
@@ -41,7 +44,7 @@ class ServedEnsemble(SimulatedEnsemble):
         return life
 
     def client(self, number: int) -> ServedClient:
-        """A client of a replica, its session attached."""
+        """Connect a new client to replica `number`, and wait until it has a session."""
         client = WakingClient(self[number])
         client.connect()
         self.run(200)

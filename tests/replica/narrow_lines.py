@@ -1,7 +1,8 @@
-"""An ensemble in which the lines to some replicas are narrow, so that a burst leaves them behind.
+"""An in-memory ensemble with low-bandwidth links, so that a burst of writes makes replicas lag.
 
-Entries and snapshots wait in the sender's backlog for as long as the line needs to carry them. All
-other messages pass them, as on real sockets.
+A *narrow line* is a network path with a limited bandwidth. Entries and snapshots wait in the
+sender's backlog for as long as the line needs to carry them. All other messages overtake them, as
+on real sockets.
 """
 
 from functools import partial
@@ -21,7 +22,7 @@ PIECE_BYTES = 16 << 10
 
 
 class Burst(NamedTuple):
-    """Writes, and the line that is too narrow for them."""
+    """A load of writes, and the bandwidth in Mbit/s of a link that is too slow for that load."""
 
     mbit: float
     value_bytes: int
@@ -63,14 +64,18 @@ class NarrowNetwork(SimulatedNetwork):
 
 
 class NarrowEnsemble(ServedEnsemble):
-    """Its limits are the real ones. `far` is the follower with the highest id."""
+    """An in-memory ensemble in which a test can limit the bandwidth to any replica.
+
+    The limits of consensus have their production values. `far` is the follower with the highest id,
+    and `near` lists the other followers.
+    """
 
     network_class = NarrowNetwork
 
     def __init__(self, voters: int = 3, **plan: Any) -> None:
         super().__init__(voters, **{"limits": Limits(), "log_kept": 1000} | plan)
         self.await_leader()
-        self.run(6000)  # a new leader has yet to show that writes are quick
+        self.run(6000)  # a new leader needs some seconds until it reports that writes are quick
         *self.near, self.far = sorted(self.followers)
         self.writer = self.pinging(self.leader)
         self.writer.create("/large")
@@ -88,7 +93,10 @@ class NarrowEnsemble(ServedEnsemble):
     def resuming(
         self, number: int, former: WakingClient | None = None, *, zxid: int = 0
     ) -> WakingClient:
-        """Return a client that has just asked for the session of `former`, or for a new one."""
+        """Return a client that has just sent its handshake, without waiting for the reply.
+
+        The handshake asks to resume the session of the client `former`, or else for a new session.
+        """
         session = (former.session.session_id, former.session.password) if former else (0, b"")
         client = WakingClient(self[number])
         client.send_frame(jute.encode(ConnectRequest(0, zxid, 10_000, *session, None)))
@@ -101,10 +109,10 @@ class NarrowEnsemble(ServedEnsemble):
 
     def narrow(self, number: int, mbit: float) -> None:
         self.network.mbit_to[number] = mbit
-        self.run(500)  # each link sends something, and so gets a backlog
+        self.run(500)  # a link is slowed down only from the next message that it sends
 
     def overfill(self, burst: Burst, *, seconds: int) -> None:
-        """Write as fast as possible what the narrow line needs so many seconds for."""
+        """Write, as fast as possible, as much data as the slow link can carry in `seconds`."""
         writers = [self.pinging(self.leader) for _ in range(burst.writers)]
         turn_bytes = burst.value_bytes * burst.writers
         for _ in range(round(seconds * burst.mbit * 125_000 / turn_bytes)):
@@ -113,7 +121,7 @@ class NarrowEnsemble(ServedEnsemble):
             self.until(lambda: not any(writer.connection.queue for writer in writers))
 
     def write_ms(self) -> float:
-        """Return how long a small write takes."""
+        """Make a small write at the leader, and return how many ms it took."""
         begun_ms = self.now_ms
         self.writer.set("/small", b"")
         self.until(lambda: not self.writer.connection.queue, 60_000)
@@ -124,7 +132,10 @@ class NarrowEnsemble(ServedEnsemble):
         return page(path, Status(self[number].replica)).status == 200
 
     def rows(self, *numbers: int) -> list[dict[str, str]]:
-        """Return what `coord status` reads at these replicas; by default at all that run."""
+        """Return the status fields that `coord status` would read, as one dict per replica.
+
+        Without `numbers`, all running replicas are asked.
+        """
         found = []
         for number in numbers or self.living:
             lines = answer("tell", Status(self[number].replica)).decode().splitlines()

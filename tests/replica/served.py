@@ -1,4 +1,7 @@
-"""A replica's `Clients` over a state machine in memory; commits happen when a test says so."""
+"""The client side of one replica (`Clients`) on an in-memory state machine, without consensus.
+
+Writes stay pending until the test commits them.
+"""
 
 from collections.abc import Callable, Sequence
 from struct import pack, unpack_from
@@ -34,15 +37,18 @@ SETTINGS = Settings(FORMAT_LEVEL, b"k" * 32, b"p" * 16, None, False)
 
 
 def limited(**limits: Any) -> pytest.MarkDecorator:
-    """Give a test's `served` fixture these `ClientLimits`."""
+    """Return a marker that makes a test's `served` fixture use these fields of `ClientLimits`."""
     return pytest.mark.parametrize("served", [limits], indirect=True, ids=["limited"])
 
 
 class ServedClient:
-    """The other end of a connection: what was sent to it, as (xid, zxid, error, body)."""
+    """A test's client of an in-memory replica: it sends requests, and decodes the replies.
+
+    It also serves as the transport of its connection, in place of a socket.
+    """
 
     is_secure = False
-    woken = NOWHERE.woken  # the tests look by themselves
+    woken = NOWHERE.woken  # tests poll for output, so no driver needs to be woken
 
     def __init__(
         self, served: "Served", host: str = "10.0.0.1", shown: tuple[Id, ...] = ()
@@ -77,7 +83,7 @@ class ServedClient:
         return self.welcome()
 
     def welcome(self) -> ConnectResponse:
-        """What its greeting was answered with."""
+        """Decode the reply to this client's handshake, keep it as `session`, and return it."""
         [frame] = self.received_frames()
         self.session = jute.decode(ConnectResponse, frame)[0]
         return self.session
@@ -109,12 +115,15 @@ class ServedClient:
         return self.send(OpCode.SYNC, r.SyncRequest("/"))
 
     def ask(self, frames: Sequence[bytes]) -> None:
-        """Send requests, without their lengths, all in one piece."""
+        """Send several encoded requests as one piece of input, each with a length prefix added."""
         data = b"".join(pack(">i", len(frame)) + frame for frame in frames)
         self.served.clients.received(self.connection, data)
 
     def take(self) -> list[int]:
-        """Take what waits to be sent, as the driver does, and let the replica go on; the xids."""
+        """Drain the connection's output, as the driver does, and return the xids in it.
+
+        The replica then resumes the requests that were waiting for the client to read.
+        """
         self.connection.sent(0)
         found = self.xids()
         self.served.clients.go_on()
@@ -124,7 +133,7 @@ class ServedClient:
         return self.frames.feed(b"".join(self.connection.take_output()))
 
     def replies(self) -> list[tuple[int, int, bytes]]:
-        """(xid, error, body) of what has come since the last call; events have xid -1."""
+        """Return (xid, error, body) of each unread reply. Watch events have the xid -1."""
         found = []
         for frame in self.received_frames():
             xid, _zxid, error = unpack_from(">iqi", frame)
@@ -140,7 +149,7 @@ class ServedClient:
 
 
 class Served:
-    """One replica's clients; `commit` applies what they have written."""
+    """The client side of one replica, without consensus. `commit` applies the pending writes."""
 
     is_audited = False
 
@@ -185,7 +194,7 @@ class Served:
         return client
 
     def pass_time(self, duration_ms: int, *, is_led: bool = False) -> None:
-        """Let time pass; `is_led`: the leader has renewed the lease all along."""
+        """Advance the clock and tick. With `is_led`, a leader also renews the replica's lease."""
         now_ms = self.clients.now_ms + duration_ms
         if is_led:
             self.clients.lease.echo(now_ms)
@@ -193,7 +202,7 @@ class Served:
         self.clients.tick()
 
     def commit(self, more: Sequence[bytes] = ()) -> None:
-        """Apply all that is pending here, and bundles of others."""
+        """Apply one entry with the bundles in `more`, then this replica's pending writes."""
         bundles = list(more)
         while (bundle := self.clients.origin.take_bundle()) is not None:
             bundles.append(bundle)
@@ -201,7 +210,7 @@ class Served:
             self.machine.apply(encode_entry(1000, bundles), self.replies)
 
     def pass_barrier(self) -> None:
-        """The leader confirms what is asked, and all of it is applied here."""
+        """Answer the waiting syncs, as if the leader had confirmed their read barrier."""
         barriers = self.clients.barriers
         barriers.confirmed(barriers.ask(0), 5)
         for slot, body in barriers.passed(5):
@@ -209,7 +218,7 @@ class Served:
 
 
 def resume_elsewhere(client: ServedClient) -> bytes:
-    """Return a bundle of replica 2 that resumes a client's session."""
+    """Return a batch of writes with which replica 2 takes over the client's session."""
     session = client.session
     body = jute.encode(AttachRequest(session.session_id, session.password, session.timeout_ms))
     head = batch.operation_head(session.session_id, 0, ())

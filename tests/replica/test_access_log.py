@@ -1,4 +1,4 @@
-"""Even without an audit log, a replica logs who has changed access."""
+"""Even without an audit log, a replica logs who has changed users, grants or access settings."""
 
 from struct import pack
 

@@ -40,7 +40,7 @@ def served() -> Served:
 
 @pytest.fixture
 def entries(served: Served) -> list[dict[str, Any]]:
-    """What is told from when the fixtures are made."""
+    """The entries of the audit log, without those that earlier fixtures have caused."""
     served.audited.clear()
     return served.audited
 

@@ -1,4 +1,9 @@
-"""A local session that was told of its expiry writes nothing later, however slow its replica is."""
+"""A local session whose client has learned of its expiry applies no write afterwards.
+
+A local session is known to one replica only. If its client tries another replica, the ensemble
+reports it as expired and *bans* it. The ban must last until no write of that session can still
+arrive, however slow the session's replica is.
+"""
 
 import pytest
 
@@ -12,7 +17,7 @@ TIMEOUT_MS = 10_000
 
 
 def expire_elsewhere(ensemble, client):
-    """Let a local session's client try another replica, and hear that its session has expired."""
+    """Try to resume a local session at another replica, and assert that it is called expired."""
     moved = ensemble.resuming(ensemble.near[0], client)
     client.served.clients.closed(client.connection)
     ensemble.run(200)
@@ -87,10 +92,10 @@ def test_an_index_is_settled_when_the_writes_from_before_it_are_applied_whatever
     [
         (9, 4, True, False, True),
         (9, 5, True, False, False),
-        (9, 4, True, True, True),  # its reports may wait behind the write
-        (9, 4, False, False, True),  # it may not have cut the connection yet
+        (9, 4, True, True, True),  # the replica's reports may be queued behind the write
+        (9, 4, False, False, True),  # the replica may not have cut the client's connection yet
         (9, 4, False, True, False),
-        (4, 0, True, False, True),  # an older release
+        (4, 0, True, False, True),  # an older release, which reports no settled index
         (5, 0, True, False, False),
     ],
 )

@@ -1,4 +1,4 @@
-"""When a disk counts as nearly full, and what is refused then."""
+"""When a disk counts as nearly full, and which writes a replica refuses then."""
 
 from itertools import permutations
 from struct import pack
@@ -26,7 +26,7 @@ CHECK = r.CheckRequest("/a", -1)
 
 
 def space(free: float, reusable: float = 0.0, unflushed: float = 0.0, total: int = TIB) -> Space:
-    """Free, reusable and unflushed in reserves."""
+    """Return a measurement of a disk. The first three arguments are multiples of its reserve."""
     reserve = Space(total, 0, 0, 0).reserve_bytes
     return Space(total, int(free * reserve), int(reusable * reserve), int(unflushed * reserve))
 
@@ -76,7 +76,10 @@ def test_the_warning_explains_why_free_pages_in_the_file_are_not_enough():
 
 
 def test_pending_writes_on_a_small_volume_stay_below_its_reserve():
-    """It was let in, and so it comes to the disk, whatever is refused by then."""
+    """A write that the replica has accepted reaches the disk even if the disk fills meanwhile.
+
+    So the replica must limit the bytes of accepted writes that are not yet applied.
+    """
     served = Served()
     client = served.attached()
     served.clients.disk_reserve.measured(space(8.0, total=96 * MIB))
@@ -163,7 +166,10 @@ def test_a_super_users_non_quota_writes_are_rejected_while_the_disk_is_nearly_fu
 
 
 def test_a_refusal_keeps_its_place_and_is_marked_by_its_zxid_alone(client):
-    """ClickHouse and aiozk read nothing behind the header of an error."""
+    """A refusal for lack of disk space has no body; only its zxid of 0 marks it.
+
+    ClickHouse and aiozk read nothing after the header of an error reply.
+    """
     first = client.create("/b")
     deleted = client.send(OpCode.DELETE, DELETE)
     last = client.create("/c")
@@ -253,7 +259,7 @@ def test_applied_entries_are_subtracted_from_free_space_measured_before_them():
     assert [room.left_of(20 * MIB, index) for index in (6, 7)] == [12 * MIB, 20 * MIB]
 
 
-# ---------------------------------------------------------------------------- of an ensemble
+# ---------------------------------------------------------------------------- in an ensemble
 @pytest.mark.parametrize(
     ("rooms_mib", "is_too_long"),
     [((900, 12, 12), True), ((900, 12, 18), False), ((12, 900, 900), True)],

@@ -1,4 +1,8 @@
-"""Whatever happens between replicas, twice, leaves nothing behind once it is over."""
+"""Failures between replicas leave no state behind in a replica once they are over.
+
+Each episode is a scenario that ends where it began. `tests.support.episodes` runs it twice, and
+compares the replicas' fields with their values before.
+"""
 
 import pytest
 
@@ -67,7 +71,7 @@ def leave(ensemble: ServedEnsemble, client: ServedClient) -> None:
 
 
 def under_way(ensemble: ServedEnsemble, number: int) -> ServedClient:
-    """Return a client that has a write, a sync and a change of the ensemble unanswered."""
+    """Return a new client that has just sent a write and a reconfig, both still unanswered."""
     client = superuser(ensemble, number)
     client.create("/own", flags=CreateFlag.EPHEMERAL)
     client.send(OpCode.RECONFIG, ReconfigRequest(None, "9", None, -1))
@@ -119,7 +123,7 @@ def a_transfer_is_broken_off_and_begins_again(ensemble, leader, follower):
         ensemble.stop(follower)
     ensemble.start(follower)
     ensemble.until(ensemble.is_level)
-    ensemble.run(3000)  # its new disk gets the vote
+    ensemble.run(3000)  # until the leader lets the follower vote with its new disk
 
 
 def a_follower_falls_behind_the_log_and_its_link_breaks_in_the_transfer(ensemble, leader, follower):

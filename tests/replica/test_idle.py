@@ -1,4 +1,4 @@
-"""An idle ensemble has a quarter of the heartbeats, and is as ready as a busy one."""
+"""An idle ensemble sends a quarter of the heartbeats, yet reacts as quickly as a busy one."""
 
 import attrs
 import pytest
@@ -12,7 +12,7 @@ PING_XID = -2
 
 
 def idle(*arguments, **plan):
-    """An ensemble that has been idle for a while, and a client of one of its followers."""
+    """Return an ensemble that has been idle for 2 s, and a client of one of its followers."""
     ensemble = ServedEnsemble.led(*arguments or (3,), **plan)
     client = ensemble.client(ensemble.followers[0])
     ensemble.run(2000)
@@ -107,7 +107,10 @@ def test_a_window_stays_open_while_the_ensemble_is_idle():
 
 
 def test_a_peer_on_a_new_link_allows_nothing_until_it_has_reported():
-    """It may run an older release by now."""
+    """The leader sends heartbeats at the full rate until a reconnected peer has reported.
+
+    The peer may have restarted with an older release, which needs every heartbeat.
+    """
     ensemble, _client = idle()
     leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]
     ensemble[peer].replica._report = lambda: None

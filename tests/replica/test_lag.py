@@ -1,4 +1,4 @@
-"""The measure of lag, and the thresholds of what follows from it."""
+"""How a replica measures its lag, and at which lags it turns clients away or is not ready."""
 
 from types import SimpleNamespace
 
@@ -29,7 +29,7 @@ def test_old_commits_are_forgotten_but_a_replica_that_lacks_them_still_lags():
 
 
 class Follower:
-    """It learns of entry N at N * 100 ms."""
+    """The `Lag` of a fake follower, which learns at N * 100 ms that entry N is committed."""
 
     def __init__(self) -> None:
         self._node = SimpleNamespace(
@@ -107,7 +107,7 @@ def test_a_replica_that_has_caught_up_but_gets_no_lease_is_soon_no_longer_called
 def test_writes_are_quick_unless_the_leader_is_busy_or_its_queue_holds_a_second_of_them(
     waiting, is_busy, is_quick
 ):
-    """The leader takes one write every 100 ms, and has applied it 100 ms later."""
+    """In this test the leader takes one write every 100 ms, and applies it 100 ms later."""
     node = SimpleNamespace(last_index=0, has_current_quorum=True)
     pace = WritePace(node, 0)
     said = []

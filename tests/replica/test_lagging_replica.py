@@ -73,7 +73,7 @@ def test_a_replica_that_is_far_behind_sends_its_clients_away_and_says_so(burst):
     assert exit_status(ensemble.rows(far)) == exit_status(ensemble.rows(ensemble.leader)) == WELL
     ensemble.until(lambda: ensemble.passes(far, "/ready"), 20_000)
     assert lacks(ensemble, far) == 0
-    ensemble.run(100)  # until the leader hears that it has stored the entries
+    ensemble.run(100)  # until the leader learns that the replica has stored the entries
     assert exit_status(ensemble.rows(), strict=True) == WELL
     ensemble.pinging(far)
 
@@ -154,7 +154,7 @@ def test_a_holder_does_not_wait_for_its_session_at_a_second_replica_that_lags(bu
     left_behind(ensemble, burst, seconds=6)
     ensemble.run(1000)
     assert ensemble.resuming(other, holder).is_cut
-    returned = ensemble.resuming(other, holder)  # as a client that has found no other replica
+    returned = ensemble.resuming(other, holder)  # as a client does that has found no other replica
     assert not ensemble.run(8000, lambda: returned.is_cut)
     assert returned.welcome().session_id == holder.session.session_id
 
@@ -195,7 +195,10 @@ def test_clients_are_sent_away_gradually():
 
 
 def test_a_replica_keeps_its_clients_and_stays_ready_while_writes_are_slow():
-    """Each entry commits within a second, but the writes wait longer in the leader's queue."""
+    """Each entry commits within a second, but writes are slow: they wait in the leader's queue.
+
+    The lagging replica disconnects its clients only after this load has ended.
+    """
     ensemble = NarrowEnsemble()
     holder = ensemble.pinging(ensemble.far)
     writers = [ensemble.pinging(ensemble.leader) for _ in range(4)]

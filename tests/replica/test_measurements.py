@@ -1,4 +1,4 @@
-"""Histograms: what is counted by the millisecond and what is counted by buckets is one."""
+"""A replica's statistics: latency histograms, the time without a leader, and recent digests."""
 
 import pytest
 from hypothesis import given
@@ -16,7 +16,7 @@ def test_a_histogram_loses_no_write_and_understates_no_duration(took):
     assert (found.count, found.sum_ms) == (len(took), sum(took))
     assert (found.least_ms, found.greatest_ms) == (min(took, default=0), max(took, default=0))
     for place, bound_ms in enumerate(BOUNDS_MS, 1):
-        # Whole ms are cut down: one that reads 5 may have taken nearly 6.
+        # Durations are truncated to whole ms, so a value of 5 may have been nearly 6.
         assert sum(found.counts[:place]) == sum(each < bound_ms for each in took)
 
 

@@ -1,4 +1,4 @@
-"""What passwords are hashed with is a setting of the whole ensemble."""
+"""The hash algorithm for digest passwords is a setting of the whole ensemble."""
 
 import attrs
 import pytest

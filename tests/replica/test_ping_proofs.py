@@ -1,4 +1,7 @@
-"""When a replica calls the reply to a ping a proof: the rules of `coord.wire.pings`."""
+"""When a replica marks a ping's reply as a proof, by the rules of `coord.wire.pings`.
+
+A *proof* is a reply which shows that the session was alive when the ping was sent.
+"""
 
 from struct import pack
 
@@ -81,7 +84,7 @@ def test_a_ping_is_no_proof_while_watches_are_being_restored(served):
     assert ask(client) == [NO_PROOF]
     slices.close()
     assert ask(client) == [PROOF]
-    client.sync()  # parks the next request
+    client.sync()  # the next request has to wait behind this sync
     client.send(OpCode.SET_WATCHES)
     assert ask(client) == [NO_PROOF]
 

@@ -1,4 +1,4 @@
-"""Whole replicas, in memory: what they owe each other when leaders change and links break."""
+"""Complete replicas in memory: how they cooperate when leaders change and links break."""
 
 from contextlib import nullcontext
 
@@ -25,7 +25,10 @@ from tests.storage.samples import snapshot_named
 
 
 def test_clients_that_never_pause_do_not_hold_up_the_reports(ensemble):
-    """Without them there is no lease."""
+    """A follower keeps reporting to the leader under a constant stream of pings.
+
+    Without those reports it would lose its lease, and could not answer the pings.
+    """
     client = ensemble.client(ensemble.followers[0])
     for _ in range(3000):
         ensemble.run(1)
@@ -40,7 +43,7 @@ def test_a_barrier_that_is_asked_of_a_deposed_leader_does_no_harm(ensemble):
     ensemble.run(3000)
     new = ensemble.leader
     assert new != old
-    # One round of the old leader's loop reads both the news of the other leader and the question.
+    # In one round, the old leader reads both the new leader's messages and this barrier request.
     replica = ensemble[old].replica
     ensemble[old].input(replica.received, replica.links.ready[other], encode(BarrierRequest(1)))
     ensemble.resume()
@@ -49,7 +52,10 @@ def test_a_barrier_that_is_asked_of_a_deposed_leader_does_no_harm(ensemble):
 
 
 def test_a_sync_sees_a_write_that_a_follower_answered_before_the_leader_committed_it(ensemble):
-    """Rule L6 of `leader`; here the leader reads the question before the follower's Ack."""
+    """Rule L6 of `coord.consensus.leader`: a read waits for what a follower may have committed.
+
+    Here the leader receives the sync's barrier request before that follower's Ack.
+    """
     leader = ensemble.leader
     (behind, quick) = ensemble.followers
     reader = ensemble.client(behind)
@@ -68,7 +74,10 @@ def test_a_sync_sees_a_write_that_a_follower_answered_before_the_leader_committe
 
 
 def test_nothing_is_added_to_the_backlog_of_a_slow_link(ensemble):
-    """Sent again and again, writes would pile up before it, and all signs of life behind them."""
+    """A follower forwards no write while its link to the leader has much unsent data.
+
+    Otherwise the resent writes would pile up, and delay its heartbeat replies and reports.
+    """
     number = ensemble.followers[0]
     client = ensemble.client(number)
     transport = ensemble[number].replica.links.ready[ensemble.leader].transport
@@ -83,7 +92,7 @@ def test_nothing_is_added_to_the_backlog_of_a_slow_link(ensemble):
 
 @pytest.fixture
 def with_trees(monkeypatch):
-    """An ensemble that sends trees, in many chunks, and a follower that was stopped."""
+    """An ensemble that sends snapshots in many small chunks, and the id of a stopped follower."""
     monkeypatch.setattr(checkpoints, "CHUNK_RECORDS", 1)
     monkeypatch.setattr(snapshot_transfers, "STANDSTILL_MS_MAX", 3000)
     ensemble = ServedEnsemble.led(3, flush_every=1)
@@ -97,7 +106,11 @@ def with_trees(monkeypatch):
 
 
 def test_a_transfer_goes_on_when_its_link_is_replaced(with_trees, monkeypatch):
-    """The leader may read at once that its receiver has no log, and that it has the tree."""
+    """The snapshot is sent only once, although the link is replaced during the transfer.
+
+    The leader may read in one round both that the receiver has no log and that the snapshot has
+    arrived.
+    """
     monkeypatch.setattr(snapshot_transfers, "CHUNKS_UNDER_WAY", 99)
     ensemble, behind = with_trees
     links = ensemble[ensemble.leader].replica.links.ready
@@ -105,7 +118,7 @@ def test_a_transfer_goes_on_when_its_link_is_replaced(with_trees, monkeypatch):
     ensemble.start(behind)
     ensemble.until(lambda: ensemble[behind].replica.transfers.is_receiving)
     before = links[behind]
-    offered = ensemble.counts["snapshot sent"]  # some may have been refused
+    offered = ensemble.counts["snapshot sent"]  # the receiver may have refused some offers
     with ensemble.stuck_disk(behind):
         assert ensemble.network.dial_too(behind, ensemble.leader)
         ensemble.until(lambda: links[behind] is not before)
@@ -118,7 +131,10 @@ def test_a_transfer_goes_on_when_its_link_is_replaced(with_trees, monkeypatch):
 
 
 def test_the_log_is_not_kept_for_a_stalled_receiver_of_a_snapshot(with_trees):
-    """When it goes on, it is sent another one."""
+    """The leader trims its log although a snapshot's receiver hangs.
+
+    When the receiver recovers, it catches up from another snapshot.
+    """
     ensemble, behind = with_trees
     disk = ensemble.hosts[ensemble.leader].disk
     for _ in range(5):
@@ -153,7 +169,7 @@ def test_a_snapshot_arrives_across_changes_of_the_leader(with_trees, terms):
 
 
 def test_a_replica_without_a_state_does_not_wait_for_a_stalled_sender(with_trees):
-    """Another one leads by then."""
+    """The leader hangs while it sends a snapshot, so the replica gets one from the next leader."""
     ensemble, lacking = with_trees
     ensemble.hosts[lacking].disk.distrust_tree()
     ensemble.start(lacking)
@@ -166,7 +182,11 @@ def test_a_replica_without_a_state_does_not_wait_for_a_stalled_sender(with_trees
 def test_a_replica_that_reuses_write_numbers_stops_instead_of_stalling_its_clients(
     ensemble, counter
 ):
-    """The clock was ahead when the last folder began, or an older one was put back."""
+    """A replica can reuse the numbers of its earlier writes in two ways.
+
+    Either the clock was ahead when its previous data folder was created, or somebody has put an
+    older copy of the folder back.
+    """
     ensemble.client(2)
     origin = ensemble[2].clients.origin
     setattr(origin, counter, getattr(origin, counter) - 1)
@@ -176,7 +196,11 @@ def test_a_replica_that_reuses_write_numbers_stops_instead_of_stalling_its_clien
 
 @pytest.mark.parametrize("count", [1, 9])
 def test_a_tree_of_a_later_leader_is_not_taken_before_that_is_heard(count):
-    """Who lacks its state asks the old one, which may follow the new one by then."""
+    """A replica gets a snapshot from a later epoch before it has heard of that epoch's leader.
+
+    This can happen because a replica without a state asks the old leader for a snapshot, and the
+    old leader may already follow the new one. The ensemble must still make progress.
+    """
     ensemble = ServedEnsemble.led(5)
     old = ensemble.leader
     lacking = ensemble.followers[0]
@@ -201,16 +225,20 @@ def test_a_forward_that_is_no_bundle_of_its_sender_ends_the_link_only(ensemble, 
 
 @pytest.fixture
 def offering():
-    """Five voters that commit without the leader, one of the followers, and a client there."""
+    """An ensemble of five voters with the fast path, a follower's id, and a client of it.
+
+    On the fast path, the voters commit a write without the leader.
+    """
     ensemble = ServedEnsemble.led(5, "simple L=3 R=3 F=4")
     return ensemble, ensemble.followers[0], ensemble.client(ensemble.followers[0])
 
 
 @pytest.mark.parametrize("is_known", [True, False])
 def test_a_replica_without_a_lease_does_not_use_the_fast_path(offering, is_known):
-    """It may be ending the session, and the answer would tell the client that it lives.
+    """Without a lease, the leader may be expiring the session, so no write may succeed.
 
-    After a pause in the middle of a round, the replica learns of that only from its clock.
+    A successful reply would promise the client that its session lives. If the replica was paused in
+    the middle of a round, only its clock shows that the lease has ended.
     """
     ensemble, home, client = offering
     ensemble.network.hold(home, ensemble.leader, 2_000_000)
@@ -239,7 +267,10 @@ def test_a_large_write_goes_through_the_leader_and_the_fast_path_resumes(offerin
 
 
 def test_a_leader_that_learns_of_fast_decisions_last_ends_no_lease():
-    """All the others are ahead of it, as long as somebody writes."""
+    """A follower keeps its lease although it is ahead of the leader for as long as writes go on.
+
+    On the fast path, followers can learn that an entry is committed before the leader does.
+    """
     ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
     home, slow = ensemble.followers
     client = ensemble.client(home)
@@ -253,7 +284,7 @@ def test_a_leader_that_learns_of_fast_decisions_last_ends_no_lease():
 
 @pytest.mark.parametrize("is_leaders", [False, True])
 def test_the_backlog_of_a_slow_disk_outside_the_fast_quorum_is_bounded(offering, is_leaders):
-    """What it is to store is kept in memory."""
+    """Entries wait in memory until the slow disk has stored them, so their size must be limited."""
     ensemble, _home, client = offering
     other = ensemble.followers[1]
     slow = ensemble.leader if is_leaders else other
@@ -269,7 +300,11 @@ def test_the_backlog_of_a_slow_disk_outside_the_fast_quorum_is_bounded(offering,
 
 
 def test_entries_carry_the_leaders_time_on_the_fast_path_too(offering):
-    """Who waits for a lease compares two writes, of two replicas' clients."""
+    """An entry's time must come from the leader's clock, not from that of the client's replica.
+
+    A client that waits for a lease compares the times of two writes, which may have come through
+    different replicas.
+    """
     ensemble, home, client = offering
     ensemble.hosts[home].clock.wall_offset_ms += 60_000
     client.create("/written")
@@ -284,7 +319,8 @@ def test_a_new_window_is_not_taken_for_a_stuck_one_because_the_last_is_long_over
     leader = ensemble.node(ensemble.leader)
     leader.want_log()
     ensemble.until(lambda: ensemble.node(home).window > 1)
-    ensemble.network.hold(home, ensemble.leader, 20_000)  # it hears the votes of others first
+    # So that this replica receives the other voters' votes first.
+    ensemble.network.hold(home, ensemble.leader, 20_000)
     ensemble[home].input(client.create, "/written")
     ensemble.run(100)
     assert client.xids() == [1]
@@ -303,7 +339,10 @@ def test_no_more_is_offered_over_a_link_that_is_slower_than_the_others(offering)
 
 @pytest.mark.parametrize("voters", [3, 5])
 def test_a_leader_whose_disk_hangs_hands_over(voters):
-    """Others commit without it, until its memory is full; of five, one more disk may hang."""
+    """The other replicas commit without the leader's disk, until its backlog in memory is full.
+
+    The leader then resigns. With five voters, a follower's disk hangs as well.
+    """
     ensemble = ServedEnsemble.led(voters)
     old = ensemble.leader
     (home, *others) = ensemble.followers
@@ -319,7 +358,10 @@ def test_a_leader_whose_disk_hangs_hands_over(voters):
 
 
 def test_a_leader_whose_log_waits_for_a_checkpoint_leads_on_while_that_makes_progress():
-    """One client's bulk load can cause this, and would cause it at the next leader as well."""
+    """A leader does not hand over while its log only waits for a checkpoint that advances.
+
+    One client's bulk load can cause that wait, and would cause it at the next leader too.
+    """
     ensemble = ServedEnsemble.led(3)
     old = ensemble.leader
     client = ensemble.client(ensemble.followers[0])

@@ -19,11 +19,14 @@ from tests.support.pages import ROOT
 from tests.support.timed_ensemble import PATH, Conditions, VirtualEnsemble, overwrite
 
 EACH_ROUND = {"Clients.have_work", "Clients.are_waiting"}
-"""What a replica asks in every round, with or without a request."""
+"""The methods that a replica calls in every round, with or without a request."""
 
 
 class TracedCalls:
-    """The calls into coord's files, and those that enter a file which is still on the stack."""
+    """A profiler hook that records the calls into coord's source files.
+
+    `callbacks` collects the calls that re-enter a file which is still on the stack.
+    """
 
     def __init__(self) -> None:
         self.calls: list[tuple[str, str]] = []
@@ -73,9 +76,9 @@ def way_of(request: bytes) -> TracedCalls:
         theirs.settimeout(0)
         ClientSocket(poller, follower.clients, ours, "127.0.0.1:1")
         ask(encode_frame(jute.encode(ConnectRequest(0, 0, 40_000, 0, bytes(16)))))
-        ask(request)  # the first one also sets up classes and caches
+        ask(request)  # the first request also sets up classes and caches
         ensemble.run_until(lambda: False, 10)
-        gc.collect()  # else a generator of an earlier test might end within the trace
+        gc.collect()  # otherwise a generator of an earlier test might be finalised during the trace
         sys.setprofile(way.note)
         try:
             ask(request)

@@ -1,4 +1,4 @@
-"""When the log is written, and when a write is durable: a real replica on real storage."""
+"""When a replica writes its log, and when a write counts as durable. The storage is real."""
 
 import random
 from contextlib import closing
@@ -23,7 +23,7 @@ from tests.support.episodes import twice
 
 
 class Alone(VirtualProcess):
-    """The leader of an ensemble of one. Its threads work only when the test lets them."""
+    """The only replica of an ensemble, on real storage. The test runs the jobs of its threads."""
 
     def __init__(self, storage, *, writers=2):
         self.time_ms = 1000
@@ -99,7 +99,7 @@ class Alone(VirtualProcess):
         return self.node.last_index - self.node.durable_index
 
     def begin_checkpoint(self, *, is_overloaded):
-        """Begin a checkpoint of 200 kB. Its first commit waits for the thread."""
+        """Begin a checkpoint of 200 kB, and stop when its first commit is queued as a job."""
         for number in range(200):
             self.tree.add(b"/%d" % number, bytes(1000))
         if is_overloaded:
@@ -120,7 +120,7 @@ def start(tmp_path):
     def started_with(*, writes_ahead=True, **options):
         if writes_ahead:
             storage.write_ahead()
-            storage.log.write([])  # the first write is no frame
+            storage.log.write([])  # the first write is a transaction; only later ones can be frames
         started.append(Alone(storage, **options))
         return started[-1]
 
@@ -140,7 +140,7 @@ def test_output_leaves_before_the_log_is_written(start):
 
 @pytest.mark.parametrize("size", [0, 300_000], ids=["frame", "transaction"])
 def test_only_threads_write_to_the_files_of_log_and_tree(start, tmp_path, size):
-    """That includes the tree's lock file, which LMDB maps."""
+    """No round of the loop changes a file, not even the tree's lock file, which LMDB maps."""
     alone = start()
 
     def contents():
@@ -161,7 +161,11 @@ def test_only_threads_write_to_the_files_of_log_and_tree(start, tmp_path, size):
 
 @pytest.mark.parametrize("writes_ahead", [True, False])
 async def test_writes_in_threads_count_when_flushed_and_a_held_one_goes_on(start, writes_ahead):
-    """The third write waits for a writer; without the write-ahead file, the second for the log."""
+    """Of three log writes, each counts as durable only after its flush, and none is forgotten.
+
+    The third write has to wait for a free writer thread. Without the write-ahead file, the second
+    already has to wait, because the log takes one transaction at a time.
+    """
     alone = start(writes_ahead=writes_ahead)
 
     def write_three(_rounds):
@@ -182,7 +186,7 @@ def test_a_write_that_is_flushed_first_counts_only_with_the_one_before_it(start)
     alone.write()
     alone.write()
     (commit, first_done), (_, second_done) = alone.log_jobs
-    second_done(None)  # the log finishes no frame behind an unflushed one
+    second_done(None)  # the log finishes no frame while an earlier one is unflushed
     assert alone.not_durable == 2
     commit()
     first_done(commit())
@@ -190,7 +194,10 @@ def test_a_write_that_is_flushed_first_counts_only_with_the_one_before_it(start)
 
 
 def test_a_thread_gets_no_write_before_it_has_reported_its_last_one(start):
-    """That one may count already, because another thread has reported a later write."""
+    """A thread is still busy even if its last write already counts as durable.
+
+    That happens when another thread has reported a later write first.
+    """
     alone = start()
     alone.write()
     alone.write()

@@ -23,14 +23,21 @@ LONG_AGO_MS = -100_000
 
 
 def leader_of_a_session() -> SessionExpiry:
-    """A leader of long standing, at which entry 20 has attached session 7 at time 0."""
+    """Return the `SessionExpiry` of a leader that was elected long ago, and has one session.
+
+    Session 7 has connected at time 0, with entry 20.
+    """
     expiry = SessionExpiry(LEASE_MS, LONG_AGO_MS, 20)
     expiry.attached(7, TIMEOUT_MS, 0, 20)
     return expiry
 
 
 def expiry_with_claim() -> SessionExpiry:
-    """That leader has heard of the session in a report which replica 2 sent at its own 50,000."""
+    """Return a leader's `SessionExpiry` in which replica 2 has reported session 7 as alive.
+
+    That report gives replica 2 a *claim*, which keeps the session from expiring. Replica 2 sent the
+    report at 50,000 ms by its own clock.
+    """
     expiry = leader_of_a_session()
     expiry.reported(HOME, 50_000, [7], 0, 20)
     return expiry
@@ -41,7 +48,10 @@ def is_overdue(expiry: SessionExpiry, now_ms: int) -> bool:
 
 
 def first_overdue_ms(expiry, *, from_ms=0, reports_until_ms=-1, clock_ms=50_000, index=20):
-    """Let time pass, while replica 2 sends reports without the session for a while."""
+    """Advance the time until session 7 is due to expire, and return that time, or None.
+
+    Until `reports_until_ms`, replica 2 sends reports that do not list the session.
+    """
     for now_ms in range(from_ms, from_ms + 60_000, 100):
         if now_ms <= reports_until_ms:
             expiry.reported(HOME, clock_ms + now_ms, [], now_ms, index)
@@ -66,7 +76,10 @@ def test_a_session_that_nobody_claims_is_overdue_a_timeout_after_its_attachment(
 
 @pytest.mark.parametrize(("last_index", "leases"), [(19, 2), (18, 0)])
 def test_a_new_leader_waits_two_leases_longer_for_a_session_of_an_earlier_epoch(last_index, leases):
-    """Also if the session attaches again: an older connection may still get replies."""
+    """The wait also applies if the session reconnects under the new leader.
+
+    An older connection of that session may still be getting replies.
+    """
     expiry = SessionExpiry(LEASE_MS, 0, last_index)
     for index in (19, 20):
         expiry.attached(7, TIMEOUT_MS, 0, index)
@@ -143,7 +156,10 @@ def test_a_leader_keeps_no_claims_on_ended_sessions():
 
 @pytest.mark.parametrize("clock_ms", [0, 900_000])
 def test_the_claims_of_an_old_link_end_a_timeout_after_its_lease(clock_ms):
-    """The replica answered a ping under that lease, and died before it could report that."""
+    """A replica may have answered a ping under the old link's lease, and died before its report.
+
+    So the session must last for its timeout after the end of that lease.
+    """
     expiry = expiry_with_claim()
     expiry.reported(HOME, 51_000, [], 1000, 20)
     expiry.link_replaced(HOME)
@@ -162,7 +178,7 @@ def test_a_link_that_breaks_again_and_again_keeps_no_dead_session_alive():
 def test_a_timeout_must_pass_on_the_leaders_clock_too():
     expiry = leader_of_a_session()
     expiry.reported(HOME, 50_000, [7], 3000, 20)
-    for later_ms in range(LEASE_MS, TIMEOUT_MS + 1, LEASE_MS):  # they arrive together
+    for later_ms in range(LEASE_MS, TIMEOUT_MS + 1, LEASE_MS):  # the reports arrive together
         expiry.reported(HOME, 50_000 + later_ms, [], 3500, 20)
     assert [is_overdue(expiry, now_ms) for now_ms in (4000, 6999, 7000)] == [False, False, True]
 
@@ -196,7 +212,7 @@ def test_a_replica_that_was_away_for_over_a_lease_has_time_to_hear_its_clients(a
 
 def test_a_gap_in_the_reports_revives_no_claim_that_has_ended():
     expiry = expiry_with_claim()
-    expiry.attached(7, TIMEOUT_MS, 2000, 20)  # it has moved to another replica
+    expiry.attached(7, TIMEOUT_MS, 2000, 20)  # the session has moved to another replica
     for now_ms in range(0, TIMEOUT_MS + 1, 500):
         expiry.reported(HOME, 50_000 + now_ms, [], now_ms, 20)
     assert first_overdue_ms(expiry, from_ms=5900, reports_until_ms=99_000) == 2000 + TIMEOUT_MS
@@ -238,10 +254,14 @@ def test_a_leader_expires_sessions_only_while_it_has_a_lease(ensemble):
 
 @pytest.mark.parametrize("leader_changes", [False, True])
 def test_an_answered_ping_holds_the_session_of_a_home_cut_off_at_once(ensemble, leader_changes):
-    """Even if the leader heard of the session before its own next tick, or is a new one."""
+    """A session lasts for its timeout after a ping, even if its replica stops right afterwards.
+
+    That also holds if the leader got the session's first report between two of its own ticks, or if
+    the leader is new.
+    """
     heir, home = ensemble.followers
     ensemble.stop(home)
-    ensemble.run(12)  # from now on it reports between two ticks of the leader
+    ensemble.run(12)  # after this offset, the replica reports between two ticks of the leader
     ensemble.start(home)
     ensemble.run(1000)
     clients = [ServedClient(ensemble[home]) for _ in range(20)]
@@ -273,7 +293,7 @@ def test_when_very_many_sessions_end_at_once_others_go_on_writing(ensemble):
     ahead = set()
     while clients.machine.session_count:
         ensemble.run(5)
-        ahead.add(len(clients.origin.pending))  # of what somebody would write now
+        ahead.add(len(clients.origin.pending))  # the writes that a new write would wait behind
     assert max(ahead) == EXPIRED_AT_ONCE
 
 
@@ -283,8 +303,12 @@ WALL_MS = 1_800_000_000_000
 
 
 def test_ages_follow_the_replicas_own_clock_whatever_the_time_of_day():
-    """What is older than its memory was as old at the beginning of that as the time of day tells.
-    What was written while the clock was ahead is looked for after it was set right."""
+    """The age of a write is measured on the replica's monotonic clock.
+
+    Only for a write from before `WriteAges` was created does the wall clock count: it gives the age
+    at that moment. `latest_ms` also covers the writes made while the wall clock was ahead, even
+    after that clock has been corrected.
+    """
     ages = WriteAges(10, WALL_MS, 0)
     assert ages.latest_ms(3000) == WALL_MS + 3000
     ages.note(11, WALL_MS + DAY_MS, 1000)
@@ -292,7 +316,7 @@ def test_ages_follow_the_replicas_own_clock_whatever_the_time_of_day():
     assert ages.latest_ms(3000) == WALL_MS + DAY_MS + 2000
     assert ages.age_ms(11, WALL_MS + DAY_MS, 5000) == 4000
     assert ages.age_ms(12, WALL_MS + 2000, 5000) == 3000
-    assert ages.age_ms(13, WALL_MS - DAY_MS, 5000) == 0  # it is not noted yet
+    assert ages.age_ms(13, WALL_MS - DAY_MS, 5000) == 0  # zxid 13 is not noted yet
     assert ages.age_ms(3, WALL_MS - 700, 5000) == 5700
     assert ages.age_ms(3, WALL_MS + DAY_MS, 5000) == 5000
 
@@ -337,7 +361,7 @@ def create(ensemble: ServedEnsemble, path: str) -> None:
 
 
 def ask(ensemble: ServedEnsemble, path: str) -> int:
-    """The node's ctime, or an error."""
+    """Send `exists` to the leader, and return the znode's ctime, or the error code."""
     client = ensemble.client(ensemble.leader)
     client.exists(path)
     ((_, error, body),) = client.replies()

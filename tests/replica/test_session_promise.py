@@ -1,6 +1,7 @@
-"""A session lasts as long as its holder was promised, however late entries arrive.
+"""A session lasts for its timeout after each answered ping, however late entries arrive.
 
-Each test lets a holder fall silent in the end. Its lock must then become free, and not too early.
+That guarantee is called the session's *promise*. In most tests, a lock's holder stops pinging at
+the end. Its lock must then become free, but not before the promise has ended.
 """
 
 import attrs
@@ -20,26 +21,36 @@ pytestmark = pytest.mark.usefixtures("lagging_replicas_keep_their_clients")
 
 LEASE_MS = 1000
 REPORTING_MS = 800
-"""An idle replica reports every 400 ms, and an expiry needs a report at each end of the timeout."""
+"""How much later than its timeout a session may expire, because of the gaps between reports.
+
+An idle replica reports every 400 ms, and an expiry needs a report at each end of the timeout.
+"""
 FOR_EVER_US = 1 << 60
 
 
 def five(**plan) -> ServedEnsemble:
     ensemble = ServedEnsemble.led(5, limits=Limits(), log_kept=1000, **plan)
     ensemble.await_leader()
-    ensemble.run(7000)  # a new leader's own wait would hide a fault
+    ensemble.run(7000)  # a new leader delays all expiries at first, which would hide a bug
     return ensemble
 
 
 def two_of_three() -> ServedEnsemble:
-    """One replica is down, so the leader has no quorum while its only follower stalls."""
+    """Return an ensemble of three with one follower stopped.
+
+    The leader then loses its quorum whenever the remaining follower stalls.
+    """
     ensemble = ServedEnsemble.led(3, limits=Limits(), log_kept=1000, sleeps=True)
     ensemble.stop(ensemble.followers[0])
     return ensemble
 
 
 class Holder:
-    """A session that owns /lock. It notes what it was promised, and when the lock became free."""
+    """A client whose session owns the ephemeral znode /lock.
+
+    It records until when its answered pings guarantee the session (`promised_ms`), and when /lock
+    was deleted (`freed_ms`).
+    """
 
     def __init__(self, ensemble: ServedEnsemble, replica: int, timeout_ms: int = 4000) -> None:
         self.ensemble = ensemble
@@ -86,7 +97,11 @@ class Holder:
             self.ping()
 
     def keep_reading(self, duration_ms: int) -> None:
-        """Replies to reads promise nothing, but keep a client such as kazoo connected."""
+        """Send a read every 500 ms, and no pings.
+
+        A reply to a read does not guarantee that the session lives, but it keeps a client such as
+        kazoo connected.
+        """
         for _ in range(duration_ms // 500):
             self.ensemble.run(500)
             self.client.get("/lock")
@@ -105,14 +120,18 @@ class Holder:
         self.ensemble.timeline.after(20_000, self._observe)
 
     def fall_silent(self) -> float:
-        """Return how long after the end of the promise the lock is free."""
+        """Send nothing until /lock is deleted, and return how late that was, in ms.
+
+        The result counts from the end of the session's guaranteed life: its last answered ping plus
+        its timeout. A negative result means that the session expired too early.
+        """
         self.ensemble.until(lambda: self.freed_ms is not None, 4 * self.timeout_ms)
         assert self.promised_ms
         return self.freed_ms - self.promised_ms
 
 
 def lag(ensemble: ServedEnsemble, replica: int) -> None:
-    """The replica gets no entries any more, but keeps its lease."""
+    """Stop the leader's entries from reaching a replica, which still keeps its lease."""
     ensemble.network.congest(ensemble.leader, replica, FOR_EVER_US)
 
 
@@ -169,7 +188,10 @@ def test_a_replica_that_keeps_stalling_does_not_keep_a_dead_holders_lock(has_mov
 
 
 def test_links_that_carry_reports_but_no_echo_do_not_keep_a_dead_holders_lock():
-    """With a wrong MTU, each new link stops at the first long entry, ahead of the echo."""
+    """The leader gets a replica's reports, but its replies to them (echoes) never arrive.
+
+    A wrong MTU causes this: each new link stalls at the first long entry, ahead of the echo.
+    """
     ensemble = five()
     former, home = ensemble.followers[:2]
     holder = Holder(ensemble, former)
@@ -203,7 +225,9 @@ def test_at_worst_a_dead_holder_lasts_three_timeouts_two_ticks_and_twice_the_sta
     leader, [home] = ensemble.leader, ensemble.followers
     holder = Holder(ensemble, home, 10_000)
     holder.ping()
-    for _ in range(2):  # the first new link lists the connection, and the second ends that claim
+    # On the first new link, the replica's report lists the connection again. The second new link
+    # ends the claim that this report gave the replica.
+    for _ in range(2):
         ensemble.run(9000)
         ensemble.network.break_link(leader, home)
     ensemble.run(9000)
@@ -220,7 +244,7 @@ def test_a_claim_outlasts_a_loss_of_the_quorum_that_its_replica_has_not_noticed(
     ensemble.run(1000)
     ensemble.pause(home)
     ensemble.run(500)
-    # The heartbeat that tells of the loss arrives together with the one that tells of its end.
+    # The heartbeats that announce the loss of the quorum and its return arrive together.
     ensemble.network.held_until[leader, home] = ensemble.timeline.now + 1_000_000
     ensemble.until(lambda: ensemble.leader is None, 800)
     ensemble.resume()

@@ -1,4 +1,8 @@
-"""Reports and echoes: how the leader learns which sessions live, and renews leases."""
+"""How the leader learns which sessions are alive, and how it renews the replicas' leases.
+
+Each replica sends the leader *reports* that list the sessions it has heard from. The leader's
+reply, an *echo*, renews that replica's lease.
+"""
 
 import attrs
 import pytest
@@ -128,7 +132,10 @@ def test_a_session_is_reported_when_it_attaches_though_its_client_sends_nothing(
 
 
 def test_after_a_pause_a_replica_reports_before_it_forwards_a_write():
-    """A write needs no lease, so only that report keeps its promise."""
+    """A successful write guarantees its session for another timeout, but needs no lease.
+
+    So the leader must get the report that lists the session before it gets the write.
+    """
     ensemble = ServedEnsemble(3, election_ms=5000)
     ensemble.run(12_000)
     number = ensemble.followers[0]
@@ -152,7 +159,8 @@ def test_a_leader_that_is_deposed_while_it_has_no_quorum_forgets_the_reports(ens
     ensemble.await_leader(other_than=leader.id)
     ensemble.run(1000)
     assert leader.sessions._leadership is known
-    ensemble.network.starved_until[leader.id] = 1 << 62  # so it follows no established leader
+    # So that the new leader is never established at this replica.
+    ensemble.network.starved_until[leader.id] = 1 << 62
     ensemble.network.mend()
     ensemble.until(lambda: leader.node.leader != leader.id)
     ensemble.run(100)

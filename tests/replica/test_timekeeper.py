@@ -1,4 +1,7 @@
-"""How the leader advances the replicated clock by which reservations expire."""
+"""How the leader advances the replicated clock by which reservations expire.
+
+A reservation is a lock that lasts for a fixed time instead of for a session.
+"""
 
 import pytest
 

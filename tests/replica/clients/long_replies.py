@@ -11,7 +11,7 @@ MANY = 2 * SLICE_NAMES + 1
 
 
 def fill(served: Served, store: DictStore, parent: str, names: list[str]) -> None:
-    """Make a node with many children, quicker than by requests."""
+    """Create a znode, and put its children straight into the store, which is quicker."""
     served.attached().create(parent)
     served.commit()
     grow(served, store, parent, names)

@@ -1,4 +1,4 @@
-"""What a replica without a lease does for clients: those may read for whom that is enough."""
+"""How a replica that has lost its leader treats clients: it admits only read-only ones."""
 
 from struct import pack
 
@@ -19,7 +19,7 @@ LEASE_OVER_MS = 1001
 
 @pytest.fixture
 def served() -> Served:
-    """A replica with the znode /a that has been without a lease for long."""
+    """A replica that has the znode /a, and has lacked a lease for long enough to be read-only."""
     served = Served()
     served.attached().create("/a", b"old")
     served.commit()
@@ -36,7 +36,10 @@ def greeted(served: Served, session_id: int = 0, password: bytes = b"") -> Serve
 
 
 def reader_of(served: Served, mode: str) -> ServedClient:
-    """A client for whom reading would be enough, of a replica that has its lease."""
+    """Return a client that would accept read-only mode, but has a normal, writable session.
+
+    The replica must still have its lease. `mode` is its setting for local sessions.
+    """
     served.clients.admission.local.mode = mode
     client = served.client()
     client.connect(read_only=True)
@@ -120,7 +123,7 @@ def test_clients_wait_for_a_leader_until_the_replica_is_read_only(served):
     assert patient.is_cut
     assert patient.received_frames() == []
     assert len(reader.received_frames()) == 1
-    served.pass_time(4000)  # and then those that had a session, with no other line
+    served.pass_time(4000)  # clients with a session would be cut by now, without a further log line
     assert served.warnings == [NO_LEADER]
 
 
@@ -175,7 +178,7 @@ def test_requests_sent_behind_the_handshake_are_answered_in_order(served):
     ],
 )
 def test_a_request_that_needs_a_leader_gets_not_read_only(served, opcode):
-    """As a ZooKeeper 3.8.0 in read-only mode was seen to do."""
+    """The expected errors are those that ZooKeeper 3.8.0 was seen to give in read-only mode."""
     client = greeted(served)
     client.send(opcode)
     assert client.replies() == [(1, NotReadOnly.code, b"")]
@@ -194,7 +197,8 @@ def test_a_read_only_client_can_ping_authenticate_and_close(served):
     assert [(xid, error) for xid, error, _ in replies] == [(-2, 0), (-4, 0), (1, 0), (2, 0)]
     assert b"digest" in replies[2][2]
     assert client.is_cut
-    assert served.clients.activity.heard == {1}  # of the writer, before: it holds no session
+    # Only the fixture's writer: the read-only client has no session to report.
+    assert served.clients.activity.heard == {1}
 
 
 def test_a_read_only_session_goes_on_at_any_read_only_replica(served):
@@ -364,7 +368,11 @@ def is_let_in(served: Served, host: str = "10.0.0.1") -> bool:
 
 
 def test_a_reader_that_leaves_after_a_refused_write_is_redirected_once(served):
-    """ClickHouse does so, and then dials the same replicas in the same order."""
+    """The replica refuses that host's next connection, so that the client tries another replica.
+
+    ClickHouse disconnects after a refused write, and then dials the same replicas in the same
+    order.
+    """
     for _ in range(2):
         leave_after(served, OpCode.MULTI)
         assert is_let_in(served, host="10.0.0.2")

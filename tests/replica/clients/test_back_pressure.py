@@ -1,4 +1,4 @@
-"""Clients that have to wait: how much is kept for them, in what order, what goes on meanwhile."""
+"""Back pressure on clients: how much a replica buffers for them, and who is served meanwhile."""
 
 from itertools import cycle
 from struct import pack, unpack_from
@@ -19,7 +19,7 @@ COUNT = 400
 
 @pytest.fixture
 def served(served: Served) -> Served:
-    """A replica with a znode that takes long to be sent."""
+    """A replica with the znodes /large, of 100 kB, and /small."""
     writer = served.attached()
     writer.create("/large", b"x" * LARGE)
     writer.create("/small", b"0")
@@ -28,7 +28,10 @@ def served(served: Served) -> Served:
 
 
 def taken(client: ServedClient) -> list[int]:
-    """All replies, taken one portion after the other; none is larger than it may be."""
+    """Drain all of a client's replies, and return their xids.
+
+    Asserts that the buffered output never exceeds its limit by more than one reply.
+    """
     xids: list[int] = []
     while client.connection.outbox:
         assert client.connection.outbox_bytes <= connections.OUTBOX_PAUSE_BYTES + REPLY_BYTES
@@ -52,7 +55,7 @@ def test_a_replica_goes_idle_once_all_requests_behind_a_sync_are_answered(served
     served.attached().ask([sync(1), get(2, "/small")])
     served.pass_barrier()
     for _ in range(3):
-        if pauses.are_due:  # as the replica goes on
+        if pauses.are_due:  # as the replica's loop does
             served.clients.go_on()
     assert not pauses.can_go_on
 
@@ -190,7 +193,7 @@ def test_throttled_clients_are_read_from_up_to_their_own_limit_while_nothing_com
 @pytest.mark.parametrize("size", [1, 1000, LARGE, 1_000_000])
 @pytest.mark.parametrize("count", [16, 50])
 def test_flooders_are_paused_first_and_leave_room_for_busy_clients(served, count, size):
-    """No tick and no turn comes in between: the bytes count as they arrive."""
+    """No tick and no round runs during the flood, so the bytes must be counted as they arrive."""
     flooders = [served.attached() for _ in range(count)]
     busy = [served.attached() for _ in range(12)]
     frame = put(1, bytes(size))
@@ -287,7 +290,7 @@ def test_clients_that_ask_much_at_once_take_turns(served):
     assert sum(bool(client.connection.outbox) for client in clients) == 2 * len(answered)
 
 
-# ------------------------------------------------------------------------- how sessions live on
+# -------------------------------------------------------------------- what keeps a session alive
 def touched_by_tick(served: Served, after_ms: int = 25) -> set[int]:
     served.clients.now_ms += after_ms
     served.clients.lease.echo(served.clients.now_ms)
@@ -297,7 +300,10 @@ def touched_by_tick(served: Served, after_ms: int = 25) -> set[int]:
 
 
 def not_read_from(served: Served) -> ServedClient:
-    """A client with writes over its budget, and replies that it does not take."""
+    """Return a client that the replica has stopped reading from.
+
+    The client reads none of its replies, and has sent more writes than its budget allows.
+    """
     client = served.attached()
     client.ask([get(xid) for xid in range(COUNT)])
     while not client.connection.paused:
@@ -360,7 +366,7 @@ def test_replies_are_a_sign_of_life_only_once_the_clients_tcp_acknowledges_them(
     client.ask([get(xid) for xid in range(COUNT)])
     touched_by_tick(served)
     client.take()
-    client.tcp_packets += 1  # the host of a program that hangs still answers
+    client.tcp_packets += 1  # the host of a hung program still answers
     assert touched_by_tick(served) == set()
     client.tcp_bytes += 1
     assert touched_by_tick(served) == {client.connection.session_id}

@@ -1,4 +1,8 @@
-"""Whatever clients do at a replica, twice, leaves nothing behind once it is over."""
+"""Clients leave no state behind in a replica once they are done.
+
+Each episode is a scenario that ends where it began. `tests.support.episodes` runs it twice, and
+compares the fields of the replica's `Clients` with their values before.
+"""
 
 import gc
 from collections.abc import Callable
@@ -41,7 +45,11 @@ MAY_GROW = {"machine": "the tree", "transport": "the test's client"}
 
 
 class Stage(Served):
-    """A replica with a large and a wide znode, and a client that stays through all episodes."""
+    """A replica's client side with some znodes, on which the episodes of these tests run.
+
+    /large has 100 kB of data, and /wide has thousands of children. One client, the `resident`,
+    stays connected throughout.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -56,7 +64,7 @@ class Stage(Served):
         self.calm()
 
     def leave(self, *clients: ServedClient) -> None:
-        """Close their sockets, and let their sessions expire."""
+        """Close these clients' connections, and expire every session but that of `resident`."""
         for client in clients:
             self.clients.closed(client.connection)
         self.commit()
@@ -67,14 +75,17 @@ class Stage(Served):
         self.commit()
 
     def wait(self, duration_ms: int, *, is_led: bool = True) -> None:
-        """Let time pass in steps of a second, while the resident shows life."""
+        """Advance the time in steps of 1 s, and keep the `resident` client's session alive."""
         for _ in range(duration_ms // 1000):
             self.resident.connection.keep_alive(self.clients.now_ms + 1000)
             self.pass_time(1000, is_led=is_led)
             self.clients.go_on()
 
     def calm(self) -> list[int]:
-        """Let all work finish and all timers run out; return the xids that the resident gets."""
+        """Finish all pending work, and let all timers run out.
+
+        Returns the xids of the replies that the permanent client, `resident`, has received.
+        """
         xids = self.resident.take()
         clients = self.clients
         while clients.back_pressure.are_due or self.resident.connection.outbox:
@@ -87,7 +98,7 @@ class Stage(Served):
         self.wait(2000)
         self.resident.last_xid = 0
         for news in (clients.activity.heard, clients.activity.attached, clients.activity.ended):
-            news.clear()  # as the tracker does
+            news.clear()  # as `SessionTracker` does
         assert not self.resident.is_cut
         return xids
 
@@ -283,7 +294,10 @@ def test_an_episode_leaves_nothing_behind(episode):
 
 @pytest.mark.parametrize("episode", EPISODES)
 def test_an_episode_leaves_nothing_to_the_garbage_collector(episode):
-    """A replica collects only after 50,000 more objects, so each cycle is a creep for hours."""
+    """No episode leaves a reference cycle among coord's objects.
+
+    A replica collects garbage only after 50,000 more objects, so cycles would pile up for hours.
+    """
     stage = Stage()
     gc.collect()
     gc.set_debug(gc.DEBUG_SAVEALL)

@@ -1,4 +1,4 @@
-"""One client's connection: when it is paused, when it is cut, and what it counts as held."""
+"""One client's connection: when a replica pauses or cuts it, and how it counts its buffers."""
 
 from struct import pack
 
@@ -21,7 +21,10 @@ def connection() -> Connection:
 
 
 def test_a_client_that_was_silent_for_its_timeout_is_cut_and_may_resume_its_session(served):
-    """The leader may be about to end it: an answer would say that it lives for a timeout more."""
+    """The replica must not answer the late ping, because the leader may be expiring the session.
+
+    An answer would guarantee the session for another timeout.
+    """
     early, late = served.attached(), served.attached()
     session = late.session
     served.clients.activity.heard.clear()
@@ -71,7 +74,8 @@ def test_the_wait_for_its_session_does_not_count_as_a_clients_silence(served):
     served.pass_time(1001)
     client = served.client()
     client.connect()
-    served.pass_time(500, is_led=True)  # it has waited for a lease, and now waits for its ATTACH
+    # The client has waited for the replica's lease, and now waits for its ATTACH to commit.
+    served.pass_time(500, is_led=True)
     served.pass_time(3999, is_led=True)
     served.commit()
     assert client.welcome().timeout_ms == 4000

@@ -1,4 +1,7 @@
-"""A client from which an ACL has hidden an event gets a late one, or is disconnected."""
+"""If an ACL has hidden a watch event from a client, it gets a late event or is disconnected.
+
+The rules are those of `coord.replica.clients.hidden_events`.
+"""
 
 from struct import unpack_from
 from weakref import WeakSet
@@ -22,7 +25,7 @@ from tests.replica.served import OPEN
 from tests.support import frames
 
 CLOSED = (Acl(30, Id("world", "anyone")), Acl(31, Id("digest", digest_id(b"amy:secret"))))
-"""Anybody may write, and only amy may read."""
+"""An ACL under which anybody may write, but only the user amy may read."""
 EPHEMERAL = 1
 EVENT_XID = -1
 CREATED = EventType.NODE_CREATED
@@ -30,7 +33,10 @@ DELETED = EventType.NODE_DELETED
 CHANGED = EventType.NODE_DATA_CHANGED
 CHILDREN = EventType.NODE_CHILDREN_CHANGED
 LONG_PATHS = [f"/{number}".ljust(LOST_WATCHES_BYTES_MAX // 4, "x") for number in range(6)]
-"""A replica remembers four lost watches of this size."""
+"""Six paths so long that a replica remembers only four lost watches on them.
+
+A watch is *lost* if an event that an ACL hid from the client has used it up.
+"""
 WATCHES = {
     "data": lambda who, path: who.get(path, watch=True),
     "children": lambda who, path: who.send(OpCode.GET_CHILDREN, r.GetChildrenRequest(path, True)),
@@ -117,7 +123,7 @@ def watcher(served):
 
 @pytest.fixture
 def owner(served, client):
-    """Owns the ephemeral znode /a/own."""
+    """A client that owns the ephemeral znode /a/own."""
     made = served.attached()
     create(client, "/a")
     create(made, "/a/own", OPEN, EPHEMERAL)
@@ -335,7 +341,7 @@ def test_a_removed_watch_does_not_fire_late(served, client, which, count):
         each.get("/a", watch=True)
     set_acl(client, "/a", CLOSED)
     client.set("/a", b"new")
-    served.commit()  # a crowd's event still waits in its feed
+    served.commit()  # with many watchers, the event is still queued
     watchers[0].send(OpCode.REMOVE_WATCHES, r.RemoveWatchesRequest("/a", which))
     set_acl(client, "/a", OPEN)
     is_removed = which in (WatcherType.DATA, WatcherType.ANY)

@@ -11,7 +11,7 @@ REQUESTS = {"write": lambda client: client.create("/a"), "sync": lambda client: 
 
 
 def cut(ensemble, number, *peers):
-    """Cut a replica's links to these peers in silence; return when it has lost its leader."""
+    """Drop a replica's messages to and from `peers`, and wait until it has lost its leader."""
     ensemble.network.partition(
         {pair for peer in peers for pair in [(number, peer), (peer, number)]}
     )

@@ -1,4 +1,4 @@
-"""How long a lease holds, which answer a sync may rely on, and what reports list."""
+"""A replica's lease from the leader, and the read barriers that a sync has to wait for."""
 
 import pytest
 
@@ -142,7 +142,7 @@ def test_a_sync_is_answered_when_the_entries_that_waited_before_it_are_applied(e
 
 
 def delay_heartbeats(ensemble):
-    """Delay the leader's heartbeats by 500 ms, so that no read is confirmed until then."""
+    """Delay the leader's messages by 500 ms, so that it can confirm no read until then."""
     for peer in ensemble.followers:
         ensemble.network.hold(ensemble.leader, peer, 500_000)
 
@@ -183,7 +183,11 @@ def test_a_barrier_request_of_an_older_release_names_no_epoch_and_is_a_prefix_of
 
 @pytest.mark.rule("L10")
 def test_a_new_disk_that_follows_a_deposed_leader_gets_no_barrier_from_it(ensemble):
-    """The old disk has helped to elect a new leader, and the new disk knows nothing of that."""
+    """A follower has helped to elect a new leader, and then restarts with an empty disk.
+
+    It no longer knows of that election, and follows the deposed leader. That leader must not count
+    the new disk to confirm a read.
+    """
     old = ensemble.leader
     wiped, other = ensemble.followers
     for peer in wiped, other:

@@ -1,4 +1,4 @@
-"""Sessions that one replica knows alone, as ZooKeeper's `localSessionsEnabled` has them."""
+"""Local sessions, which only one replica knows, as with ZooKeeper's `localSessionsEnabled`."""
 
 from struct import unpack_from
 
@@ -28,13 +28,13 @@ def local(served: Served) -> Served:
 
 
 def greeted(client: ServedClient) -> int:
-    """Greet, and return the id of the session."""
+    """Send the client's handshake, and return the id of its new session."""
     client.connect()
     return client.welcome().session_id
 
 
 def left(client: ServedClient) -> ConnectResponse:
-    """Let its socket break; return what it keeps."""
+    """Close the client's connection, and return the session's id and password for a resume."""
     client.served.clients.closed(client.connection)
     return client.session
 
@@ -63,7 +63,7 @@ def test_a_resumed_local_session_sees_its_own_writes(local):
         local.pass_time(known.timeout_ms // 4, is_led=True)
     again.connect(known.session_id, known.password)
     again.exists("/a")
-    for _ in range(3):  # it has come in time, and waits for us
+    for _ in range(3):  # the client has returned in time, and waits for the replica
         local.pass_time(known.timeout_ms // 4, is_led=True)
     assert again.received_frames() == []
     local.commit()
@@ -147,7 +147,7 @@ def test_only_its_own_replica_knows_a_local_session_until_it_owns_a_znode(ensemb
     assert [each.welcome().session_id for each in elsewhere] == [0, rich.session.session_id]
     assert rich.is_cut
     assert poor.is_cut
-    ensemble.run(8000)  # its client says nothing more
+    ensemble.run(8000)  # the client sends nothing more
     assert ensemble[home].clients.machine.ephemeral_count == 0
 
 
@@ -264,7 +264,7 @@ def test_writes_are_withdrawn_only_on_the_connection_where_a_local_session_began
 
 
 def test_a_local_session_does_not_end_while_its_replica_has_no_lease(local):
-    """Its client could not have resumed it then."""
+    """Time without a lease does not expire a local session: its client could not resume it then."""
     client = local.client()
     session_id = greeted(client)
     left(client)

@@ -1,4 +1,4 @@
-"""All connections of a replica have one budget, and long requests have room in turns."""
+"""A replica's connections share one memory budget, and large requests take turns to arrive."""
 
 from struct import pack
 
@@ -167,7 +167,8 @@ def test_a_slow_client_keeps_its_room_while_nobody_waits_or_for_some_seconds(ser
             served.clients.received(client.connection, bytes(STEP_BYTES))
         pass_time(served, STEP_MS)
     assert sum(client.is_cut for client in slow) == 1
-    served.clients.received(late.connection, LONG[100:])  # it has waited beyond its timeout
+    # This client has waited for longer than its session timeout.
+    served.clients.received(late.connection, LONG[100:])
     served.commit()
     assert late.replies()[0][1] == 0
 
@@ -269,7 +270,7 @@ def test_memory_that_grows_without_a_request_counts_too(served, client, kind):
     if kind == "connections":
         for _ in range(MIB // CONNECTION_BYTES):
             served.client()
-    elif kind == "watches":  # as parked requests set them
+    elif kind == "watches":  # as requests do that had to wait, and run later
         served.watches.add(client.connection, bytes(MIB), 1)
         served.pass_time(10)
     else:

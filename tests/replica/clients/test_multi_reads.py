@@ -51,7 +51,7 @@ def results_in(body: bytes) -> list:
 
 
 def answer(served: Served, parts: list[MultiOperation]) -> list | int:
-    """The results, or the error of the whole request."""
+    """Send a multiRead from a new client. Return its results, or the whole request's error."""
     client = served.attached()
     ask(client, parts)
     finish(served)

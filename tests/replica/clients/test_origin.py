@@ -1,4 +1,4 @@
-"""An origin numbers its writes, and gives each to the leader until it is applied."""
+"""`Origin` numbers a replica's writes, and keeps each for resending until it is applied."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def origin_with(count: int, size: int = 10) -> Origin:
 
 
 def sent(origin: Origin) -> list[tuple[int, int]]:
-    """Return the first number and the size of each bundle that is still to be sent."""
+    """Take all unsent batches of writes. Return the first number and the size of each."""
     entry = encode_entry(0, iter(origin.take_bundle, None))
     return [(bundle.first, bundle.size) for bundle in bundles_of(entry)]
 

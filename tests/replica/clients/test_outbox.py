@@ -1,4 +1,4 @@
-"""A connection's own accounts: what it holds, and for how long its client has been slow."""
+"""A connection's output buffer: its limits, its order, and how long its client has not read."""
 
 from collections import deque
 from types import SimpleNamespace

@@ -12,7 +12,7 @@ FOURTH = "server.4=p4:1:1001:participant;c4:1"
 
 
 def test_a_client_that_reads_the_configuration_at_its_event_sees_the_new_one(ensemble):
-    """As Curator's EnsembleTracker does, on the connection of who asked."""
+    """Curator's EnsembleTracker reads in this way, on the connection that sent the reconfig."""
     client = superuser(ensemble, ensemble.followers[0])
     client.get("/zookeeper/config", watch=True)
     client.replies()
@@ -25,7 +25,7 @@ def test_a_client_that_reads_the_configuration_at_its_event_sees_the_new_one(ens
     told = [(xid, b"server.4=" in body) for xid, _error, body in client.replies()]
     assert told == [(reconfig, True), (again, True)]
     ensemble.run(20)
-    assert client.connection.paused  # the caller's next read does not catch up with that one
+    assert client.connection.paused  # the caller's next read must not race with the tracker's
     ensemble.run(100)
     assert not client.connection.paused
 
@@ -47,7 +47,10 @@ def test_a_client_is_cut_whose_change_was_sent_or_answered_when_the_leader_is_lo
 
 
 def test_a_client_is_cut_whose_change_was_on_a_link_that_is_replaced(ensemble):
-    """Also if one round has the new link and the leader's next message: no election shows then."""
+    """This must hold even if the new link and the leader's next message arrive in one round.
+
+    The replica then never sees a time without a leader.
+    """
     leader, follower = ensemble.leader, ensemble.followers[0]
     client = superuser(ensemble, follower)
     ensemble[leader].replica._receivers[ChangeRequest] = lambda _peer, _message: None

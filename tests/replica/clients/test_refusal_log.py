@@ -1,4 +1,4 @@
-"""The log says what the replica has refused its clients, in a bounded number of lines."""
+"""A replica logs what it has refused its clients, in a bounded number of lines."""
 
 from struct import pack
 
@@ -9,7 +9,7 @@ from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.opcodes import OpCode
 from tests.replica.served import Served, ServedClient
 
-# ------------------------------------------------------------------------ what is refused, and told
+# ---------------------------------------------------------------------- what is refused, and logged
 ADDRESS = "10.0.0.1:999"
 
 
@@ -69,7 +69,7 @@ def test_an_exceeded_quota_is_logged_again_only_after_it_was_changed(served, lin
 
 
 def test_refusals_are_logged_in_a_bounded_number_of_lines():
-    """A later one tells how many were left out."""
+    """After the limit, refusals are only counted. A later line says how many were not logged."""
     lines: list[str] = []
     now_ms = 0
     refusals = RefusalLog(lines.append, lambda: now_ms)

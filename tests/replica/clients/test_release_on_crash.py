@@ -1,4 +1,8 @@
-"""An orderly close ends a session only if its client has offered that, under that attachment."""
+"""Release on crash: a session expires early when its client's process has died.
+
+The replica takes an orderly TCP close for such a death, but only if the client has asked for that
+in its handshake, and has not reconnected since.
+"""
 
 import pytest
 

@@ -27,7 +27,7 @@ def test_writes_of_an_earlier_process_of_this_replica_answer_nobody(served, clie
 
 
 def test_reads_behind_a_clients_last_write_see_the_whole_entry(served, client, other):
-    """So a contender finds a lock free that the same entry has released."""
+    """This lets a client that waits for a lock see a release that the same entry contains."""
     client.create("/mine")
     client.exists("/other", watch=True)
     client.get("/other")

@@ -1,4 +1,4 @@
-"""What a replica does with its clients' requests: order, parking, sessions, limits."""
+"""What a replica does with its clients' requests: their order, waits, sessions and limits."""
 
 from struct import pack, unpack_from
 
@@ -20,7 +20,7 @@ from tests.replica.served import OPEN, Served, ServedClient, limited
 
 
 def test_a_ping_without_a_lease_is_answered_when_the_lease_is_back(served, client, other):
-    """Unless its session has ended meanwhile."""
+    """The delayed ping gets no answer if its session has ended meanwhile."""
     served.pass_time(2000)
     for each in (client, client, other):
         each.send(OpCode.PING, xid=-2)
@@ -41,7 +41,7 @@ def test_a_replica_without_a_lease_keeps_no_ping_of_a_closed_connection(served, 
 
 
 def test_a_connection_without_a_lease_is_cut_after_two_thirds_of_its_timeout(served, client):
-    """Each loss of the lease is timed by itself."""
+    """The time counts anew for each loss of the lease: two shorter losses do not add up."""
     for _ in range(2):
         served.pass_time(0, is_led=True)
         for duration_ms in (1000, 1000, 1000, 4000 * 2 // 3 - 2000):
@@ -78,7 +78,8 @@ def test_a_client_that_has_seen_a_later_zxid_is_served_once_the_replica_has_caug
     client = served.client()
     stranger = served.client()
     client.connect(seen=1 << 40)
-    stranger.connect(session_id=1, password=bytes(16), seen=1 << 40)  # of the ensemble before
+    # A session of an earlier ensemble.
+    stranger.connect(session_id=1, password=bytes(16), seen=1 << 40)
     assert client.received_frames() == []
     served.commit()
     session = client.welcome()
@@ -170,7 +171,7 @@ def test_nothing_behind_a_sync_is_begun_while_others_take_their_turns(served, cl
 def test_each_of_several_syncs_holds_up_what_is_behind_it(served, client):
     client.sync()
     client.create("/a")
-    served.clients.barriers.ask(0)  # the second sync has to wait for another question
+    served.clients.barriers.ask(0)  # so the second sync has to wait for another barrier request
     client.sync()
     client.exists("/b")
     client.create("/b")
@@ -277,7 +278,7 @@ class InstantLogin(Login):
 
 
 def test_sasl_fails_at_once_if_it_is_not_configured(client, lines):
-    """ZooKeeper's own client reads a token behind the error, too."""
+    """The error reply still has a body, because ZooKeeper's own client reads a token from it."""
     client.send(OpCode.SASL, SaslRequest(b""))
     assert client.replies() == [(1, -115, jute.encode(SaslReply(None)))]
     assert client.is_cut

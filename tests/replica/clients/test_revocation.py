@@ -141,7 +141,11 @@ def test_a_scan_that_spans_several_ticks_blocks_only_the_revoked_session(monkeyp
 
 
 def test_sessions_that_share_a_new_users_password_are_all_verified_in_one_tick(monkeypatch):
-    """Only the first needs a slow hash. Closing access would block any still unverified."""
+    """Only the first session needs the slow password hash.
+
+    Speed matters, because a switch to closed access would block each session that is still
+    unverified.
+    """
     monkeypatch.setattr(revocation, "WORK_PER_TICK", 2 * revocation.HASH_WORK)
     company = Company("open")
     holders = [company.client("blog:had-before") for _ in range(10)]

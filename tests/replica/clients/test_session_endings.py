@@ -1,4 +1,4 @@
-"""The end of a session is one moment for clients, though its znodes go in slices."""
+"""Clients see a session end at one moment, though its ephemeral znodes are deleted in slices."""
 
 from collections.abc import Callable
 from struct import unpack_from
@@ -20,7 +20,7 @@ QUOTA = "/zookeeper/quota/top"
 
 
 def ask(client: ServedClient, command: str) -> int:
-    """Send a command of `tests.operations.shell`."""
+    """Send a request written in the syntax of `tests.operations.shell`, and return its xid."""
     verb, *words = command.split()
     if verb == "setwatches":
         paths = [() if word == "-" else (word,) for word in words]
@@ -37,7 +37,10 @@ def ask(client: ServedClient, command: str) -> int:
 
 
 class Scene(Served):
-    """An owner of /top/a/0 to /top/a/9, and of one znode under each of `parents` further ones."""
+    """A replica with two clients: `owner`, which has ephemeral znodes, and `other`.
+
+    The ephemeral znodes are /top/a/0 to /top/a/9, and one below each of `parents` further znodes.
+    """
 
     def __init__(self, parents: int = 0) -> None:
         super().__init__(budget=Budget(session=4, entry=2, counted=100))
@@ -59,13 +62,16 @@ class Scene(Served):
         self.clients.origin.submit(Internal.EXPIRE, ExpireRequest(session_id, 1))
 
     def begin(self) -> None:
-        """End the owner's session, and delete the first slice."""
+        """Expire the owner's session, and delete the first few of its ephemeral znodes."""
         self.expire()
         self.commit()
         self.sweep()
 
     def lag(self) -> Callable[[], None]:
-        """Put the owner's end and a sweep into the log. Return what applies the end alone."""
+        """Queue the expiry of the owner's session, and the first deletions of its znodes.
+
+        Returns a function that applies only the expiry. The deletions stay pending.
+        """
         self.expire()
         ending = encode_entry(1000, [self.clients.origin.take_bundle()])
         self.clients.origin.submit(Internal.SWEEP, SessionRequest(self.owner.session.session_id))

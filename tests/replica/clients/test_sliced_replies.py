@@ -1,4 +1,4 @@
-"""Replies that take long: built in slices, in their place, while others are served."""
+"""A replica builds long replies in slices, keeps them in order, and serves others meanwhile."""
 
 from struct import pack, unpack_from
 
@@ -18,13 +18,13 @@ from coord.wire.records import WatcherEvent
 from tests.replica.clients.long_replies import MANY, children, fill, finish, grow
 from tests.replica.served import Served, ServedClient
 
-SLICES = 4  # three with names, one that finds no more
+SLICES = 4  # three slices with names, and one that finds no more
 EPHEMERAL = 1
 GET_WIDE = r.GetDataRequest("/wide", watch=False)
 
 
 class Counted(Listing):
-    """A listing that says how much was taken from it, and whether it is closed."""
+    """A listing of children that records in its store how many names were read, and its close."""
 
     def __init__(self, store: "CountingStore", values: list[bytes]) -> None:
         super().__init__(values)
@@ -112,7 +112,11 @@ def test_a_list_shows_one_moment_and_later_events_follow_it(served, client, othe
 
 @pytest.mark.parametrize("opcode", [OpCode.SET_WATCHES, OpCode.SET_WATCHES2])
 def test_a_change_is_reported_though_the_connection_broke_during_set_watches(served, opcode):
-    """Clients with many watches send them in parts, and go by the newest zxid that they heard."""
+    """The reply to one setWatches must not carry a zxid beyond changes not yet reported.
+
+    A client with many watches restores them in several requests. If it has to reconnect in between,
+    it asks only for the changes after the newest zxid that it has received.
+    """
     none = [f"/{'long' * 20}{number}" for number in range(1000)]
     lists = ((), none, ()), (["/wide"], (), ())
     since = served.machine.zxid
@@ -187,7 +191,7 @@ def test_a_second_list_is_begun_when_the_client_has_taken_the_first(served, stor
     finish(served)
     assert not served.clients.back_pressure.sliced
     assert lister.xids() == [first]
-    lister.connection.sent(0)  # as the driver says when all is sent
+    lister.connection.sent(0)  # as the driver reports once all output is sent
     finish(served)
     assert lister.xids() == [second]
     assert lister.connection in served.clients.back_pressure.waiting
@@ -278,7 +282,7 @@ def test_a_short_list_does_not_wait_for_a_long_one(served, store):
 
 
 class LongNames(DictStore):
-    """Says that names are very long."""
+    """A store whose listings return names so long that the reply exceeds its limit."""
 
     def listing(self, path: bytes) -> Listing:
         names = super().children(path)
@@ -299,7 +303,7 @@ def test_the_words_that_list_everything_are_answered_one_after_the_other(served)
     served.clients.answer_commands(listing)
     finish(served)
     assert begun == ["dump"]
-    served.clients.closed(askers[1].connection)  # does not want to wait
+    served.clients.closed(askers[1].connection)  # this client gives up waiting
     assert b"".join(askers[0].connection.take_output()) == b"dump"
     assert begun == ["dump"]
     served.clients.closed(askers[0].connection)

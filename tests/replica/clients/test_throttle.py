@@ -1,4 +1,4 @@
-"""How many clients may connect, as with ZooKeeper's `connection_throttle_…`, `maxClientCnxns`."""
+"""Limits on new connections and sessions, like ZooKeeper's throttle and `maxClientCnxns`."""
 
 import pytest
 
@@ -43,7 +43,10 @@ def test_a_throttled_connection_is_closed_at_once(served: Served):
 
 
 def abandon(served: Served, how: str) -> ServedClient:
-    """Connect, and go without closing the session."""
+    """Connect a client, and disconnect it without closing its session.
+
+    Raises ConnectionRefusedError if the replica refuses the client.
+    """
     client = served.client()
     client.connect()
     if how != "before the welcome":

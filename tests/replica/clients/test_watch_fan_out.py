@@ -1,4 +1,4 @@
-"""Events for many watchers go out in slices, and each client gets what it would have at once."""
+"""Events for many watchers are sent over several rounds, and no client can see a difference."""
 
 import random
 
@@ -18,7 +18,7 @@ from tests.support import frames
 PATHS = ["/", "/a", "/a/b", "/a/b/c", "/a/d", "/e"]
 AMYS = (Acl(31, Id("auth", "")), Acl(30, Id("world", "anyone")))
 IN_SLICES = r.SetWatchesRequest(0, (), ("/missing",) * 600, ())
-"""Its reply holds later events back."""
+"""A setWatches so large that it is answered in slices. Later events wait behind its reply."""
 
 
 def watch_all(client: ServedClient) -> ServedClient:
@@ -114,7 +114,7 @@ def act(rng: random.Random, client: ServedClient) -> None:
 
 
 def received(seed: int, few_watchers: int) -> list[list[bytes]]:
-    """What each of some clients gets that do all kinds of things."""
+    """Let eight clients send random requests, and return the frames that each has received."""
     rng = random.Random(seed)
     served = Served()
     served.watches.few_watchers = few_watchers

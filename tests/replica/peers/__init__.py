@@ -1,0 +1,1 @@
+"""Tests of how a replica works with its peers: links, snapshots, digests and member changes."""

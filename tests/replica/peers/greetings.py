@@ -1,4 +1,4 @@
-"""What replicas tell each other when a link opens, and a transport in memory for it."""
+"""Fakes for tests of links between replicas: a Hello message, a node, and a transport."""
 
 from types import SimpleNamespace
 
@@ -28,7 +28,7 @@ class FakeTransport:
 
 
 def known(replica, ensemble=77, members=(1, 2, 3), **more):
-    """What a replica knows of itself and its ensemble."""
+    """Return a fake consensus node, with what `Links` asks about a replica and its ensemble."""
     is_not = dict.fromkeys(("is_untried", "serves", "is_relied_on"), False)
     votes = {"leader": replica, "counts": lambda peer, disk_id: disk_id == 1000 + peer}
     return SimpleNamespace(

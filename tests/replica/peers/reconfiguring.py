@@ -1,4 +1,4 @@
-"""Requests that change an ensemble in memory, and an ensemble with replicas of release 0.1."""
+"""Helpers to reconfigure an in-memory ensemble, and an ensemble with replicas of coord 0.1."""
 
 from coord import jute
 from coord.replica.messages import Hello
@@ -8,7 +8,7 @@ from tests.replica.ensemble import ServedEnsemble
 
 
 def asked(ensemble, client, request, opcode=OpCode.RECONFIG):
-    """What a client is answered with: an error and a body."""
+    """Send a request, run the ensemble for 300 ms, and return the reply's error code and body."""
     client.send(opcode, request)
     ensemble.run(300)
     ((_xid, error, body),) = client.replies()
@@ -27,7 +27,10 @@ OLDER = 1
 
 
 def founded_by_the_first_release(quorums="majority", *, older=(OLDER,)):
-    """Some still run it: their greetings end before the level."""
+    """Return an ensemble founded by coord 0.1, which the replicas in `older` seem to run still.
+
+    Their Hello messages are cut off before the format level, which 0.1 does not send.
+    """
     ensemble = ServedEnsemble(3, quorums, founded_with={"format_level": 1})
     carry = ensemble.network.carry
 

@@ -1,4 +1,4 @@
-"""When states differ: which replica counts as wrong, and when it reloads."""
+"""When replicas' digests differ: which replica counts as wrong, and how it gets a new state."""
 
 from types import SimpleNamespace
 
@@ -25,7 +25,10 @@ from tests.status.rows import reports, row_of
 
 
 def compared(agree: dict[int, int], differ: dict[int, int]) -> DivergenceCheck:
-    """What a leader, replica 1, has compared: replica -> entry."""
+    """Return the `DivergenceCheck` of a leader that has compared its digests with its peers'.
+
+    `agree` and `differ` map a replica's id to the entry at which its digest matched, or did not.
+    """
     check = DivergenceCheck()
     for replica, index in (agree | differ).items():
         check.compared(replica, index, agrees=replica in agree)
@@ -35,10 +38,10 @@ def compared(agree: dict[int, int], differ: dict[int, int]) -> DivergenceCheck:
 @pytest.mark.parametrize(
     ("agree", "differ", "in_contact", "leader_at", "wrong"),
     [
-        ({3: 7}, {2: 7}, {2, 3}, 0, {2: 7}),  # it differs from the leader and another
-        ({}, {2: 7, 3: 8}, {2, 3}, 7, {}),  # the leader differs from most, and tells nobody
-        ({}, {2: 7}, {2}, 0, {2: 7}),  # one alone does not tell the leader that it is wrong
-        ({}, {2: 7, 3: 7}, {3}, 0, {3: 7}),  # one that is gone has no vote
+        ({3: 7}, {2: 7}, {2, 3}, 0, {2: 7}),  # replica 2 differs from the leader and replica 3
+        ({}, {2: 7, 3: 8}, {2, 3}, 7, {}),  # the leader is outvoted, and calls no follower wrong
+        ({}, {2: 7}, {2}, 0, {2: 7}),  # one follower alone cannot outvote the leader
+        ({}, {2: 7, 3: 7}, {3}, 0, {3: 7}),  # a replica that is out of contact has no vote
     ],
 )
 def test_the_majority_of_the_replicas_in_contact_decides_which_state_is_right(
@@ -48,7 +51,7 @@ def test_the_majority_of_the_replicas_in_contact_decides_which_state_is_right(
     assert check.judge(in_contact, 0) == leader_at
     assert check.wrong == wrong
     for replica in wrong:
-        check.forget(replica)  # it has another state since
+        check.forget(replica)  # the replica has replaced its state
     assert check.judge(in_contact, 100) == leader_at
     assert check.wrong == {}
 
@@ -66,19 +69,20 @@ def test_no_replica_is_judged_before_all_are_compared_or_a_timeout_has_passed(ag
     assert impatient.wrong == {2: 7}
 
 
-# ---------------------------------------------------------------------------- of an ensemble
+# ---------------------------------------------------------------------------- in an ensemble
 @pytest.mark.parametrize("place", [0, 1, 2])
 def test_a_replica_whose_state_is_wrong_finds_out(ensemble, place):
-    """If it is the leader, no follower takes its own state for the wrong one."""
+    """If the leader is the wrong replica, no follower may conclude that its own state is wrong."""
     wrong = [ensemble.leader, *ensemble.followers][place]
     writer = ensemble.client(ensemble.leader)
     writer.create("/a", b"value")
     ensemble.run(500)
-    # One znode is another one, whole by its checksum; then all replicas change it.
+    # Change one replica's copy of /a, with a valid checksum. Then all replicas apply a write to /a.
     store = ensemble[wrong].clients.machine.store
     store.put(b"/a", sealed(b"/a", store.get(b"/a")[HEAD_AT:].replace(b"value", b"wrong")))
     writer.set("/a", b"after")
-    ensemble.invariants.applied = lambda _point, _digest: None  # it would find out first
+    # Otherwise the simulation's own check would fail first.
+    ensemble.invariants.applied = lambda _point, _digest: None
     who = f"{wrong} differs from the leader's" if place else f"{wrong}, the leader, differs"
     with pytest.raises(StateDiffersError, match=f"replica {who}"):
         ensemble.run(1000)
@@ -86,7 +90,10 @@ def test_a_replica_whose_state_is_wrong_finds_out(ensemble, place):
 
 @pytest.fixture
 def reloading(ensemble):
-    """A follower that has begun anew without its tree, and whom the leader has none to offer."""
+    """The id of a follower that has restarted without its tree, and waits for a snapshot.
+
+    No replica of the ensemble has a snapshot to offer.
+    """
     number = ensemble.followers[0]
     ensemble.stop(number)
     ensemble.hosts[number].disk.distrust_tree()
@@ -143,7 +150,10 @@ def test_a_second_difference_is_judged_with_the_same_patience_as_the_first():
 
 
 class Reloading:
-    """The node, links and trees of a replica that reloads; its log holds entries 5 to `last`."""
+    """A fake of the node, links and snapshot store that `Reload` uses to fetch a new state.
+
+    The replica's log holds the entries 5 to `last`.
+    """
 
     base_index, last, flushed = 4, 9, 0
 
@@ -221,7 +231,11 @@ def test_a_reload_forgets_a_snapshot_that_was_discarded_or_installed(is_trusted)
 
 @pytest.mark.parametrize("has_restarted", [False, True])
 def test_a_replica_with_another_state_is_not_blamed_for_its_last_one(ensemble, has_restarted):
-    """Its next report may be of an entry whose digest the leader no longer has."""
+    """The leader forgets that a replica's digest was wrong once that replica has a new state.
+
+    The replica's next report cannot always clear it: the report may be of an entry whose digest the
+    leader no longer has.
+    """
     leader, (wrong, right) = ensemble[ensemble.leader].replica, ensemble.followers
     sessions, now_ms = leader.sessions, leader.now_ms
     own = sessions.take_report(leader.machine, now_ms, 0)

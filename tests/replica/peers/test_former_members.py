@@ -1,4 +1,4 @@
-"""A replica that has missed its removal exits, and no other replica loses a link for that."""
+"""A replica that has missed its removal exits, and the other replicas keep their links."""
 
 import pytest
 
@@ -13,7 +13,10 @@ ROLES = {"follower": FOLLOWER, "leader": LEADER, "observer": OBSERVER}
 
 
 def remove_unnoticed(ensemble, number):
-    """Remove a replica that hears nothing. Only the leader gives up its link to that replica."""
+    """Remove a replica from the ensemble while no message reaches it.
+
+    Only the leader closes its link to that replica.
+    """
     assert ensemble.leader == LEADER
     for sender in ensemble.replicas:
         ensemble.network.hold(sender, number, 7_000_000)

@@ -1,4 +1,4 @@
-"""Which peers may open a link to a replica, and how strangers are refused."""
+"""Which peers may open a link to a replica, and how the replica refuses all others."""
 
 from contextlib import nullcontext
 
@@ -46,12 +46,13 @@ from tests.replica.peers.greetings import HERE, FakeTransport, hello, known
 FURTHER = attrs.evolve(HERE, last_index=41)
 OLDEST = 77
 OLDER = ensemble_number(1000, 9, 77)
-LATER = ensemble_number(7, 3, OLDER)  # by a clock that is wrong
+# Founded after OLDER, although its clock showed an earlier time.
+LATER = ensemble_number(7, 3, OLDER)
 FOUNDED_LATER = "replica 1 at 10.0.0.9(:1)? served an ensemble that was founded later"
 
 
 class Meeting:
-    """The links of a replica whom others meet; members are 1, 2 and 3."""
+    """One replica's `Links`, with helpers to fake handshakes. By default 1 to 3 are members."""
 
     def __init__(self, replica=1, ensemble=77, members=(1, 2, 3), **more):
         self.lines: list[str] = []
@@ -59,17 +60,20 @@ class Meeting:
         self.links = Links(known(replica, ensemble, members, **more), complaints.say)
 
     def accept(self, message, transport=None):
-        """Somebody dials and says this; the link, if it is ready then."""
+        """Accept a connection whose first message is `message`. Return the link, or None.
+
+        None means that the handshake has not made the link ready.
+        """
         link = self.links.accepted(transport or FakeTransport())
         return link if self.links.greeted(link, message) else None
 
     def dial(self, peer, message):
-        """This is what a dialled replica answers."""
+        """Dial `peer`, which answers with `message`. Return the link if it is ready, or None."""
         link = self.links.dialed(FakeTransport(), peer)
         return link if self.links.greeted(link, message) else None
 
     def refusal(self, message):
-        """What somebody hears who dials and says this."""
+        """Accept a connection that begins with `message`, and return the refusal that it gets."""
         transport = FakeTransport()
         assert self.accept(message, transport) is None
         assert transport.closed
@@ -78,7 +82,8 @@ class Meeting:
         return refusal
 
 
-@pytest.mark.parametrize(("here", "there"), [(77, 77), (77, 0), (0, 77)])  # 0: its log is empty
+# Ensemble 0: that replica's log is empty.
+@pytest.mark.parametrize(("here", "there"), [(77, 77), (77, 0), (0, 77)])
 def test_a_member_that_dials_is_greeted_and_ready(here, there):
     met = Meeting(ensemble=here)
     transport = FakeTransport()
@@ -92,9 +97,9 @@ def test_a_stranger_whose_log_goes_further_joined_while_this_replica_was_away():
     transport = FakeTransport(shown=frozenset({9}))
     assert Meeting().accept(hello(9, 1, progress=FURTHER), transport) is not None
     assert Meeting().refusal(hello(9, 1)).ground == RefusalGround.REMOVED
-    # Not while that is only proposed:
+    # While the members are changing, the stranger's removal may be only proposed.
     assert Meeting(has_stable_members=False).refusal(hello(9, 1)).ground == RefusalGround.OTHER
-    # Whatever else is wrong with it, as its certificate here:
+    # Any other fault is refused on another ground, here a certificate that names other replicas.
     assert Meeting().refusal(hello(9, 1, progress=FURTHER)).ground == RefusalGround.OTHER
 
 
@@ -150,7 +155,7 @@ def test_a_peer_cannot_flood_or_forge_the_log_or_hide_a_members_problem():
 
 
 def test_a_replica_of_an_older_version_is_told_so():
-    """Its Hello is shorter, and so are its refusals."""
+    """An older version's Hello and LinkRefusal are shorter, and must still be decoded."""
     met = Meeting()
     assert met.accept(decode(encode(hello(2, 1, version=3))[: -len(jute.encode(HERE))])) is None
     assert "speaks version 3 of the peer protocol" in met.lines[0]
@@ -160,7 +165,10 @@ def test_a_replica_of_an_older_version_is_told_so():
 
 
 def test_a_refusal_counts_as_long_as_it_is_repeated():
-    """Who has refused this replica, and is gone for good, is one that is missing."""
+    """A replica forgets a peer's refusal after `REFUSAL_MS`, unless the peer repeats it.
+
+    A peer that has refused this replica and then stopped for good is merely absent.
+    """
     met = Meeting()
     met.dial(2, LinkRefusal("no", RefusalGround.OTHER))
     for now_ms, refusals in ((REFUSAL_MS, {2: "no"}), (REFUSAL_MS + 1, {})):
@@ -178,8 +186,9 @@ def test_a_replica_that_answers_at_anothers_address_is_refused():
     ("ground", "error", "words"),
     [
         (RefusalGround.FOREIGN, ForeignEnsembleError, "another ensemble"),
-        (RefusalGround.REMOVED, RemovedError, "replica 3 was removed"),  # while it was away
-        (RefusalGround.REMOVED, None, ""),  # it joins, and none of the others knows it yet
+        # Replica 3 was removed while it was away.
+        (RefusalGround.REMOVED, RemovedError, "replica 3 was removed"),
+        (RefusalGround.REMOVED, None, ""),  # replica 3 is joining, and no member knows of it yet
     ],
 )
 def test_a_replica_stops_once_all_others_refuse_it_as_foreign(ground, error, words):
@@ -196,15 +205,20 @@ def test_a_replica_stops_once_all_others_refuse_it_as_foreign(ground, error, wor
         (OLDEST, OLDER, "serves", FOUNDED_LATER),
         (OLDER, LATER, "serves", FOUNDED_LATER),
         (OLDER, LATER, "is_untried", "replica 2 still has the data folder of another ensemble"),
-        (OLDER, LATER, "has_joined", ""),  # it may have no quorum ever again
-        (OLDEST, 78, "serves", ""),  # of older releases, nobody can tell
-        (OLDER, ensemble_number(1001, 3), "serves", ""),  # it began with nothing
+        (OLDER, LATER, "has_joined", ""),  # the later ensemble may never have a quorum again
+        (OLDEST, 78, "serves", ""),  # the ensemble numbers of older releases show no order
+        # The later ensemble began empty, so it replaces none.
+        (OLDER, ensemble_number(1001, 3), "serves", ""),
     ],
 )
 def test_a_later_ensemble_survives_meeting_an_older_one_unless_it_has_not_begun(
     older, later, trait, said, dials
 ):
-    """So nothing is lost that a restored one acknowledges, nor what the one before it did."""
+    """When replicas of two ensembles meet, one may have to exit, so that no write is lost.
+
+    If a restored ensemble serves, the older one's replica exits. If the restored one has not served
+    yet, its own replica exits, which protects what the older ensemble has acknowledged.
+    """
     met = {1: Meeting(1, later, **{trait: True}), 2: Meeting(2, older, serves=True)}
     there = FakeTransport()
     back = FakeTransport()
@@ -279,15 +293,17 @@ def heartbeat(epoch, stored):
             "in epoch 0.6, but earlier it was in 0.7",
         ),
         (ack(0x701, 40), HERE, None),
-        (alive(0x803, -1), HERE, None),  # an answer rests on no promise that is durable
+        (alive(0x803, -1), HERE, None),  # such a reply implies no durable promise
         (ack(0x803, -1), HERE, None),
         (heartbeat(0x701, -1), DiskProgress(0x701, 0x602, 3), None),
-        (promise(0x701, 0x602), DiskProgress(0x701, 0x602, 3), None),  # what is committed was taken
-        (ack(0x701, 90), DiskProgress(0x803, 0x701, 40), None),  # and so above a later promise
+        # After a promise the log may become shorter, because the new leader has all committed
+        # entries.
+        (promise(0x701, 0x602), DiskProgress(0x701, 0x602, 3), None),
+        (ack(0x701, 90), DiskProgress(0x803, 0x701, 40), None),  # the same after a later promise
     ],
 )
 def test_a_replica_is_refused_if_its_disk_has_lost_progress_that_it_reported(said, shown, lack):
-    """An older copy of a disk has forgotten what counts."""
+    """Such a disk is an older copy, and has forgotten promises or entries that others rely on."""
     met = Meeting()
     met.links.rollback_detector.hear(met.accept(hello(2, 1)).peer, said)
     if lack is None:
@@ -302,16 +318,16 @@ def test_a_replica_is_refused_if_its_disk_has_lost_progress_that_it_reported(sai
 
 
 def test_a_new_disk_is_not_compared_with_the_old_disks_progress():
-    """Whether it votes is decided by its disk id."""
+    """A new, empty disk is no older copy. Its disk id alone decides whether it may vote."""
     met = Meeting()
     met.links.rollback_detector.hear(met.accept(hello(2, 1)).peer, ack(0x701, 41))
     new = hello(2, 1, progress=DiskProgress(0, 0, 0), disk_id=5)
     link = met.accept(new)
-    met.links.rollback_detector.hear(link.peer, ack(0x803, 41))  # a late word of the lost disk
+    met.links.rollback_detector.hear(link.peer, ack(0x803, 41))  # a late message from the lost disk
     assert met.accept(new) is not None
     met.links.rollback_detector.hear(link.peer, Ack(0x803, 5, 90, 90))
-    assert met.refusal(hello(2, 1)).ground == RefusalGround.OTHER  # a copy of the one before
-    met.links.rollback_detector.hear(link.peer, ack(0x803, 42))  # which is in use, too
+    assert met.refusal(hello(2, 1)).ground == RefusalGround.OTHER  # a copy of the previous disk
+    met.links.rollback_detector.hear(link.peer, ack(0x803, 42))  # the previous disk is in use too
     assert met.refusal(hello(2, 1)).ground == RefusalGround.OUTDATED
 
 
@@ -326,20 +342,21 @@ def test_of_two_replicas_with_one_id_the_voting_disk_wins_and_else_the_first():
         (met, 1002, [5, 6]),
     ):
         link = meeting.links.ready[2] = meeting.accept(hello(2, 1, disk_id=disk_id))
-        link.heard_ms = 0 if meeting is met else -10_000  # only who leads is answered all the time
+        # Only a leader hears from its peers regularly, so only a leader judges by their silence.
+        link.heard_ms = 0 if meeting is met else -10_000
         reasons = [meeting.refusal(hello(2, 1, disk_id=other)).reason for other in others]
         assert all("two processes run with the same id" in reason for reason in reasons)
-    link.heard_ms = -10_000  # it may hang for good
+    link.heard_ms = -10_000  # the first process may hang for good
     assert met.accept(hello(2, 1, disk_id=5)) is not None
 
 
 def test_a_replica_stops_when_it_learns_that_its_disk_is_an_older_copy():
-    """Whether the other one has dialled, or says so behind the Hello that it was greeted with."""
+    """The peer's refusal counts whichever side has dialled, even if it follows the peer's Hello."""
     refusal = LinkRefusal("replica 3 comes with an older copy", RefusalGround.OUTDATED)
     with pytest.raises(OutdatedFolderError, match=r"replica 1 at 10.0.0.9:1 had seen this"):
         Meeting(3).dial(1, refusal)
     met = Meeting()
-    met.accept(refusal)  # of a stranger, it means nothing
+    met.accept(refusal)  # a refusal from an unidentified peer is ignored
     link = met.accept(hello(2, 1))
     with pytest.raises(OutdatedFolderError, match=r"replica 2 at 10.0.0.9 had seen this"):
         met.links.refused(link, refusal)
@@ -351,7 +368,8 @@ def test_a_handshake_clears_earlier_refusals_of_a_peer():
     met.links.mute.add(1)
     assert met.dial(1, hello(1, 3)) is not None
     assert (met.links.refusals, met.links.mute) == ({}, set())
-    assert met.dial(2, LinkRefusal("no", RefusalGround.FOREIGN)) is None  # not all refuse it
+    # No exit: not all peers refuse it.
+    assert met.dial(2, LinkRefusal("no", RefusalGround.FOREIGN)) is None
 
 
 def test_the_close_of_a_replaced_link_leaves_its_successor():

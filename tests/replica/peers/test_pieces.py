@@ -1,4 +1,4 @@
-"""Long messages travel in pieces, and control messages pass between them."""
+"""Long messages between replicas travel in pieces, and control messages pass between them."""
 
 import random
 
@@ -26,7 +26,7 @@ SHORT = Forward(b"short")
 
 
 class NarrowLink:
-    """Replica 1's link to replica 2, which takes nothing from the backlog until `drain`."""
+    """A fake link from replica 1 to replica 2, whose backlog is sent only by `drain`."""
 
     def __init__(self, *, takes_pieces=True):
         self.overtaken = []

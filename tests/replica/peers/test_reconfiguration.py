@@ -1,4 +1,4 @@
-"""Clients' requests to change the ensemble. The simulation shows that it serves meanwhile."""
+"""Clients' requests to change the ensemble. `tests/simulation` checks serving during changes."""
 
 import attrs
 import pytest
@@ -40,7 +40,10 @@ FOURTH = "server.4=p4:1:1001:participant;c4:1"
 
 
 def test_a_leader_that_is_behind_judges_a_change_by_the_newest_version(ensemble):
-    """Of two changes that name one version, the second is refused."""
+    """Two reconfigs expect the same version of the configuration, so the second is refused.
+
+    That holds even though the leader has not yet applied the first.
+    """
     first, second = (superuser(ensemble, number) for number in ensemble.followers)
     leader = ensemble[ensemble.leader].replica
     version = leader.machine.configuration_version
@@ -178,7 +181,7 @@ def test_a_silent_member_is_not_reported_as_present(ensemble):
     ensemble.run(1500)
     assert all(m.is_whole for m in alter(ensemble, client, is_trial=True).after.members)
     ensemble.stop(away)
-    ensemble.run(100)  # less than an election's time: its link is closed
+    ensemble.run(100)  # less than an election timeout, but the link is closed
     assert "does not follow" in alter(ensemble, client, f"leader={away}").refusal
 
 
@@ -188,7 +191,7 @@ def test_a_file_names_the_super_user_while_the_ensemble_has_none():
     client = superuser(ensemble, 2)
     assert alter(ensemble, client, f"super_digest={digest_id(b'super:other')}").refusal == ""
     request = AlterRequest(ReconfigRequest("ttl=true", None, None, -1), is_trial=False)
-    for replica in (1, 2, 3):  # the one in the file means nothing any more
+    for replica in (1, 2, 3):  # the super user in replica 2's file no longer counts
         late = superuser(ensemble, replica)
         assert asked(ensemble, late, request, OpCode.ALTER) == (NoAuth.code, b"")
 
@@ -200,7 +203,10 @@ def change_user(ensemble, text):
 
 
 def with_operator(access):
-    """Return an ensemble, and a client of its far replica whose user may change the members."""
+    """Return an ensemble, and a follower's client whose user may change the members.
+
+    That follower is `ensemble.far`, which the tests then make lag.
+    """
     ensemble = NarrowEnsemble()
     change_user(ensemble, "add ops pw w:/zookeeper/config")
     change_user(ensemble, "grant anyone w:/large")
@@ -327,10 +333,11 @@ def test_a_leader_does_its_duties_also_while_reads_are_confirmed_all_the_time(en
     ensemble.pause(heir)
     ensemble[leader].node.resign(heir)
     client.create("/a")
-    for _ in range(60):  # each sync sends a heartbeat, before one is due
+    for _ in range(60):  # each sync sends a heartbeat before one is due
         reader.sync()
         ensemble.run(50)
-    assert [error for _xid, error, _body in client.replies()] == [0]  # it has given that up
+    # The leader has given up the hand-over.
+    assert [error for _xid, error, _body in client.replies()] == [0]
 
 
 def test_a_removed_replica_that_has_stopped_gets_no_vote_when_it_is_added_again(ensemble):
@@ -346,7 +353,10 @@ def test_a_removed_replica_that_has_stopped_gets_no_vote_when_it_is_added_again(
 
 
 def test_a_change_waits_for_the_end_of_the_one_before_it(ensemble):
-    """Each client is told its own line, with the election port that only this line knows."""
+    """Three clients add a server at once, and each reply lists that client's own server line.
+
+    The line includes its election port, which only the request knows.
+    """
     own = {superuser(ensemble, n - 3): f"server.{n}=p{n}:1:7{n}:observer;c{n}:1" for n in (4, 5, 6)}
     for client, line in own.items():
         client.send(OpCode.RECONFIG, ReconfigRequest(line, None, None, -1))
@@ -372,7 +382,7 @@ def test_the_next_leader_finishes_the_change_of_a_removed_leader(ensemble):
 
 @pytest.mark.parametrize("joining", [None, "server.1=p1:1:1001:participant;c1:1"])
 def test_a_change_to_the_present_configuration_succeeds(ensemble, joining):
-    """The reply to the first request may have been lost."""
+    """A client may repeat a reconfig whose reply was lost, so the repeat must not fail."""
     client = superuser(ensemble, 1)
     before = ensemble[1].clients.machine.zxid
     error, body = asked(ensemble, client, ReconfigRequest(joining, "9", None, -1))
@@ -388,19 +398,20 @@ def levels(ensemble):
 @pytest.mark.parametrize(
     ("quorums", "away_ms", "pause_ms"),
     [
-        ("majority", 3000, 0),  # nobody knows what it will come back with
-        ("simple L=2 R=3", 0, 0),  # it is back before it is missed, and has not said what it has
-        ("majority", 0, 1500),  # nobody has answered the leader since the machine stood still
+        ("majority", 3000, 0),  # the leader cannot know which release the member will return with
+        # The member is back before it is missed, and has not yet reported its log.
+        ("simple L=2 R=3", 0, 0),
+        ("majority", 0, 1500),  # all replicas pause, so nobody has answered the leader lately
     ],
 )
 def test_the_older_rules_hold_until_every_member_knows_newer_ones(quorums, away_ms, pause_ms):
-    """And these can be replicated."""
+    """The format level rises only when all members support it, and a quorum can commit the rise."""
     ensemble = founded_by_the_first_release(quorums)
     assert levels(ensemble) == [1, 1, 1]
     ensemble.stop(OLDER)
     ensemble.run(away_ms)
     assert levels(ensemble) == [1, 1]
-    del ensemble.network.carry  # it comes back, and knows the newer rules
+    del ensemble.network.carry  # the member returns with the current release
     ensemble.start(OLDER)
     ensemble.pause(1, 2, 3)
     ensemble.run(pause_ms)
@@ -423,7 +434,10 @@ def test_an_absent_member_of_the_first_release_blocks_every_change_but_its_remov
 
 
 class ContainedEnsemble(ServedEnsemble):
-    """Each replica's file says of itself only where it listens, as those for ZooKeeper's image."""
+    """An ensemble whose replicas' configuration files list their own addresses as 0.0.0.0.
+
+    The files for ZooKeeper's container image are written in that way.
+    """
 
     def file(self, number):
         members, quorums = super().file(number)
@@ -524,7 +538,7 @@ def test_a_change_that_waited_at_a_leader_is_not_made_when_that_replica_leads_ag
     successor = ensemble.followers[0]
     replica = ensemble[leader].replica
     client = superuser(ensemble, successor)
-    replica.changes.answers = lambda *_: iter(())  # as behind another change
+    replica.changes.answers = lambda *_: iter(())  # as if the request waited behind another change
     client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
     ensemble.run(50)
     ensemble.node(leader).resign(successor)

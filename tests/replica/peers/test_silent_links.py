@@ -1,4 +1,4 @@
-"""When a link is taken for silent, and what it costs to find out."""
+"""When a replica considers a link to a peer dead, and which pings it sends to find out."""
 
 from coord.consensus.messages import PreVote
 from coord.replica.messages import LinkRefusal, Ping, Pong, RefusalGround, encode
@@ -11,7 +11,7 @@ ELECTION_MS, TICK_MS = 1000, 100
 
 
 class Watched:
-    """Replica 1 and its link to replica 2."""
+    """The `SilenceWatch` of replica 1, which watches a fake link to replica 2."""
 
     def __init__(self, level=PINGS_LEVEL, disk_id=1002, serves=True):
         self.awaited = []

@@ -1,4 +1,4 @@
-"""The log that a peer needs while, and after, it is sent a snapshot."""
+"""Sending and receiving snapshots, and how long the sender keeps its log for the receiver."""
 
 from types import SimpleNamespace
 
@@ -22,7 +22,7 @@ def tell(transfers: Transfers, peer: int, message: object) -> None:
 
 
 def tree(index, chunks=(b"all",)):
-    """The state after that entry."""
+    """Return a fake snapshot of the state after entry `index`, which consists of `chunks`."""
     left = iter(chunks)
     point = LogPosition(index, 1, 7)
     return SimpleNamespace(
@@ -31,7 +31,7 @@ def tree(index, chunks=(b"all",)):
 
 
 def breaking_tree(index):
-    """One of which a single chunk can be read."""
+    """Return a fake snapshot whose second chunk cannot be read."""
 
     def chunks():
         yield b"first"
@@ -41,9 +41,9 @@ def breaking_tree(index):
 
 
 class LeaderNode:
-    """The node of a leader whose log grows; `stored` is what it knows of its peer."""
+    """A fake consensus node of a leader with one peer. `stored` is that peer's last index."""
 
-    snapshot_received = None  # a leader is sent nothing
+    snapshot_received = None  # a leader receives no snapshot
     last_index = flushed = 100
     stored = -1
     leads = True
@@ -74,7 +74,7 @@ def transfers(leader, stock):
 
 
 def transferred(transfers, leader):
-    """A snapshot of entry 100 has arrived; meanwhile the log has grown."""
+    """Let the peer receive a snapshot of entry 100, while the leader's log grows to 50,000."""
     transfers.send(PEER, 1)
     leader.last_index = 50_000
     assert transfers.lowest_index == 100
@@ -84,11 +84,11 @@ def transferred(transfers, leader):
 def test_a_peer_that_has_its_snapshot_keeps_the_log_that_grew_meanwhile(transfers, leader):
     transferred(transfers, leader)
     assert transfers.lowest_index == 100
-    transfers.peer_lost(PEER)  # it comes back
+    transfers.peer_lost(PEER)  # the peer will come back
     leader.stored = 20_000
     assert transfers.lowest_index == 20_000
     leader.flushed = 40_000
-    transfers.send(PEER, 1)  # another tree, in place of that
+    transfers.send(PEER, 1)  # a newer snapshot replaces the first
     assert transfers.lowest_index == 40_000
     tell(transfers, PEER, SnapshotAnswer(2, 0))
     leader.stored = 50_000
@@ -117,7 +117,10 @@ def test_the_log_is_released_when_the_receiver_gives_up_or_the_leader_is_deposed
 @pytest.mark.parametrize("are_large", [False, True])
 @pytest.mark.parametrize("peer", ["AWAY", "CATCHING_UP"])
 def test_the_log_is_not_kept_for_ever(transfers, leader, stock, peer, are_large):
-    """Neither for who is slow, nor for who went away; entries may be many, or large."""
+    """The leader stops keeping its log for a snapshot's receiver that is too slow or has left.
+
+    There is a limit on the number of entries, and one on their bytes.
+    """
     entries = 1 if are_large else getattr(module, f"{peer}_ENTRIES_MAX")
     size = getattr(module, f"{peer}_BYTES_MAX") if are_large else 0
     transferred(transfers, leader)
@@ -145,7 +148,10 @@ def test_a_disconnected_receiver_is_waited_for_only_briefly_if_the_disk_is_filli
 
 @pytest.mark.parametrize("stands_still", [False, True])
 def test_the_receiver_is_told_when_a_transfer_is_aborted(leader, stands_still):
-    """Then it may ask again. Nothing is kept for who stands still until it goes on."""
+    """The receiver must learn of the abort, so that it can ask for a snapshot again.
+
+    The sender keeps no log for a stalled receiver, and aborts when that receiver answers again.
+    """
     frames: list[bytes] = []
     links = SimpleNamespace(send=lambda _peer, frame: frames.append(frame))
     importing = SimpleNamespace(abandon=lambda: None, feed=lambda _chunk, _done: None)
@@ -171,7 +177,7 @@ def test_the_receiver_is_told_when_a_transfer_is_aborted(leader, stands_still):
 
 
 def test_an_offer_waits_while_another_sender_goes_on(leader):
-    """Both transfers have the same number: it matters who sends."""
+    """Two replicas offer a snapshot under the same transfer number; the sender tells them apart."""
     said: list[tuple[int, int]] = []
     links = SimpleNamespace(send=lambda peer, frame: said.append((peer, decode(frame).number)))
     importing = SimpleNamespace(abandon=lambda: None, feed=lambda _chunk, done: done(True))
@@ -182,17 +188,21 @@ def test_an_offer_waits_while_another_sender_goes_on(leader):
     for message in (offer, SnapshotChunk(1, 0, False, b"")):
         for peer in (1, 3):
             tell(receiver, peer, message)
-    for now_ms in (100, 200, 201):  # it has sent for 100 ms, and is waited for as long
+    for now_ms in (100, 200, 201):  # replica 1 has sent for 100 ms, so it may stall for as long
         assert said == [(1, 0)]
         receiver.tick(now_ms)
     assert said == [(1, 0), (1, GIVE_UP), (3, GIVE_UP)]
-    for is_taken in (True, False):  # a leader of an earlier release replaces its own without end
+    # A leader of an earlier release would replace its own transfer again and again.
+    for is_taken in (True, False):
         tell(receiver, 1, offer)
         assert receiver.is_receiving == is_taken
 
 
 def test_a_receiver_acknowledges_nothing_on_a_new_link_before_the_sender_resumes(leader):
-    """It may have begun another life, and a new tree under the old number."""
+    """On a new link, a snapshot's receiver acknowledges chunks only after a repeated offer.
+
+    The sender may have restarted, and be sending another snapshot under the same number.
+    """
     said, stored = [], []
     links = SimpleNamespace(send=lambda _peer, frame: said.append(decode(frame).number))
     importing = SimpleNamespace(feed=lambda _chunk, done: stored.append(done))
@@ -212,7 +222,10 @@ def test_a_receiver_acknowledges_nothing_on_a_new_link_before_the_sender_resumes
 
 
 def test_a_tree_arrives_over_as_many_links_as_it_takes():
-    """Also when they break while its last chunk is stored, or its answer is on its way."""
+    """The link breaks every 40 ms, and the snapshot is still sent only once.
+
+    It may also break while the last chunk is being stored, or while its acknowledgement travels.
+    """
     ensemble = ServedEnsemble.led(3, flush_every=50)
     client = ensemble.client(ensemble.leader)
     for number in range(400):
@@ -230,7 +243,10 @@ def test_a_tree_arrives_over_as_many_links_as_it_takes():
 
 
 class Receiver:
-    """The links and trees of a replica that receives; chunks other than b"bad" are intact."""
+    """The `Transfers` of a replica that receives snapshots, with fake links and a fake disk.
+
+    Every chunk but b"bad" counts as intact.
+    """
 
     name = "tree"
 
@@ -281,7 +297,10 @@ def test_a_restarted_sender_may_reuse_the_number_of_a_complete_transfer(leader):
 
 
 def test_a_waiting_offer_goes_with_its_link(leader):
-    """Else the receiver would be impatient with the sender that is left."""
+    """When a second sender's link is lost, the receiver drops that sender's waiting offer.
+
+    While an offer waits, the receiver gives up on a stalled transfer sooner.
+    """
     receiver = Receiver(leader)
     receiver.hear(1, OFFER)
     receiver.hear(3, OFFER)
@@ -309,7 +328,7 @@ def test_a_transfer_that_is_over_gives_its_view_of_the_tree_back(transfers, stoc
     view.close = lambda: closed.append(True)
     stock.export = lambda _least_index: view
     transfers.send(PEER, 1)
-    tell(transfers, PEER, SnapshotAnswer(2, answer))  # of another transfer
+    tell(transfers, PEER, SnapshotAnswer(2, answer))  # an answer to another transfer
     assert not closed
     tell(transfers, PEER, SnapshotAnswer(1, answer))
     assert closed

@@ -1,4 +1,4 @@
-"""The short way to encode and decode a Forward."""
+"""The fast encoder and decoder of `Forward`, the message that takes writes to the leader."""
 
 import pytest
 

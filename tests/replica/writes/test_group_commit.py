@@ -1,4 +1,4 @@
-"""Writes wait for the others of their group, but never for long and never in vain for long."""
+"""Group commit: writes wait briefly for more writes, unless such waits keep being useless."""
 
 import pytest
 
@@ -20,9 +20,11 @@ from tests.simulation.plan import Faults
     ("answered", "have_come"),
     [
         ((1, 0), [(1, 5, True)]),  # a single client never waits
-        ((32, 32), [(32, 5, False), (57, 5, False), (58, 5, True)]),  # for most of the others
+        # It waits for most of the other clients.
+        ((32, 32), [(32, 5, False), (57, 5, False), (58, 5, True)]),
         ((10, 0), [(1, 5 + PATIENCE_MS, False), (1, 6 + PATIENCE_MS, True)]),
-        # A leader waits longer for a crowd at several replicas, not for few, nor for those of one.
+        # A leader waits longer only after many writes, and only if some came through other
+        # replicas.
         ((CROWD, 0, 1), [(1, 5 + LEADER_PATIENCE_MS, False), (1, 6 + LEADER_PATIENCE_MS, True)]),
         ((CROWD - 1, 0, 5), [(1, 6 + PATIENCE_MS, True)]),
         ((CROWD, 0, 0), [(1, 6 + PATIENCE_MS, True)]),
@@ -74,7 +76,8 @@ def test_a_successful_wait_makes_the_next_ones_likely_again():
     assert batching.suffices(9, 30)
     batching.answered(10, 0, 40)
     assert not batching.suffices(1, 40)
-    assert batching.suffices(1, 50)  # in vain again: the pause lasts one entry, as the first did
+    # A useless wait again: only the next wait is skipped, as at first.
+    assert batching.suffices(1, 50)
     for now_ms, is_paused in (60, True), (70, False):
         batching.answered(10, 0, now_ms)
         assert batching.suffices(1, now_ms) is is_paused
@@ -86,7 +89,7 @@ def test_a_successful_wait_makes_the_next_ones_likely_again():
         (10, 100, 20, False),
         (int(write_path.FAR_MS / write_path.FARTHER_MS) + 10, 100, 20, True),
         (100, write_path.SMALL_BYTES + 1, 20, False),  # large entries take long
-        (100, 100, 1, False),  # one quick answer shows that they are near, and only busy
+        (100, 100, 1, False),  # one quick answer shows that the peers are near, and only busy
     ],
 )
 def test_peers_that_always_acknowledge_late_count_as_far(count, size, last_ms, is_far):
@@ -117,12 +120,12 @@ def test_few_writes_follow_each_other_at_once_where_the_disk_takes_several():
     assert not batching.need_no_others(3, 0), "as many are expected back"
 
 
-# ------------------------------------------------------------------ where the others are far: 25 ms
+# ---------------------------------------------------------------------- peers that are 25 ms away
 WAY_MS = 25
 
 
 def move_apart(ensemble: ServedEnsemble) -> None:
-    """Every message takes as long as the others, and a disk takes no time to speak of."""
+    """Make every message between replicas take exactly 25 ms, and disks take almost no time."""
     ensemble.faults = Faults(delay_us=1000 * WAY_MS, disk_us=1)
     ensemble.random.expovariate = lambda share: 1 / share
 
@@ -133,7 +136,7 @@ def test_writes_wait_while_the_leaders_disk_is_at_the_entry_before_them(ensemble
     node = ensemble.node(leader)
     client = ensemble.client(leader)
     client.create("/before")
-    # So many entries show that the others are far.
+    # This many slow commits make the leader consider its peers far away.
     for _ in range(int(write_path.FAR_MS / write_path.FARTHER_MS) + 2):
         client.set("/before", b"")
         ensemble.run(100)
@@ -152,7 +155,10 @@ def test_writes_wait_while_the_leaders_disk_is_at_the_entry_before_them(ensemble
 
 
 def test_a_follower_of_the_first_release_is_told_by_the_leader_when_it_is_enough():
-    """Four messages, one after the other; for how many newer ones wait: see `test_hops`."""
+    """A write at a follower of coord 0.1 takes four message delays: it awaits the leader's commit.
+
+    `test_hops` has the numbers for later releases.
+    """
     ensemble = founded_by_the_first_release(older=(1, 2, 3))
     move_apart(ensemble)
     home = ensemble.followers[0]

@@ -1,4 +1,4 @@
-"""For how many messages between replicas, one after the other, a client waits with a request."""
+"""How many message delays between replicas a write or a sync takes, for each kind of quorum."""
 
 import pytest
 
@@ -25,7 +25,8 @@ def test_a_write_waits_for_the_expected_number_of_message_delays(
     places = {ensemble.first_leader: at_leader} | dict.fromkeys(ensemble.followers, at_follower)
     for place, messages in places.items():
         client = VirtualClient(ensemble, place)
-        client.run(overwrite, 1)  # it may be put together with what others have just begun
+        # The first write may be batched with writes that others have just begun.
+        client.run(overwrite, 1)
         assert client.run(overwrite, 2) == [messages * MESSAGE_MS] * 2
 
 

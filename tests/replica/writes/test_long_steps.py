@@ -1,4 +1,7 @@
-"""Long steps in an ensemble: the leader finishes them, and everybody is served meanwhile."""
+"""Work that takes many entries, such as deleting a large session's znodes or counting a quota.
+
+The leader finishes that work, and all clients are served meanwhile.
+"""
 
 from functools import partial
 from struct import pack
@@ -26,7 +29,7 @@ QUOTA = "/zookeeper/quota/a"
 
 
 def filled(*arguments, **plan):
-    """An ensemble, and a client of a follower that owns MANY znodes."""
+    """Return an ensemble, and a follower's client that owns `MANY` ephemeral znodes."""
     ensemble = ServedEnsemble.led(*arguments, budget=SMALL, **plan)
     owner = ensemble.client(ensemble.followers[0])
     owner.create("/a")
@@ -156,7 +159,7 @@ def test_costly_reads_with_short_replies_take_turns(is_behind_write):
     served = Served()
     client = served.attached()
     times = iter(range(1000))
-    served.clock = lambda: next(times)  # each takes 1 ms
+    served.clock = lambda: next(times)  # each read takes 1 ms
     if is_behind_write:
         client.create("/a")
     body = jute.encode(r.GetEphemeralsRequest("/none"))
@@ -263,7 +266,7 @@ def test_a_finished_count_makes_way_for_the_next_one():
 
 def test_a_costly_read_counts_even_if_it_fails(served, client):
     times = iter(range(1000))
-    served.clock = lambda: next(times)  # each takes 1 ms
+    served.clock = lambda: next(times)  # each read takes 1 ms
     for _ in range(100):
         client.send(OpCode.GET_CHILDREN, r.GetChildrenRequest("/none", watch=False))
     assert len(client.xids()) == ClientLimits().busy_ms

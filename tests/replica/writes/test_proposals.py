@@ -1,4 +1,4 @@
-"""The leader makes bounded entries of bundles."""
+"""The leader packs the replicas' batches of writes (bundles) into entries of bounded size."""
 
 import pytest
 

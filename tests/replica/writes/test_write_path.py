@@ -1,4 +1,4 @@
-"""Which path a replica's writes take, and when they leave."""
+"""Whether a replica forwards its writes or uses the fast path, and when it sends them again."""
 
 from types import SimpleNamespace
 
@@ -12,7 +12,7 @@ from coord.replica.writes.write_path import WritePath
 
 
 class WritingFollower:
-    """Replica 2, which follows replica 1 and has an uncommitted entry."""
+    """The `WritePath` of a fake replica 2, which follows replica 1 and has an uncommitted entry."""
 
     def __init__(self, window=0):
         self.node = SimpleNamespace(window=window, can_offer=False, commit_index=0, last_index=1)

@@ -1,0 +1,1 @@
+"""Tests of automatic leader placement, by preferred sites, round trips and packet loss."""

@@ -1,4 +1,4 @@
-"""An ensemble in memory whose replicas stand in sites with delays between them."""
+"""An in-memory ensemble whose replicas are in different sites, with network delays."""
 
 from itertools import permutations
 

@@ -1,4 +1,4 @@
-"""The choice of a successor, from sites and commit times."""
+"""Which replica should take over as leader, given preferred sites and measured commit times."""
 
 import math
 import random

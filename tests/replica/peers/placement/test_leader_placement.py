@@ -89,7 +89,7 @@ def test_latency_caused_by_a_busy_processor_triggers_no_leader_transfer():
 
 
 def log_of(ensemble, number):
-    """Return a list that gets the time in seconds and the text of each line of placement."""
+    """Return a list that collects a replica's log lines on leader placement, as (seconds, text)."""
     lines = []
     replica = ensemble[number].replica
     replica.placement._tell = lambda line: lines.append((replica.now_ms / 1000, line))
@@ -103,7 +103,7 @@ def test_a_leader_whose_links_never_fall_quiet_stays_logs_its_pauses_and_backs_o
     replica = ensemble[3].replica
     paused_ms = 0
     for _ in range(550):
-        ensemble.propose(3, 20_000)  # this ignores the pause
+        ensemble.propose(3, 20_000)  # a direct proposal ignores the leader's pause of writes
         ensemble.run(200)
         paused_ms += 200 * (replica.links.paused_until_ms > replica.now_ms)
     assert (ensemble.leader, ensemble.moves) == (3, 0)
@@ -246,7 +246,10 @@ def test_a_preferred_replica_that_keeps_crashing_gets_at_most_ten_hand_overs_an_
 
 @pytest.mark.parametrize("preferred", ["", "ABC"])
 def test_hand_overs_keep_no_dead_session_even_if_each_new_leader_gets_slow_links(preferred):
-    """Each election restarts the longest timeout, 40 s. The back-off soon outgrows that."""
+    """Each election restarts a session's timeout, so endless hand-overs would keep it alive.
+
+    The back-off between hand-overs soon exceeds the longest timeout, 40 s.
+    """
     ensemble = Sites(preferred=preferred, delays={})
     client = WakingClient(ensemble[ensemble.leader])
     client.send_frame(jute.encode(ConnectRequest(0, 0, 40_000, 0, b"", None)))

@@ -1,4 +1,4 @@
-"""A link is faulty or clean only on evidence that chance and load do not produce."""
+"""A link counts as faulty or clean only on enough evidence of packet loss, or of its absence."""
 
 import random
 

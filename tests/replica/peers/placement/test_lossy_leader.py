@@ -9,7 +9,7 @@ from tests.replica.peers.placement.sites import TWO_SITES, Sites
 pytestmark = pytest.mark.costly
 
 HEAVY_FIRST = "weighted 1=3 2=1 3=1 R=3"
-"""Replica 1 is a quorum by itself."""
+"""Quorums in which replica 1 alone is a replication quorum."""
 
 
 class Lossy(Sites):
@@ -20,7 +20,7 @@ class Lossy(Sites):
         self.network.lose_packets(some, others or self.replicas, share)
 
     def hands_over(self, within_s=40):
-        """Return the next leader."""
+        """Wait for the one hand-over that packet loss causes, and return the new leader's id."""
         before = self.leader
         self.until(lambda: self.leader not in (None, before), 1000 * within_s)
         assert self.moves == self.counts["hand-over for loss"] == 1
@@ -187,7 +187,10 @@ def test_loss_between_two_sites_moves_the_leader_at_most_once(sites, preferred, 
 
 
 def run_older_release(ensemble, number):
-    """Let a replica's probes and replies carry its losses, but no findings."""
+    """Make a replica's probes and probe replies look like those of an older release.
+
+    They still report packet loss, but no longer say whether a link was found clean or faulty.
+    """
     carry = ensemble.network.carry
 
     def without_findings(frame):

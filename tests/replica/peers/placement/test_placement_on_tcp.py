@@ -117,7 +117,8 @@ def test_writes_that_fill_the_leaders_links_cause_no_hand_over(monkeypatch):
     async def story(run):
         leader, site = run.world.leader, run.leader_site
         run.change_lines(site, mbit=6, delay_us=10 * MS)
-        run.write(site, 10, per_second=5)  # shows the distance, so that entries overlap
+        # Lets the leader measure its round trips, so that it overlaps entries.
+        run.write(site, 10, per_second=5)
         await trio.sleep(15)
         for each in "ABC":
             run.write(each, 32 << 10, per_second=7.8, at_once=40)

@@ -1,4 +1,4 @@
-"""How long a leader pauses the writes to look for packet loss."""
+"""How long a leader pauses writes, so that it can probe its idle links for packet loss."""
 
 import pytest
 
@@ -17,7 +17,10 @@ ROUND_TRIP_MS = 40
     [((), 6, False), ((0, 7), 6, False), ((6,), 20, False), ((6, 15), 15, True), ((1, 3), 3, True)],
 )
 def test_a_pause_ends_after_six_quiet_rounds_unless_one_was_late(late, quiet_rounds, shows_loss):
-    """Round 0 travels behind the last writes, so it is not quiet."""
+    """A round is one probe and its reply; a late reply suggests a lost packet.
+
+    Round 0 travels behind the last writes, so it does not count as quiet.
+    """
     transport = FakeTransport()
     links = Links(known(1), pytest.fail)
     links.ready[PEER] = Link(transport, PEER)

@@ -1,6 +1,7 @@
-"""A leader whose links alone trickle is replaced. If all links are slow, it stays.
+"""A leader is replaced if only its own links are too slow for the writes (they *trickle*).
 
-Whole replicas and the real client run on simulated TCP. No holder may lose its lock meanwhile.
+If all links are slow, the leader stays. Complete replicas and the real client run on simulated TCP.
+No holder may lose its lock meanwhile.
 
 These cases are no general promise. On lines of 0.6 Mbit/s, an idle holder has lost its lock, and a
 late hand-over has made a write four times slower. If a single follower forwards the large write,
@@ -31,7 +32,10 @@ class PatientPlan(LivenessPlan):
 
 
 class NarrowRun(LivenessRun):
-    """The links of the leader, or all links, become narrow. Then a client of it writes 900 kB."""
+    """A simulation that limits the bandwidth of the leader's links, or of all replicas' links.
+
+    A client of the leader then writes 900 kB.
+    """
 
     linger_s = 0
 
@@ -43,7 +47,7 @@ class NarrowRun(LivenessRun):
         self._mbit = mbit
         self._are_all_narrow = are_all_narrow
         self.led_s = math.inf
-        """For how long the leader has stayed in office."""
+        """How many seconds the leader stayed in office after the write began; inf if to the end."""
         self.write_s = 0.0
 
     async def _inject(self, nursery):
@@ -99,7 +103,7 @@ def test_a_leader_stays_if_all_links_trickle_and_sends_the_write_once(layout, mb
 
 
 class LaggingSiteRun(NarrowRun):
-    """Only the leader's links to one other site of A and B become narrow."""
+    """A simulation in which only the leader's links to one other site, A or B, become slow."""
 
     linger_s = 10
 
