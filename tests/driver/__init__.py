@@ -1,0 +1,1 @@
+"""Tests of `coord.driver`, a replica's I/O: its loop, its start and stop, and its warnings."""

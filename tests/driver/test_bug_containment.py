@@ -1,4 +1,4 @@
-"""Internal errors are logged once, and end no more than they must."""
+"""A replica logs an internal error once, and survives it unless its storage is damaged."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Chores are done when they are due, and more seldom while the replica is idle."""
+"""A replica's periodic jobs (chores) run when due, and less often while it is idle."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.driver.disk.checkpoints import HeldJobs
 
 
 def times_done(wait_s, is_idle):
-    """When a chore is done in five seconds with a round every 100 ms."""
+    """Return the times, in ms, at which a periodic job runs during 5 s of rounds 100 ms apart."""
     done = []
     chores = Chores(lambda: done.append(now_ms) or wait_s, lambda: 0.1)
     for now_ms in range(0, 5000, 100):

@@ -44,7 +44,10 @@ def test_a_replica_notices_when_hung_disks_stop_the_commits(at, hung):
 
 @pytest.mark.parametrize("at", ["leader", "follower"])
 def test_writes_that_the_leader_cannot_append_count_as_stalled(at):
-    """The followers commit all that the hung leader holds, but cannot elect without it."""
+    """The leader's disk hangs, so it soon appends no more entries.
+
+    The followers have committed all that it has appended, and cannot elect a leader without it.
+    """
     ensemble = ServedEnsemble.led(3, "simple L=3 R=1")
     watched = Watched(ensemble, at)
     client = ensemble.client(ensemble.followers[0])
@@ -57,7 +60,10 @@ def test_writes_that_the_leader_cannot_append_count_as_stalled(at):
 
 
 def test_a_replica_that_loses_the_others_soon_reports_no_stall_any_more():
-    """They may have gone on without it."""
+    """A replica that has lost its peers stops reporting that commits stall.
+
+    It cannot know: the other replicas may have resumed committing without it.
+    """
     ensemble = ServedEnsemble.led(3)
     watched = Watched(ensemble, "leader")
     client = ensemble.client(ensemble.leader)
@@ -106,7 +112,7 @@ def test_a_replica_that_hears_only_a_failing_candidate_soon_reports_no_stall_any
 
 @pytest.mark.costly
 def test_short_pauses_of_the_leader_do_not_hide_a_stall():
-    """Each pause ends all leases, but is too short for an election."""
+    """Each pause of the leader ends all leases, but is too short to cause an election."""
 
     async def story(run):
         world = run.world
@@ -152,7 +158,7 @@ def test_a_wrong_mtu_is_a_lasting_stall_only_if_one_leader_after_another_fails(
             verdicts.append(any(stall.is_there for stall in stalls))
         world.tcp.pass_long_packets()
 
-    # With TLS, no handshake ends and nobody serves.
+    # With TLS, no handshake would complete, and no replica would serve.
     Story(story, has_tls=False, election_ms=election_ms).to_the_end()
     if wrong_mtu == "everywhere":
         noticed_within_s = 40 if election_ms == 1000 else 100

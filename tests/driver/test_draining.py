@@ -1,4 +1,7 @@
-"""A planned stop of real replicas, in virtual time."""
+"""A planned stop: a replica hands over its leadership and gradually disconnects its clients.
+
+Complete replicas run in memory, in virtual time.
+"""
 
 from collections import Counter
 
@@ -57,7 +60,7 @@ class Stop:
 
 
 async def terminate(*stops, after_200_ms=lambda: None):
-    """Signal these replicas together, and run their ensemble until all of them have ended."""
+    """Stop these replicas at once, as SIGTERM does, and run the ensemble until all have ended."""
     async with trio.open_nursery() as nursery:
         for stop in stops:
             nursery.start_soon(stop.run)
@@ -118,7 +121,10 @@ def test_a_client_that_comes_back_during_the_drain_is_turned_away_once_at_most(a
 
 @pytest.mark.parametrize("moves_share", [0, 0.6])
 def test_the_drain_spares_a_group_only_if_most_of_its_clients_come_back(moves_share):
-    """The oldest clients are those that come back, so the drain must not judge by them."""
+    """A draining replica stops disconnecting clients if most have no other replica to go to.
+
+    Here the oldest clients are those that come back, so the drain must not sample only them.
+    """
     ensemble = led()
     own, other = ensemble.followers
     stop = Stop(ensemble, own, 4 * SAMPLE_CLIENTS)

@@ -1,4 +1,4 @@
-"""Which of the loop's time counts as late."""
+"""Which delays of a replica's loop count as time in which the host did not run the process."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The replica's loop hears when another task has work."""
+"""The replica's loop is notified when another Trio task becomes runnable."""
 
 import trio
 import trio.testing

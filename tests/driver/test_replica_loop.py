@@ -1,4 +1,4 @@
-"""When the loop waits and pauses, with a poller and a replica that do nothing by themselves."""
+"""When a replica's loop sleeps, polls or yields to other tasks. Poller and replica are fakes."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -16,7 +16,7 @@ TICK_MS = 25
 
 
 class GatheringReplica:
-    """Awaits more writes until its fourth round."""
+    """A fake replica that waits for more writes to batch until its fourth round."""
 
     applied = None
     can_go_on = False
@@ -50,7 +50,7 @@ def loop_of(replica):
 
 
 async def test_output_of_a_tick_is_sent_before_the_next_tick():
-    """The loop sleeps only when no write waits for others: no socket would wake it for that."""
+    """The loop does not sleep while a write waits to be batched: no socket would wake it."""
     replica = GatheringReplica()
     loop = loop_of(replica)
 
@@ -69,7 +69,10 @@ async def test_output_of_a_tick_is_sent_before_the_next_tick():
 async def test_a_busy_loop_pauses_more_often_while_another_task_has_work(
     monkeypatch, has_work, tick_ms, linger_s, busy_ms
 ):
-    """Each round takes 1 ms and finds input. The first 100 ms belong to the start."""
+    """The loop yields to other Trio tasks about every 10 ms if they have work, else every 40 ms.
+
+    In this test each round takes 1 ms and finds input. The first 100 ms belong to the start.
+    """
     replica = GatheringReplica()
     paused = []
     lingered = []

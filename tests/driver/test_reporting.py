@@ -1,4 +1,4 @@
-"""The warnings about a replica's file, certificates, disk and clock."""
+"""The warnings that a replica logs about its configuration file, certificates, disk and clock."""
 
 import os
 import time
@@ -33,7 +33,7 @@ DIFFERS = (
 
 @pytest.fixture(autouse=True)
 def _clock_stands(monkeypatch):
-    """A stall of the machine must not make a trouble last."""
+    """Freeze the monotonic clock, so that a slow test machine cannot cause a timed warning."""
     monkeypatch.setattr(time, "monotonic", lambda: 1000.0)
 
 
@@ -43,7 +43,7 @@ def config(quorums, peer="p"):
 
 
 def narrated(quorums, peer="p"):
-    """A replica of an ensemble that is not founded yet, and what is told of it."""
+    """Return an ensemble that is not founded yet, a `Reporter` of replica 1, and its log lines."""
     ensemble, lines = ServedEnsemble(2), []
     file = config(quorums, peer)
     reporter = Reporter(ensemble[1].replica, file, ServiceManager({}), lines.append)
@@ -117,7 +117,7 @@ async def test_expiring_and_changed_certificates_are_logged(
 
 @pytest.mark.parametrize("disk", ["_log_disk", "_tree_disk"])
 def test_a_hung_disk_and_a_wrong_clock_are_logged_once_they_have_lasted(disk):
-    ensemble, reporter, lines = narrated("majority")  # whose clocks are some years behind
+    ensemble, reporter, lines = narrated("majority")  # the simulated clocks are some years behind
     ensemble.run(2000)
     for is_writing, lasted_s, told, left in ((True, 1, 0, 0), (True, 11, 2, 2), (False, 11, 3, 1)):
         hang = getattr(reporter, disk)

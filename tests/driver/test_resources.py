@@ -1,4 +1,4 @@
-"""What is asked of the system: room on the disk, and memory that it gets back."""
+"""A replica's use of system resources: free disk space, returning memory, and open files."""
 
 import gc
 import weakref
@@ -17,7 +17,7 @@ TIB = 1 << 40
 
 
 def stored(path, file_space):
-    """A storage that has only its figures."""
+    """Return a fake `Storage` that has only the sizes which `DiskSpace` reads."""
     tree = SimpleNamespace(file=SimpleNamespace(reusable_bytes=7), unflushed_bytes=5)
     folder = SimpleNamespace(path=path)
     log = SimpleNamespace(reusable_bytes=3 * MIB)
@@ -79,7 +79,7 @@ def test_a_disk_with_little_room_is_looked_at_more_often(tmp_path, monkeypatch):
 
 
 def test_a_file_that_cannot_grow_is_as_a_full_disk(tmp_path):
-    """Where a process may use few addresses, the tree's file ends before its volume does."""
+    """With a small address space, the tree's file reaches its map size before the volume fills."""
     room = look(tmp_path, file_space=(64 * MIB, MIB))
     assert room.is_short
     assert (room.data.space.total_bytes, room.data.space.free_bytes) == (64 * MIB, MIB)
@@ -91,7 +91,7 @@ PIECES = 400
 
 def test_free_memory_below_a_used_block_is_returned_to_the_system(monkeypatch):
     monkeypatch.setattr(resources, "monotonic", lambda: 0.0)
-    trim()  # what other tests have left would be used first
+    trim()  # otherwise the memory that other tests have freed would be used first
     memory = MemoryTrimmer()
     before = own_bytes()
     pieces = []
@@ -100,7 +100,7 @@ def test_free_memory_below_a_used_block_is_returned_to_the_system(monkeypatch):
         pieces.append(b"x" * PIECE_BYTES)
         kept.append(b"x" * 1000)
     assert own_bytes() > before + PIECES * PIECE_BYTES // 2
-    memory.trim_if_grown()  # in vain: it is in use
+    memory.trim_if_grown()  # frees nothing: the memory is in use
     pieces.clear()
     memory.trim_if_grown()
     assert own_bytes() < before + WORTH_BYTES
@@ -108,7 +108,7 @@ def test_free_memory_below_a_used_block_is_returned_to_the_system(monkeypatch):
 
 
 class GrowingProcess:
-    """Takes so much memory; to give some of it back takes a moment."""
+    """A fake process with a memory size and a clock. Each return of memory takes it 10 ms."""
 
     def __init__(self) -> None:
         self.taken = 100 << 20

@@ -13,7 +13,7 @@ PATIENCE = f"EXTEND_TIMEOUT_USEC={PATIENCE_S}000000"
 
 @pytest.fixture(params=["", "@"])
 def manager(request, tmp_path):
-    """Listens at a file's address, or at an abstract one."""
+    """A fake systemd: a notification socket, at a file's path or at an abstract address."""
     address = f"{request.param}{tmp_path}/notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         sock.bind(address.replace("@", "\0"))

@@ -1,4 +1,4 @@
-"""When a replica calls itself starved, or its disk slow."""
+"""When a replica reports that it lacks processor time, or that its disk is slow."""
 
 import pytest
 

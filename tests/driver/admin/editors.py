@@ -1,4 +1,4 @@
-"""An editor who posts to the console of a replica in memory."""
+"""Helpers to post edits to the web console of an in-memory replica."""
 
 import json
 from base64 import b64encode
@@ -22,7 +22,7 @@ from tests.replica.ensemble import ServedEnsemble
 
 
 class PostingEditor:
-    """Posts as bob to the console of a follower, while the ensemble and Trio's clock advance."""
+    """Posts edits as the user bob to a follower's console, and advances the clocks meanwhile."""
 
     def __init__(self, clock, history):
         self.ensemble = ServedEnsemble.led(3)
@@ -72,7 +72,7 @@ class PostingEditor:
 
 @pytest.fixture
 def jobs(monkeypatch):
-    """The jobs that were asked for. Each returns `jobs.result`, and starts no process."""
+    """Replace the console's subprocess: each job is appended to `all`, and returns `result`."""
 
     async def run(job, _turn):
         asked.all.append(job)

@@ -1,4 +1,4 @@
-"""What an editor's posts do to a replica in memory, and how they are refused."""
+"""What edits through the web console do to an in-memory replica, and when they are refused."""
 
 import json
 import math
@@ -121,7 +121,7 @@ async def test_a_delete_removes_the_subtree_that_its_preview_has_listed(editor):
 
 
 def just_before(monkeypatch, wanted, action):
-    """Have something happen between the console's checks and one of its requests."""
+    """Run `action` just before the console sends a request with the opcode `wanted`."""
     call = ConsoleSession.call
 
     def late_call(session, opcode, *arguments):

@@ -1,4 +1,4 @@
-"""The differences and histories that the console computes in a process of its own."""
+"""The diffs and znode histories that the web console computes in a subprocess."""
 
 import io
 import json

@@ -15,7 +15,7 @@ from tests.storage.samples import persist, snapshot_named
 
 @contextmanager
 def checkpointing(path):
-    """The checkpointer of the storage in a folder."""
+    """Open the storage in a folder, and yield a `Checkpointer` for it, with a real thread."""
     with (
         closing(Storage.open(path, 1)) as storage,
         closing(Poller()) as poller,
@@ -25,7 +25,7 @@ def checkpointing(path):
 
 
 def install_tree(checkpointer):
-    """Receive and install a tree that stands at entry 50."""
+    """Install an empty snapshot of entry 50, as if another replica had sent it."""
     storage, point = checkpointer._storage, LogPosition(50, 1, 7)
     name, target = storage.begin_import()
     target.finish(Checkpoint(point))
@@ -34,7 +34,7 @@ def install_tree(checkpointer):
 
 
 class HeldJobs(list):
-    """A tree writer that works only when the test lets it."""
+    """A fake writer thread: it queues the submitted jobs until the test calls `run`."""
 
     def submit(self, job, done):
         self.append((job, done))
@@ -59,7 +59,10 @@ def apply(checkpointer, size):
 
 
 def advance(checkpointer, now_ms=0):
-    """Do one round, in which entry N is in log write N. Return whether a commit waits."""
+    """Give the checkpointer one round. Return whether it has queued a job for its thread.
+
+    The round assumes that entry N was stored by log write number N.
+    """
     index = checkpointer.applied_index
     checkpointer.keep(now_ms, index, LogPosition(index, 1, 1), b"")
     return bool(checkpointer._writer)

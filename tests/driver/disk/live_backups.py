@@ -16,7 +16,7 @@ from tests.storage.survivors import StoredReplica
 
 
 class ManualCheckpointer:
-    """The tree of a replica, flushed when it is told to."""
+    """A fake `Checkpointer` for `LiveBackups`. Only the test writes the tree's checkpoints."""
 
     def __init__(self, replica: StoredReplica) -> None:
         self.replica = replica
@@ -48,7 +48,7 @@ class ManualCheckpointer:
 
 
 def offering(folder, settings, script):
-    """A replica that has run a script and offers backups; it ends with the test."""
+    """Yield a replica on real storage that has run `script` and serves backups; then close it."""
     made = StoredReplica(folder, settings)
     grant(made.server.machine, backups=LiveBackups(ManualCheckpointer(made)))
     made.run(script)
@@ -59,7 +59,7 @@ def offering(folder, settings, script):
 
 @pytest.fixture
 def guarded(tmp_path):
-    """One with a super user."""
+    """A replica that serves backups, and has a super user and the protected znode /secret."""
     yield from offering(tmp_path / "guarded", SETTINGS, "create /secret x digest:ann:hash:31")
 
 
@@ -68,7 +68,7 @@ def entries(replica, after):
 
 
 class NearClient:
-    """A client of a replica in this process."""
+    """A fake client for `coord backup --follow`, which calls a replica in this process directly."""
 
     def __init__(self, replica):
         self._requests, self._replica = self, replica
@@ -78,7 +78,7 @@ class NearClient:
         return self._replica.connection(1).ask(kind, request)
 
     async def exchange_all(self, requests):
-        """All of them are lost."""
+        """Drop the requests: this fake answers none of them."""
 
     async def sync(self, path):
         pass
@@ -91,7 +91,7 @@ class FlushingClient(NearClient):
 
 @pytest.fixture
 def backup_writer(guarded, tmp_path):
-    """An empty folder for the backups of `guarded`."""
+    """A `FollowedWriter` on an empty folder. Also logs in at `guarded` as the super user."""
     guarded.run("auth digest super:test")
     with closing(FollowedWriter(tmp_path / "kept")) as opened:
         yield opened
@@ -103,5 +103,5 @@ def offer(servers, replica, backups):
 
 
 def replica_of(zk):
-    """The replica of the test kit that a client is connected to."""
+    """Return the id of the test kit's replica that a client is connected to."""
     return zk._requests.loop.servers.reached[1]

@@ -1,4 +1,4 @@
-"""Trees that are received, flushed and sent, and how much of the log is kept beside them."""
+"""`Checkpointer`: when it writes checkpoints, and how it serves snapshots and log entries."""
 
 from contextlib import closing
 
@@ -35,7 +35,10 @@ def checkpointer(tmp_path, monkeypatch):
 
 
 def test_a_reader_of_the_log_learns_at_once_of_the_gap_that_a_snapshot_leaves(checkpointer):
-    """Or a followed backup would lack all of that until somebody writes again."""
+    """After a snapshot is installed, a read of the entries that it replaced fails at once.
+
+    Otherwise a followed backup would lack those writes, unnoticed, until the next write.
+    """
     install_tree(checkpointer)
     assert checkpointer.entries(50, 1 << 20) == []
     with pytest.raises(IndexError):
@@ -50,7 +53,7 @@ def test_a_large_tree_is_scrubbed_in_slices_before_it_is_flushed_or_sent(tmp_pat
         write_checkpoint(storage.tree, position_after(flushed), b"")
     with checkpointing(tmp_path) as checkpointer:
         slices = 0
-        while checkpointer._checkpoint is None:  # it is due
+        while checkpointer._checkpoint is None:  # a checkpoint is due, but waits for the scrub
             assert checkpointer._storage.tree.share() is None
             goes_on = checkpointer.keep(10**9, 0, position_after(applied), b"")
             assert goes_on == checkpointer.is_scrubbing
@@ -230,7 +233,10 @@ def test_a_reader_of_the_log_gets_no_entry_that_may_be_uncommitted(held):
 
 
 def test_a_reader_of_the_log_gets_applied_entries_that_the_disk_has_not_stored(held):
-    """The disk hangs, and still has a deposed leader's entry 2. Entry 4 may be uncommitted."""
+    """The disk hangs and still has a deposed leader's entry 2, so entries come from memory.
+
+    Entry 4 may be uncommitted, and is not returned.
+    """
     stored = history(2)
     held._storage.log.write([persist(*stored)])
     unstored = history(3, after=position_after(stored[0]), epoch=2)

@@ -1,4 +1,4 @@
-"""A replica notices each of its files that goes while it runs."""
+"""A running replica notices when one of its files is removed, emptied or replaced."""
 
 import shutil
 from contextlib import closing

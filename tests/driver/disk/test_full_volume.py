@@ -1,4 +1,4 @@
-"""A replica that a full volume has stopped waits for room, but not for long."""
+"""A replica that a full volume has stopped waits up to 30 s for free space."""
 
 from math import inf
 from pathlib import Path
@@ -26,7 +26,7 @@ async def test_the_wait_ends_when_the_reserve_is_free_or_after_30_s(
 
 
 async def test_free_space_that_cannot_be_written_is_no_room(autojump_clock):
-    """As under a quota, or without inodes."""
+    """A volume can show free space and still refuse writes, as under a quota or without inodes."""
     lines = []
     assert not await await_room(Path("/proc/self"), "no room", lines.append)
     assert lines[0].text.startswith("no room. The volume /proc has")

@@ -1,4 +1,7 @@
-"""Backups of a tree that is served: who may take one, and whose turn it is."""
+"""Backups from a running replica: who may take one, one at a time, and `coord backup --follow`.
+
+In these tests, a *follower* is the process of `coord backup --follow`, not a replica.
+"""
 
 import sys
 from contextlib import asynccontextmanager, closing
@@ -56,7 +59,7 @@ def ask(replica, number, client=1):
 
 
 def taken(replica, client=1):
-    """Take a whole backup; how many pieces it had."""
+    """Fetch a whole backup, and return the number of its pieces."""
     reading, number = BackupReader(), 0
     while not reading.is_complete:
         reading.take(ask(replica, number, client))
@@ -65,20 +68,21 @@ def taken(replica, client=1):
 
 
 async def test_a_client_takes_a_backup_piece_by_piece(replica):
-    with pytest.raises(BadArguments):  # who comes from another replica begins anew
+    with pytest.raises(BadArguments):  # a client that comes from another replica has to begin anew
         ask(replica, 5)
     replica.run("; ".join(f"create /{name} {'x' * 100_000}" for name in "cdef"))
     replica.flush()
     behind = taken(replica)
-    with pytest.raises(BadArguments):  # a client does not know where the end is
+    with pytest.raises(BadArguments):  # a client cannot know which piece is the last
         ask(replica, behind)
-    again = {ask(replica, number) for number in range(1, behind)}  # their replies were lost
+    again = {ask(replica, number) for number in range(1, behind)}  # as if their replies were lost
     assert len(again) == behind - 1 > 2
 
 
 async def test_a_backup_holds_all_that_was_applied_when_it_was_requested(replica, autojump_clock):
     replica.run("create /c x")
-    for is_scrubbing in (True, True, False):  # a large tree takes its time after a start
+    # The scrub of a large tree takes a while after a start.
+    for is_scrubbing in (True, True, False):
         replica.server.machine._view.access.backups._checkpointer.is_scrubbing = is_scrubbing
         assert ask(replica, 0) is None
         await trio.sleep(DATA_WITHIN_S - 1)
@@ -139,7 +143,11 @@ async def test_the_super_user_may_follow_the_log_from_any_place_that_it_has(repl
 
 
 async def test_a_follower_learns_up_to_which_time_it_has_all_writes(guarded, autojump_clock):
-    """Who asks for the same again, as where its disk is full, has not."""
+    """The replica tracks up to which time `coord backup --follow` has stored all writes.
+
+    That time does not advance if the command asks for the same entries again, as it does when its
+    disk is full.
+    """
     times = iter(range(1, 9))
     backups, told = LiveBackups(ManualCheckpointer(guarded), clock=times.__next__), []
     for after in (0, 0, 3, 3, 3, 3, 4, 99):
@@ -149,12 +157,12 @@ async def test_a_follower_learns_up_to_which_time_it_has_all_writes(guarded, aut
             guarded.run("create /b x")
     assert told == [0, 0, 1, 2, 3, 3, 4, 4]
     backups._checkpointer.stuck_index = 4
-    guarded.run("create /c x")  # which the disk has not taken, so nobody can read it here
+    guarded.run("create /c x")  # the disk has not stored this entry, so the replica cannot serve it
     for _ in range(25):
         assert not backups.entries(4).entries
         await trio.sleep(DATA_WITHIN_S / 24)
     assert backups.followed_until_s == 5
-    with pytest.raises(OperationTimeout):  # the others have it
+    with pytest.raises(OperationTimeout):  # the client should try another replica
         backups.entries(4)
 
 
@@ -180,12 +188,12 @@ async def test_a_follower_finds_the_log_that_grew_during_its_backup(guarded):
     room.log.is_filling = True
     assert checkpointer.trim_to() > begun, "to refuse writes costs more"
     room.log.is_filling = False
-    write()  # a reader who is not there by now is slower than the writers
+    write()  # a reader that has not caught up by now is slower than the writers
     assert checkpointer.trim_to() > begun + written
 
 
 async def test_a_follower_keeps_its_backups_though_clocks_differ(guarded, tmp_path, autojump_clock):
-    """This replica's clock is years behind: each backup seems to be older than any day."""
+    """The replica's clock is years behind, so each backup looks years old. None may be removed."""
     guarded.run("auth digest super:test")
     backup_writer = FollowedWriter(tmp_path / "kept")
     with trio.move_on_after(100):
@@ -198,9 +206,10 @@ async def test_a_follower_keeps_its_backups_though_clocks_differ(guarded, tmp_pa
 async def test_a_follower_that_is_too_slow_keeps_its_old_backups(
     guarded, tmp_path, autojump_clock, ensembles
 ):
-    """The log is gone each time that it comes back from a backup, as while others write much.
+    """Each time `coord backup --follow` finishes a backup, the next entries are already trimmed.
 
-    What an ensemble wrote last is kept, too, when another one takes its place.
+    That happens under heavy writes. The backups that bridge these gaps must not displace the old
+    ones. The last backup of an ensemble is also kept when another ensemble replaces it.
     """
     guarded.run("auth digest super:test")
     backup_writer, gone = FollowedWriter(tmp_path / "kept"), iter(range(9))
@@ -229,7 +238,7 @@ async def test_a_follower_that_is_too_slow_keeps_its_old_backups(
 
 
 class Mending:
-    """A follower whose folder has a backup and ten writes; then something happens to its files."""
+    """Runs `coord backup --follow` in this process, for tests that damage its folder's files."""
 
     def __init__(self, replica, folder):
         self.replica, self.folder = replica, folder
@@ -417,7 +426,7 @@ async def test_a_slow_client_keeps_its_turn_and_one_that_has_gone_leaves_nothing
     replica.flush()
 
     async def abandon(backups):
-        for number in (0, 1, 0, 1):  # it begins again once
+        for number in (0, 1, 0, 1):  # the client restarts its backup once
             assert ask(replica, number)
             await trio.sleep(IDLE_S - 1)
             backups.close_abandoned()

@@ -27,14 +27,14 @@ def checkpointer(tmp_path, monkeypatch):
         # A quarter of this tree is as much as the volume has.
         (1 << 19, 4 * GIB, GIB // module.LOG_VOLUME_SHARE >> 19, module.SEGMENT_BYTES >> 19),
         (1 << 17, 0, module.LOG_KEPT_BYTES >> 17, module.SEGMENT_BYTES >> 17),
-        # Of a large tree a share is kept, which is less to send than the tree.
+        # For a large tree, the log keeps a share of the tree's size, which is less to send.
         (1 << 19, LARGE, int(LARGE * module.LOG_KEPT_SHARE) >> 19, module.SEGMENT_BYTES >> 19),
         (100, LARGE, LARGE // module.ENTRY_WORTH_BYTES, module.SEGMENT_ENTRIES),
         (2 * module.SEGMENT_BYTES, 0, module.LOG_KEPT_BYTES // (2 * module.SEGMENT_BYTES), 1),
     ],
 )
 def test_the_log_is_trimmed_in_segments(checkpointer, size, tree_size, kept, segment):
-    # Nothing below is needed for a restart.
+    # The checkpoint is ahead of all entries, so a restart needs none of them.
     write_checkpoint(checkpointer._storage.tree, LogPosition(10**9, 1, 1), b"")
     segments = []
     for index in range(1, kept + 5 * segment + 1):

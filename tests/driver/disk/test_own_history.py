@@ -68,7 +68,7 @@ async def answer_of(queries, path):
 
 
 def with_free(free_bytes):
-    """A volume with a reserve of 32 MiB, and many free pages in the tree's file."""
+    """Return the `Space` of a volume with a 32 MiB reserve, whose tree has many free pages."""
     return Space(256 * MIB, free_bytes, 150 * MIB, 0)
 
 

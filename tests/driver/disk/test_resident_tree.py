@@ -1,4 +1,7 @@
-"""A large tree is read back or warned of. `python -m tests.machines guest` uses real limits."""
+"""A replica reads a large tree back into the page cache, or warns that memory is too small.
+
+These tests fake the memory. `python -m tests.machines guest` uses real limits.
+"""
 
 import errno
 import os
@@ -26,7 +29,7 @@ PLENTY = Memory(1024 * MIB, 1024 * MIB)
 
 
 class Kernel:
-    """Has some memory, and the cache of one file, which is evicted at first."""
+    """A fake kernel for `ReadBack`: its memory, and one file's page cache, empty at first."""
 
     def __init__(self, path):
         self.path = path
@@ -121,7 +124,7 @@ def test_a_step_reads_its_piece_of_the_file(tmp_path):
 
 
 class Host:
-    """Has some memory, and a replica's tree."""
+    """A `ResidentTree` on real storage, on a fake host whose memory the test sets."""
 
     def __init__(self, storage):
         self.storage = storage
@@ -130,7 +133,7 @@ class Host:
         self.tree = ResidentTree(storage, self.lines.append, lambda: self.memory())
 
     def keep_znodes(self, count):
-        """Leave that many znodes of nearly 1 MiB in the tree, and look at it."""
+        """Make the tree hold `count` znodes of 900 kB, then let `ResidentTree` check its size."""
         tree = self.storage.tree
         if not tree.get(b"/"):
             plant(tree)

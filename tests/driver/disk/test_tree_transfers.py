@@ -1,4 +1,4 @@
-"""Snapshots on their way between a replica's tree and its peers."""
+"""The disk side of sending and receiving snapshots: abandoned imports, and disk errors."""
 
 from operator import methodcaller
 from types import SimpleNamespace
@@ -51,7 +51,7 @@ def test_a_received_tree_that_is_not_needed_is_removed(held, tmp_path):
 
 @pytest.mark.parametrize("step", [methodcaller("feed", b"", print), methodcaller("finish", print)])
 def test_a_disk_error_during_a_transfer_is_not_taken_for_a_damaged_chunk(step):
-    """Else the transfer would restart for ever."""
+    """A disk error is raised, because treating it as damage would restart the transfer for ever."""
 
     def fail(*_chunk):
         raise DiskFull("no room")

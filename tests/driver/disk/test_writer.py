@@ -1,4 +1,4 @@
-"""The thread for jobs that wait for the disk."""
+"""`Writer`, the thread that runs blocking disk jobs for a replica's loop."""
 
 import os
 import select
@@ -15,7 +15,7 @@ from tests.support.descriptors import readable
 
 
 class Bulk:
-    """Stands for a checkpoint, with the megabytes of changes that it writes."""
+    """A stand-in for a checkpoint, which holds megabytes of changes and must be freed."""
 
     def commit(self) -> "Bulk":
         return self
@@ -60,7 +60,7 @@ def test_the_result_of_a_job_is_delivered_in_the_loop():
 
 @pytest.fixture(params=[(), ("epoll",), ("eventfd",), ("epoll", "eventfd")], ids=str)
 def writing(request):
-    """A poller and a writer, on a system that lacks some of Linux's calls."""
+    """A `Poller` and a `Writer`, in variants that simulate a system without epoll or eventfd."""
     with pytest.MonkeyPatch.context() as patch:
         for name in request.param:
             patch.delitem(vars(select if name == "epoll" else os), name, raising=False)
@@ -72,7 +72,7 @@ def writing(request):
 
 def test_every_result_is_delivered_in_order(writing):
     poller, writer = writing
-    count, results = 10_000, []  # more rings than a pipe takes
+    count, results = 10_000, []  # more wake-ups than fit into a pipe
     for number in range(count):
         writer.submit(partial(int, number), results.append)
         while writer.busy > (count - 1 - number) % 4:

@@ -1,0 +1,1 @@
+"""Tests of a replica's sockets: listeners, TLS, client connections and links to peers."""

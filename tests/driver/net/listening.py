@@ -1,4 +1,4 @@
-"""A replica's listeners on loopback, and peers that say hello to them."""
+"""Helpers to open a replica's real listeners on loopback, and to connect to them as a peer."""
 
 import socket
 from contextlib import asynccontextmanager
@@ -28,11 +28,11 @@ PLAIN, ACCEPT, WANT, NEED = STEPS = (None, "accept", "want", "need")
 
 @attrs.define
 class Linked:
-    """What the listeners ask of a replica; it notes the links that were lost."""
+    """A fake replica for `Listeners`: it completes handshakes, and records the lost links."""
 
     links: Links
     node: SimpleNamespace
-    """Consensus, which says no more of the members than the file does."""
+    """A fake consensus node without a configuration, so addresses come from the file alone."""
     lost: list[Link] = attrs.Factory(list)
     clients: Clients = attrs.Factory(lambda: Served().clients)
 
@@ -47,7 +47,7 @@ class Linked:
 
 @attrs.frozen
 class Opened:
-    """The listeners of one of two replicas."""
+    """The open listeners of one replica in an ensemble of two, with their poller and warnings."""
 
     poller: Poller
     replica: Linked
@@ -57,7 +57,7 @@ class Opened:
 
     @property
     def peer(self):
-        """Where replica 1 listens for the other one."""
+        """The host and port of replica 1's peer address."""
         address = self.config.replicas[0].peer
         return address.host, address.port
 
@@ -97,16 +97,16 @@ async def opened(own, folder, silence_min_ms=2 * ELECTION_MS, ports=(), **more):
 
 
 def say_hello(sock, receiver):
-    """Say what the other replica would."""
+    """Send the Hello with which the other of two replicas would open a link to `receiver`."""
     sender = 3 - receiver
     frame = encode(Hello(VERSION, 77, sender, receiver, sender, HERE))
     sock.sendall(LENGTH.pack(len(frame)) + frame)
 
 
 def keys_of(files, step=NEED):
-    """What a file says of TLS at a step on the way to it."""
+    """Return the TLS keys of a configuration file, with `tls_peers = step`; none without a step."""
     given = {f"tls_{name}": value for name, value in attrs.asdict(files).items()}
-    del given["tls_is_foreign"]  # a replica finds that out by itself
+    del given["tls_is_foreign"]  # not a key of the file: a replica works this out itself
     return given | {"tls_peers": step} if step else {}
 
 

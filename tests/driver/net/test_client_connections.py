@@ -1,4 +1,7 @@
-"""What a client's greeting agrees on: shared TLS records, and that only FIN means its death."""
+"""Two options of a client's handshake: replies sharing TLS records, and release on crash.
+
+With release on crash, only a TCP FIN may count as the death of the client's process.
+"""
 
 import os
 import socket
@@ -78,7 +81,8 @@ def is_taken_for_a_crash(end, tls=None):
         while not transport.connection.session_id:
             transport.ready(READ)
             served.commit()
-        while readable([far], 0):  # TLS's tickets: unread bytes would make a reset
+        # Read TLS's session tickets: unread bytes would turn the close into a reset.
+        while readable([far], 0):
             far.recv(1 << 16)
         end(far, near, theirs)
         while not transport.connection.closed:

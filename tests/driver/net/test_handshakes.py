@@ -46,7 +46,7 @@ def good(authority):
 
 
 class Port:
-    """A test harness around `Handshakes`. Each caller's name serves as its address."""
+    """A test harness around `Handshakes`. Each client's name serves as its address."""
 
     def __init__(self, good, nursery, sockets, callers_max=100, in_progress_max=100):
         self.good = good
@@ -292,7 +292,7 @@ async def test_a_new_client_takes_the_slot_of_the_one_that_has_stalled_longest(
         assert not port.refused
         await trio.sleep(2 * EVICT_EVERY_S)
         port.finish(caller)
-        await trio.sleep(STALLED_S)  # nobody else needs a slot, so the others stay
+        await trio.sleep(STALLED_S)  # no other client needs a slot, so the other stalled ones stay
         assert (port.admitted, port.refused) == ([healthy], {stalled[0]: EVICTED})
 
 
@@ -324,7 +324,8 @@ async def test_a_handshake_that_waits_for_the_replica_is_never_evicted(good, is_
         port.settle()
         third = port.call("third")
         port.settle()
-        await trio.sleep(STALLED_S / 2)  # the second has waited long, but mostly for its slot
+        # The second client has waited long, but mostly for its slot.
+        await trio.sleep(STALLED_S / 2)
         port.finish(second)
         port.finish(third)
         assert (port.admitted, port.refused) == (["first", "second", "third"], {})

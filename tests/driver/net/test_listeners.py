@@ -50,7 +50,7 @@ async def test_stalled_client_handshakes_do_not_block_connections_from_peers(tmp
 
 @attrs.define
 class Faulty:
-    """What a client's socket asks of `Clients`; each request brings up an error."""
+    """A fake `Clients` that raises `error` whenever a client's socket delivers input."""
 
     error: Exception
     refused: list[str] = attrs.Factory(list)
@@ -75,7 +75,7 @@ class Faulty:
 
 
 def serve_one(clients, said=b"a request", then=lambda: None):
-    """Let a client say something, and no more; what it gets."""
+    """Let a client send `said` and shut down its side. Return the first bytes that it receives."""
     poller = Poller()
     here, there = socket.socketpair()
     with here, there:
@@ -99,7 +99,10 @@ def test_a_four_letter_word_is_answered_however_long_that_takes():
 
 
 def test_an_internal_error_in_a_request_ends_only_its_connection():
-    """Else its client would end one replica after the other."""
+    """A bug that a request triggers closes that connection, and does not end the replica.
+
+    Otherwise the client's retries would end one replica after another.
+    """
     clients = Faulty(TypeError("int expected"))
     assert serve_one(clients) == b""
     (reason,) = clients.refused

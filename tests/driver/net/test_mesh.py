@@ -1,4 +1,4 @@
-"""Dials and probes that fail, each in its own way."""
+"""Links between replicas over real sockets: dials, probes of silent peers, and the move to TLS."""
 
 import ctypes
 import socket
@@ -38,12 +38,15 @@ from tests.support.certificates import Authority
 from tests.support.processes import reserve_ports
 
 SO_ATTACH_FILTER = 26
-DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)  # return 0: nothing of a packet is accepted
+DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)  # a BPF program, "return 0", which drops every packet
 
 
 @asynccontextmanager
 async def dialled(listeners):
-    """Be replica 1, to which this one has opened its link; and accept others."""
+    """Play replica 1: accept the link that `listeners` dials, and complete the handshake.
+
+    Yields the accepted socket and the listening socket, which can accept further connections.
+    """
     with socket.create_server(listeners.peer) as listener:
         listener.settimeout(30)
         other, _ = await trio.to_thread.run_sync(listener.accept)
@@ -175,7 +178,7 @@ async def test_a_peer_that_resumes_gets_a_moment_to_answer_on_its_link(autojump_
 
 
 def deafen(sock):
-    """Let the kernel drop what comes, as if the host had lost its power."""
+    """Make the kernel drop all packets that arrive for a socket, as if its host had lost power."""
     program = ctypes.create_string_buffer(DROP_ALL, len(DROP_ALL))
     where = struct.pack("HL", 1, ctypes.addressof(program))
     try:
@@ -218,7 +221,10 @@ async def test_only_a_link_with_a_hello_may_leave_a_long_frame_unfinished(tmp_pa
 
 @pytest.mark.parametrize("is_idle", [False, True])
 async def test_a_link_on_which_nothing_is_acknowledged_is_given_up(tmp_path, is_idle):
-    """Else it would hang for up to two minutes after the other host is back."""
+    """A replica closes a link to a host whose TCP has stopped acknowledging.
+
+    Otherwise the link could hang for up to two minutes after that host is back.
+    """
     async with opened(2, tmp_path) as listeners, dialled(listeners) as (other, _):
         deafen(other)
         if not is_idle:
@@ -244,7 +250,7 @@ async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_probe(tmp_p
         before = links.ready[1]
         option = getattr(socket, "TCP_USER_TIMEOUT", 18)  # 18 is this option's value on Linux
         kept_ms = before.transport._socket.getsockopt(socket.IPPROTO_TCP, option)
-        assert kept_ms == 10_000  # as long a process may be stopped, or wait for its disk
+        assert kept_ms == 10_000  # a process may be stopped, or wait for its disk, for this long
         fall_silent(before)
         for is_answered in False, True:
             with await accepted(listener) as probe:
@@ -292,7 +298,7 @@ async def test_an_unanswered_hello_is_given_up_and_logged_the_second_time(tmp_pa
 async def test_tls_between_replicas_is_turned_on_and_off_one_replica_at_a_time(
     tmp_path, lower, higher
 ):
-    """Whoever is to dial gets in at one that is a step ahead, or behind."""
+    """Two replicas still link up if their `tls_peers` settings are one step apart, either way."""
     files = Authority(tmp_path).files("replica")
     ports = reserve_ports(4)
     async with (
@@ -315,7 +321,7 @@ async def test_tls_between_replicas_is_turned_on_and_off_one_replica_at_a_time(
 
 @pytest.mark.parametrize("step", [ACCEPT, WANT, NEED])
 async def test_a_foreign_certificate_is_refused_at_each_step(tmp_path, step):
-    """And a link in clear at the last one."""
+    """At the last step, `tls_peers = "need"`, a link without TLS is refused too."""
     ours = Authority(tmp_path)
     stranger = ours.context(*Authority(tmp_path, "another").sign("stranger"))
     async with opened(1, tmp_path, **keys_of(ours.files("replica"), step)) as listeners:

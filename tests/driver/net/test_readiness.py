@@ -1,4 +1,4 @@
-"""What stands in for epoll tells the same as epoll, and lets Trio's other tasks run."""
+"""The substitutes for epoll report the same events as epoll, and let other Trio tasks run."""
 
 import os
 import select

@@ -18,7 +18,7 @@ from tests.support.certificates import Authority
 
 HOUR = 3600
 DECADES = 40 * 365 * 24 * HOUR
-"""Dates from 2050 on have another encoding."""
+"""A lifetime that ends after 2050, from when certificates encode their dates differently."""
 KEY = ec.generate_private_key(ec.SECP256R1())
 listeners = pytest.mark.parametrize("port", ["client_listener", "peer_listener"])
 
@@ -36,7 +36,10 @@ def issued(name, issuer, seconds):
 
 
 def ends_of(folder, port, *, brief="", renewed=False, version=ssl.TLSVersion.TLSv1_2):
-    """The contexts of a caller and a listener. The certificate `brief` expires in an hour."""
+    """Return the TLS contexts of a client and a listener.
+
+    `brief` names the certificate that expires in an hour: leaf, intermediate, root or unrelated.
+    """
 
     def certificate(name, issuer):
         return issued(name, issuer, HOUR if name == brief else DECADES)

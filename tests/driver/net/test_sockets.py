@@ -1,4 +1,4 @@
-"""From an address to sockets: over both families, by names that change, with faults in words."""
+"""Listening and connecting: IPv4 and IPv6, host names that move, and the error messages."""
 
 import errno
 import gc
@@ -22,19 +22,19 @@ from coord.wire.address import Address
 from tests.support.processes import has_ipv6, reserve_ports
 
 NOBODYS = "192.0.2.1"
-"""An address for documentation; no host has it."""
+"""An IP address that is reserved for documentation, so no host has it."""
 
 needs_ipv6 = pytest.mark.skipif(not has_ipv6(), reason="there is no IPv6 here")
 
 
 class Resolver:
-    """A resolver that knows what a test tells it, and IP addresses."""
+    """A fake DNS resolver: it resolves IP addresses, and the names that a test puts in `known`."""
 
     def __init__(self, look_up):
         self._look_up = look_up
         self.known: dict[str, list[str]] = {}
         self.coming: list[dict[str, list[str]]] = []
-        """What will be known instead, a state for each time that it is asked."""
+        """The future values of `known`. Each look-up first takes the next one."""
 
     def look_up(self, host, port, *rest, **more):
         if self.coming:
@@ -73,7 +73,7 @@ def listening(stack, address):
 @needs_ipv6
 @pytest.mark.parametrize("caller", ["127.0.0.1", "::1"])
 def test_a_wildcard_listener_reports_each_callers_own_address(stack, port, caller):
-    """One that has come over IPv4 is told so, as in the ACLs that name it."""
+    """An IPv4 client of an IPv6 listener gets its plain IPv4 address, which is what ACLs name."""
     poller, seen = Poller(), []
 
     def admit(sock, address):
@@ -173,7 +173,7 @@ async def test_a_missing_address_is_logged_and_waited_for(port, names, autojump_
     where = f"client: cannot listen on zk-0.zk:{port}"
     assert [line.partition(";")[0] for line in said] == [
         f"{where}: the host name cannot be resolved (Name or service not known)",
-        f"{where}: this host has no such address",  # as that of the pod before this one
+        f"{where}: this host has no such address",  # such as the previous pod's address
         f"admin_address: cannot listen on {NOBODYS}:{port}: this host has no such address",
     ]
 
@@ -223,7 +223,8 @@ def test_a_client_socket_reports_its_unread_bytes(stack):
 def test_a_failed_listen_closes_the_sockets_that_it_had_opened(stack, port, names):
     listening(stack, Address("127.0.0.2", port))
     names.known["zk"] = ["127.0.0.1", "127.0.0.2"]
-    with pytest.raises(sockets.ListenError) as caught:  # its traceback holds them
+    # The traceback keeps the sockets from being collected.
+    with pytest.raises(sockets.ListenError) as caught:
         sockets.listen("client", Address("zk", port))
     assert listening(stack, Address("127.0.0.1", port)), caught
 
@@ -235,7 +236,7 @@ async def test_each_address_of_a_name_is_dialled_until_one_answers(stack, port, 
 
 
 async def test_a_dial_that_is_cancelled_at_any_step_leaves_no_socket_open():
-    """The collector would close such a socket with a ResourceWarning, which fails the test."""
+    """A leaked socket fails this test: the garbage collector closes it with a ResourceWarning."""
 
     async def dial(place):
         sock = await connect(place)
@@ -319,6 +320,6 @@ def test_a_closed_listener_leaves_the_poller(stack, port):
 
 
 def forget():
-    """Forget all names and their addresses."""
+    """Clear the DNS cache of `coord.host.dns`."""
     dns._last.clear()
     dns._newest.clear()

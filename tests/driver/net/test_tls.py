@@ -37,7 +37,7 @@ def good(authority):
 
 @pytest.fixture
 def pair():
-    """The ends of a connection: of who has opened it, and of who has accepted it."""
+    """A pair of connected, non-blocking sockets: the dialling end and the accepting end."""
     ours, theirs = socket.socketpair()
     for end in (ours, theirs):
         end.setblocking(False)
@@ -47,7 +47,7 @@ def pair():
 
 
 def linked(pair, good):
-    """Both ends, their handshake done."""
+    """Wrap a pair of sockets in TLS, complete the handshake, and return both ends."""
     dialer = TlsSocket(pair[0], good.peer_dialer, "127.0.0.1")
     acceptor = TlsSocket(pair[1], good.peer_listener)
     while not all([dialer.shake_hands(), acceptor.shake_hands()]):
@@ -86,7 +86,7 @@ def test_output_beyond_the_kernels_buffer_is_counted_and_precedes_the_close(pair
     assert received == b"".join(parts)
     outgoing.put(b"farewell")
     outgoing.send()
-    still_open = pair[0].dup()  # the connection itself does not end with the TLS over it
+    still_open = pair[0].dup()  # keeps the connection open, so that only TLS ends
     dialer.close()
     assert receive(acceptor) == b"farewell"
     assert receive(acceptor) == b""
@@ -160,7 +160,8 @@ def test_a_damaged_record_ends_the_stream_after_the_data_before_it_and_alerts_th
     pair[0].send(b"\x17\x03\x03\x00\x20" + bytes(0x20))
     assert [receive(acceptor), receive(acceptor)] == [b"whole", b""]
     assert receive(dialer) == b""
-    assert acceptor.fault.endswith(("bad record mac", "record layer failure"))  # by the version
+    # The text depends on OpenSSL's version.
+    assert acceptor.fault.endswith(("bad record mac", "record layer failure"))
     assert "bad record mac" in dialer.fault
 
 
@@ -206,13 +207,16 @@ def test_one_read_decrypts_all_whole_records(pair, good):
 
 
 async def test_a_replica_waits_for_a_certificate_that_is_not_valid_yet(tmp_path, autojump_clock):
-    """So does a host whose clock is behind until NTP sets it."""
+    """A replica waits at its start until its certificate is valid, instead of failing.
+
+    A good certificate looks not yet valid on a host whose clock is behind until NTP sets it.
+    """
     authority = Authority(tmp_path)
     lines = []
     files = authority.files("replica")
     authority.sign("replica", not_before=LATER)
     await tls.await_certificate(files, lambda line: lines.append(line) or authority.sign("replica"))
-    # Newer versions of OpenSSL say more between the two.
+    # Newer versions of OpenSSL put more words between these two parts.
     assert ["not yet valid" in line and "; waiting" in line for line in lines] == [True]
     contexts(files)
 
@@ -241,7 +245,7 @@ def test_an_end_in_the_middle_of_a_handshake_is_named(pair, good):
 
 
 async def test_a_handshake_waits_until_the_kernel_takes_its_bytes(pair):
-    """Else both sides would wait to read."""
+    """A TLS handshake retries until its output is sent, or both sides would wait to read."""
     done = iter([False, True])
     pushed = iter([False, False, True])
     slow = SimpleNamespace(shake_hands=done.__next__, push=pushed.__next__, fileno=pair[0].fileno)
