@@ -61,7 +61,10 @@ class DirectLink:
 
 
 class DiskReplica:
-    """A replica on real storage, and its driver. The log is too short to need snapshots."""
+    """A replica on real storage, which also acts as its own driver.
+
+    The log stays so short that no snapshot is needed.
+    """
 
     backups = None
 
@@ -106,13 +109,13 @@ class DiskReplica:
     wall_ms = now_ms
 
     def send(self, *_ignored):
-        """Links deliver by themselves, and nobody reads the log."""
+        """Ignore a driver's callback: the links deliver directly, and no log line is needed."""
 
     applied = warn = complain = send
 
 
 class ThreeReplicas:
-    """Those of three replicas that run, each linked to all others."""
+    """Up to three replicas on real storage, in virtual time. All that run are linked."""
 
     def __init__(self, folder, seed):
         self.folder, self.draw = folder, random.Random(seed).randint
@@ -130,7 +133,10 @@ class ThreeReplicas:
         return new
 
     def run(self, steps, until=lambda: False):
-        """Run until a condition holds, or for so many steps; return the condition."""
+        """Run for at most `steps` steps of 10 ms. Return the first true result of `until`.
+
+        Returns False if there was none.
+        """
         for _ in range(steps):
             self.now_ms += STEP_MS
             due = list(self.running.values())
@@ -174,7 +180,10 @@ def prepare(folder):
 
 
 def outcome_of(folder, seed):
-    """Start the replicas in a folder; assert that nothing acknowledged is lost."""
+    """Start the three replicas from their folders, and return which of `OUTCOMES` occurs.
+
+    Asserts that no acknowledged write is lost.
+    """
     three = ThreeReplicas(folder, seed)
     try:
         try:
@@ -198,13 +207,19 @@ def outcome_of(folder, seed):
 
 
 def bits_of_frames(data):
-    """Return the numbers of all bits that belong to frames; each frame here fits into a page."""
+    """Return the positions of all bits in `log/ahead` that belong to frames.
+
+    Each frame must fit into one page.
+    """
     sizes = {at: unpack_from(">I", data, at + 4)[0] for at in range(0, len(data), PAGE_BYTES)}
     return [bit for at, size in sizes.items() for bit in range(8 * at, 8 * (at + size))]
 
 
 def play(sample, rest, seed):
-    """Flip `sample` bits of the frames (0: each one) and `rest` other bits; count the outcomes."""
+    """Flip bits of `log/ahead`, one at a time, and count the outcomes of the restarts.
+
+    `sample` bits are drawn from the frames (0 means all of them), and `rest` from outside them.
+    """
     memory = Path("/dev/shm")  # each flip costs dozens of flushes
     with TemporaryDirectory(dir=memory if memory.is_dir() else None) as folder:
         return _play(Path(folder), sample, rest, seed)

@@ -1,4 +1,4 @@
-"""What most tests of stored things begin with, and begin again with."""
+"""Fixtures that open, and reopen, a replica's storage, its log or its tree."""
 
 from functools import partial
 
@@ -10,7 +10,10 @@ from tests.storage.samples import opened_log
 
 
 def one_at_a_time(opened):
-    """Opens something; what was opened before is closed then, and all is in the end."""
+    """Yield a function that calls `opened`, after closing what its previous call returned.
+
+    The last object is closed when the fixture ends.
+    """
     running = []
 
     def end():
@@ -28,7 +31,7 @@ def one_at_a_time(opened):
 
 @pytest.fixture
 def start(tmp_path):
-    """Starts the storage of replica 1 in `data`."""
+    """A function that opens replica 1's storage in `tmp_path / "data"`. Each call restarts it."""
     yield from one_at_a_time(partial(Storage.open, tmp_path / "data", 1))
 
 
@@ -39,7 +42,7 @@ def open_log(tmp_path):
 
 @pytest.fixture
 def open_tree(tmp_path):
-    """Opens the tree in `tree.1`, and makes it at first."""
+    """A function that opens, or reopens, the tree in `tree.1`. The first call creates it."""
     path = tmp_path / "tree.1"
     yield from one_at_a_time(
         lambda **more: (TreeStore.open if path.exists() else TreeStore.create)(path, **more)

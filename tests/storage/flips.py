@@ -1,9 +1,9 @@
-"""Random bytes of real log and tree files are changed; then they are opened in a child process.
+"""Change random bytes of real log and tree files, then open them in a child process.
 
 python -m tests.storage.flips ROUNDS SEED
 
-What is opened must be what was written, as far as it is shown; else it says in one sentence that it
-is damaged. It never ends without a word, and never waits for ever.
+Whatever the storage returns must be what was written. Otherwise it must report the damage in one
+sentence. It must never crash or hang.
 """
 
 import multiprocessing
@@ -26,7 +26,7 @@ SECONDS_MAX = 60
 
 
 def made(folder: Path) -> None:
-    """Write a data folder in many transactions: entries above the tree's point and below."""
+    """Create a data folder with 300 entries in many writes, and a checkpoint at entry 120."""
     storage = Storage.open(folder, 1)
     plant(storage.tree)
     entries = history(ENTRIES, size=90)
@@ -45,7 +45,7 @@ def made(folder: Path) -> None:
 
 
 def flipped(file: Path, rng: random.Random) -> str:
-    """Change up to eight bytes, or lose a sector of the disk; say where."""
+    """Change up to eight random bytes of a file, or zero one sector. Return where, as text."""
     data = bytearray(file.read_bytes())
     end = len(data.rstrip(b"\0"))
     if rng.random() < 0.1:
@@ -61,7 +61,10 @@ def flipped(file: Path, rng: random.Random) -> str:
 
 
 def look(folder: Path, expected: object) -> str:
-    """Open a folder and read all of it; what was found, or an AssertionError."""
+    """Open a damaged data folder, read all of it, and return a description of the outcome.
+
+    Raises AssertionError if the storage returns anything other than what was written.
+    """
     entries = history(ENTRIES, size=90)
     try:
         storage = Storage.open(folder, 1, may_lack_tree=True, suspects_log=True)
@@ -86,7 +89,10 @@ def look(folder: Path, expected: object) -> str:
 
 
 def opened_in_child(folder: Path, expected: object) -> str:
-    """What a process of its own found."""
+    """Open and check a damaged folder in a child process, and return the outcome from `look`.
+
+    Raises AssertionError if the child crashes or hangs.
+    """
     fork = multiprocessing.get_context("fork")
     said = fork.SimpleQueue()
     child = fork.Process(target=lambda: said.put(look(folder, expected)))
@@ -101,7 +107,7 @@ def opened_in_child(folder: Path, expected: object) -> str:
 
 
 def play(rounds: int, seed: int, folder: Path) -> Counter[str]:
-    """Spoil copies of one folder; count what came of it."""
+    """Damage `rounds` copies of one data folder at random, open each, and count the outcomes."""
     whole = folder / "whole"
     made(whole)
     storage = Storage.open(whole, 1)

@@ -1,11 +1,11 @@
-"""What any power cut leaves of the log: every selection of the pages written since the last flush.
+"""Simulate power cuts during log writes, with subsets of the pages written since the last flush.
 
 python -m tests.storage.power_cuts CUTS SEED
 
-A write is one transaction with one flush at its end. Until that is complete any of its pages may be
-on the disk, one of them in part. Whatever is there, the next start finds the state before the write
-or after it; after the flush, only the latter: it may have been acknowledged. Of small writes that
-are under way at once it finds the first few.
+A write is one transaction with one flush at its end. Until that flush is complete, any of its pages
+may be on the disk, one of them only in part. The next start must find the state before the write or
+after it. After the flush it must find the state after it, because the write may have been
+acknowledged. Of several small writes in flight at once, it must find a prefix.
 """
 
 import random
@@ -28,25 +28,32 @@ from tests.storage.samples import history, opened_log, persist, snapshot_named, 
 PAGE = 4096
 FILES = ("data.mdb", AHEAD)
 AHEAD_BYTES = 8 * PAGE
-"""Of the file that is written ahead: it is full again and again."""
+"""A small size for the write-ahead file, so that it fills up often."""
 KINDS = {"append": 12, "replace": 3, "trim": 3, "promise": 2, "install": 0.3}
-"""What is written, and how often."""
+"""The kinds of log writes, each with its weight in the random choice."""
 SELECTIONS_MAX = 40
-"""Of a write with many pages, so many selections are drawn."""
+"""The most subsets of one write's pages to try. If there are more, they are drawn at random."""
 
 
 @attrs.frozen
 class TornWrite:
-    """The files before some writes and after them, and what a log showed before and after each."""
+    """A log write, or several in flight, that a power cut may interrupt.
+
+    `before` and `after` are the contents of the log's files. `shown` lists the log's state before
+    the writes and after each of them.
+    """
 
     before: list[bytes]
     after: list[bytes]
     shown: list[object]
     flushed: tuple[bytes, bytes]
-    """What the number of the last flush is on the disk then: it lags behind as far as it may."""
+    """The flush mark's file before and after the writes, as far out of date as it may be."""
 
     def selections(self, rng):
-        """The pages that reached the disk, each a file and a number: all selections, or many."""
+        """Yield the subsets of the changed pages that may have reached the disk.
+
+        A page is (file, page number). If there are too many subsets, a random sample is taken.
+        """
         written = [
             (file, number)
             for file, (before, after) in enumerate(zip(self.before, self.after, strict=True))
@@ -63,7 +70,10 @@ class TornWrite:
                 yield [place for place in written if rng.random() < share]
 
     def left(self, selection, last_bytes=PAGE):
-        """The files when only these pages of the write reached the disk, the last one in part."""
+        """Return the files' contents if only the pages in `selection` have reached the disk.
+
+        Of the last of these pages, only the first `last_bytes` bytes have.
+        """
         left = [bytearray(data) for data in self.before]
         for place in selection:
             data, at = left[place[0]], place[1] * PAGE
@@ -78,7 +88,7 @@ def page(data, number):
 
 
 class LogWriter:
-    """Makes writes of all kinds, as a replica does that follows several leaders."""
+    """Makes random log writes of all kinds, as a replica does that follows several leaders."""
 
     def __init__(self, log, rng):
         self.log = log
@@ -109,7 +119,7 @@ class LogWriter:
         entries = history(rng.choice((1, 1, 1, 2, 10)), after=end, epoch=self.epoch, size=size)
         hard = HardState(self.epoch, self.epoch, 0, 0, position_after(entries[-1]))
         trim_to = rng.randint(log.base.index, log.last_index) if kind == "trim" else None
-        # Of few lengths, so that an older one could pass for it.
+        # Only a few lengths, so that an older configuration could be mistaken for this one.
         configuration = rng.randbytes(rng.choice((0, 300, 3000)))
         persists = [persist(*entries, hard=hard, truncate_after=truncate_after)]
         log.write(persists, trim_to, configuration)
@@ -121,10 +131,14 @@ class LogWriter:
 
 
 def writes_at_once(log, rng, folder):
-    """Small writes that are under way together: a cut may tear all that are not flushed yet."""
+    """Make small log writes that are in flight together, and yield a `TornWrite` for each.
+
+    A power cut may tear all those that are not flushed yet.
+    """
     log.writes_ahead = True
     flushed = 2 * ((folder / FLUSHED).read_bytes(),)
-    files, shown = [files_in(folder)], [shown_by(log)]  # after the last flush, and each write since
+    # Each list has the state after the last flush, and after each write since.
+    files, shown = [files_in(folder)], [shown_by(log)]
     for _ in range(rng.randint(2, 12)):
         hard, base, entries, *rest = shown[-1]
         epoch = hard.promised or 1
@@ -133,7 +147,7 @@ def writes_at_once(log, rng, folder):
         hard = attrs.evolve(hard, promised=epoch, current_epoch=epoch, reach=end)
         if rng.random() < 0.6 and log.stage([persist(*added, hard=hard)]):
             if log._transaction is not None:
-                break  # the file is full: this goes into LMDB
+                break  # the write-ahead file is full, so this write goes into LMDB
             write_without_flush(log)
             files.append(files_in(folder))
             shown.append((hard, base, (*entries, *added), *rest))
@@ -155,7 +169,7 @@ def shown_by(log):
 
 
 def writes(folder, rng):
-    """Writes of a log, each with its files before and after."""
+    """Make random writes to a new log for ever, and yield a `TornWrite` for each."""
     log = opened_log(folder)
     writer = LogWriter(log, rng)
     number = folder / "log" / FLUSHED
@@ -168,7 +182,7 @@ def writes(folder, rng):
         data, shown = files_in(folder / "log"), shown_by(log)
         flushed_before = flushed
         if log.configuration != shown_before[-1] and len(log.configuration) > LARGE_BYTES:
-            flushed = number.read_bytes()  # such a write waits for it
+            flushed = number.read_bytes()  # a write of a large record also flushes the mark
         yield TornWrite(before, data, [shown_before, shown], (flushed_before, flushed))
         if rng.random() < 0.2:
             yield from writes_at_once(log, rng, folder / "log")
@@ -180,7 +194,7 @@ def files_in(folder):
 
 
 def found_after(folder, files, flushed):
-    """What a start shows that finds such files, and this number of the last flush."""
+    """Write the log's files and flush mark into `folder`, open the log, and return its state."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     for name, data in zip(FILES, files, strict=True):
@@ -194,7 +208,10 @@ def found_after(folder, files, flushed):
 
 
 def play(folder, cuts, seed):
-    """Cut so often, at least; return how often the state before a write was found, and after."""
+    """Simulate at least `cuts` power cuts during random log writes, and check each recovery.
+
+    Returns how often the log had the state before the write, and how often a later state.
+    """
     rng = random.Random(seed)
     found = [0, 0]
     for cut in writes(folder, rng):
@@ -211,13 +228,17 @@ def play(folder, cuts, seed):
 
 if __name__ == "__main__":
     write_ahead.FILE_BYTES = AHEAD_BYTES
-    with TemporaryDirectory(dir="/dev/shm") as folder:  # thousands of starts wait for no disk
+    # In memory, so that the thousands of starts wait for no disk.
+    with TemporaryDirectory(dir="/dev/shm") as folder:
         print("before the write, after it:", play(Path(folder), *map(int, sys.argv[1:])))
 
 
 @contextmanager
 def lagging_mark(log, folder):
-    """The writes in this block do not reach the flush mark on disk; the log is closed after it."""
+    """Close the log after the block, and reset its flush mark to what it was before the block.
+
+    The log then has no proof that the block's writes were flushed, as after a power cut.
+    """
     mark = (folder / "log" / FLUSHED).read_bytes()
     yield
     log.close()

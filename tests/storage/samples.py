@@ -1,4 +1,4 @@
-"""Entries, Persists and trees to store, and a view of all that a store holds."""
+"""Helpers for storage tests: sample entries and trees, a dump of a store, and file damage."""
 
 import os
 import resource
@@ -59,14 +59,17 @@ def opened_log(path: Path) -> DurableLog:
 
 
 def begin_frames(log: DurableLog) -> None:
-    """Open the write-ahead file and store the stamp, so that the next small write is a frame."""
+    """Make the log's next small write go to the write-ahead file, as a frame.
+
+    This opens that file, and commits the transaction with the stamp, which must precede frames.
+    """
     log.write_ahead()
     log.write([])
 
 
 @contextmanager
 def files_up_to(size):
-    """Let no file be longer, as where a disk has no more room."""
+    """Limit the size of the files that this process writes, to simulate a full disk."""
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size, limits[1]))
     yield
@@ -74,13 +77,13 @@ def files_up_to(size):
 
 
 def plant(store: Store) -> None:
-    """Put the first row and the root."""
+    """Give an empty store its root znode, and the row with the key that hashes paths."""
     store.put_row(Table.META, PATH_KEY, b"\0\0\0\0sixteen bytes ok")
     store.put(b"/", b"root")
 
 
 def fill(store: Store, count: int, *, parents: int = 10, value: bytes = b"v" * 60) -> None:
-    """Put some nodes and rows below a few parents."""
+    """Put `count` znodes below `parents` parent znodes into a store, and `count` session rows."""
     plant(store)
     for number in range(parents):
         store.put(b"/parent%d" % number, b"p")
@@ -90,7 +93,7 @@ def fill(store: Store, count: int, *, parents: int = 10, value: bytes = b"v" * 6
 
 
 def everything(store: Store) -> Everything:
-    """Return all nodes, found from the root down, and all rows."""
+    """Return all of a store's znodes, found from the root down, and the rows of all its tables."""
     nodes: dict[bytes, bytes] = {}
     waiting = [b"/"]
     while waiting:
@@ -113,7 +116,10 @@ def flush_all(tree: TreeStore, index: int, configuration: bytes = b"") -> None:
 
 
 def begin_flush(tree: TreeStore, index: int) -> CheckpointWriter:
-    """Begin a flush with a journal, and come to its second commit."""
+    """Begin a checkpoint, run it up to and including its second commit, and return its writer.
+
+    If the checkpoint uses a journal and is small enough, the journal is then complete.
+    """
     flush = tree.freeze(LogPosition(index, 1, index), b"")
     flush.commit()
     while not flush.fill(0):
@@ -123,7 +129,7 @@ def begin_flush(tree: TreeStore, index: int) -> CheckpointWriter:
 
 
 def flip_bit(path: Path, database: bytes, key: bytes, at: int) -> None:
-    """Change one bit of a stored value in the file, as a rotten disk would."""
+    """Flip one bit in byte `at` of a value in an LMDB file, as a failing disk would."""
     file = path / "data.mdb"
     with TemporaryDirectory() as copy:  # the file itself may be open
         shutil.copy(file, copy)
@@ -147,6 +153,9 @@ def spoil(path: Path, index: int) -> None:
 
 
 def write_without_flush(log):
-    """Write the frames that are staged, as threads do that then wait for their flushes."""
+    """Write the staged frames to the write-ahead file, but do not flush them.
+
+    This is the state while the writer threads wait for their flushes.
+    """
     for frame in log._ahead._unflushed:
         os.pwrite(log._ahead._descriptors[-1], frame.data, frame.at)

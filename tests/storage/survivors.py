@@ -1,4 +1,7 @@
-"""A data folder with a real state in it, made by requests, whose entries are in its log."""
+"""A replica's real data folder, which a test fills by scripts of requests.
+
+Each write goes into the log and through a real state machine. There is no consensus.
+"""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -25,11 +28,11 @@ create /secret hidden digest:ann:hash:31,world:anyone:1; create /null null; crea
 container /box; create /box/in x; ttl:5 /fading 60000 x
 create:1 /mine alive; 2: create:1 /app/theirs alive; setacl /app world:anyone:31
 """
-"""Every kind of znode, some changed, and two sessions with ephemeral ones."""
+"""A script that creates every kind of znode, changes some, and gives two sessions ephemerals."""
 
 
 class Logged:
-    """A state machine that writes each entry to the log before it is applied."""
+    """Wraps a state machine, and writes each entry to the real log before applying it."""
 
     def __init__(self, storage: Storage, settings: Settings, voters: Iterable[int]) -> None:
         self._storage = storage
@@ -74,19 +77,25 @@ class StoredShell(MachineShell):
 
 
 class StoredReplica(StoredShell):
-    """Replica 1 of three, whose state and log are on the disk."""
+    """A state machine with a real log and tree, which `run` drives by scripts of requests.
+
+    It is replica 1, by default of three voters.
+    """
 
     def __init__(self, path: Path, settings: Settings = SETTINGS, voters: Any = (1, 2, 3)) -> None:
         self.storage = Storage.open(path, 1)
         super().__init__(Logged(self.storage, settings, voters))
 
     def flush(self) -> None:
-        """Let the tree on the disk be the state as it is now."""
+        """Write a checkpoint, so that the tree on disk has the current state."""
         write_checkpoint(self.storage.tree, self.server.machine.point, self._machine.configuration)
 
 
 def outdate(tree: TreeStore, path: bytes) -> None:
-    """Turn a znode's value "new" into "old" with right checksums, as a dropped write does."""
+    """Change "new" to "old" in a znode's data on disk, with valid checksums.
+
+    This simulates a disk that has silently dropped a write.
+    """
     record = tree.get(path)
     assert record is not None
     tree.put(path, sealed(path, record[HEAD_AT:].replace(b"new", b"old")))

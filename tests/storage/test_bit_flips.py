@@ -1,4 +1,4 @@
-"""Random damage to real files, in processes of their own: `tests.storage.flips` plays more."""
+"""A short run of `tests.storage.flips`, which damages real log and tree files at random."""
 
 from tests.storage.flips import play
 

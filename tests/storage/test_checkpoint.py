@@ -1,4 +1,4 @@
-"""Flushes, and power cuts at each of their steps."""
+"""Writing a checkpoint of the tree, and power cuts at each of its steps."""
 
 import shutil
 import tracemalloc
@@ -15,9 +15,9 @@ from coord.storage.tree import TreeStore
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all
 
 SMALL = CheckpointLimits(pages=0, records=30, step_bytes=3000, turn=4)
-"""With a journal, and in many transactions."""
+"""Limits that make a checkpoint use a journal, and merge it in many transactions."""
 LARGE = CheckpointLimits(turn=4)
-"""In one transaction."""
+"""Limits that let a checkpoint be one transaction, without a journal."""
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def limits():
 
 @pytest.fixture
 def trees(open_tree, limits):
-    """A tree with a flush behind it and changes since, and what it must hold before and after."""
+    """A tree with changes since its last checkpoint, and its contents before and after them."""
     tree = open_tree(limits=limits)
     model = DictStore()
     for store in (tree, model):
@@ -50,10 +50,10 @@ def trees(open_tree, limits):
 
 @pytest.mark.parametrize("limits", [SMALL, LARGE])
 def test_an_interrupted_checkpoint_is_seen_whole_or_not_at_all(trees, tmp_path, limits):
-    """What LMDB committed is what a power cut leaves: every commit is synced before it returns.
+    """A copy of the folder simulates a power cut, because LMDB flushes every commit.
 
-    The folder is copied after each commit, and in between, when nothing was synced since; each copy
-    is opened as after a restart.
+    The folder is copied after each commit, and again before the next one. Each copy is opened as
+    after a restart.
     """
     tree, before, after = trees
     flush = tree.freeze(LogPosition(2, 1, 2), b"two")
@@ -94,7 +94,7 @@ def test_an_interrupted_checkpoint_is_seen_whole_or_not_at_all(trees, tmp_path, 
 
 def test_an_unfinished_journal_is_not_taken_for_part_of_the_next(trees, open_tree):
     tree, before, _ = trees
-    begin_flush(tree, 2).abort()  # two pieces of some
+    begin_flush(tree, 2).abort()  # only a part of the journal is written
     tree = open_tree(limits=SMALL)
     assert everything(tree) == before
     tree.put(b"/other", b"x")

@@ -1,4 +1,4 @@
-"""After its files were cut, a replica has all that it stored, or knows that it may not."""
+"""After its files are truncated, a replica has all that it stored, or notices the damage."""
 
 import os
 import shutil
@@ -19,7 +19,7 @@ from tests.storage.power_cuts import ending_with
 from tests.storage.samples import everything, history
 
 ENTRIES = history(24, size=40_000)
-"""The frames of the last twenty reach into the second half of the write-ahead file."""
+"""Entries so large that the last twenty reach into the second half of the write-ahead file."""
 CHECKPOINT = position_after(ENTRIES[2])
 CONFIGURATION = configuration()
 FILES = (
@@ -31,7 +31,7 @@ EMPTIED, HALVED = 0, 0.5
 
 @pytest.fixture(scope="module", params=[None, CHECKPOINT.index], ids=["whole log", "trimmed log"])
 def served(request, tmp_path_factory):
-    """A folder with a current flush mark, its hard state, and all that its tree holds."""
+    """An intact data folder, its hard state and its tree's contents. Its flush mark is current."""
     folder = tmp_path_factory.mktemp("served")
     with closing(Storage.open(folder, 1)) as storage:
         storage.log.write([ending_with(*ENTRIES[:3])])
@@ -97,7 +97,10 @@ def test_a_power_cut_while_the_write_ahead_file_is_created_is_no_damage(start, t
 
 @pytest.mark.parametrize("gone", [["ahead", "flushed"], ["ahead"]])
 def test_a_folder_without_the_write_ahead_file_needs_no_mark(served, tmp_path, gone):
-    """A rescue keeps a folder with neither file. A power cut may then leave its new mark empty."""
+    """The old data that a rescue keeps has neither `log/ahead` nor `log/flushed`.
+
+    A start there creates a new flush mark, which a power cut may leave empty.
+    """
     copy = cut_copy(served[0], tmp_path / "data", {"log/flushed": EMPTIED})
     for name in gone:
         (copy / "log" / name).unlink()

@@ -1,4 +1,4 @@
-"""Entries that are damaged on the disk: shown up to there, and kept until others take the place."""
+"""A log with a damaged entry is readable up to it, and keeps the rest until it is replaced."""
 
 from contextlib import closing
 
@@ -16,7 +16,7 @@ ENTRIES = history(10)
 
 @pytest.fixture
 def path(tmp_path):
-    """A folder whose tree stands at entry 4 of ten, eight of them committed."""
+    """A data folder with ten entries, eight of them committed, and a checkpoint at entry 4."""
     storage = Storage.open(tmp_path / "data", 1)
     plant(storage.tree)
     storage.log.write([persist(*ENTRIES, hard=HardState(1, 1, 8, 0, position_after(ENTRIES[9])))])
@@ -34,7 +34,7 @@ def test_the_log_is_shown_up_to_the_damage_and_says_where_it_ended(path, start):
         assert len(storage.warnings) == 1
         assert "entry 7 of the log is damaged" in storage.warnings[0]
     with pytest.raises(DamagedEntry, match="entry 7"):
-        start()  # alone, with nobody to mend it
+        start()  # as the only voter, which no peer can repair
 
 
 def test_entries_behind_the_damage_stay_until_others_replace_them(path, start):
@@ -42,7 +42,7 @@ def test_entries_behind_the_damage_stay_until_others_replace_them(path, start):
     storage = start(may_lack_tree=True)
     storage.log.write([persist(hard=HardState(2, 1, 8, 0, position_after(ENTRIES[9])))])
     storage.close()
-    spoil(path, 7)  # flipped back
+    spoil(path, 7)  # flips the bit back
     assert start(may_lack_tree=True).log.read(5, 10, 1 << 20) == ENTRIES[4:]
 
 
@@ -57,7 +57,7 @@ def test_entries_that_arrive_again_replace_all_behind_them(path, start):
 
 
 def test_a_truncation_removes_damaged_entries_too(path, start):
-    """Votes are dropped without another entry in their place."""
+    """A truncation may come without new entries, as when fast-path votes are dropped."""
     spoil(path, 10)
     hard = HardState(1, 1, 8, 0, position_after(ENTRIES[7]))
     start(may_lack_tree=True).log.write([persist(hard=hard, truncate_after=8)])

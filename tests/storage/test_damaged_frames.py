@@ -1,4 +1,8 @@
-"""A damaged frame in `log/ahead` costs its entries; only a damaged end costs promises."""
+"""A damaged frame in `log/ahead` loses only its entries, which peers can send again.
+
+Each frame repeats the hard state. So promises are lost only if the last flushed frame is damaged,
+and then the log refuses to open.
+"""
 
 import shutil
 
@@ -32,7 +36,7 @@ def folder(tmp_path):
 
 @pytest.fixture
 def storage(start):
-    """Entries 1 and 2 are in LMDB, and the next write is frame 0."""
+    """A storage whose entries 1 and 2 are in LMDB. Its next write is frame 0 of `log/ahead`."""
     storage = start()
     storage.write_ahead()
     storage.log.write(appending(1, 2))
@@ -167,7 +171,11 @@ def test_a_power_cut_during_the_start_forgets_neither_damage_nor_promise(storage
 
 
 def test_a_shorter_history_of_a_later_epoch_replaces_damaged_entries(storage, start, folder):
-    """Left on disk beyond `reach`, they would make the transaction look torn after a power cut."""
+    """Adopting a leader's shorter log also removes the damaged entries after its end.
+
+    If they stayed on disk beyond `reach`, the recorded end of the log, that transaction would look
+    torn after a power cut.
+    """
     storage.log.write(appending(3, 3))
     storage.log.write(appending(4, 4))
     damage(folder, 0)
@@ -218,7 +226,10 @@ def test_a_repair_that_lacks_one_committed_entry_goes_on_after_a_restart(storage
 
 
 def test_a_half_repaired_log_is_not_taken_for_whole(storage, start, folder):
-    """The stored commit index lags, so a rescue would drop acknowledged entries without a word."""
+    """A log that has got back only some of its damaged entries must still report the damage.
+
+    The stored commit index lags, so a rescue would otherwise silently drop acknowledged entries.
+    """
     storage.log.write(appending(3, 3))
     storage.log.write(appending(4, 4))
     damage(folder, 0)

@@ -1,4 +1,8 @@
-"""Each long-lived object of storage goes through an episode twice, and keeps nothing of it."""
+"""The long-lived objects of storage and backups keep no state from finished work.
+
+Each episode is a scenario that ends where it began. `tests.support.episodes` runs it twice, and
+compares the object's fields with their values before.
+"""
 
 import os
 

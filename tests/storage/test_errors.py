@@ -1,4 +1,4 @@
-"""An error of LMDB or of the system becomes the error of storage that says what to do."""
+"""Errors of LMDB and of the operating system become storage errors that say what to do."""
 
 import errno
 import os
@@ -230,7 +230,10 @@ def test_a_write_after_one_without_room_names_the_same_cause(open_log, monkeypat
 
 
 def test_a_first_start_leaves_no_folder_whose_name_it_could_not_flush(tmp_path, monkeypatch):
-    """The next start would use that folder, and a power cut could then take all of it."""
+    """If the new data folder's directory entry cannot be flushed, the start removes the folder.
+
+    Otherwise the next start would use that folder, and a power cut could lose all of it.
+    """
     monkeypatch.setattr(lmdb_environment, "flush_file", failing_with(errno.ENOSPC))
     with pytest.raises(DiskFull):
         DataFolder(tmp_path / "data", 1)

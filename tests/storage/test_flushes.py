@@ -1,4 +1,4 @@
-"""The bytes of a file and its name are flushed before a caller relies on them."""
+"""A file's bytes and its directory entry are flushed before any caller relies on them."""
 
 import errno
 import os
@@ -28,7 +28,10 @@ def content_of(file):
 
 
 class FlushRecord(dict):
-    """What each inode held at its last flush, in the order of the first flushes."""
+    """Maps each flushed inode to its size, or a folder's names, at its last flush.
+
+    The keys are in the order of the first flushes.
+    """
 
     def note(self, descriptor):
         self[os.fstat(descriptor).st_ino] = content_of(descriptor)
@@ -50,7 +53,10 @@ def flushed(monkeypatch):
 
 @pytest.fixture(params=[flushes.flush_file, flushes.flush_data])
 def on_macos(request, monkeypatch):
-    """Flushes with a file system that fails so; returns what the kernel was asked."""
+    """A function that flushes as on macOS, and returns the system calls that were made.
+
+    Its argument is the errno with which F_FULLFSYNC fails, or 0 for success.
+    """
 
     def flush(fault):
         asked = []
@@ -111,7 +117,10 @@ def test_the_copies_of_a_rescue_are_flushed(flushed, tmp_path):
 
 
 def test_a_start_flushes_an_unmarked_transaction_before_it_marks_it(flushed, open_log, tmp_path):
-    """The last process may have ended between the commit and its flush."""
+    """A start flushes the log's file before the flush mark records its last transaction.
+
+    The previous process may have died between that transaction's commit and its flush.
+    """
     log, mark = open_log(), tmp_path / "log" / FLUSHED
     before = mark.read_bytes()
     log.write([persist(*history(2))])
@@ -158,7 +167,10 @@ def test_no_other_module_flushes_by_itself():
 
 
 def test_the_write_ahead_file_leaves_the_page_cache_when_it_is_opened(start, monkeypatch):
-    """Else it may be cached in one piece, and each small write costs a sixth more."""
+    """Opening `log/ahead` drops it from the page cache, to keep small writes cheap.
+
+    Otherwise the kernel may cache the file in one piece, and each small write costs a sixth more.
+    """
     storage, dropped = start(), FlushRecord()
     monkeypatch.setattr(os, "posix_fadvise", lambda descriptor, *_: dropped.note(descriptor))
     storage.write_ahead()

@@ -21,10 +21,11 @@ def test_a_folder_in_use_one_of_another_replica_and_a_file_are_refused(tmp_path)
     with pytest.raises(DataFolderError, match="belongs to replica 1, not to replica 2"):
         DataFolder(tmp_path / "data", 2)
     (tmp_path / "data" / "log").mkdir()
-    (tmp_path / "data" / "log" / "foreign").symlink_to("/sys/kernel/uevent_seqnum")  # nobody's
+    # A file that nobody may write.
+    (tmp_path / "data" / "log" / "foreign").symlink_to("/sys/kernel/uevent_seqnum")
     for path, fault in {"data/identity.json": "Not a directory", "data": r".*/foreign\)"}.items():
         with pytest.raises(DataFolderError, match=f"cannot be used: {fault}"):
-            DataFolder(tmp_path / path, 1)  # those refused before hold no lock
+            DataFolder(tmp_path / path, 1)  # the refused attempts above have left no lock
 
 
 @pytest.mark.parametrize(
@@ -71,7 +72,8 @@ NEWER = json.dumps({"format": FORMAT + 1, "replica": 1})
     [
         ({"photo.jpg": "..."}, r"not a data folder of coord .*photo\.jpg"),
         ({"version-2/": "", "myid": "1"}, "data of a ZooKeeper server .*name another folder"),
-        # Without its identity it is not taken for a new one, whose trees no log names.
+        # A folder that has lost its identity file must not pass for a new one, whose trees no log
+        # names.
         *((dict.fromkeys(left, ""), f"it holds '{left[0][:-1]}'") for left in LEFT),
         ({"identity.json": NEWER}, "format 3, written by a newer coord"),
         *(
@@ -166,7 +168,7 @@ def test_root_gives_a_link_to_the_owner_and_not_the_file_behind_it(tmp_path, mon
     given, link = [], tmp_path / "data" / "link"
     link.parent.mkdir()
     link.symlink_to(tmp_path / "foreign")
-    (link.parent / "lost+found").mkdir()  # it stays root's
+    (link.parent / "lost+found").mkdir()  # root remains its owner
     if not os.geteuid():
         os.chown(link.parent, 1234, 1234)
     monkeypatch.setattr("coord.host.unix.geteuid", lambda: 0)
@@ -187,6 +189,7 @@ def test_the_write_ahead_file_is_not_used_in_a_folder_that_took_this_ones_place(
 
 def test_a_tree_that_cannot_be_written_is_refused_and_not_called_damaged(tmp_path):
     Storage.open(tmp_path, 1).close()
-    (tmp_path / "tree.1" / "foreign").symlink_to("/sys/kernel/uevent_seqnum")  # nobody's
+    # A file that nobody may write.
+    (tmp_path / "tree.1" / "foreign").symlink_to("/sys/kernel/uevent_seqnum")
     with pytest.raises(DataFolderError, match=r"cannot be used: .*tree\.1/foreign"):
         DataFolder(tmp_path, 1)

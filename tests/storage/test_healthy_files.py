@@ -1,7 +1,7 @@
-"""Whatever LMDB itself writes passes the page checks, and shows them what was put.
+"""coord's checks of LMDB pages accept every file that LMDB itself writes, and find its items.
 
-The loads do all that coord does to a file: large values, overwrites within a transaction, mass
-deletes, drops, aborts, and readers that keep old pages from being used again.
+The random loads do all that coord does to a file: large values, overwrites within a transaction,
+mass deletes, drops, aborts, and readers that keep old pages from being reused.
 """
 
 import mmap
@@ -28,7 +28,10 @@ class LoadedFile:
         self.databases = {name: self.lmdb.database(name) for name in DATABASES}
         self.sizes: dict[bytes, dict[bytes, int]] = {name: {} for name in DATABASES}
         self.longer_runs: set[bytes] = set()
-        """The databases that ever had a run longer than its value; b"" is the free list."""
+        """The databases in which a value has ever had more overflow pages than it needs.
+
+        b"" stands for LMDB's list of free pages.
+        """
 
     def close(self) -> None:
         self.lmdb.close()
@@ -93,7 +96,10 @@ def change(file: LoadedFile, transaction: Transaction, chance: Random) -> None:
 
 
 def load(path: Path, seed: int, commits: int) -> set[bytes]:
-    """Run a random load, checking the file after each commit; return `longer_runs`."""
+    """Write a random load to a new LMDB file, and check its pages after each commit.
+
+    Returns the names of the databases in which a value had more overflow pages than it needs.
+    """
     chance, is_locked = Random(seed), seed % 3 > 0  # the log's file has no locks
     with closing(LoadedFile(path, locked=is_locked)) as file:
         readers: list[Transaction] = []
@@ -122,7 +128,10 @@ def test_a_file_passes_after_each_commit_of_a_random_load(tmp_path, seed):
 
 @pytest.mark.skipif(mmap.PAGESIZE != 4096, reason="the sizes are for pages of 4 KiB")
 def test_the_free_list_of_a_young_file_may_lie_in_a_longer_run(tmp_path):
-    """After a large delete, small writes shrink the free list until it needs a page less."""
+    """LMDB's list of free pages may take more overflow pages than it needs; that is no damage.
+
+    After a large delete, small writes shrink the list until it needs a page less.
+    """
     with closing(LoadedFile(tmp_path)) as file:
         transaction = file.lmdb.write()
         file.put(transaction, b"one", b"large", 3100 * 4096)

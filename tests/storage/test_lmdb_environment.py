@@ -1,4 +1,4 @@
-"""How failures of the disk read."""
+"""The wrapper around LMDB: disk errors, the file format, and the size of memory maps."""
 
 import errno
 import os
@@ -36,10 +36,11 @@ def test_a_full_disk_is_distinguished_from_a_failing_one(code, tmp_path, monkeyp
     broken = lmdb.Error("commit: Input/output error")
     assert type(failure(broken, tmp_path)) is StorageFailed
     monkeypatch.setattr("coord.storage.lmdb_environment.volume_bytes", lambda _: (1 << 40, 1 << 20))
-    assert type(failure(broken, tmp_path)) is DiskFull  # with so little room, it is for lack of it
+    # With so little free space, an I/O error counts as a full disk.
+    assert type(failure(broken, tmp_path)) is DiskFull
     with pytest.raises(StorageFailed, match="cannot flush the folder"):
         sync_folder(tmp_path / "nowhere")
-    sync_folder(Path("/proc/self"))  # one of a file system that syncs none
+    sync_folder(Path("/proc/self"))  # a file system that cannot flush folders
 
 
 def test_a_truncated_file_is_damage_and_does_not_crash_the_process(tmp_path):
@@ -62,7 +63,10 @@ def test_a_truncated_file_is_damage_and_does_not_crash_the_process(tmp_path):
 
 
 def test_the_format_is_that_of_lmdb_0_9_whatever_the_library_makes_by_default(tmp_path):
-    """The variable that changes the default is read when the library is loaded: in a process."""
+    """New files have LMDB 0.9's format, even if LMDB_DEFAULT_LIB_VERSION asks for another.
+
+    The test needs a subprocess, because py-lmdb reads that variable when it is loaded.
+    """
     program = (
         "import sys, pathlib, coord.storage.storage as start\n"
         "for _ in range(2): start.Storage.open(pathlib.Path(sys.argv[1]), 1).close()"
@@ -83,14 +87,14 @@ def test_a_whole_file_of_another_format_is_not_called_damaged(tmp_path):
 
 @pytest.fixture
 def addresses():
-    """Limit the addresses of this process; the limit is lifted at the end."""
+    """A function that limits this process's address space, in bytes, until the test ends."""
     before = resource.getrlimit(resource.RLIMIT_AS)
     yield lambda most: resource.setrlimit(resource.RLIMIT_AS, (most, before[1]))
     resource.setrlimit(resource.RLIMIT_AS, before)
 
 
 def test_a_small_address_space_gets_smaller_maps(tmp_path, addresses):
-    """512 GiB is what the kernels of small boards have: 39 bits."""
+    """The limit is 512 GiB, or 39 bits, as with the kernels of small single-board computers."""
     addresses(1 << 39)
     storage = Storage.open(tmp_path / "data", 1)
     fill(storage.tree, 10)
@@ -106,7 +110,8 @@ def test_a_file_that_does_not_fit_into_the_addresses_is_refused_with_a_reason(tm
     file.touch()
     os.truncate(file, 6 << 30)
     addresses(16 << 30)
-    assert map_bytes_for(file, 1 << 40) == 8 << 30  # all that is free: its quarter is too small
+    # The map takes all free addresses, because a quarter is too small for the file.
+    assert map_bytes_for(file, 1 << 40) == 8 << 30
     addresses(4 << 30)
     with pytest.raises(DataFolderError, match=r"6144 MiB\) does not fit .*ulimit -v"):
         map_bytes_for(file, 1 << 40)

@@ -1,4 +1,4 @@
-"""What the check of a file's pages finds; random damage is in `test_bit_flips`."""
+"""Specific damage to the pages of the log's LMDB file. `test_bit_flips` has random damage."""
 
 import pytest
 
@@ -10,12 +10,12 @@ from tests.storage.samples import history, persist
 
 PAGE = 4096
 NUMBER_AT = 16 + 24 + 2 * 48 + 8
-"""Where the first two pages have the number of their transaction."""
+"""The offset of the transaction's number in each of LMDB's two meta pages."""
 
 
 @pytest.fixture
 def file(open_log, tmp_path):
-    """A log of ten entries, of which the last was written last."""
+    """The path of a log's LMDB file with ten entries, each written in its own transaction."""
     log = open_log()
     for entry in history(10):
         log.write([persist(entry, hard=HardState(1, 1, entry.index - 1, 0, position_after(entry)))])
@@ -28,7 +28,10 @@ def numbers(data):
 
 
 def renumber(file, which, change):
-    """Change the number of one of the two states, as one or two flipped bits do."""
+    """Add `change` to the transaction number in one of LMDB's two meta pages, as bit flips do.
+
+    `which` is `max` for the newer meta page, or `min` for the older one.
+    """
     data = bytearray(file.read_bytes())
     number = which(numbers(data))
     at = numbers(data).index(number) * PAGE + NUMBER_AT
@@ -43,7 +46,10 @@ def test_the_older_state_is_not_taken_for_the_newest(file, open_log, which, chan
 
 
 def test_without_the_number_of_the_last_flush_such_a_state_is_damage(file):
-    """As in a folder of the first release, which waited twice: there nothing is torn."""
+    """Without a flush mark, a wrong transaction number is damage, not a torn write.
+
+    The first release had no mark: it flushed each transaction twice, so none could be torn.
+    """
     (file.parent / FLUSHED).unlink()
     renumber(file, min, 2)
     with pytest.raises(DamagedLog, match="pages of another transaction"):
@@ -51,7 +57,10 @@ def test_without_the_number_of_the_last_flush_such_a_state_is_damage(file):
 
 
 def test_an_older_version_of_a_page_is_not_taken_for_the_present_one(file):
-    """Each write made a new leaf of entries; the old ones are free pages, whole in themselves."""
+    """A root pointer that leads to an old leaf of entries must be detected as damage.
+
+    Each write has made a new leaf. The old leaves are free pages, which still look intact.
+    """
     data = bytearray(file.read_bytes())
     found = 0
     for name_at in range(len(data)):
@@ -68,7 +77,10 @@ def test_an_older_version_of_a_page_is_not_taken_for_the_present_one(file):
 
 
 def was_found(file):
-    """Whether the file is refused; else it is what it was, for the page was not in use."""
+    """Return whether opening the log raises DamagedLog.
+
+    If it does not, the changed page was unused, and the log must still have its ten entries.
+    """
     try:
         log = recovery.open_log(file.parent)
     except DamagedLog:
@@ -87,7 +99,7 @@ def test_a_renamed_record_is_not_taken_for_a_missing_one(file, name):
 
 def test_entries_that_are_not_in_a_row_are_a_damaged_log(file):
     data = file.read_bytes()
-    size = b"\x08\x00"  # of the key, before the key
+    size = b"\x08\x00"  # the key's length, which precedes the key
     renamed = data.replace(size + (10).to_bytes(8, "big"), size + (42).to_bytes(8, "big"))
     file.write_bytes(renamed)
     with pytest.raises(DamagedLog, match="holds 10 entries;"):
@@ -123,6 +135,6 @@ def test_an_unproved_transaction_whose_entries_are_not_in_a_row_is_torn(file, op
     mark = FlushMark(file.parent)
     mark.write(min(numbers(file.read_bytes())))
     mark.close()
-    size = b"\x08\x00"  # of the key, before the key
+    size = b"\x08\x00"  # the key's length, which precedes the key
     file.write_bytes(file.read_bytes().replace(size + (10).to_bytes(8), size + (42).to_bytes(8)))
     assert open_log().last_index == 9

@@ -1,4 +1,4 @@
-"""The durable log."""
+"""`DurableLog`: appending, reading, truncating and trimming the log on disk, and reopening it."""
 
 import threading
 import time
@@ -165,7 +165,7 @@ def test_damage_in_the_logs_own_state_is_found(log, open_log, tmp_path, name):
     flip_bit(tmp_path / "log", b"state", name, 7)
     with pytest.raises(DamagedLog, match=f"'{name.decode()}'"):
         open_log()
-    (tmp_path / "log" / "data.mdb").write_bytes(b"\xff" * 8192)  # no file of LMDB at all
+    (tmp_path / "log" / "data.mdb").write_bytes(b"\xff" * 8192)  # not an LMDB file at all
     with pytest.raises(DamagedLog, match="is damaged"):
         open_log()
 

@@ -1,6 +1,6 @@
-"""The state machine acts on the real tree as on dictionaries, and wastes no room on the disk.
+"""The state machine behaves the same on the real tree as on dicts, and wastes no disk space.
 
-For a long run, set TREE_SEEDS to the number of seeds.
+To run more seeds, set TREE_SEEDS to their number.
 """
 
 import os
@@ -24,7 +24,7 @@ SEEDS = int(os.environ.get("TREE_SEEDS", "4"))
 JOURNALED = CheckpointLimits(pages=12, records=3, step_bytes=30_000, run=8, turn=1)
 NAMES = ("a", "b", "long" * 150)
 NEARLY_FULL = Space(total_bytes=32 * MIB, free_bytes=2 * MIB, reusable_bytes=0, unflushed_bytes=0)
-"""Half of the reserve is free, which the manual calls enough for deletes."""
+"""A disk with half of its reserve free, which the manual says is enough for deletes."""
 LAST_ROOM = Space(32 * MIB, 4 * MIB // 7, 0, 0)
 AT_THE_RESERVE = Space(32 * MIB, 4 * MIB - 4096, 0, unflushed_bytes=MIB)
 ROOMY = Space(1 << 40, 1 << 40, 0, 0)
@@ -42,7 +42,10 @@ def next_checkpoint(tree):
 
 
 class RandomRun:
-    """Interleaves requests, the steps of checkpoints, starts, and readers that stay open."""
+    """A random mix of requests, checkpoint steps, restarts and long-lived readers on a tree.
+
+    It compares the real tree with a model that keeps its state in dicts.
+    """
 
     def __init__(self, twins, chance, scratch):
         self.twins, self.chance, self.scratch = twins, chance, scratch
@@ -64,7 +67,7 @@ class RandomRun:
         return "/" + "/".join(self.chance.choices(NAMES, k=self.chance.randint(1, 3)))
 
     def parts(self):
-        """Yield writes that succeed in this order."""
+        """Yield random writes for a multi, which all succeed if they run in this order."""
         chance = self.chance
         there = {"", *(path.decode() for path in everything(self.model)[0])}
         for _ in range(chance.choice((1, 4, 20))):
@@ -114,7 +117,11 @@ class RandomRun:
         self.twins.compare()
 
     def open_reader(self):
-        """A reader is a generator, which checks after its pause what it has opened before."""
+        """Open listings or a snapshot of the tree, and leave them open.
+
+        A reader is a generator. When `finish_reader` resumes it, it checks that it still sees the
+        state from when it was opened.
+        """
         reader = self.chance.choice((self.listings, self.snapshot))()
         next(reader, None)
         self.readers.append(reader)
@@ -180,7 +187,8 @@ def test_scattered_deletes_fit_into_half_of_the_reserve(tmp_path, chance):
             real.close()
             real.start()
         while real.tree.unflushed_bytes:
-            with closing(real.tree.listing(b"/")):  # as a queue's consumers keep asking
+            # Like a queue's consumers, which list it all the time.
+            with closing(real.tree.listing(b"/")):
                 real.checkpoint(90)
         assert real.file_bytes - before < NEARLY_FULL.free_bytes
         twins.compare()

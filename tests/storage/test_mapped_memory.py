@@ -1,4 +1,4 @@
-"""A command that reads a whole tree does not keep its pages."""
+"""A command that reads a whole tree releases the mapped pages of its file as it goes."""
 
 from pathlib import Path
 

@@ -41,7 +41,7 @@ def test_the_overlay_is_measured_in_bytes(tree):
     assert empty + 10_000 < tree.overlay_bytes < empty + 10_800
     tree.put(b"/a", b"x" * 100)
     tree.add(b"/lock", b"x" * 1000)
-    tree.delete(b"/lock")  # before a flush: its path is left
+    tree.delete(b"/lock")  # before a checkpoint, so only its path still counts
     assert empty + 100 < tree.overlay_bytes < empty + 900
     full = tree.overlay_bytes
     flush = tree.freeze(LogPosition(1, 1, 1), b"")

@@ -1,4 +1,4 @@
-"""Each check of an LMDB file's pages, with one change of the file that this check finds first."""
+"""Each check of an LMDB file's pages is tested with a corruption that this check finds first."""
 
 from contextlib import closing
 
@@ -11,11 +11,11 @@ from coord.storage.tree_file import DATABASES
 from tests.storage.samples import fill, flush_all
 
 KIND, LOWER, UPPER, POINTERS = 10, 12, 14, 16
-"""Offsets in a page."""
+"""The offsets of fields in the header of an LMDB page."""
 FLAGS, KEY_SIZE, KEY = 4, 6, 8
-"""Offsets in an item."""
+"""The offsets of fields in an item (a node) of an LMDB page."""
 DEPTH, BRANCHES, LEAVES, OVERFLOW, ITEMS, ROOT = 6, 8, 16, 24, 32, 40
-"""Offsets in the record of a B-tree."""
+"""The offsets of fields in LMDB's record of a B-tree."""
 
 
 class TreeBytes:
@@ -67,7 +67,10 @@ class TreeBytes:
 
 @pytest.fixture(scope="module")
 def whole(tmp_path_factory):
-    """Rows on several leaves, znodes on one, a large value, and free pages."""
+    """The bytes of an intact tree file, for the tests to corrupt.
+
+    It has rows on several leaf pages, znodes on one, a large value, and free pages.
+    """
     path = tmp_path_factory.mktemp("whole") / "tree.1"
     with closing(TreeStore.create(path)) as tree:
         fill(tree, 2000, parents=1)
@@ -133,7 +136,7 @@ CHANGES = [
     ("its large value reaches beyond", lambda f: f.put(f.large, len(f.data), 4)),
     ("has a wrong header", lambda f: f.add(f.run, 1)),
     ("has a wrong header", lambda f: f.put(f.run + KIND, 2)),
-    ("has a wrong header", lambda f: f.add(f.run + LOWER, -1)),  # the length of the run
+    ("has a wrong header", lambda f: f.add(f.run + LOWER, -1)),  # the number of overflow pages
     ("has a wrong header", lambda f: f.add(f.run + LOWER, 60_000)),
     ("twice|other numbers|wrong header", lambda f: f.add(f.run + LOWER, 1)),
     ("list of free pages is damaged", lambda f: f.add(f.free_list, 1)),

@@ -1,4 +1,4 @@
-"""A start beside the wrong log refuses, and neither deletes nor distrusts anything."""
+"""A start refuses a log and a tree that do not belong together, and changes neither."""
 
 import shutil
 from contextlib import closing

@@ -1,4 +1,8 @@
-"""Which data folders a quarantine applies to, and what lifts it."""
+"""Which data folders a quarantine applies to, and what lifts it.
+
+A quarantine keeps a replica from starting after a peer has shown that its folder is an older copy,
+or that its ensemble was replaced.
+"""
 
 import errno
 import io
@@ -28,11 +32,11 @@ def causes(folder):
 
 
 def promise(folder, *, as_frame=False):
-    """Let the folder's log come further."""
+    """Store the promise of a later epoch in the folder's log, which makes the log newer."""
     with closing(Storage.open(folder, 1)) as storage:
         if as_frame:
             storage.write_ahead()
-            storage.log.write([])  # the first write is no frame
+            storage.log.write([])  # the first write is a transaction; only later ones can be frames
         hard = storage.log.hard
         storage.log.write([persist(hard=attrs.evolve(hard, promised=hard.promised + (1 << 16)))])
 

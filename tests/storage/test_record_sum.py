@@ -1,4 +1,7 @@
-"""An outdated record with right checksums is found by the sum of all records, and costs no tree."""
+"""A stale record with valid checksums is detected, and the tree is kept.
+
+The disk has dropped a write, so the records no longer add up to the tree's digest.
+"""
 
 import io
 import shutil
@@ -45,7 +48,7 @@ def stale(replica):
 
 
 def verdicts(path):
-    """Return what the scrub finds in a copy of a tree, at once and in slices."""
+    """Scrub a copy of a tree, once in one go and once in slices. Return the `SumCheck` results."""
     copy, found = shutil.copytree(path, path.with_name(".copy"), dirs_exist_ok=True), set()
     for checked_bytes_max in (1 << 30, 0):
         with closing(TreeStore.open(copy, checked_bytes_max=checked_bytes_max)) as tree:

@@ -31,7 +31,7 @@ def small_file(monkeypatch):
 
 @pytest.fixture
 def failing_disk(monkeypatch):
-    """A scope in which flushes fail."""
+    """A context manager within which flushes to disk fail with EIO."""
 
     @contextmanager
     def fail():
@@ -56,7 +56,11 @@ def test_any_selection_of_the_pages_of_a_write_leaves_the_state_before_it_or_aft
 
 
 def test_without_the_chain_of_entries_a_torn_write_may_pass_for_a_whole_one(tmp_path, monkeypatch):
-    """The known bug: a missing page shows its old version, with other entries of equal number."""
+    """With the check for torn writes disabled, the simulated power cuts must find a failure.
+
+    A page that has missed the disk shows its old version, which may hold other entries with the
+    same indexes.
+    """
     monkeypatch.setattr(recovery, "_is_torn", lambda *_: False)
     with pytest.raises((DamagedEntry, AssertionError)):
         play(tmp_path, cuts=500, seed=1)
@@ -75,7 +79,10 @@ def test_frames_behind_a_torn_write_do_not_count(tmp_path, monkeypatch):
 
 
 def test_a_disk_that_lost_entries_earlier_keeps_later_writes(open_log, tmp_path):
-    """What is wrong with the state before, too, is damage: others mend it, and nothing is torn."""
+    """An entry that was damaged before the last transaction does not make that transaction torn.
+
+    Such old damage is left for the peers to repair.
+    """
     log = open_log()
     entries = history(6)
     log.write([persist(*entries, hard=HardState(1, 1, 0, 0, position_after(entries[-1])))])
@@ -105,7 +112,7 @@ def test_a_torn_older_meta_page_proves_that_the_last_write_was_flushed(open_log,
 
 
 def test_a_fault_in_a_flushed_state_is_damage_and_not_a_torn_write(tmp_path):
-    """Whatever the last write held may have been acknowledged: it is not taken for torn."""
+    """A flushed write may have been acknowledged, so recovery must never drop it as torn."""
     *_, cut = islice(writes(tmp_path, random.Random(1)), 10)
     flushed = (tmp_path / "log" / FLUSHED).read_bytes()
     outcomes = []
@@ -119,7 +126,10 @@ def test_a_fault_in_a_flushed_state_is_damage_and_not_a_torn_write(tmp_path):
 
 @pytest.mark.parametrize("ahead", [False, True])
 def test_a_write_whose_flush_failed_is_gone_after_a_restart(open_log, failing_disk, ahead):
-    """The kernel may hold the lost pages for clean: the next start would find them, and no disk."""
+    """After a failed flush, the kernel may keep the unwritten pages in its cache, marked clean.
+
+    The next start must not accept that write, because the disk does not have it.
+    """
     log = open_log()
     entries = history(3)
     if ahead:
@@ -129,7 +139,7 @@ def test_a_write_whose_flush_failed_is_gone_after_a_restart(open_log, failing_di
     with failing_disk():
         with pytest.raises(StorageFailed):
             log.commit()
-        with pytest.raises(StorageFailed):  # and nothing is written after it
+        with pytest.raises(StorageFailed):  # and no later write is accepted
             log.distrust_tree("", b"")
     with pytest.raises(StorageFailed):
         log.write([persist(hard=HardState(1))])
@@ -157,7 +167,7 @@ def test_a_flush_that_fails_at_a_start_takes_back_nothing_acknowledged(
     flushed = (tmp_path / "log" / FLUSHED).read_bytes()
     log.write([persist(entries[1])])
     log.close()
-    (tmp_path / "log" / FLUSHED).write_bytes(flushed)  # it lags behind
+    (tmp_path / "log" / FLUSHED).write_bytes(flushed)  # the flush mark lags behind
     with failing_disk(), pytest.raises(StorageFailed):
         open_log()
     assert open_log().last_index == 2

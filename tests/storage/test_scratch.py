@@ -1,4 +1,4 @@
-"""Folders for a while: what a killed process has left goes, and nothing else."""
+"""Temporary folders: a new one removes those that killed processes have left, and no others."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""A large tree is served during its scrub, and never from an unchecked page."""
+"""A large tree serves reads during its scrub at the start, but never from an unchecked page."""
 
 import mmap
 import random
@@ -22,7 +22,7 @@ LATER = float("inf")
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory):
-    """A tree made in several flushes, with long values and long names; and all that is in it."""
+    """The path and the contents of a tree with long values and names, from four checkpoints."""
     path = tmp_path_factory.mktemp("made") / "tree.1"
     tree = TreeStore.create(path)
     for index in range(1, 4):
@@ -76,7 +76,7 @@ def test_a_range_read_goes_on_during_the_scrub(made, path):
 
 
 def flipped(path, rng):
-    """Change one byte outside of values, mostly: in the head of a page or of an item."""
+    """Flip one random bit of a tree's file, mostly in a page's or item's header. Return where."""
     file = path / "data.mdb"
     data = bytearray(file.read_bytes())
     page = rng.randrange(len(data) // 4096) * 4096

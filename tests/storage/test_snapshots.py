@@ -1,4 +1,4 @@
-"""Trees on their way to another replica."""
+"""Exporting a tree as a snapshot in chunks, and importing those chunks at another replica."""
 
 import pytest
 from hypothesis import given
@@ -55,7 +55,11 @@ def test_an_export_is_the_tree_of_one_moment_while_writes_and_flushes_go_on(tree
 
 
 def test_received_chunks_do_not_pile_up_before_the_disk(chunks, target, monkeypatch):
-    """Else the end of a large tree takes so long that the sender takes the disk for a hung one."""
+    """The receiver of a snapshot flushes as the chunks arrive.
+
+    Otherwise the last flush of a large tree would take so long that the sender would consider the
+    disk hung.
+    """
     monkeypatch.setattr(snapshots, "UNSYNCED_BYTES_MAX", 5000)
     unsynced = [0]
     monkeypatch.setattr(target._environment, "flush", lambda: unsynced.append(0))
@@ -80,9 +84,9 @@ def test_two_transfers_share_one_view_and_release_it(tree, tmp_path):
 def test_nothing_is_exported_while_an_old_flush_is_unfinished(tree, open_tree):
     tree = open_tree(limits=CheckpointLimits(pages=0))
     tree.put(b"/new", b"x")
-    flush = begin_flush(tree, 6)  # the journal is whole
+    flush = begin_flush(tree, 6)  # the journal is complete
     during = SnapshotReader.begin(tree)
-    assert during.checkpoint.position.index == 5  # the flush before
+    assert during.checkpoint.position.index == 5  # the previous checkpoint
     during.close()
     flush.abort()
     restarted = open_tree()
@@ -109,7 +113,10 @@ def test_a_transfer_may_take_any_time_but_ends_when_it_stalls(tree):
 @pytest.mark.parametrize("full", ["tree.1", "log"])
 @pytest.mark.parametrize(("room", "least"), [(100 << 30, 10 << 30), (4 << 30, 1 << 30), (80, 40)])
 def test_a_transfer_ends_before_a_disk_is_full(tree, monkeypatch, room, least, full):
-    """The file of the tree grows meanwhile, and the log; writes are refused below 512 MiB."""
+    """The tree's file and the log both grow during a transfer, so each volume is watched.
+
+    The transfer must end before the replica refuses writes, which it does below 512 MiB.
+    """
     free = [room]
     monkeypatch.setattr(snapshots, "free_bytes", lambda at: free[0] if at.name == full else 1 << 50)
     export = SnapshotReader.begin(tree)
@@ -137,7 +144,7 @@ def test_a_transfer_ends_when_its_tree_is_replaced(tree):
 
 def test_a_damaged_record_is_not_sent_on(tree, tmp_path):
     key = PathKeys(b"sixteen bytes ok").key_of(b"/parent5")
-    flip_bit(tmp_path / "tree.1", b"nodes", key, 4)  # after it was looked at
+    flip_bit(tmp_path / "tree.1", b"nodes", key, 4)  # after the tree's pages were checked
     with pytest.raises(DamagedTree, match=key.hex()):
         list(SnapshotReader.begin(tree))
 

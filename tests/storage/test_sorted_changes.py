@@ -1,4 +1,4 @@
-"""Changes in the order of LMDB, and how many pages they will touch there."""
+"""Sorting a checkpoint's changes into LMDB's key order, and estimating the pages they touch."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from tests.storage.samples import fill, flush_all
 
 PARENTS = 10
 DEPTH = 4
-"""Branch pages above the leaves, and those of the other databases."""
+"""An allowance of pages for the branches above the leaves, and for the other databases."""
 KEYS = PathKeys(b"sixteen bytes ok")
 
 
@@ -24,7 +24,10 @@ def tree(open_tree):
 
 @pytest.fixture
 def bounds(tree):
-    """What the tree knows when two children of each parent were looked for in vain."""
+    """The tree's `NameBounds`, once they know the greatest child name of each parent.
+
+    They look that name up after two reads of missing children.
+    """
     with tree.file.environment.read() as transaction:
         bounds = NameBounds(transaction, tree.file.nodes)
         for parent in range(PARENTS):
@@ -34,7 +37,10 @@ def bounds(tree):
 
 
 def below(parent, record):
-    """Changes of nodes whose names are made of a number."""
+    """Return a function that maps a number to a (path, record) below one of the parent znodes.
+
+    `parent` is the format string for the rest of the path.
+    """
     return lambda n: (b"/parent%d/" % (n % PARENTS) + parent.format(n).encode(), record)
 
 

@@ -1,4 +1,7 @@
-"""A start refuses a log without `ahead` and `flushed` only if frames may have been lost."""
+"""A start refuses a log without `ahead` and `flushed` only if frames may have been lost.
+
+The *stamp* is the record in LMDB which says that frames, the small writes in `ahead`, may follow.
+"""
 
 import io
 import random
@@ -38,7 +41,7 @@ def last_index_in(folder):
 
 @pytest.fixture
 def served(tmp_path):
-    """A folder and its last index. Only the last entry is in a frame."""
+    """A data folder and its log's last index. Only the last entry is in the write-ahead file."""
     replica = StoredReplica(tmp_path / "data")
     with closing(replica.storage) as storage:
         storage.write_ahead()
@@ -125,7 +128,10 @@ def test_a_first_write_that_is_not_stored_admits_no_frame_and_leaves_no_stamp(st
 
 
 def write_until_cut(devices, step, seed):
-    """Run a log twice, and cut the power in this flush. Return folder and acknowledged index."""
+    """Write entries to a log across one restart, and cut the power during flush number `step`.
+
+    Returns the folder, and the index of the last acknowledged entry.
+    """
     flushes, acknowledged = count(), 0
     device = devices.add(random.Random(seed), Counter(), lambda: next(flushes) == step)
     with suppress(Crash):

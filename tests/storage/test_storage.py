@@ -1,4 +1,4 @@
-"""All of a replica's storage, opened together."""
+"""`Storage`, a replica's log and tree together: starts, restarts, and installing snapshots."""
 
 import os
 from contextlib import nullcontext
@@ -56,7 +56,10 @@ def test_a_restart_is_the_tree_as_flushed_and_the_log_behind_it(storage, start):
 
 
 def test_a_tree_whose_log_is_gone_is_left_alone(storage, start):
-    """As where the log has a volume of its own, which is not mounted."""
+    """A start without the log's file is refused, and keeps the tree.
+
+    That happens if the log has a volume of its own, and that volume is not mounted.
+    """
     storage.close()
     (storage.folder.log_path / "data.mdb").unlink()
     with pytest.raises(DataFolderError, match=r"its log .* is gone"):
@@ -68,7 +71,7 @@ def test_a_tree_whose_log_is_gone_is_left_alone(storage, start):
     ("index", "fault"), [(1, DamagedTree), (3, None), (4, None), (6, None), (7, DamagedLog)]
 )
 def test_the_trees_index_must_be_within_the_log(storage, index, fault, start):
-    """A log that ends before its tree has lost something: others cannot help."""
+    """A log that ends before its tree has lost data, so it is refused even if there are peers."""
     entries = history(7)
     storage.log.write([persist(*entries[:6])])
     flush_at(storage, entries[index - 1])
@@ -89,7 +92,7 @@ def test_a_tree_of_another_history_is_refused(storage, trim_to, start):
 
 @pytest.fixture
 def leader(tmp_path):
-    """Another replica whose tree stands at entry 50."""
+    """The storage of a second replica, with a checkpoint at entry 50, to send snapshots from."""
     leader = Storage.open(tmp_path / "leader", 2)
     fill(leader.tree, 50)
     flush_all(leader.tree, 50, b"members")
@@ -150,17 +153,20 @@ def test_a_crash_keeps_the_old_tree_before_the_logs_write_and_the_new_one_after_
     storage = start()
     assert storage.folder.trees() == ["tree.1"]
     assert storage.log.last_index == 3
-    storage.distrust_tree("it is wrong")  # which is not said of the one that replaces it
+    storage.distrust_tree("it is wrong")  # this must not apply to the tree that replaces it
     name, point = receive(storage, leader)
     storage.log.write([persist(snapshot=snapshot_named(name, point))])
     storage.distrust_tree("the old one is damaged, too")
-    storage = start()  # before install
+    storage = start()  # a crash before `install`
     assert storage.folder.trees() == [name]
     assert everything(storage.tree) == everything(leader.tree)
 
 
 def test_a_received_tree_is_durable_by_name_before_it_can_be_named(storage, leader, monkeypatch):
-    """A power cut forgets names that were not synced: the folder's own, and those in it."""
+    """A received tree is flushed, then its folder, then the data folder.
+
+    A power cut loses directory entries that were not flushed.
+    """
     steps = []
     fsync, sync = os.fsync, Environment.sync
     data = storage.folder.path
@@ -190,7 +196,7 @@ def test_a_replica_with_a_damaged_tree_starts_with_its_log_and_an_empty_tree(sto
 def test_a_tree_that_was_found_wrong_is_not_used_by_a_later_start(storage, start):
     fill(storage.tree, 5)
     storage.log.write([persist(*history(3))])
-    storage.distrust_tree(f"it is wrong: {'ä' * 300}")  # so long that it is cut
+    storage.distrust_tree(f"it is wrong: {'ä' * 300}")  # so long that it is truncated
     storage = start(may_lack_tree=True)
     assert storage.lacks_tree
     assert everything(storage.tree) == ({}, {table: [] for table in Table})

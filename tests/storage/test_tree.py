@@ -1,4 +1,4 @@
-"""The tree store: what is kept, bounded and found damaged."""
+"""`TreeStore`: consistent listings, bounded memory, and the detection of damaged records."""
 
 import random
 
@@ -105,7 +105,7 @@ def test_a_damaged_znode_is_found_and_named(tree, open_tree, tmp_path, at):
     for session in (b"6", b"7"):
         tree.put_row(Table.SESSIONS, session, b"session")
     flush_all(tree, 1)
-    tree = open_tree()  # looked at: the disk rots later
+    tree = open_tree()  # the pages are checked now, and damaged only afterwards
     keys = PathKeys(b"sixteen bytes ok")
     for database, key in (
         (b"nodes", keys.key_of(b"/parent/child")),
@@ -115,7 +115,8 @@ def test_a_damaged_znode_is_found_and_named(tree, open_tree, tmp_path, at):
         flip_bit(tmp_path / "tree.1", database, key, at)
     with pytest.raises(DamagedTree, match="a row of the tree's table SESSIONS is damaged"):
         tree.row(Table.SESSIONS, b"7")
-    assert next(tree.rows(Table.SESSIONS)) == (b"6", b"session")  # it reads no more than it gives
+    # It reads no further than the row that it yields.
+    assert next(tree.rows(Table.SESSIONS)) == (b"6", b"session")
     assert tree.get(b"/parent") == b"p"
     with pytest.raises(DamagedTree, match="znode '/parent/child' is damaged"):
         tree.get(b"/parent/child")
@@ -126,7 +127,7 @@ def test_a_damaged_znode_is_found_and_named(tree, open_tree, tmp_path, at):
 def test_damage_in_the_trees_own_state_is_found(open_tree, tmp_path):
     tree = open_tree(limits=CheckpointLimits(pages=0))
     fill(tree, 20)
-    begin_flush(tree, 1).abort()  # the journal is whole
+    begin_flush(tree, 1).abort()  # the journal is complete
     tree.close()
     for database, name in ((b"state", b"point"), (b"state", b"journal"), (b"journal", bytes(4))):
         flip_bit(tmp_path / "tree.1", database, name, 5)
@@ -149,7 +150,7 @@ def test_damage_in_the_trees_own_state_is_found(open_tree, tmp_path):
 def test_damage_that_lmdb_finds_is_a_damaged_tree(tree, open_tree, tmp_path, mark, read):
     fill(tree, 3000)
     flush_all(tree, 1)
-    tree = open_tree()  # looked at: the disk rots later
+    tree = open_tree()  # the pages are checked now, and damaged only afterwards
     file = tmp_path / "tree.1" / "data.mdb"
     pages = bytearray(file.read_bytes())
     leaf = 0x02
@@ -218,7 +219,10 @@ def test_a_bulk_load_leaves_the_next_listing_a_bounded_amount_to_sort():
 
 
 def test_a_listing_meets_no_names_that_have_come_and_gone_since_the_last_checkpoint(tree):
-    """Else each listing of a busy lock would be slower than the one before."""
+    """The memtable forgets a child that was created and deleted between two checkpoints.
+
+    Otherwise each listing of a busy lock's children would be slower than the one before.
+    """
     plant(tree)
     for path in b"/lock", b"/lock/flushed":
         tree.put(path, b"record")
@@ -242,7 +246,7 @@ def test_a_subtree_that_is_closed_early_releases_its_view(tree):
 
 
 def test_a_few_keys_are_right_in_every_order_of_changes_reads_and_checkpoints(tree):
-    """Each key meets each combination of cache, both memtables and LMDB many times."""
+    """Random steps on three keys reach each mix of cache, both memtables and LMDB many times."""
     rng, held, writer = random.Random(1), {}, None
     for step in range(4000):
         name, action = rng.choice((b"a", b"b", b"c")), rng.random()

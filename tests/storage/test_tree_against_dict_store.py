@@ -1,4 +1,4 @@
-"""The tree store beside the store in dictionaries, which says what is right."""
+"""Hypothesis compares the real `TreeStore` with `DictStore`, which serves as the model."""
 
 import copy
 
@@ -15,9 +15,9 @@ from coord.storage.tree_file import NAME_MAX, PathKeys
 from tests.storage.samples import everything, plant
 
 HASHED = PathKeys(b"sixteen bytes ok").key_of(b"/" + b"x" * 600)[17:]
-"""What the key of a long name has in its place: no name passes for it."""
+"""The bytes that replace a long name in its key. A child with this name must not collide."""
 
-# A few records fill a transaction and a few bytes a piece of the journal.
+# A few records fill a transaction, and a few bytes fill a piece of the journal.
 SMALL = CheckpointLimits(pages=12, records=3, step_bytes=2000, piece_bytes=50, run=2, turn=1)
 
 NAMES = st.sampled_from(
@@ -30,7 +30,10 @@ TABLES = st.sampled_from([Table.SESSIONS, Table.EPHEMERALS])
 
 
 class Stores(RuleBasedStateMachine):
-    """Both stores do the same; flushes go on step by step; now and then the process dies."""
+    """Applies the same random operations to a `TreeStore` and a `DictStore`, and compares them.
+
+    Checkpoints advance step by step in between, and now and then the process crashes.
+    """
 
     @initialize()
     def begin(self) -> None:
@@ -52,7 +55,7 @@ class Stores(RuleBasedStateMachine):
     def put(self, changes):
         for names, record in changes:
             path = b""
-            for name in names:  # every ancestor comes before
+            for name in names:  # create the missing ancestors first
                 path += b"/" + name
                 is_new = self.model.get(path) is None
                 if is_new or name is names[-1]:
@@ -136,7 +139,10 @@ class Stores(RuleBasedStateMachine):
 
     @rule(luck=st.integers(min_value=0, max_value=4))
     def die(self, luck):
-        """Restart from what was committed: the last flush, or this one if its journal is whole."""
+        """Crash and reopen the tree if `luck` is 0, and check the state that it recovers.
+
+        That is the last finished checkpoint, or the current one if its journal was complete.
+        """
         if luck:
             return
         if self.flush is not None:

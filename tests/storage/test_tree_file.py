@@ -14,7 +14,10 @@ def tree(open_tree):
 
 @pytest.mark.parametrize("last", [b"b", b"x" * NAME_MAX, b"x" * 600, b"\xff"])
 def test_a_name_beyond_the_last_flushed_one_is_missing_until_it_is_flushed(tree, open_tree, last):
-    """After two looks in vain the tree knows where the names of a parent's children end."""
+    """After two reads of missing children, the tree caches the parent's greatest child name.
+
+    It answers for greater names without LMDB, which must not hide a child that is added later.
+    """
     plant(tree)
     there = {b"/parent", b"/parent/a", b"/parent/" + last, b"/parenu", b"/parenu/z"}
     for path in there:
@@ -45,7 +48,10 @@ def test_the_views_of_past_checkpoints_pin_no_pages(tree):
 
 
 def test_the_end_of_old_views_does_not_touch_the_lock_file(tree):
-    """A finished backup keeps its view for a while, and the loop then frees it."""
+    """A finished backup keeps its read transaction for a while, and the replica's loop frees it.
+
+    The loop must not write to any file, not even to LMDB's mapped lock file.
+    """
     plant(tree)
     views = []
     for index in range(1, 7):

@@ -1,4 +1,4 @@
-"""Small writes of the log, which go into LMDB together."""
+"""Small log writes go to the write-ahead file as frames, and later into LMDB together."""
 
 import errno
 import json
@@ -20,7 +20,7 @@ ENTRIES = history(9)
 
 @pytest.fixture
 def log(open_log, monkeypatch):
-    """It has room for four small writes."""
+    """A log whose write-ahead file is in use, and has room for four small writes."""
     monkeypatch.setattr(write_ahead, "FILE_BYTES", 4 * PAGE_BYTES)
     log = open_log()
     begin_frames(log)
@@ -99,9 +99,12 @@ def test_a_write_counts_when_those_before_it_are_flushed_too(log, open_log, monk
 
 
 def test_a_clients_data_cannot_pass_for_a_frame(log, open_log):
-    """An old frame's second page begins with bytes that a client chose."""
+    """A client forges a frame in its data, so that it begins a page of the write-ahead file.
+
+    After the file is reused, recovery must not accept that leftover page as a frame.
+    """
     write(log, ENTRIES[0])
-    log.distrust_tree("", b"")  # any transaction: another cycle
+    log.distrust_tree("", b"")  # any transaction makes the write-ahead file start over
     cycle = Cycle(log._ahead.cycle.number + 1, b"guessed!")
     frame = write_ahead.encode_frame(cycle, 1, HardState(99, 99), [])
     head = write_ahead._HEAD_BYTES + write_ahead._LENGTH_BYTES + log_format.ENTRY_BYTES
@@ -129,14 +132,18 @@ def test_older_releases_do_not_open_a_folder_whose_log_is_written_ahead(start, t
 
 
 def test_the_number_of_a_large_record_is_not_taken_back(log, open_log, tmp_path):
-    """The loop notes a write when it has told all who wait: the thread may be further by then."""
+    """The flush mark never goes back to an earlier transaction.
+
+    The loop updates the mark only after it has notified all who wait for a write. By then the
+    writer thread may have committed and marked a later transaction, one with a large record.
+    """
     write(log, *ENTRIES[:3])
     for number, configuration in ((3, b""), (4, b"c" * 3000)):
         log.finish()
         log.stage([persist(ENTRIES[number])], number - 1, configuration)
         log.commit()
     log.note()
-    flushed = (tmp_path / "log" / FLUSHED).read_bytes()  # goes to the disk now
+    flushed = (tmp_path / "log" / FLUSHED).read_bytes()  # the mark as it may reach the disk now
     log.close()
     (tmp_path / "log" / FLUSHED).write_bytes(flushed)
     assert open_log().last_index == 5

@@ -40,7 +40,7 @@ def multi(parts):
 
 
 class StoredReplica(LoneReplica):
-    """Keeps its state in a real tree, and its log in a list."""
+    """A state machine on a real tree, with its log in a list that it replays at each start."""
 
     def __init__(self, folder, **tree_options):
         super().__init__()
@@ -102,7 +102,10 @@ class Twins:
         self._clients = [self.real.connect(), self.model.connect()]
 
     def ask(self, request):
-        """Send a request to both, and compare replies, events and digests. Return the reply."""
+        """Send a request to both state machines, and return the reply.
+
+        Asserts that their replies, watch events and digests are equal.
+        """
         seen = []
         for client in self._clients:
             client.server.audience.heard.clear()
