@@ -1,4 +1,7 @@
-"""A follower's folder, written by a script of `tests.operations.shell`."""
+"""A folder of `coord backup --follow` to read history from, which scripts of requests fill.
+
+The scripts have the syntax of `tests.operations.shell`.
+"""
 
 import pytest
 
@@ -25,7 +28,7 @@ class FollowedNight(Followed):
         return [each for each in events if isinstance(each, ZnodeChange)]
 
     def told(self, path, **options):
-        """Each change as `action version data`."""
+        """Return a znode's changes as "action version data", or as "action" if it is gone."""
         return [
             f"{c.action} {c.after.version} {c.after.data.decode()}" if c.after else str(c.action)
             for c in self.changes(path, **options)

@@ -1,4 +1,4 @@
-"""Random commands from a seed, for a replica whose history is recorded."""
+"""Random requests of all kinds, drawn from a seed, for a replica whose history is recorded."""
 
 from coord.operations.sessions import Internal, SessionRequest
 

@@ -1,4 +1,7 @@
-"""Skipping writes changes nothing: the history is what the replica itself went through."""
+"""The history read from a followed backup matches the states that the replica really had.
+
+The reader skips the writes that seem irrelevant to the znode, which must change no result.
+"""
 
 import random
 from contextlib import suppress

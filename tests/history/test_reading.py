@@ -1,4 +1,4 @@
-"""The history of a znode, as the folder of a follower tells it."""
+"""Reading the history of a znode from the folder of `coord backup --follow`."""
 
 import gzip
 import json
@@ -136,7 +136,8 @@ def test_the_history_names_the_writer_and_shows_no_hash(night, tmp_path):
     log = tmp_path / "coord.log.gz"
     text = "".join(f"Jan 1 host coord: {json.dumps(each)}\n" for each in lines) + '{"audit": {"z'
     damaged = b'\xff\n{"audit": {"z\nno "audit" line\n{"audit": {}}\n{"audit": 1}\n'
-    log.write_bytes(gzip.compress(damaged + text.encode())[:-8])  # still being rotated
+    # Truncated, as while log rotation still writes it.
+    log.write_bytes(gzip.compress(damaged + text.encode())[:-8])
     audited = with_audit(read_history(night.folder, "/app"), [log]).events
     assert [each.author for each in audited[-2:]] == [Author(1, ("x509:a",), "h:7"), by_bob.author]
 

@@ -78,7 +78,8 @@ def test_a_write_passes_a_hard_quota_whose_subtree_is_not_counted_yet(night, mon
     assert night.told("/app") == [FIRST, "set 1 ab"]
 
 
-@pytest.mark.parametrize("more", ["", "create /a; create /b;"])  # a lower zxid, and the same
+# The new ensemble has a lower zxid, or the same one.
+@pytest.mark.parametrize("more", ["", "create /a; create /b;"])
 def test_another_ensemble_begins_behind_a_gap(night, tmp_path, more):
     night.run("set /app a; set /app b")
     night.writer.close()

@@ -1,4 +1,4 @@
-"""A history skips the writes that cannot change the znodes in question, and no others."""
+"""Reading a history skips the writes that cannot affect the queried znodes, and no others."""
 
 import pytest
 
