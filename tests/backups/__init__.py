@@ -1,0 +1,1 @@
+"""Tests of `coord.backups`: backup files, followed backups, restores and rescues."""

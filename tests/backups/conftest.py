@@ -1,4 +1,4 @@
-"""Backups are tested on the same stores as storage."""
+"""Makes the fixtures of `tests/storage` available to the tests of backups."""
 
 from tests.storage.conftest import open_log, open_tree, start
 

@@ -1,4 +1,4 @@
-"""Followed backups of a replica in memory."""
+"""A followed backup, as `coord backup --follow` writes it, of a replica in this process."""
 
 import pytest
 
@@ -14,7 +14,10 @@ from tests.storage.survivors import StoredReplica, StoredShell
 
 
 class Followed:
-    """A replica, and a folder to which the log is added when it is told to."""
+    """A replica on real storage, and the folder of its followed backup.
+
+    The test decides when to add a backup (`back_up`) or the new log entries (`add_log`).
+    """
 
     def __init__(self, path):
         self.path = path
@@ -45,7 +48,10 @@ class Followed:
         self.writer = FollowedWriter(self.path / "archive")
 
     def at(self, **moment):
-        """What /a held at a moment, in an ensemble that is founded with it."""
+        """Restore the followed backup to a `zxid` or `time_ms`, and return the data of /a.
+
+        Without either, the newest state is restored.
+        """
         made = config(self.path)
         replay = Replay(self.path / "archive", WantedState(**moment))
         founding = NewEnsemble(1, made.members, None)
@@ -61,7 +67,10 @@ class Followed:
 
 @pytest.fixture
 def followed(tmp_path):
-    """A backup of the value 0, and the log up to 5; a second passes between two."""
+    """A followed backup with a backup in which /a is 0, and a log that sets /a to 1, 2, ... 5.
+
+    The writes are one second apart.
+    """
     made = Followed(tmp_path)
     made.replica.run("create /a 0")
     made.back_up()

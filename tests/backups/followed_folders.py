@@ -24,7 +24,10 @@ client = "127.0.0.1:2181"
 
 
 class FollowedFolder:
-    """Two backups and three logs, in which /a goes from 0 to 9; the commands, in this process."""
+    """A followed backup's folder with two backups and three logs, in which /a goes from 0 to 9.
+
+    Its methods run `coord backup check` and `coord restore` on it, in this process.
+    """
 
     def __init__(self, path):
         followed = Followed(path)
@@ -32,7 +35,7 @@ class FollowedFolder:
         followed.back_up()
         followed.writer.go_on_at(followed.writer.newest.position)
         self.ends = {}
-        """Where each entry of the newest log ends, by the value that it sets."""
+        """Maps each value of /a to the offset at which its entry ends in its log file."""
         for value in range(1, 10):
             followed.replica.run(f"wait 1000; set /a {value}")
             followed.add_log()
@@ -60,7 +63,7 @@ class FollowedFolder:
         )
 
     def restore(self, *options):
-        """What /a holds after a restore, or None if that was refused; and what was said."""
+        """Run `coord restore`. Return the value of /a, or None on failure, and the output."""
         shutil.rmtree(self.data, ignore_errors=True)
         words = [str(self.folder), str(self.config), *options]
         done = CliRunner().invoke(restore, words, catch_exceptions=False)

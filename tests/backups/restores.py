@@ -1,4 +1,4 @@
-"""A replica to back up, and the folder that a backup is restored into."""
+"""Replicas on real storage to back up or rescue, and helpers to restore a backup."""
 
 import io
 
@@ -35,7 +35,7 @@ def whole(data):
 
 @pytest.fixture
 def survivor(tmp_path):
-    """The folder of a replica that was killed: half of its log is not in its tree yet."""
+    """The data folder of a killed replica, whose last three writes are only in its log."""
     replica = StoredReplica(tmp_path / "data")
     replica.run(ALL_KINDS.replace("\n", ";").strip(";"))
     replica.flush()

@@ -1,4 +1,4 @@
-"""Backups: the file, and the ensemble that begins with it."""
+"""The backup file: its format and checks, and the state of an ensemble restored from it."""
 
 import io
 import json
@@ -67,7 +67,7 @@ def test_znodes_are_restored_with_data_acl_and_stat(replica, new):
     ("requests", "answer"),
     [
         ("acl /secret", "digest:ann:x:31,world:anyone:1"),
-        # Sessions are over, and with them their ephemeral znodes: one of three children.
+        # A restore ends all sessions, and deletes their ephemeral znodes, such as /app/theirs.
         ("exists /mine", "-101"),
         ("ls /app", "job-0000000001"),
         ("create:2 /app/job- x", "/app/job-0000000003"),
@@ -80,7 +80,7 @@ def test_a_restored_state_goes_on_from_the_backups_counters(new, requests, answe
 
 
 def test_a_password_of_the_old_ensemble_opens_no_session_of_the_new_one(replica, new):
-    # Ids are given again: that one of the old ensemble began after the backup.
+    # Session ids are reused: this session of the old ensemble began after the backup.
     old = replica.connection(3)
     own = new.connection(1)
     assert old.session_id == own.session_id
@@ -146,7 +146,7 @@ def test_a_backup_file_gets_its_final_name_only_when_completely_written(
 ):
     if not has_flag:  # some builds of Python lack os.O_TMPFILE
         monkeypatch.delattr(os, "O_TMPFILE", raising=False)
-    if left:  # where the file system, as that of a share, knows no files without a name
+    if left:  # some file systems, such as network shares, have no unnamed files
         monkeypatch.setattr(os, "O_TMPFILE", os.O_DIRECTORY, raising=False)
     path = tmp_path / "backup"
     path.write_bytes(b"the one before")

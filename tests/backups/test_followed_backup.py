@@ -1,4 +1,4 @@
-"""A folder with backups and the log since: what of it is kept, and the state of any moment."""
+"""The folder of `coord backup --follow`: writing it, repairing it, and removing old files."""
 
 import errno
 import os
@@ -27,7 +27,7 @@ __all__ = ["followed"]
 
 @pytest.mark.parametrize("zeros", [0, 99])
 def test_a_follower_goes_on_after_a_crash_in_the_middle_of_a_record(followed, zeros):
-    """A power cut may leave zeros in place of what was written last."""
+    """The last record may be cut off, or a power cut may have left zeros in its place."""
     log = max(followed.writer.folder.glob("*.log"))
     before = log.read_bytes()
     followed.replica.run("set /a 6")
@@ -61,7 +61,8 @@ def test_after_missing_entries_the_log_goes_on_only_behind_a_new_backup(followed
         with pytest.raises(FollowedBackupError, match="lacks the writes"):
             followed.at(**moment)
     log = max(followed.writer.folder.glob("*.log"))
-    for rotate in (partial(log.write_bytes, b""), log.unlink):  # as if it told events
+    # Empty or remove the file, as log rotation would do to a text log.
+    for rotate in (partial(log.write_bytes, b""), log.unlink):
         rotate()
         with pytest.raises(GapError, match="removed"):
             followed.add_log()
@@ -82,7 +83,10 @@ def test_a_bounded_number_of_backups_is_kept_with_the_log_since_the_oldest(follo
 
 
 def test_a_folder_has_one_writer_and_is_no_copy_of_one_that_was_begun_before(followed):
-    """Else what copies it elsewhere would put new files in the place of old ones."""
+    """The numbers in a new folder's file names begin at the current time, so none repeats.
+
+    Otherwise a tool that copies the folder elsewhere would overwrite an earlier folder's files.
+    """
     assert followed.writer.newest.number > followed.path.stat().st_ctime - 1
     with pytest.raises(FollowedBackupError, match="another process"):
         FollowedWriter(followed.writer.folder)
@@ -109,7 +113,10 @@ def test_a_damaged_backup_does_not_keep_the_writer_from_going_on(followed):
 
 
 def test_a_damaged_older_log_is_reported_and_repaired_by_the_writer(followed):
-    """The others have what came later; what the log of the ensemble still has comes again."""
+    """The backup's writer fetches the damaged file's entries from the ensemble again.
+
+    The later log files stay intact.
+    """
     log = max(followed.writer.folder.glob("*.log"))
     followed.fall()
     followed.replica.run("wait 1000; set /a 6")
@@ -185,7 +192,10 @@ def test_a_dropped_backup_takes_only_its_own_logs_along(followed):
 
 
 def test_the_largest_receipt_of_a_log_counts(followed):
-    """A copy by rsync keeps the receipt of the log's beginning, whose name may sort last."""
+    """A receipt is an empty file whose name says how many bytes a log file has at least.
+
+    A copy by rsync also keeps the receipt from the log's beginning, whose name may sort last.
+    """
     followed.fall()
     log = max(followed.writer.folder.glob("*.log"))
     for size in (12, 99):

@@ -17,7 +17,7 @@ from tests.backups.followed_folders import flip, flipped, kept
 __all__ = ["kept"]
 
 IS_EXHAUSTIVE = bool(os.environ.get("COORD_EVERY_BIT"))
-"""Then every bit is flipped and every byte cut, which takes minutes; else a sample."""
+"""Whether to flip every bit and cut at every byte, which takes minutes, instead of a sample."""
 
 
 @pytest.fixture(params=["with receipts", "as the second release wrote it"])
@@ -143,7 +143,7 @@ def test_no_older_backup_takes_the_place_of_one_that_has_more_than_the_logs(kept
 
 
 def states_while(work, folder):
-    """Return each content that a folder has between two steps of some work, and at its end."""
+    """Call `work`, and return each state that `folder` goes through, as {file name: bytes}."""
     states = [{}]
 
     def look(*_event):

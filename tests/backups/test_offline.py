@@ -19,9 +19,10 @@ __all__ = ["replica"]
     ("voters", "wrecked", "there", "told"),
     [
         ((1, 2, 3), "nothing", "app box empty fading later null secret zookeeper", 1),
-        # What is on the disk of the only voter is committed, and was acknowledged.
+        # All entries on the only voter's disk are committed, and may have been acknowledged.
         ((1,), "nothing", "app box empty fading last later newest null secret zookeeper", 0),
-        ((1,), "data.mdb", "app box empty fading null secret zookeeper", 1),  # the tree has it
+        # The backup has only what the tree has.
+        ((1,), "data.mdb", "app box empty fading null secret zookeeper", 1),
         ((1,), "all", "app box empty fading null secret zookeeper", 1),
         ((1,), "an entry", "app box empty fading later null secret zookeeper", 1),
     ],
@@ -63,7 +64,7 @@ def test_the_backup_of_a_half_repaired_log_says_what_is_missing(replica, tmp_pat
 
 
 def test_a_newly_founded_replica_has_a_backup_only_if_it_is_the_only_voter(tmp_path):
-    """Its disk does not say yet that anything is committed."""
+    """With several voters, a newly founded replica's disk shows no entry as committed yet."""
     for name, voters in (("alone", (1,)), ("old", (1, 2, 3))):
         StoredReplica(tmp_path / name, voters=voters).storage.close()
     with stopped_backup(tmp_path / "alone", print) as pieces:

@@ -1,4 +1,4 @@
-"""A rehearsal restores into a scratch folder, and fails where a restore would."""
+"""`coord backup check --rehearse` restores into a scratch folder, and fails if a restore would."""
 
 import io
 

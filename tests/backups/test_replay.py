@@ -82,7 +82,11 @@ def test_a_missing_moment_is_refused_and_the_folder_stays_empty(followed):
 
 
 def test_the_periods_of_a_restored_ensemble_are_listed_beside_those_of_the_old(followed):
-    """Its log is shorter. Where the old one ended, it has an entry whose chain is not checked."""
+    """One followed backup holds the logs of an ensemble and of its restored successor.
+
+    The new log begins shorter, and grows past the index at which the old one ended. Its entry at
+    that index must not be checked against the old log's chain.
+    """
     folder, made = followed.writer.folder, config(followed.path)
     with min(folder.glob("*.backup")).open("rb") as file:
         restore(made.data_dir, file, NewEnsemble(1, made.members, None), lambda *_: None)
@@ -101,7 +105,10 @@ def test_the_periods_of_a_restored_ensemble_are_listed_beside_those_of_the_old(f
 
 
 def test_an_ensemble_that_was_founded_by_mistake_does_not_hide_the_old_one(followed):
-    """With empty folders its zxids begin anew: some are those of other operations, too."""
+    """A followed backup can still restore the old ensemble after an empty one has replaced it.
+
+    The new ensemble counts its zxids anew, so one zxid can belong to both ensembles.
+    """
     newest, young = followed.replica.server.machine.zxid, StoredReplica(followed.path / "young")
     logged = young.server.machine
     other = attrs.evolve(Configuration.decode(logged.configuration), ensemble=8)
@@ -128,7 +135,7 @@ def test_an_ensemble_that_was_founded_by_mistake_does_not_hide_the_old_one(follo
 
 
 def test_a_backup_by_a_clock_that_is_behind_is_not_taken_for_older(followed):
-    """The leader gives writes their times; another replica may hand the backup out."""
+    """The leader's clock dates the writes, but a replica with another clock may date the backup."""
     followed.replica.flush()
     with followed.writer.backup() as file:
         file.writelines(Backup.begin(followed.replica.storage.tree, TIME_MS + 1500))

@@ -58,7 +58,7 @@ def backup(replica, monkeypatch):
 
 
 def test_a_rescue_keeps_the_whole_log_in_an_ensemble_of_one_voter(survivor, start):
-    """Committed or not; the others will vote again."""
+    """A rescue also keeps uncommitted entries. The other members stay, and vote again later."""
     found, _ = rescue(survivor)
     assert found.last_index - found.commit_index == 2
     storage = start()
@@ -75,7 +75,10 @@ def test_a_rescue_keeps_the_whole_log_in_an_ensemble_of_one_voter(survivor, star
 
 
 def test_a_rescued_replica_looks_for_the_others_before_it_first_serves(survivor, start):
-    """They may still have their old folders."""
+    """A rescued replica waits 2 s for the other members before it serves for the first time.
+
+    They may still have their old folders, and be serving the old ensemble.
+    """
     rescue(survivor)
     for waits_ms in (2000, 0):
         storage = start()
@@ -107,7 +110,7 @@ def test_entries_before_a_damaged_one_are_rescued_on_request(survivor, start):
 
 @pytest.mark.parametrize("link", [os.link, lambda *_: os.stat("")])
 def test_a_rescue_keeps_the_old_folder_unchanged(survivor, link, monkeypatch):
-    """Also where the file system has no hard links, as that of some shares."""
+    """A rescue keeps the old data, even on a file system without hard links, as some shares are."""
     monkeypatch.setattr(os, "link", link)
     found, kept = rescue(survivor)
     storage = Storage.open(kept, 1)
@@ -154,7 +157,7 @@ def test_another_member_objects_if_it_serves_or_has_more(survivor, serves, epoch
 
 
 def disks(path, *replicas):
-    """The disks with which these were admitted, as replica 1 knows them."""
+    """Return (id, disk id) of these replicas, from the configuration in replica 1's folder."""
     storage = Storage.open(path, 1)
     members = Configuration.decode(storage.configuration()).members
     storage.close()
@@ -176,11 +179,11 @@ def test_a_replica_remembers_a_members_lost_disk_until_that_disk_is_back(tmp_pat
     seen = LostDisks(replica, folder, is_alone=False)
     admitted = link.disk_id
     link.disk_id = 12345
-    seen.update_file()  # a folder that cannot be written does not end it
+    seen.update_file()  # a folder that cannot be written raises no error
     folder.mkdir()
     LostDisks(
         replica, folder, is_alone=True
-    ).update_file()  # by a file from before there were others
+    ).update_file()  # its configuration file may predate the other members
     assert lost_disks(folder) == frozenset()
     seen.update_file()
     assert lost_disks(folder) == {(2, admitted)}
@@ -226,7 +229,7 @@ def test_a_rescue_that_cannot_apply_the_log_releases_the_folder(survivor, start,
 
 
 def test_the_disk_of_a_replica_without_a_vote_is_never_the_last_one(tmp_path):
-    """It may lack committed entries."""
+    """The disk of a replica that does not vote may lack committed entries."""
     replica = StoredReplica(tmp_path, voters=(2, 3))
     replica.flush()
     replica.storage.close()
