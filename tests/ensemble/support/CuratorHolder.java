@@ -5,9 +5,12 @@ import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.StandardLockInternalsDriver;
 import org.apache.curator.retry.RetryNTimes;
 
-/** What `by_kazoo` of mixed_holders.py does, with Curator. Arguments: hosts, timeout, path. */
+/**
+ * Acquires one lock repeatedly with Curator, and logs each interval in which it surely held it,
+ * as `by_kazoo` in mixed_holders.py does. Arguments: hosts, session timeout in seconds, path.
+ */
 public class CuratorHolder extends InterProcessMutex {
-    /** Curator and kazoo do not see each other unless both are told the other's names. */
+    /** Recognizes the lock znodes of kazoo, which Curator otherwise sorts wrongly. */
     static class SeeingKazoo extends StandardLockInternalsDriver {
         @Override
         public String fixForSorting(String child, String lockName) {

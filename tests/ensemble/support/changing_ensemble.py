@@ -22,18 +22,21 @@ class ChangingEnsemble(CoordEnsemble):
     def __init__(self, folder: Path, founders: int, size: int, **settings: Any) -> None:
         self.founders = range(1, founders + 1)
         self.strangers: dict[int, dict[str, str]] = {}
-        """Whose file says nothing of the others, and what else it says."""
+        """The replicas whose configuration lists only themselves, with their extra settings."""
         super().__init__(folder, size, **settings)
 
     def listed(self, replica: int) -> Iterable[int]:
-        """Who founded the ensemble, and whoever joins it."""
+        """Return the members in a replica's configuration file: the founders, and itself.
+
+        The file of a replica in `strangers` lists only that replica.
+        """
         return [replica] if replica in self.strangers else sorted({*self.founders, replica})
 
     def settings(self, replica: int) -> dict[str, object]:
         return {"super_digest": digest_id(SUPER.encode()), **self.strangers.get(replica, {})}
 
     def estrange(self, replica: int, **settings: str) -> None:
-        """Let the file of a replica say nothing of the others, but this."""
+        """Rewrite a replica's configuration file to list no other member, and add `settings`."""
         self.strangers[replica] = settings
         self.command(replica)
 
@@ -69,7 +72,7 @@ class ChangingEnsemble(CoordEnsemble):
         wait_for(lambda: self.voters() == wanted, what)
 
     def change(self, is_done: Callable[[], bool], **wanted: str) -> None:
-        """Ask for a change until it is in force, whoever leads meanwhile."""
+        """Repeat a reconfiguration request until `is_done()`, even if the leader changes."""
 
         def looked() -> bool:
             with suppress(client.ConnectionLoss):
@@ -81,7 +84,7 @@ class ChangingEnsemble(CoordEnsemble):
         wait_for(looked, str(wanted))
 
     def wipe(self, replica: int) -> None:
-        """Lose a disk: kill the replica, and delete all that it had."""
+        """Simulate a lost disk: kill the replica, and move its data folder away."""
         self.kill(replica)
         data = self.folder / str(replica) / "data"
         data.rename(data.with_name(f"lost-{time.monotonic_ns()}"))

@@ -1,7 +1,8 @@
 """One side of a differential test: a server's clients, and their replies in a comparable form.
 
-Ids, zxids and times cannot be the same on two sides. Ids and zxids are numbered as they are first
-seen, so what is equal, and in which order it came, is compared.
+Session ids, zxids and times differ between the two servers. So each id and zxid is replaced by a
+number, in the order of first appearance. The test thus compares which values are equal, and in
+which order they appeared.
 """
 
 import contextlib
@@ -17,11 +18,11 @@ from tests.support.probe import ClosedError, Probe, RefusedError, ResumableSessi
 
 Address = tuple[str, int]
 Shown = tuple[list[tuple[int, str]], int, int, int, Any]
-"""The events before a reply, then its xid, zxid, error and body."""
+"""A reply in comparable form: the watch events before it, then its xid, zxid, error and body."""
 
 MARSHALLING_ERROR = -5
 TIMEOUT_MS = 200_000
-"""So long that no session ends because a machine has much to do."""
+"""A session timeout so long that no session expires just because the machine is busy."""
 STAT_BYTES = 68
 _XIDS = {
     frames.PING: frames.PING_XID,
@@ -32,12 +33,15 @@ _XIDS = {
 
 
 def _told(what: object) -> Shown:
-    """What stands for a reply where there is none."""
+    """Wrap an outcome that has no reply, such as a closed connection, in the form of a reply."""
     return [], 0, 0, 0, what
 
 
 class Numbers:
-    """Replaces values by the order in which they were first seen; special values stay."""
+    """Maps zxids or session ids to 1, 2, 3, … in order of first appearance.
+
+    Values <= 0 are kept.
+    """
 
     def __init__(self) -> None:
         self._seen: dict[int, int] = {}
@@ -52,7 +56,13 @@ class Numbers:
         return self._seen[value]
 
     def header(self, zxid: int, *, is_own: bool) -> int:
-        """The number of a reply's zxid; not its own: that of the reply before."""
+        """Return the number that replaces the zxid in a reply's header.
+
+        Check that zxids never fall.
+
+        Without `is_own`, a new zxid gets the number of the previous reply, because only one of the
+        two compared servers spends a zxid on such a request.
+        """
         if zxid <= 0:
             return zxid
         assert zxid >= self._newest, "a zxid that was gone by"
@@ -86,10 +96,10 @@ class ComparedServer:
             remove_tree(housekeeper, drawn.QUOTA)
             remove_tree(housekeeper, drawn.ROOT)
 
-    # A turn: begun on both sides, then ended on both.
+    # A turn is one client's batch of requests. It is sent to both servers, then both are read.
 
     def begin(self, index: int, steps: Sequence[RandomStep]) -> None:
-        """Send the requests of a turn, behind one that shows what the others have done."""
+        """Send a client's batch of requests, after a sync that shows it all earlier writes."""
         requests = [(frames.SYNC, text(drawn.ROOT))]
         if not steps[0].is_alone:
             requests += ((step.code, step.body(self.marks)) for step in steps)
@@ -106,10 +116,14 @@ class ComparedServer:
             client.socket.sendall(sent)
 
     def end(self, index: int, steps: Sequence[RandomStep]) -> list[Shown]:
-        """What the client got, for each request and the one before them."""
+        """Return the replies to the batch that `begin` started, with the reply to its sync first.
+
+        A step that must be sent alone (`is_alone`) is carried out only now.
+        """
         shown = self._replies(index)
         if index in self._unordered:
-            # Of a session that ended: its ephemeral nodes go in no order that was promised.
+            # A session has ended, and the order in which its ephemeral znodes are deleted is
+            # undefined.
             self._unordered.remove(index)
             shown[0][0].sort()
         return shown + self._alone(index, steps[0]) if steps[0].is_alone else shown
@@ -126,7 +140,7 @@ class ComparedServer:
         return shown
 
     def _alone(self, index: int, step: RandomStep) -> list[Shown]:
-        """Do what is no request, or one that may be the last of its connection."""
+        """Carry out a step that changes the connection, or a request that may get it closed."""
         if step.share is not None or step.code == drawn.GARBAGE:
             return [_told(self._change(index, step))]
         client = self.clients[index]
@@ -152,7 +166,7 @@ class ComparedServer:
     # Connections.
 
     def _change(self, index: int, step: RandomStep) -> object:
-        """Do what is no request, and tell how the server took it."""
+        """Send garbage, close the session or reconnect, and return how the server reacted."""
         client = self.clients[index]
         address = self.addresses[int((step.share or 0) * len(self.addresses))]
         if step.code == drawn.GARBAGE:
@@ -173,7 +187,10 @@ class ComparedServer:
         return answer
 
     def _try(self, code: int, address: Address, client: Probe) -> object:
-        """Tell how a server takes a greeting that is not right."""
+        """Send an invalid connect request; return the type of the error, or "accepted".
+
+        For a plain `RESUME`, send nothing and return None.
+        """
         if code == drawn.RESUME:
             return None
         wrong = ResumableSession(client.session.id, b"wrong password..", 10_000)
@@ -198,13 +215,16 @@ class ComparedServer:
         self._meet(index)
 
     def _meet(self, index: int) -> None:
-        """Number the session, and the write with which coord attaches one that comes back."""
+        """Register a newly connected client's session id and zxid for the comparison.
+
+        coord spends a zxid on resuming a session. That zxid gets no number of its own.
+        """
         client = self.clients[index]
         self._sessions(client.session.id)
         client.sync()
         self._zxids.header(client.last_zxid, is_own=False)
 
-    # Bodies without what cannot be the same.
+    # Normalizing the bodies of replies: order, ids, zxids and times may differ between servers.
 
     def _names(self, body: bytes) -> object:
         reader = FieldReader(body)
@@ -214,7 +234,7 @@ class ComparedServer:
         return self._names(body), self._stat(body)
 
     def _acl_and_stat(self, body: bytes) -> object:
-        # A list made from "auth" has the connection's identities in the order of a hash.
+        # An ACL created with the scheme "auth" lists the connection's identities in hash order.
         reader = FieldReader(body)
         return sorted(reader.vector(reader.entry)), self._stat(body)
 

@@ -1,9 +1,10 @@
-"""A host dies while a replica slows down the refused writes of its lock holders.
+"""Checks that a dead host loses its locks in time, although the replica throttles its writes.
 
     unshare --map-root-user --net --pid ... python -m tests.ensemble.support.dead_hosts FOLDER
 
-The host is a second network namespace. It dies by losing its address: its kernel then drops every
-packet, and sends neither an acknowledgement nor a reset.
+The host's lock holders flood the replica with writes that are refused, so the replica slows them
+down. The host is a second network namespace. It dies by losing its address: its kernel then drops
+every packet, and sends neither an acknowledgement nor a reset.
 """
 
 import contextlib
@@ -25,7 +26,10 @@ SERVER, HOST = "192.0.2.1", "192.0.2.2"
 PLAIN_PORT = 2181
 TIMEOUT_S = 4
 WRITE_BYTES = (0, 10_000)
-"""Short writes wait in the replica. Most long ones wait in its kernel, and are read much later."""
+"""The data sizes of the refused writes, one for each connection.
+
+Short writes queue in the replica. Most long ones queue in its kernel, and are read much later.
+"""
 WRITES = 6000
 
 
@@ -59,7 +63,10 @@ def hold_and_flood(connection, login, path, size):
 
 
 def be_the_host(tls_port, authority, login):
-    """Take one step for each line of input: flood, then die."""
+    """Play the host that dies: flood the replica with refused writes, then drop the address.
+
+    Each of the two steps waits for a line on standard input.
+    """
     print(flush=True)
     input()
     ip(f"address add {HOST}/24 dev host", "link set host up")

@@ -1,12 +1,11 @@
-"""The same random requests to two servers; every reply and event compared, less ids and times.
-
-A command:
+"""Send the same random requests to coord and ZooKeeper, and compare all replies and events.
 
     python -m tests.ensemble.support.differential --seeds 1:50 --steps 400
 
-Several clients take turns, each at any server of its side, and each sees first what the others have
-done. Who has its turn sends some requests at once; what it is sent until the last reply must be the
-same on both sides, in the same order.
+Ids and times are left out of the comparison. Several clients take turns, each at any server of its
+ensemble. In its turn a client syncs, to see the other clients' writes, and sends a batch of
+requests. All that it receives up to the last reply must be the same from both ensembles, in the
+same order.
 """
 
 import argparse
@@ -33,7 +32,7 @@ from tests.support.runs import options
 from tests.support.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
 
 HISTORY = 6
-"""How many requests before a difference are shown, about the same paths."""
+"""The report of a difference shows up to this many earlier requests for the same paths."""
 
 DOCUMENTED = (
     "several writes at once, or the parts of a multi, may go over",
@@ -53,12 +52,15 @@ DOCUMENTED = (
     "characters above U+FFFF in ACLs, and in what `sync` repeats",
     "null paths, impossible counts, bad UTF-8 outside of paths, a `multiRead` of writes",
 )
-"""What is not drawn, or made the same: it stands so in docs/moving/differences.md."""
+"""The known differences from ZooKeeper, as worded in docs/moving/differences.md.
+
+The random requests avoid these cases, or the comparison normalizes them.
+"""
 _SYNC = RandomStep(frames.SYNC)
 
 TICK_MS = TIMEOUT_MS // 20
 SETTINGS = {"super_digest": SUPER, "ttl": True, "election_ms": "30s"}
-"""Of coord: no other leader is elected because a machine has much to do."""
+"""coord's settings. The long election timeout keeps a busy machine from causing elections."""
 
 
 class Differs(AssertionError):  # noqa: N818 - it names what was found
@@ -74,12 +76,12 @@ class ComparedZooKeeper(ZooKeeperEnsemble):
             "digest.enabled": "false",
         }
         options = (f"-Dzookeeper.{key}={value}" for key, value in properties.items())
-        # What is wrong with requests is told without its stack: it would take most of the time.
+        # Log bad requests without stack traces, which would take most of the test's time.
         jvm = (*JVM_QUICK, "-XX:-StackTraceInThrowable", *options)
         super().__init__(folder, size, jvm=jvm, tick_ms=TICK_MS)
 
     def settings(self, replica: int) -> dict[str, str]:
-        """Members may change, by who has the right."""
+        """Enable reconfiguration, which ZooKeeper then allows to authorized clients."""
         return super().settings(replica) | {"reconfigEnabled": "true"}
 
 
@@ -90,7 +92,7 @@ class TwoSides:
         self._taken: list[tuple[int, Sequence[RandomStep], list[Shown]]] = []
 
     def take(self, client: int, steps: Sequence[RandomStep]) -> list[Shown]:
-        """Take a turn on both sides and return what came back; Differs when it is not the same."""
+        """Send one client's steps to both servers and return the replies, or raise `Differs`."""
         for side in self._sides:
             side.begin(client, steps)
         first, second = (side.end(client, steps) for side in self._sides)
@@ -101,7 +103,7 @@ class TwoSides:
         return first
 
     def clear(self) -> None:
-        """Look at every znode that there is, then delete it."""
+        """Compare the data, children and ACL of every znode that the run left, then delete all."""
         self.take(0, [RandomStep(frames.AUTH, int32(0) + text("digest") + buffer(LOGINS[-1]))])
         found, level = [], [ROOT, QUOTA]
         reads = (frames.GET_CHILDREN2, frames.GET_DATA, frames.GET_ACL)
@@ -118,7 +120,7 @@ class TwoSides:
         self.take(0, [RandomStep(frames.DELETE, text(p) + int32(-1)) for p in reversed(found)])
 
     def _explain(self, client: int, steps: Sequence[RandomStep], *shown: list[Shown]) -> None:
-        """Raise with the first reply that is not the same, and what led to it."""
+        """Raise `Differs` with the first unequal reply, and earlier requests for the same paths."""
         pairs = enumerate(itertools.zip_longest(*shown))
         place, pair = next((place, pair) for place, pair in pairs if pair[0] != pair[1])
         self._taken.append((client, steps, shown[0][: place + 1]))
@@ -129,18 +131,21 @@ class TwoSides:
         raise Differs("\n".join(lines))
 
     def _told(self) -> Iterator[tuple[bytes, str]]:
-        """What was asked so far, and in words with what came back."""
+        """Yield the body of each request so far, with a line that describes it and its reply."""
         for client, steps, shown in self._taken:
             for step, reply in zip([_SYNC, *steps], shown, strict=False):
                 yield step.content, f"client {client} {step.describe()} -> {reply}"
 
 
 def run(addresses: Mapping[str, Sequence[Address]], seed: int, steps: int) -> int:
-    """One seed against two sides, named in what is raised; return how many replies were equal."""
+    """Compare two servers on the requests of one seed; return the number of equal replies.
+
+    `addresses` maps each server's name, which a `Differs` error shows, to its addresses.
+    """
     first, second = (ComparedServer(name, places) for name, places in addresses.items())
     both = TwoSides((first, second))
     try:
-        # A ZooKeeper alone knows of no other members.
+        # A standalone ZooKeeper has no membership to reconfigure.
         for turn in RandomRequests(seed, reconfigures=len(second.addresses) > 1).turns(steps):
             both.take(*turn)
         both.clear()
@@ -157,21 +162,22 @@ def run(addresses: Mapping[str, Sequence[Address]], seed: int, steps: int) -> in
 def beside_zookeeper(
     folder: Path, replicas: int = 1, zookeepers: int = 1
 ) -> Iterator[tuple[ProcessEnsemble, ProcessEnsemble, dict[str, list[Address]]]]:
-    """coord and ZooKeeper, and where the clients of each go."""
+    """Start coord and ZooKeeper; yield both ensembles, and the client addresses of each by name."""
     with (
         CoordEnsemble(folder / "coord", replicas, tick_ms=TICK_MS, **SETTINGS) as ours,
         ComparedZooKeeper(folder / "zookeeper", zookeepers) as theirs,
     ):
         addresses = {
             "coord": [ours.address(i) for i in ours.ids],
-            # The leader of several answers a sync at once, though others have seen more.
+            # Avoid ZooKeeper's leader: it answers a sync at once, even if clients of its followers
+            # have seen later writes.
             "zookeeper": [theirs.address(i) for i in theirs.followers() or theirs.ids],
         }
         yield ours, theirs, addresses
 
 
 def compare(seeds: Iterator[int], chosen: argparse.Namespace) -> int:
-    """Take seeds until there is a difference; return how many replies were the same."""
+    """Start both ensembles and run seeds until one differs; return the number of equal replies."""
     count = 0
     with (
         tempfile.TemporaryDirectory() as folder,

@@ -3,7 +3,8 @@
     unshare --map-root-user --net --mount ... \\
         python -m tests.ensemble.support.dns_and_proxies CASE FOLDER
 
-Replica N listens at 127.0.2.N. Its name coord-N.test leads to its middle at 127.0.1.N.
+Replica N listens at 127.0.2.N. Its name coord-N.test resolves to 127.0.1.N, where a `DroppingProxy`
+listens for each of its ports. The code calls such a proxy a `middle`.
 """
 
 import json
@@ -44,7 +45,7 @@ WITHIN_S = 10
 PORTS = PEER, CLIENT = 2888, 2181
 COORD = (sys.executable, "-m", "coord")
 RELEASE = "f6cb2d55"
-"""The last one that knows no Ping."""
+"""The commit of the last release that lacks the `Ping` message between replicas."""
 SERVICE = "_zk._tcp.coord.test"
 
 
@@ -53,7 +54,7 @@ def spawn(work, *arguments):
 
 
 class NameServer:
-    """Answers after `delay_s`; None: never."""
+    """A DNS server that answers each query after `delay_s` seconds, or never if that is None."""
 
     def __init__(self, ip, records):
         self.delay_s = 0
@@ -82,7 +83,7 @@ class NameServer:
 
 @attrs.define
 class Direction:
-    """One half of a connection through a middle."""
+    """One direction of a proxied connection. Once `is_forgotten`, the proxy discards its bytes."""
 
     source: socket.socket
     sink: socket.socket
@@ -90,13 +91,13 @@ class Direction:
 
 
 class DroppingProxy:
-    """Answers TCP itself, as a proxy does. Of what it has forgotten neither side hears."""
+    """A TCP proxy that can silently drop ("forget") a connection: neither end gets a reset."""
 
     def __init__(self, near, far):
         self.forgets_new = False
         self.bytes_per_s = math.inf
         self.directions: list[Direction] = []
-        """Two for each connection: there, and back."""
+        """Two for each connection: first towards the replica, then back."""
         self._far = far
         self.listener = socket.create_server(near)
         spawn(self._accept)
@@ -139,7 +140,7 @@ class DroppingProxy:
 
 
 class Site:
-    """Three voters, perhaps an observer, and all that stands between them and their clients."""
+    """Three voters and an optional observer, with two name servers and a proxy for each port."""
 
     def __init__(self, folder, size=3):
         self.folder, self.ids = folder, range(1, size + 1)
@@ -201,7 +202,10 @@ class Site:
 
     @contextmanager
     def writers(self):
-        """Clients and a command with long sessions; yields what proves that they write in time."""
+        """Connect three clients and a `coord shell`, with sessions of 40 s.
+
+        Yield a function that checks that each of them can write within `WITHIN_S`.
+        """
         command = [*COORD, "shell", "--hosts", f"zk://{self.hosts}?session_timeout=40s"]
         with (
             subprocess.Popen(command, stdin=subprocess.PIPE, text=True) as shell,
@@ -215,7 +219,7 @@ class Site:
             try:
                 yield partial(self._write, shell, clients, stretched(WITHIN_S))
             except BaseException:
-                shell.kill()  # it would wait for its write for ever
+                shell.kill()  # otherwise the shell would wait for its write for ever
                 raise
             assert sessions == [zk.session.id for zk in clients]
 
@@ -235,7 +239,10 @@ class Site:
 
 
 def without_a_good_dns(site, delays_s):
-    """The leader dies, and every connection has to be made anew."""
+    """Check that writes resume if the leader dies and all connections break while DNS is bad.
+
+    `delays_s` has the delay of each name server; None means that it never answers.
+    """
     site.start_all()
     with site.writers() as write:
         site.dns_answers_after(*delays_s)
@@ -274,13 +281,13 @@ def dns_back_late(site):
     spawn(lambda: written.append(site.command("shell", "--", "create", "/a").returncode))
     zk = blocking.connect(site.hosts)
     spawn(lambda: written.append(len(zk.__enter__().create("/b")) - len("/b")))
-    time.sleep(2)  # their first questions are lost
+    time.sleep(2)  # the first DNS queries get no answer
     site.dns_answers_after(0, 0)
     wait_for(lambda: written == [0, 0], "writes", seconds=stretched(WITHIN_S))
 
 
 def restart_without_dns(site):
-    """As after a power cut: the name server comes up last."""
+    """Check that the replicas restart and serve while DNS is down, as after a power cut."""
     site.start_all()
     files = [site.folder / str(number) / "data" / ".addresses.json" for number in site.ids]
     wait_for(lambda: all(f.exists() and f.read_text().count("test") == 3 for f in files), "files")
@@ -321,7 +328,7 @@ def middles_forget(site, which=slice(None)):
 
 
 def middles_forget_handshakes(site, *, tls=False):
-    """The first new connections lead nowhere either."""
+    """Check that writes resume if the proxies reset connections and drop the first new ones."""
     hosts = [f"coord-{n}.test" for n in site.ids]
     files = attrs.asdict(Authority(site.folder).files("replica", *hosts))
     keys = {f"tls_{name}": str(files[name]) for name in ("certificate", "key", "authority")}
@@ -337,7 +344,10 @@ def middles_forget_handshakes(site, *, tls=False):
 
 
 def middles_forget_an_idle_link(site):
-    """Nobody needs the link between the followers, until the leader dies."""
+    """Check that writes resume if the proxies drop all links, and the leader dies.
+
+    The link between the followers is idle until then, but the election needs it.
+    """
     site.start_all()
     with site.writers() as write:
         leader = site.leader()
@@ -361,7 +371,10 @@ def middles_forget_during_an_upgrade(site):
 
 
 def a_slow_transfer_costs_no_link(site):
-    """Each frame takes longer than an election timeout."""
+    """Check that an observer catches up without losing a link, although its network is slow.
+
+    Each large frame takes longer than an election timeout to arrive.
+    """
     site.start_all()
     with blocking.connect(site.hosts) as zk:
         for number in range(2):
@@ -424,7 +437,7 @@ CASES = {
 
 
 def enter(folder):
-    """Make the namespaces' network, and let its name servers alone know names."""
+    """Bring up the namespace's loopback, and make the test's name servers the only resolvers."""
     first_process = Path("/proc/1/cmdline").read_bytes()
     assert b"tests.ensemble.support.dns_and_proxies" in first_process, "not unshared"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)

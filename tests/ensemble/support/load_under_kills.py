@@ -8,7 +8,7 @@ shows as two nodes with the same data. Nothing is deleted: the final tree is the
 3. Acknowledged writes of one client have ascending zxids.
 4. No session is lost.
 5. Between adding its watch and losing its connection a watcher sees each change once, in order.
-6. All replicas end with the same nodes, and none had to be told that its state was wrong.
+6. All replicas end with the same nodes, and none has logged that a replica's state was wrong.
 """
 
 import threading
@@ -29,22 +29,22 @@ BASE = "/storm"
 RECURSIVE = 1
 RECONNECT_PAUSE_S = 0.02
 THINK_S = 0.004
-"""Between two writes of a client: else a few of them take all the time of the processors."""
+"""A writer's sleep between two writes. Without it, a few writers would use all processor time."""
 PING_S = 0.05
 PROGRESS = 100
-"""So many acknowledged writes of everybody between two kills, at least."""
+"""The least number of acknowledged writes, of all clients together, between two kills."""
 TIMEOUT_MS = 20_000
 WINDOW = 200
-"""So many nodes are read at a time."""
+"""How many reads are in flight at once when the final tree is read."""
 
 
 class Violated(AssertionError):  # noqa: N818 - it names what was found
-    """One of the numbered properties does not hold."""
+    """One of the properties that the module's docstring numbers does not hold."""
 
 
 @attrs.frozen
 class Acknowledged:
-    """A write whose reply came, and when by the monotonic clock."""
+    """An acknowledged write, with the time of its reply on the monotonic clock."""
 
     data: bytes
     path: str
@@ -59,7 +59,7 @@ class BrokenConnection:
 
 
 class ResumingClient(threading.Thread):
-    """A session that survives its connections: after a loss it resumes at the next replica."""
+    """A client thread that resumes its session at the next replica when its connection breaks."""
 
     def __init__(self, ensemble: ProcessEnsemble, home: int, name: str, *, timeout_ms: int) -> None:
         super().__init__(daemon=True, name=name)
@@ -68,7 +68,8 @@ class ResumingClient(threading.Thread):
         self._ensemble = ensemble
         self._home = self._replica = home
         self._timeout_ms = timeout_ms
-        # As kazoo and ZooKeeper's client do: a third of the time is left to connect elsewhere.
+        # Wait 2/3 of the session timeout, as kazoo and ZooKeeper's client do. That leaves a third
+        # to connect to another replica.
         self._patience_s = timeout_ms / 1500
         self._stopping = threading.Event()
         self._moving = threading.Event()
@@ -79,7 +80,7 @@ class ResumingClient(threading.Thread):
         self._stopping.set()
 
     def go_home(self) -> None:
-        """Ask it to resume its session at its first replica, when it is elsewhere."""
+        """Make this client move its session back to the replica at which it started."""
         if self._replica != self._home:
             self._moving.set()
 
@@ -148,7 +149,7 @@ class SequentialWriter(ResumingClient):
         super().__init__(ensemble, home, f"writer {number}", timeout_ms=TIMEOUT_MS)
         self.acknowledged: list[Acknowledged] = []
         self.begun: list[bytes] = []
-        """The data of all writes: whoever was not answered does not know what became of his."""
+        """The data of every write that was sent, including those whose outcome is unknown."""
         self._number = number
 
     def serve(self, probe: Probe) -> None:
@@ -167,18 +168,21 @@ class Segment:
     start: int
     paths: list[str] = attrs.field(factory=list)
     end: int = 0
-    """The zxid up to which it must have been told; 0 for that of the last node it was told of."""
+    """The zxid up to which the watcher must have received all events on this connection.
+
+    0 means the czxid of the last znode for which it did receive an event.
+    """
 
 
 class Watcher(ResumingClient):
-    """Holds a recursive watch, and adds it again after each loss."""
+    """A client that records the events of a recursive watch, which it adds on each connection."""
 
     def __init__(self, ensemble: ProcessEnsemble, home: int, *, timeout_ms: int) -> None:
         super().__init__(ensemble, home, f"watcher of {home}", timeout_ms=timeout_ms)
         self.segments: list[Segment] = []
 
     def serve(self, probe: Probe) -> None:
-        """Note the events; ping when none come; at the end sync, to have them all."""
+        """Add the watch, then ping and record events. Sync at the end, to receive the last ones."""
         segment = Segment(probe.add_watch(BASE, RECURSIVE).zxid)
         self.segments.append(segment)
         self._note(probe, segment)
@@ -191,7 +195,7 @@ class Watcher(ResumingClient):
         self._note(probe, segment)
 
     def _ping(self, probe: Probe) -> None:
-        """Ping, and give the connection up when no reply comes in time, whatever else comes."""
+        """Ping, and raise `ClosedError` if the reply is late, even if events keep arriving."""
         deadline = time.monotonic() + self._patience_s
         xid = probe.send(frames.PING, xid=frames.PING_XID)
         while probe.receive().xid != xid:
@@ -210,13 +214,13 @@ class Watcher(ResumingClient):
 class Outage:
     replicas: tuple[int, ...]
     gap_s: float
-    """The longest time without an acknowledged write of anybody, until all replicas serve."""
+    """The longest time without any acknowledged write, from the fault until all replicas serve."""
     needlessly_lost: int
-    """Connections to replicas that live which broke nevertheless."""
+    """How many client connections broke although their replica was neither killed nor stopped."""
 
 
 class LoadUnderKills:
-    """Writers and a watcher of each replica, while an ensemble loses replicas."""
+    """Runs writers, and a watcher at each replica, while replicas are killed or stopped."""
 
     def __init__(
         self, ensemble: ProcessEnsemble, *, writers: int = 8, watcher_timeout_ms: int = TIMEOUT_MS
@@ -248,7 +252,10 @@ class LoadUnderKills:
         return sum(len(writer.acknowledged) for writer in self.writers)
 
     def progress(self) -> None:
-        """Wait until writes were acknowledged; raise what a client has to say."""
+        """Wait for `PROGRESS` more acknowledged writes.
+
+        Raise the error of any client that failed.
+        """
         goal = self.acknowledged + PROGRESS
 
         def reached() -> bool:
@@ -260,7 +267,7 @@ class LoadUnderKills:
         wait_for(reached, f"{PROGRESS} more writes")
 
     def kill(self, replicas: Sequence[int]) -> Outage:
-        """SIGKILL these, see writes go on where a quorum is left, start them again."""
+        """Kill these replicas, check that writes continue if a quorum is left, and restart them."""
         now = time.monotonic()
         for replica in replicas:
             self.ensemble.kill(replica)
@@ -272,14 +279,17 @@ class LoadUnderKills:
         return self._felt(replicas, now, after)
 
     def stop(self, replicas: Sequence[int], seconds: float) -> Outage:
-        """SIGSTOP these for so long, then let them go on."""
+        """Pause these replicas with SIGSTOP for `seconds`, and return what the clients noticed."""
         now = time.monotonic()
         with self.ensemble.paused(*replicas):
             time.sleep(seconds)
         return self._felt(replicas, now, time.monotonic())
 
     def _felt(self, replicas: Sequence[int], now: float, after: float) -> Outage:
-        """See writes go on, look at what the clients felt, send them home."""
+        """Wait until the ensemble has recovered, and return the outage that the clients saw.
+
+        Then move each client back to the replica at which it started.
+        """
         self.ensemble.wait_until_serving(replicas)
         self.progress()
         losses = [loss for client in self.clients for loss in client.losses]
@@ -291,20 +301,20 @@ class LoadUnderKills:
         return mishap
 
     def times(self, start: float, end: float) -> list[float]:
-        """When writes of anybody were acknowledged between two moments."""
+        """Return the sorted times of the writes acknowledged between `start` and `end`."""
         times = (write.time for writer in self.writers for write in writer.acknowledged)
         return sorted(time for time in times if start < time < end)
 
     def longest_gap_s(self, start: float, end: float | None = None) -> float:
-        """The longest time, from a moment until now, in which no write was acknowledged."""
+        """Return the longest time without an acknowledged write from `start` to `end` or now."""
         end = end or time.monotonic()
         times = [start, *self.times(start, end), end]
         return max(late - early for early, late in pairwise(times))
 
     def verify(self) -> None:
-        """Let everybody end, and raise Violated unless all properties hold."""
+        """Stop all clients, and raise `Violated` unless the module's numbered properties hold."""
         self.progress()
-        for clients in (self.writers, self.watchers):  # so that these hear of all writes
+        for clients in (self.writers, self.watchers):  # watchers last, to see all writes
             for client in clients:
                 client.stop()
             for client in clients:
@@ -312,7 +322,7 @@ class LoadUnderKills:
         trees = [read_tree(self.ensemble, replica) for replica in self.ensemble.ids]
         if any(tree != trees[0] for tree in trees):
             raise Violated("6: the replicas do not hold the same nodes")
-        if isinstance(self.ensemble, CoordEnsemble):  # ZooKeeper's do not tell
+        if isinstance(self.ensemble, CoordEnsemble):  # ZooKeeper's servers cannot be asked for this
             self.ensemble.agree()
         for process in self.ensemble.processes.values():
             if "the state of replica" in process.output:

@@ -2,9 +2,9 @@
 
     python -m tests.ensemble.support.lock_command_deadline --rounds 5 --session 4
 
-The command writes down when it lives, every 5 ms, and takes no notice of SIGTERM. Both ends are
-timed: when the servers could last have heard of the holder, and when the command last lived. Then
-the next in the queue writes down when it began.
+The command logs the time every 5 ms, and does not exit on SIGTERM. The check compares two times:
+when the servers could last have received a request from the holder, and when the command last ran.
+The command of the next holder logs when it began, which must be later still.
 """
 
 import signal
@@ -26,9 +26,9 @@ from tests.support.runs import ensemble_of, options
 from tests.support.servers import ProcessEnsemble
 
 PROVED_SHARE = 1 - DRIFT - MARGIN - UNHEARD["sync"]
-"""For which share of the session timeout one proof is good."""
+"""The fraction of the session timeout for which an answered sync proves the lock to be held."""
 ANSWER_SHARE = 0.025
-"""For which share of it a proof may be under way."""
+"""The fraction of the session timeout that the check allows for a sync's round trip."""
 ENDS_WITHIN_S = 60.0
 COMMAND = """
 import os, signal, sys, time
@@ -47,22 +47,22 @@ while True:
 @attrs.frozen
 class Loss:
     heard_at: float
-    """When the servers could still hear of the holder."""
+    """The time just before the fault, when the holder could still reach the servers."""
     lost_at: float
-    """When they no longer could."""
+    """The time just after the fault began, when the holder could no longer reach the servers."""
     asked_at: float | None
-    """When the command got SIGTERM; None: it did not."""
+    """When the command received SIGTERM, or None if it logged none."""
     ended_at: float
-    """When the command last lived."""
+    """The last time that the command logged while it ran."""
     stood_still_s: float
-    """The longest time in which the command, or the whole machine, did nothing."""
+    """The longest time for which the command, or the test that polls it, did not run."""
     next_at: float
     """When the next holder's command began."""
     status: int
 
 
 class LockCommand:
-    """A `coord lock` whose command writes down when it lives."""
+    """A `coord lock` process whose command logs the time to a file every 5 ms."""
 
     def __init__(self, hosts: str, session_s: float, notes: Path) -> None:
         self._notes = notes
@@ -79,7 +79,7 @@ class LockCommand:
         )
 
     def times(self, what: str) -> list[float]:
-        """When the command noted this; "pid": its process id."""
+        """Return the values that the command logged under a label: times, or its id for "pid"."""
         text = self._notes.read_text() if self._notes.exists() else ""
         lines = [line.split() for line in text.splitlines()]
         return [float(line[1]) for line in lines if len(line) == 2 and line[0] == what]
@@ -89,7 +89,7 @@ class LockCommand:
         return self.times("lives")[0]
 
     def command_has_ended(self) -> bool:
-        """Whether the command is gone, or would be if somebody asked for its status."""
+        """Return whether the command's process has exited. A zombie counts as exited."""
         try:
             status = Path(f"/proc/{self.times('pid')[0]:.0f}/stat").read_text()
         except FileNotFoundError:
@@ -104,13 +104,13 @@ class LockCommand:
         return self.process.returncode, said
 
     def stop(self) -> None:
-        self.process.send_signal(signal.SIGUSR1)  # the command takes no notice of SIGTERM
+        self.process.send_signal(signal.SIGUSR1)  # the command does not exit on SIGTERM
         self.end()
 
 
 @contextmanager
 def killed(ensemble: ProcessEnsemble) -> Iterator[None]:
-    """Every replica is gone: connections break."""
+    """Keep all replicas down during the block, so that the clients' connections break."""
     ensemble.stop()
     try:
         yield
@@ -120,7 +120,7 @@ def killed(ensemble: ProcessEnsemble) -> Iterator[None]:
 
 @contextmanager
 def signalled(holder: LockCommand, number: int) -> Iterator[None]:
-    """`coord lock` itself gets a signal, and another so that it goes on."""
+    """Send a signal to the `coord lock` process before the block, and SIGCONT after it."""
     holder.process.send_signal(number)
     yield
     holder.process.send_signal(signal.SIGCONT)
@@ -129,17 +129,20 @@ def signalled(holder: LockCommand, number: int) -> Iterator[None]:
 LOSSES: dict[str, Callable[[ProcessEnsemble, LockCommand], AbstractContextManager[None]]] = {
     # Connections stay open, and nothing is answered.
     "stop_all": lambda ensemble, _holder: ensemble.paused(*ensemble.ids),
-    # The last one serves on and can prove nothing.
+    # One replica still runs, but without a quorum it cannot answer a sync.
     "stop_quorum": lambda ensemble, _holder: ensemble.paused(*ensemble.ids[1:]),
     "kill_all": lambda ensemble, _holder: killed(ensemble),
-    # It can notice nothing.
+    # `coord lock` itself is paused or killed, and cannot react.
     "stop_holder": lambda _ensemble, holder: signalled(holder, signal.SIGSTOP),
     "kill_holder": lambda _ensemble, holder: signalled(holder, signal.SIGKILL),
 }
 
 
 def lose(ensemble: ProcessEnsemble, how: str, session_s: float, folder: Path) -> Loss:
-    """Let one hold be lost while another waits for it."""
+    """Make a `coord lock` lose its lock while a second one waits, and return the measured times.
+
+    `how` names the fault, and is a key of `LOSSES`.
+    """
     with ExitStack() as stack:
         first = LockCommand(ensemble.hosts, session_s, folder / f"{time.monotonic_ns()}")
         stack.callback(first.process.kill)
@@ -165,18 +168,22 @@ def lose(ensemble: ProcessEnsemble, how: str, session_s: float, folder: Path) ->
 
 
 def verify(how: str, session_s: float, loss: Loss) -> None:
-    """AssertionError when the promise was not kept, but for as long as the machine stood still."""
+    """Assert that the command ended by its deadline, and before the next holder's command began.
+
+    The deadline has a tolerance of the longest time for which the machine stalled.
+    """
     if how == "kill_holder":
         assert loss.ended_at < loss.lost_at + 0.1, loss
         assert loss.status == -signal.SIGKILL
     else:
         late_s = loss.ended_at - loss.lost_at - session_s * PROVED_SHARE
         assert late_s < loss.stood_still_s, f"{late_s:.3f} s too late: {loss}"
-        # Not earlier than need be, either: a proof is at most T/6 old, and the grace comes first.
+        # The command must not end too early either. The last answered sync is at most a sixth of
+        # the session timeout old, and the grace period comes before the deadline.
         earliest_s = session_s * (PROVED_SHARE - 1 / 6 - GRACE_SHARE - ANSWER_SHARE)
         early_s = loss.heard_at + earliest_s - loss.ended_at
         assert early_s < loss.stood_still_s, f"{early_s:.3f} s too early: {loss}"
-        # A command that stands still throughout its grace cannot note that it was asked to end.
+        # A command that is stalled throughout its grace period cannot log its SIGTERM.
         assert loss.asked_at or loss.stood_still_s > session_s * GRACE_SHARE / 2, loss
         assert loss.status == 69, loss
     assert loss.next_at > loss.ended_at, loss

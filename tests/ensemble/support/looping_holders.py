@@ -2,9 +2,10 @@
 
     python -m tests.ensemble.support.looping_holders HOSTS 2.0 ping
 
-They are for Trio, for asyncio and for threads, each in a thread of its own. A body that stood still
-goes on writing when it wakes, and says whether the guard and the fence refused it. A file that is
-named after a kind of clients asks one of them for a body that would outlast its session.
+The clients use Trio, asyncio or the blocking API, each in a thread of its own. A body (the code
+under the lock) that was paused tries to write when it resumes, and logs whether the guard and the
+fence refused that. Creating a file named trio, asyncio or threads makes one client of that kind run
+a body for three session timeouts.
 """
 
 import argparse
@@ -38,18 +39,18 @@ BODY_S = (0.005, 0.02)
 
 @attrs.frozen
 class BodyRun:
-    """One run of a body under the lock. Times are of the monotonic clock, in seconds."""
+    """One execution of the code under the lock. Times are seconds on the monotonic clock."""
 
     kind: str
     znode: str
     token: int
     start: float
     end: float
-    """When it ended, or was told to end, or last ran before it stood still."""
+    """When the body finished, was cancelled, or last ran before its process was paused."""
     woke: float | None = None
-    """When it went on, if it stood still for longer than the margin allows."""
+    """When the body resumed, if it was paused for longer than the client's safety margin."""
     refused_by: tuple[str, ...] = ()
-    """What refused it then: the guard, the fence."""
+    """Which checks refused the body's writes after its pause: "guard", "fence", or both."""
 
 
 def write_down(what: str, value: object) -> None:
@@ -57,7 +58,7 @@ def write_down(what: str, value: object) -> None:
 
 
 class TrioHolder:
-    """A client for Trio, and the text of the others."""
+    """A Trio client that takes the lock in a loop. The other kinds of client inherit its code."""
 
     kind = "trio"
 
@@ -74,7 +75,7 @@ class TrioHolder:
         await trio.sleep(STEP_S)
 
     async def regardless(self, work: Callable[[], Awaitable[bool]]) -> bool:
-        """Do something in a body that has to end."""
+        """Run `work` shielded from the cancellation that follows the loss of the lock."""
         with trio.CancelScope(shield=True):
             return await work()
 
@@ -103,7 +104,7 @@ class TrioHolder:
             end = time.monotonic() + self._seconds()
             while last < end:
                 if (now := time.monotonic()) - last >= margin and held.seconds_left() <= 0:
-                    break  # it has stood still, in a step or at the fence
+                    break  # the process was paused, in a step or while it waited for the fence
                 last = now
                 await self.step(held)
         finally:
@@ -116,7 +117,7 @@ class TrioHolder:
             write_down("body", attrs.asdict(body))
 
     async def _write_late(self, zk: client.Client, held: client.Held) -> tuple[str, ...]:
-        """Go on as who does not know how late it is; return what refused it."""
+        """Write as a holder would that has not noticed its pause; return which checks refused."""
 
         async def write() -> None:
             async with zk.transaction() as late:
@@ -129,7 +130,7 @@ class TrioHolder:
 
 
 async def is_refused(write: Callable[[], Awaitable[None]]) -> bool:
-    """Whether the servers refuse a write that is late."""
+    """Return whether a guard or fence refuses `write`. Retry after a lost connection."""
     while True:
         try:
             await write()
@@ -153,7 +154,7 @@ class AsyncioHolder(TrioHolder):
         await asyncio.sleep(STEP_S)
 
     async def regardless(self, work: Callable[[], Awaitable[bool]]) -> bool:
-        # In a context of its own the library does not know that it belongs to the body.
+        # In a fresh context, the library does not treat the task as part of the lock's body.
         task = asyncio.create_task(work(), context=Context())
         while not task.done():
             with suppress(asyncio.CancelledError):
@@ -162,7 +163,7 @@ class AsyncioHolder(TrioHolder):
 
 
 class ThreadHolder(AsyncioHolder):
-    """A client for threads: nothing else runs in the loop of this one."""
+    """A holder that uses the blocking client. It may block its event loop, which runs only it."""
 
     kind = "threads"
 
@@ -178,7 +179,7 @@ HOLDERS = (TrioHolder, AsyncioHolder, ThreadHolder)
 
 
 async def observe(hosts: str) -> None:
-    """Write down when the znodes of holds are seen to be deleted."""
+    """Log the time at which the deletion of each lock znode is seen."""
     async with client.connect(hosts) as zk, zk.events(PATH, recursive=True) as events:
         async for event in events:
             if getattr(event, "kind", None) == client.EventType.NODE_DELETED:

@@ -19,7 +19,7 @@ SUPER_USER = f"-Dzookeeper.DigestAuthenticationProvider.superDigest={DIGEST}"
 EVERYBODY = make_acl("world", "anyone", all=True)
 ANN = make_digest_acl("ann", "secret", all=True)
 TIMEOUT_S = 100
-"""Of sessions, as far as the servers allow it: a busy machine may stand still for long."""
+"""The session timeout to request. It is long because a busy machine may stall for long."""
 
 
 class GuardedEnsemble(CoordEnsemble):
@@ -28,7 +28,10 @@ class GuardedEnsemble(CoordEnsemble):
 
 
 class Worker:
-    """A program that holds a lock and makes jobs with numbers, whatever becomes of its servers."""
+    """A kazoo client that owns an ephemeral znode, and keeps creating sequential znodes (jobs).
+
+    It continues after a lost connection or an expired session.
+    """
 
     def __init__(self, hosts: str, name: str) -> None:
         self.states: list[str] = []
@@ -55,7 +58,11 @@ class Worker:
 
 @contextmanager
 def migrating(source: str, target: str, port: int, setup: str = "") -> Iterator[Callable[..., str]]:
-    """Run `coord migrate`; gives what sends it a signal and waits for a line with some words."""
+    """Run `coord migrate` during the block, and yield a function `ask(words, number=0)`.
+
+    `ask` sends the signal `number`, if given, and returns the next output line that contains
+    `words`.
+    """
     options = ("--from", source, "--hosts", target, "--listen", f"[::]:{port}")
     with start_coord(
         "migrate", *options, setup=setup, COORD_FROM_AUTH=f"digest:{SUPER}"

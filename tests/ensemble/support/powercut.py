@@ -1,10 +1,10 @@
-"""What a power cut would leave: a process's file system calls, and its files as last synced.
+"""Reconstructs from a server's system calls the files that a power cut would leave.
 
-A killed process proves nothing about syncs, since the page cache survives it. Here the server runs
-under strace, which writes down what it wrote and when a sync was completed; from that its files are
-built again with only the writes that a completed fsync or fdatasync, or an O_DSYNC descriptor, has
-made durable. Creating, renaming and removing names counts as durable at once (a journal keeps their
-order), contents never do.
+Killing a process proves nothing about its flushes, because the page cache survives. So the server
+runs under strace, which logs each write and each completed flush. The files are then rebuilt from
+only the writes that a completed fsync or fdatasync, or an O_DSYNC descriptor, has made durable.
+Creating, renaming and removing a name counts as durable at once, because a journal keeps their
+order. A file's contents always need a flush.
 """
 
 import re
@@ -37,13 +37,13 @@ def strace_missing() -> str | None:
 
 
 def tracer(log: Path) -> list[str]:
-    """The command line to put before a server's: it keeps its process id."""
+    """Return the strace command to put before a server's command. The server keeps its pid."""
     options = ["-f", "-D", "--seccomp-bpf", "-ttt", "-T", "-yy", "-xx", "-s", str(1 << 20)]
     return ["strace", *options, "-e", f"trace={TRACED}", "-o", str(log)]
 
 
 def wait_until_complete(log: Path, pid: int) -> None:
-    """Wait until strace has written down the end of a process; it outlives it a little."""
+    """Wait until strace has logged the exit of `pid`. strace ends a little after that process."""
     end = re.compile(rb"^%d .*\+\+\+ " % pid, re.MULTILINE)
 
     def complete() -> bool:
@@ -59,11 +59,11 @@ class SystemCall:
     name: str
     arguments: str
     result: int
-    """What it returned; never negative, failed calls are left out."""
+    """The call's return value. It is never negative, because failed calls are left out."""
     entered: float
     """When the call was made, in seconds of the wall clock."""
     returned: float
-    """When it had returned."""
+    """When the call returned, in seconds of the wall clock."""
 
     @property
     def descriptor(self) -> int:
@@ -85,14 +85,14 @@ class SystemCall:
 
 
 def unquoted(text: str) -> bytes:
-    r"""Turn \xab\xcd into bytes; what is not written so stands for itself."""
+    r"""Decode a string of strace's \xab\xcd escapes. Any other text is only encoded as UTF-8."""
     if text.startswith("\\x") and len(text) == 4 * text.count("\\x"):
         return bytes.fromhex(text.replace("\\x", ""))
     return text.encode()
 
 
 def calls(log: Path) -> Iterator[SystemCall]:
-    """Read the calls that succeeded, in the order in which they returned."""
+    """Yield the successful system calls in a strace log, in the order in which they returned."""
     unfinished: dict[str, tuple[str, float]] = {}
     with log.open(errors="replace") as lines:
         for line in lines:
@@ -117,13 +117,13 @@ def calls(log: Path) -> Iterator[SystemCall]:
 
 @attrs.define
 class TracedDisk:
-    """Files below one folder, as written and as durable."""
+    """A model of the files below one folder, which separates flushed from unflushed writes."""
 
     folder: Path
     durable: dict[str, bytearray] = attrs.field(factory=dict)
-    """The contents that a power cut leaves, by the path below the folder."""
+    """The contents of each file that a power cut would leave, by its path relative to `folder`."""
     flushes: list[tuple[float, bytes]] = attrs.field(factory=list)
-    """When the device had more of the contents, and what."""
+    """For each flush, the time at which it completed and the bytes that it made durable."""
     folders: set[str] = attrs.field(factory=set)
     _pending: dict[str, list[tuple[int, bytes | None]]] = attrs.field(factory=dict)
     _offsets: dict[int, int] = attrs.field(factory=dict)
@@ -131,7 +131,10 @@ class TracedDisk:
 
     @classmethod
     def at(cls, moment: float, log: Path, folder: Path) -> "TracedDisk":
-        """Follow a trace up to a moment of the wall clock; the folder was empty before."""
+        """Replay a strace log up to the wall-clock time `moment`.
+
+        `folder` must have begun empty.
+        """
         disk = cls(folder)
         for call in calls(log):
             if call.returned <= moment:
@@ -147,7 +150,7 @@ class TracedDisk:
             self._touch(call, path)
 
     def write_to(self, target: Path) -> None:
-        """Put down the files as a power cut would leave them."""
+        """Write the files into the folder `target`, as a power cut would leave them."""
         for folder in sorted(self.folders):
             (target / folder).mkdir(parents=True, exist_ok=True)
         for path, data in self.durable.items():
@@ -234,7 +237,7 @@ class TracedDisk:
 
 
 def apply(content: bytearray, offset: int, data: bytes | None) -> None:
-    """Write at an offset, or with None make the offset the end."""
+    """Write `data` into `content` at `offset`. If `data` is None, truncate or pad to `offset`."""
     end = offset if data is None else offset + len(data)
     if len(content) < end:
         content.extend(bytes(end - len(content)))
@@ -245,6 +248,6 @@ def apply(content: bytearray, offset: int, data: bytes | None) -> None:
 
 
 def replies(log: Path, client_port: int) -> list[float]:
-    """When something was sent to a client, given its own port."""
-    endings = f"127.0.0.1:{client_port}]", f"127.0.0.1]:{client_port}]"  # of IPv4, and within IPv6
+    """Return the times at which the traced server sent data to the client with this source port."""
+    endings = f"127.0.0.1:{client_port}]", f"127.0.0.1]:{client_port}]"  # IPv4, or mapped to IPv6
     return [c.entered for c in calls(log) if c.name in SENDS and c.path.endswith(endings)]

@@ -1,8 +1,8 @@
-"""Random requests of several clients from one seed, the same for every server they are sent to.
+"""Generates random requests of several clients from one seed, the same for every server.
 
-Who talks takes a turn: some requests at once, or one step by itself, such as a new connection. Two
-parts of the tree are not alike. Everybody may read what lies at `OPEN_NAMES`, and clients watch it;
-what lies at `CLOSED_NAME` may have any ACL, and nobody watches it, or asks whether it exists.
+In a *turn*, one client sends a batch of requests, or takes a single step such as reconnecting. The
+tree has two parts. Everybody may read the znodes under `OPEN_NAMES`, and clients watch them. The
+znodes under `CLOSED_NAME` may have any ACL, and no client watches them or calls `exists` on them.
 """
 
 import random
@@ -43,9 +43,12 @@ ANN, BOB, SUPER = (
 )
 
 CLOSE, RESUME, WRONG_PASSWORD, AHEAD, OVER, GARBAGE = range(0, -6, -1)
-"""Steps that are no requests: end the session and begin another; reconnect; the same after a try
-with a wrong password, with a zxid that is yet to come, with a session that is over; send no frame
-that is a request."""
+"""The codes of the steps that are not requests.
+
+CLOSE closes the session and opens a new one. RESUME reconnects. The next three reconnect after an
+invalid attempt: with a wrong password, with a future zxid, or with a closed session. GARBAGE sends
+bytes that are no valid request.
+"""
 
 OPERATIONS = """
     CREATE DELETE EXISTS GET_DATA SET_DATA GET_ACL SET_ACL GET_CHILDREN SYNC PING GET_CHILDREN2
@@ -57,24 +60,30 @@ CODE_NAMES = {getattr(frames, name): name for name in OPERATIONS.split()}
 
 @attrs.frozen
 class RandomStep:
-    """One request, the same for both sides."""
+    """One request or change of connection, which both compared servers get alike."""
 
     code: int
-    """The operation; 0 and below stand for a change of the connection."""
+    """The request's op code, or a constant such as `CLOSE` for a change of the connection."""
     content: bytes = b""
-    """The body; of setWatches the lists."""
+    """The request's body. For setWatches it has only the lists of paths, without the zxid."""
     share: float | None = None
-    """For setWatches: which of the zxids that the side has seen goes before the lists. For a change
-    of the connection: which server comes next."""
+    """A random fraction, by which each compared server picks from a list of its own.
+
+    For setWatches it picks the request's zxid among those seen so far. For a change of the
+    connection it picks the next server's address.
+    """
 
     @property
     def is_alone(self) -> bool:
-        """Whether it is sent when all before it is answered, and alone."""
+        """Whether this step must be sent by itself, after all earlier requests are answered."""
         is_known = self.code in CODE_NAMES and self.code not in (frames.PING, frames.AUTH)
         return not is_known or len(self.content) > FRAME_MAX // 2
 
     def body(self, zxids: Sequence[int]) -> bytes:
-        """The body for a side that has seen these zxids."""
+        """Return the request's body.
+
+        A setWatches gets one of `zxids`, which its server has sent.
+        """
         if self.share is None:
             return self.content
         return int64(zxids[int(self.share * len(zxids))]) + self.content
@@ -84,11 +93,11 @@ class RandomStep:
 
 
 Turn = tuple[int, list[RandomStep]]
-"""A client, and what it does."""
+"""The index of a client, and the steps that it takes at once."""
 
 
 class RandomRequests:
-    """Random steps from one seed; one of twenty seeds has limits that refuse something."""
+    """Generates random steps from one seed. One seed in twenty sets quotas that refuse writes."""
 
     def __init__(self, seed: int, *, reconfigures: bool = False) -> None:
         self.chance = random.Random(seed)
@@ -96,17 +105,20 @@ class RandomRequests:
         self.is_limited = seed % 20 == 4
 
     def turns(self, steps: int) -> Iterator[Turn]:
-        """All of a program, of about so many steps."""
+        """Yield pairs of a client and its next batch, with about `steps` steps in all.
+
+        A seed whose quotas refuse writes gets a tenth of that number.
+        """
         yield 0, self._root()
         if self.is_limited:
-            steps //= 10  # they go one by one
+            steps //= 10  # each request is a turn of its own
         while steps > 0:
             client = self.chance.randrange(CLIENTS)
             if self.chance.random() < 0.1:
                 taken = [self._alone()]
             else:
-                # ZooKeeper looks at a request as if those before it, not carried out yet, had
-                # brought nothing to a quota, and changed no ACL.
+                # ZooKeeper checks a request's quota and ACL without regard to earlier requests that
+                # it has not applied yet.
                 size = 1 if self.is_limited else self.chance.randint(1, TURN)
                 taken = [self._request(client) for _ in range(size)]
                 if self.chance.random() < 0.5:
@@ -120,14 +132,14 @@ class RandomRequests:
         return [RandomStep(frames.CREATE, frames.create_body(*each, 0)) for each in made]
 
     def _alone(self) -> RandomStep:
-        """What may end a connection, or is answered before what was sent earlier."""
+        """Draw a step that must be sent alone: it may end the connection, or overtake requests."""
         roll = self.chance.random()
         if roll < 0.4:
             return RandomStep(frames.AUTH, self._credential())
         if roll < 0.5:
             return RandomStep(frames.PING)
         if roll < 0.51:
-            # As long as a request may be, or a byte longer.
+            # A request of the maximum length, or one byte longer.
             path = text(ROOT + "/a")
             data = bytes(FRAME_MAX - 16 - len(path) + self.chance.randrange(2))
             return RandomStep(frames.SET_DATA, path + buffer(data) + int32(-1))
@@ -148,7 +160,7 @@ class RandomRequests:
         return int32(0) + text(scheme) + buffer(credential)
 
     def _request(self, client: int) -> RandomStep:
-        """The next request; now and then one that ends too early, or too late."""
+        """Draw the next request. A few bodies are cut short, or have extra bytes at the end."""
         roll = self.chance.random()
         if roll < 0.01:
             return self._set_watches(client)
@@ -166,7 +178,7 @@ class RandomRequests:
         return step
 
     def _quota(self) -> RandomStep:
-        """Ask what is used, set other limits, or count nothing for a while."""
+        """Draw a request that reads quota usage, sets limits, or deletes or creates the stats."""
         limits, used = (text(f"{QUOTA}/zookeeper_{name}") for name in ("limits", "stats"))
         allowed = self.chance.choice(LIMITS[1:] if self.is_limited else LIMITS[:1])
         steps = (
@@ -178,7 +190,7 @@ class RandomRequests:
         return self.chance.choice(steps)
 
     def _reconfig(self) -> RandomStep:
-        """Ask for other members: nobody here may."""
+        """Draw a reconfig request, which must fail because these clients lack the permission."""
         joining = self.chance.choice((None, None, None, "server.4=nowhere", "server.4"))
         leaving = self.chance.choice((None, "9", "9"))
         version = self.chance.choice((-1, -1, -1, 1 << 40))
@@ -201,10 +213,10 @@ class RandomRequests:
         return path + "".join("/" + self.chance.choice(OPEN_NAMES) for _ in range(depth))
 
     def _watched(self, client: int, *kinds: int) -> str:
-        """A path where this client has watches of one of these kinds.
+        """Draw a path that this client uses for watches of one of these kinds.
 
-        Kind 0: those that give one event; 1: persistent; 2: recursive, too. One kind for a path:
-        before 3.9 a later one replaced the earlier one.
+        Kind 0 is one-shot, 1 persistent, and 2 persistent and recursive. A client uses only one
+        kind on each path, because before ZooKeeper 3.9 a later watch replaced the earlier one.
         """
         while True:
             path = self._open_path()
@@ -236,14 +248,15 @@ class RandomRequests:
         path, code = self._path(), self.chance.choice(_CREATES)
         flags = self.chance.choice(_FLAGS[code][self.chance.random() < odd_flags])
         if code == frames.CREATE_CONTAINER:
-            # Without children it stays: when the others are reaped is up to the server.
+            # Use a name that never gets children, so that the container stays. Each server chooses
+            # for itself when it deletes an emptied container.
             path = (path.rpartition("/")[0] or ROOT) + "/container"
         elif flags in (2, 3, 6):
             path = path.rpartition("/")[0] + self.chance.choice(("/s", "/s-", "/"))
         body = frames.create_body(path, self._data(), flags, self._acl(path))
         if code == frames.CREATE_TTL:
             ttl_ms = self.chance.choice((DAY_MS, DAY_MS, (1 << 40) - 1, 1 << 40, 0, -1))
-            # A negative one with flags that are no TTL's ends a ZooKeeper for good.
+            # A negative TTL with flags that are not for a TTL znode breaks ZooKeeper permanently.
             body += int64(ttl_ms if flags in (5, 6) else abs(ttl_ms))
         return code, body
 
@@ -281,7 +294,8 @@ class RandomRequests:
         kind = self.chance.randrange(3)
         path = text(self._watched(client, kind))
         if self.chance.random() < 0.3:
-            # Before 3.9 the watches of addWatch could be removed by halves.
+            # Before ZooKeeper 3.9, removing one type (data or children) removed half of a
+            # persistent watch. So remove those only with the type "any".
             kinds = (3,) if kind else (1, 2, 3, 9)
             return frames.REMOVE_WATCHES, path + int32(self.chance.choice(kinds))
         if kind == 0:
@@ -302,7 +316,8 @@ class RandomRequests:
         operations = []
         for _ in range(self.chance.randrange(5)):
             check = frames.CHECK, text(self._path()) + int32(self._version())
-            # Where flags do not fit the op code ZooKeeper goes by the flags here, and only here.
+            # Draw only create flags that fit the op code: in a multi, and only there, ZooKeeper
+            # would follow the flags.
             operation = self.chance.choice((self._any_create(), self._delete(0), self._set(0)))
             operations.append(self.chance.choice((check, operation, operation, operation)))
         if self.chance.random() < 0.05:
@@ -313,7 +328,7 @@ class RandomRequests:
     def _multi_read(self, _client: int) -> tuple[int, bytes]:
         reads = [self._read_operation() for _ in range(self.chance.randrange(5))]
         if reads and self.chance.random() < 0.05:
-            reads.append(self._delete(0))  # by itself it gets an error with a body
+            reads.append(self._delete(0))  # a write in a multiRead gets an error with a body
         return frames.MULTI_READ, frames.multi_body(reads)
 
     def _read_operation(self) -> tuple[int, bytes]:
@@ -338,7 +353,7 @@ _FLAGS = {
     frames.CREATE_CONTAINER: ((4,), (0, 1, 2, 5)),
     frames.CREATE_TTL: ((5, 5, 6), (0, 1, 2, 4, 9)),
 }
-"""By op code: flags that fit, and others."""
+"""For each op code of a create: the flags that fit it, and some that do not."""
 _GRANTS = (
     entry(frames.ALL, "world", "anyone"),
     entry(1, "world", "anyone"),

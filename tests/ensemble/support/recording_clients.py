@@ -21,20 +21,26 @@ REST_S = 0.1
 
 
 class RecordingClients(ExitStack):
-    """Each `add_…` returns once its client works. All clients end with the `with` block."""
+    """Clients that record their pauses and losses. All of them end with the `with` block.
+
+    Each `add_…` method starts one client, and returns once that client works.
+    """
 
     def __init__(self, session_s: float) -> None:
         super().__init__()
         self.holds: list[blocking.Held] = []
         self.disconnections: list[str] = []
-        """The hosts of an idle kazoo client, for each connection that it has lost."""
+        """The hosts string of an idle kazoo client, once for each connection that it lost."""
         self.reads: list[list[float]] = []
         self.writes: list[list[float]] = []
         """For each reader or writer, when its calls returned."""
         self._session_s = session_s
         self._is_over = threading.Event()
         self._turns: list[threading.Lock] = []
-        """Each client holds its own during a call."""
+        """One lock for each client, held during its calls.
+
+        `resting` takes all to pause the clients.
+        """
 
     @property
     def losses(self) -> list[str]:
@@ -62,7 +68,7 @@ class RecordingClients(ExitStack):
         self._start(hold, lambda: len(self.holds) > count)
 
     def add_idle_kazoo(self, hosts: str) -> None:
-        """Connect a client that only pings, as kazoo's holders do."""
+        """Connect a kazoo client that only pings, as it does while it holds a lock."""
 
         def note(state: str) -> None:
             if state == KazooState.SUSPENDED:

@@ -2,7 +2,7 @@
 
     python -m tests.ensemble.support.scripted_holder URL LOCK [threads|daemon|asyncio|trio]
 
-It prints its log, "holds" once it has the lock, and "done" after each order.
+It prints its log, "holds" once it has the lock, and "done" after each command.
 """
 
 import asyncio  # noqa: TID251 - one of the flavours
@@ -49,12 +49,12 @@ def compute():
 
 def break_trio():
     trio._core._run.GLOBAL_RUN_CONTEXT.runner.io_manager._epoll.close()
-    if (poller := POLLER.get()) is not None:  # the loop then waits in this one
+    if (poller := POLLER.get()) is not None:  # if it exists, the loop waits in this poller
         poller._epoll.close()
 
 
 def fork():
-    """The child ends at SIGTERM as a program does: it leaves its blocks, and Python finalizes."""
+    """Fork a child that sleeps. On SIGTERM it exits normally, through its `with` blocks."""
     if child := os.fork():
         return child
     try:
@@ -67,7 +67,7 @@ def fork():
 
 def obey(zk, url, lock):
     orders = {
-        "settle": lambda: [zk.sync() for _ in range(10)],  # the library's own requests end, too
+        "settle": lambda: [zk.sync() for _ in range(10)],  # lets the library's own requests finish
         "ask": lambda: in_background(zk.sync),
         "watch": lambda: zk.add_watch("/poked", recursive=True),
         "export": zk.export_session,
@@ -92,7 +92,10 @@ def in_threads(url, lock):
 
 
 class Lingering:
-    """At the interpreter's end, finalizes all sockets, as Python may. Then the process lives on."""
+    """An object that finalizes all sockets at interpreter shutdown, as Python itself may do.
+
+    It then sleeps, so that the process stays alive with its sockets finalized.
+    """
 
     def __del__(self, write=os.write, sleep=time.sleep):
         for each in self.objects():
@@ -106,7 +109,10 @@ class Lingering:
 
 
 def in_a_daemon(url, lock):
-    """Exit while a daemon thread holds. With `open_stream`, the exit closes no session."""
+    """Exit while a daemon thread holds the lock.
+
+    The client gets `open_stream`, so that the interpreter's exit does not close its session.
+    """
 
     def hold():
         options = {"release_on_crash": True, "open_stream": trio.open_tcp_stream}

@@ -1,6 +1,7 @@
-"""One script for zkCli.sh of the Debian package and for `coord shell`, and what it means to each.
+"""Runs one script through Debian's zkCli.sh and through `coord shell`, for a comparison.
 
-That is the results, the events, the faults, and the tree that is left below a parent of its own.
+Each shell works below a parent znode of its own. Compared are the results, the watch events, the
+errors, and the tree that is left.
 """
 
 import json
@@ -93,7 +94,7 @@ reconfig -remove 99
 nonsense
 quit
 """
-"""Every command whose meaning is in the servers, right and wrong."""
+"""A script with the shell commands that depend on the server, in valid and invalid uses."""
 
 FAULTS = {
     "Node does not exist": "NoNode",
@@ -106,12 +107,12 @@ FAULTS = {
     "which has a quota": "UsageError",
     "Command not found": "UsageError",
 }
-"""What zkCli.sh writes -> the error's name."""
+"""Maps a message of zkCli.sh to the name that `coord shell` gives the same error."""
 
 
 @attrs.frozen
 class Meaning:
-    """What a run of the script came to, with BASE for the parent."""
+    """The outcome of the script in one shell, with "BASE" in place of the parent znode's path."""
 
     created: list[str]
     results: list[str]
@@ -123,9 +124,9 @@ class Meaning:
 @attrs.frozen
 class ShellOutput:
     lines: list[str]
-    """Standard output, less events, the version of the shell and empty lines."""
+    """The lines of standard output, without watch events, the shell's banner and empty lines."""
     messages: list[str]
-    """What was created, and errors; less the logging library's complaints."""
+    """The lines of standard error ("Created …" and errors), without the warnings of SLF4J."""
     events: list[tuple[str, str]]
 
 
@@ -140,7 +141,7 @@ def run(
         text=True,
         timeout=SECONDS,
     )
-    # A thread of its own prints each event in two parts, which may fall amid the line of a result.
+    # Another thread of zkCli.sh prints each event in two parts, perhaps amid a result's line.
     results = EVENT.sub("", process.stdout).replace("\nWATCHER::\n", "")
     events = EVENT.findall(process.stdout)
     messages = process.stderr.splitlines()
@@ -161,14 +162,14 @@ def through_zkcli(hosts: str, base: str) -> Meaning:
     events = [
         (kind, path.replace(base, "BASE"))
         for kind, path in output.events
-        if kind != "PersistentWatchRemoved"  # zkCli.sh tells itself what it has just done
+        if kind != "PersistentWatchRemoved"  # zkCli.sh generates this event itself
     ]
     results = sorted(line.replace(base, "BASE") for line in output.lines)
     return Meaning(created, results, events, faults)
 
 
 def through_coord(hosts: str, base: str) -> Meaning:
-    """Give the script to `coord shell --json`: one value for each command, and the events."""
+    """Run the script in `coord shell --json`, and return its results, events and errors."""
     commands = [line.replace("BASE", base) for line in SCRIPT.split("\n") if line]
     shell = (sys.executable, "-m", "coord", "shell", "--json", "--hosts", hosts)
     process = run_command(*shell, typed="\n".join(commands))
@@ -211,7 +212,7 @@ def lines_of(command: str, answer: Any) -> list[str]:
 
 
 async def tree(hosts: str, base: str) -> dict[str, tuple[Any, ...]]:
-    """Data, version, ACL and its version of all below the parent, and of its quotas."""
+    """Return the data, ACL and comparable stat fields of all znodes of `base` and its quotas."""
     found = {}
     async with connect(hosts, auth=[("digest", "ann:secret")]) as zk:
         for root in (base, f"/zookeeper/quota{base}"):
