@@ -1,4 +1,4 @@
-"""Fixtures: an ensemble of three for the tests that leave it as they found it."""
+"""Fixtures with shared coord and ZooKeeper ensembles, for tests that leave them unharmed."""
 
 import threading
 from contextlib import contextmanager
@@ -43,7 +43,7 @@ def pinging(address):
 
 @pytest.fixture(autouse=True)
 def patient_commands(monkeypatch):
-    """A command that runs in this process waits for replicas that stand still."""
+    """Raise the timeouts of commands that run in this process, in case the replicas stall."""
     for limit in (
         "connecting.TIMEOUT_S",
         "connecting.CONNECTED_WITHIN_S",
@@ -54,14 +54,14 @@ def patient_commands(monkeypatch):
 
 @pytest.fixture(scope="module")
 def coord(tmp_path_factory):
-    """Three coord replicas for the tests of a module: idle ones cost more than new ones."""
+    """Three coord replicas for one module. Keeping them idle would cost more than a new start."""
     with CoordEnsemble(tmp_path_factory.mktemp("coord")) as ensemble:
         yield ensemble
 
 
 @pytest.fixture(scope="package")
 def zookeeper(tmp_path_factory):
-    """Two ZooKeeper servers, of which one leads, for all tests here. Sessions may be short."""
+    """A ZooKeeper leader and follower for all tests of this package. They allow 2 s sessions."""
     require_zookeeper()
     folder = tmp_path_factory.mktemp("zookeeper")
     with (
@@ -74,7 +74,7 @@ def zookeeper(tmp_path_factory):
 
 @pytest.fixture(params=KINDS)
 def ensemble(request):
-    """Each kind of server in turn, several of them; no test kills one of these."""
+    """The shared coord ensemble, then the shared ZooKeeper one. A test must not kill a server."""
     return request.getfixturevalue(request.param)
 
 
@@ -94,7 +94,7 @@ def other(ensemble):
 
 @pytest.fixture
 def base(request):
-    """An empty node for one test at the servers that it uses, removed with all below it."""
+    """The path of an empty znode for one test. It is deleted afterwards, with its subtree."""
     servers = request.getfixturevalue("ensemble" if "ensemble" in request.fixturenames else "coord")
     path = "/" + request.node.originalname
     with Probe(servers.address(servers.leader())) as housekeeper:

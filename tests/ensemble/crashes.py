@@ -1,10 +1,10 @@
-"""Real holders with `release_on_crash`: a dead one loses its lock at once, and a living one never.
+"""Check that `release_on_crash` frees a dead holder's lock at once, and never a living holder's.
 
     python -m tests.ensemble.crashes kills --count 100    how soon the next holder enters
     python -m tests.ensemble.crashes faults --count 10    no fault frees the lock of a living holder
 
-`faults` makes namespaces of its own. There the holders dial 127.0.0.2, and the rules of nftables
-name that address. Each fault meets a holder that runs and one that is paused.
+`faults` runs in new network and pid namespaces. There the holders connect to 127.0.0.2, and the
+nftables rules match that address. Each fault hits one running holder and one paused holder.
 """
 
 import argparse
@@ -43,12 +43,12 @@ KINDS = {
     "writes without a pause": "flood",
     "the same, by a second client": "flood beside",
 }
-"""What a holder does when it is killed, and the order for that."""
+"""Maps a holder's activity at its kill to the `scripted_holder` command that starts it."""
 SOON_S = 0.3
 PATIENCE_S = 0.6
-"""After so long, a lock counts as left to the session timeout."""
+"""A lock that is not free this long after a kill counts as waiting for the session timeout."""
 EARLY_S = 0.6
-"""A wrong release would show within this time. Sessions last 60 s."""
+"""How long to wait for a wrong release of a lock to show. Sessions last much longer, 60 s."""
 FALLS_BACK = "release_on_crash falls back to the session timeout"
 NEAR = "127.0.0.2"
 _numbers = itertools.count()
@@ -120,7 +120,10 @@ class ScriptedHolder:
 
 
 def seconds_after_kill(zk, holder, patience_s, delay_s):
-    """Kill a holder while `zk` waits for its lock; return when that enters, or infinity."""
+    """Kill a holder while `zk` waits for its lock; return the seconds until `zk` gets the lock.
+
+    Return infinity if that takes longer than about `patience_s`.
+    """
     killed_at = []
     is_over = threading.Event()
 
@@ -144,9 +147,10 @@ def seconds_after_kill(zk, holder, patience_s, delay_s):
 
 
 def fail_over_seconds(hosts, kills, kind="idle", longest_delay_s=2.0):
-    """Kill holders; return for each the time until the next enters, infinity if it takes long.
+    """Kill `kills` holders, and return how long the next holder waited after each kill.
 
-    A kill comes up to `longest_delay_s` after the next holder asks, so some find replicas asleep.
+    A wait of more than about `PATIENCE_S` is returned as infinity. A kill comes up to
+    `longest_delay_s` after the next holder asks, so that some kills find the replicas idle.
     """
     found = []
     with blocking.connect(hosts) as zk:
@@ -161,14 +165,18 @@ def fail_over_seconds(hosts, kills, kind="idle", longest_delay_s=2.0):
 
 
 class WideEnsemble(CoordEnsemble):
-    """Replicas that listen at all addresses. Loopback was down when `servers` looked for IPv6."""
+    """Replicas that listen on all IPv4 and IPv6 addresses.
+
+    `tests.support.servers` does not find IPv6 in a new namespace, because loopback is still down
+    when that module is imported.
+    """
 
     def listens(self, replica):
         return {"client_address": f"[::]:{self.client_ports[replica]}"}
 
 
 class FaultSite:
-    """Three replicas, a client that watches the locks, and what stands before the replicas."""
+    """The setup of a fault: three replicas, the holders, an observing client, and maybe a proxy."""
 
     def __init__(self, folder, ensemble, zk):
         self.folder = folder
@@ -176,7 +184,7 @@ class FaultSite:
         self.zk = zk
         self.holders = []
         self.replica = 0
-        """The one to which the holders are connected."""
+        """The id of the replica to which the holders are connected."""
         self.proxy = None
 
     def direct(self):
@@ -225,7 +233,7 @@ class FaultSite:
             holder.order(order)
 
     def poke(self, count):
-        """Make the replica send so many long events to each holder."""
+        """Make the replica send `count` watch events of about 1 kB to each holder."""
         with self.zk.transaction() as transaction:
             for _ in range(count):
                 transaction.create(f"/poked/{'x' * 1000}", sequence=True)
@@ -250,12 +258,15 @@ def reset_at_the_client(site):
     with filtered(f"ip daddr {NEAR} => reject with tcp reset"):
         site.holders[0].order("ask")
         site.holders[0].hear("connection lost")
-        site.poke(1)  # the client's kernel answers it with a reset
+        site.poke(1)  # the client's kernel answers this event with a reset
         yield
 
 
 def reset_at_the_replica(site, events=1):
-    """Many events take several sends, and the second one meets the reset before any read."""
+    """Make the replica get a TCP reset when it sends watch events to the holders.
+
+    Many `events` need several sends. Then the second send finds the reset, instead of a read.
+    """
     before = connections(site)
     with filtered(f"ip saddr {NEAR} => reject with tcp reset"):
         site.poke(events)
@@ -275,7 +286,7 @@ def cut(site):
 
 
 def cut_of_the_replies(site):
-    """The client gives its connection up, and the replica hears how."""
+    """Drop only the replica's packets: the client times out, and its close reaches the replica."""
     with filtered(f"ip saddr {NEAR} => drop"):
         site.holders[0].order("ask")
         site.holders[0].hear("connection lost")
@@ -303,7 +314,7 @@ class FaultCase:
     fault: Callable[[FaultSite], Iterator[None]]
     way: Callable[[FaultSite], str] = FaultSite.direct
     first: str = "watch"
-    """The order that both holders obey before the fault."""
+    """The `scripted_holder` command that both holders carry out before the fault."""
     at_leader: bool = False
 
 
@@ -326,7 +337,11 @@ CASES = {
 
 
 def try_case(site, case, *, may_return):
-    """Unless it `may_return` at once, no reconnect of the running holder hides a wrong release."""
+    """Inject one fault, and check that neither the running nor the paused holder loses its lock.
+
+    Unless `may_return` is set, new connections are blocked during the fault, so that a quick
+    reconnect cannot hide a wrong release.
+    """
     ensemble = site.ensemble
     zk = site.zk
     site.replica = ensemble.leader() if case.at_leader else ensemble.followers()[0]
@@ -342,14 +357,15 @@ def try_case(site, case, *, may_return):
             if not may_return:
                 faults.enter_context(barred)
             faults.enter_context(contextmanager(case.fault)(site))
-            zk.sync()  # there is a leader
+            zk.sync()  # waits until there is a leader
             time.sleep(EARLY_S)
             assert [holder.holds(zk) for holder in site.holders] == [True, True], "released early"
         site.holders[1].process.send_signal(signal.SIGCONT)
         site.order("settle")
         assert all(holder.holds(zk) for holder in site.holders), "released early"
         for holder in site.holders:
-            # The option was in force all the time, or the holder has said once that it is not.
+            # Behind a proxy, the holder warns once that `release_on_crash` is not in force. On a
+            # direct connection it must still work.
             assert len(holder.said(FALLS_BACK)) == (case.way is not FaultSite.direct)
             if case.way is FaultSite.direct:
                 holder.kill()

@@ -1,12 +1,13 @@
-"""Twenty-one clients and one lock: sessions expire, replicas are killed, and clients stand still.
+"""Check mutual exclusion among 21 clients of one lock, while processes are killed and paused.
 
     python -m tests.ensemble.exclusion --rounds 30
     python -m tests.ensemble.exclusion --rounds 30 --servers zookeeper
 
-Everything is on one host with one monotonic clock. So it can be told that no two bodies ran at
-once, and that none ran after a server had deleted its znode; but for those that stood still with
-their whole process, which must have been refused by the guard and by the fence when they woke.
-Against coord holds are proved by pings, against ZooKeeper by sync. Sessions last --timeout seconds.
+All processes share one host's monotonic clock. So the check can see that no two bodies (the code
+under the lock) ran at once, and that none ran after a server had deleted its znode. The exception
+is a body whose whole process was paused: the guard and the fence must refuse its writes when it
+resumes. Clients prove that their session is alive by pings against coord, and by sync against
+ZooKeeper. Sessions last --timeout seconds.
 """
 
 import json
@@ -30,21 +31,21 @@ from tests.support.servers import ProcessEnsemble
 from tests.support.systems.stubs import python_path
 
 PROGRESS_BODIES = 5
-"""After each mishap the lock must go round so many times."""
+"""After each fault, the lock must be held this many more times."""
 CLIENT_KINDS = [holder.kind for holder in HOLDERS]
 
 
 class Overlap(AssertionError):  # noqa: N818 - it names what was found
-    """A body ran when it was not to."""
+    """Mutual exclusion was violated: code under a lock ran or wrote after losing the lock."""
 
 
 @attrs.frozen
 class Contest:
     ensemble: ProcessEnsemble
     workers: Sequence[ServerProcess]
-    """Seven clients each."""
+    """The processes of `looping_holders`, with seven clients each."""
     relay: ServerProcess
-    """Through which the last worker reaches the servers."""
+    """The TCP relay through which the last worker reaches the servers. Pausing it cuts that off."""
 
     def told(self, what: str) -> list[Any]:
         lines = re.compile(rf"^{what} (.*)\n", re.MULTILINE)
@@ -56,7 +57,7 @@ class Contest:
 
     @property
     def deleted(self) -> dict[str, float]:
-        """When a server was first seen without the znode of a hold, by its path."""
+        """Map each lock znode's path to the time at which a worker first saw its deletion."""
         return dict(sorted(self.told("deleted"), key=lambda each: -each[1]))
 
     def progress(self) -> None:
@@ -72,7 +73,7 @@ class Contest:
 
     @contextmanager
     def stopped(self, process: ServerProcess, worker: ServerProcess, kind: str) -> Iterator[None]:
-        """A scope in which a process stands still, from the middle of a worker's long body on."""
+        """Pause `process` during the block, once a client of `worker` has begun a long hold."""
         wanted = worker.folder / kind
         wanted.touch()
         wait_for(lambda: not wanted.exists(), f"a long body of a client for {kind}")
@@ -83,14 +84,14 @@ class Contest:
             process.signal(signal.SIGCONT)
 
     def stop_holder(self, kind: str) -> None:
-        """Stop the process of a client of a kind while it holds, until others have gone on."""
+        """Pause a process while its client of this kind holds the lock, until others take it."""
         before, worker = len(late(self.bodies)), self.workers[0]
         with self.stopped(worker, worker, kind):
             self.progress()
         wait_for(lambda: len(late(self.bodies)) > before, "the body that stood still tells of it")
 
     def befall(self, mishap: str, chance: random.Random) -> None:
-        """Let something happen, and see the lock go round meanwhile and afterwards."""
+        """Inject the fault `mishap`, and check that clients get the lock during and after it."""
         replica = chance.choice([self.ensemble.leader(), *self.ensemble.ids])
         kind = chance.choice(CLIENT_KINDS)
         if mishap == "stop a holder":
@@ -140,12 +141,16 @@ def contest(ensemble: ProcessEnsemble, timeout_s: float) -> Iterator[Contest]:
 
 
 def late(bodies: Sequence[BodyRun]) -> list[BodyRun]:
-    """Those that stood still, and woke when another had begun."""
+    """Return the holds whose process was paused, and resumed after the next hold had begun."""
     return [body for body, after in pairwise(bodies) if (body.woke or 0) > after.start]
 
 
 def verify(bodies: Sequence[BodyRun], deleted: Mapping[str, float]) -> str:
-    """Overlap where a body ran beside another or after its znode; else what was looked at."""
+    """Raise `Overlap` if the logged holds violate mutual exclusion; otherwise return a summary.
+
+    Holds must not overlap or outlast their znodes, tokens must rise, and the guard and the fence
+    must have refused a holder that resumed too late.
+    """
     for body, after in pairwise(bodies):
         if after.start < body.end:
             raise Overlap(f"{body} and {after}: {body.end - after.start:.3f} s together")
@@ -156,7 +161,7 @@ def verify(bodies: Sequence[BodyRun], deleted: Mapping[str, float]) -> str:
             too_long = body.end - deleted[body.znode]
             raise Overlap(f"{body} ran for {too_long:.3f} s after its znode was deleted")
     for body, after in pairwise(bodies):
-        # The fence knows of the next holder only once that one has passed it.
+        # The fence knows the next holder's token only after that holder has called `admit`.
         for by, since in (("guard", after.start), ("fence", after.end)):
             if (body.woke or 0) > since and by not in body.refused_by:
                 raise Overlap(f"{body} was not refused by the {by}")

@@ -1,10 +1,10 @@
-"""Random bytes of the files of one replica of three are changed while it is down.
+"""Damage random bytes in the files of one of three replicas while it is down, and restart it.
 
-python -m tests.ensemble.flips --flips 1000 --seed 1
+    python -m tests.ensemble.flips --flips 1000 --seed 1
 
-Then it is started again. Either it serves what was acknowledged, all of it, and has the state that
-the others have; or it has ended with one line and a status that is no signal's. Sometimes one of
-the others is down meanwhile, so that no leader can be had without the damaged one.
+The replica must either serve all acknowledged writes and reach the same state as the other two, or
+exit with status 1 and a one-line error. Sometimes a second replica is down meanwhile, so that no
+leader can be elected without the damaged one.
 """
 
 import random
@@ -28,13 +28,13 @@ NODES = 200
 
 
 class Flipping:
-    """An ensemble, what was acknowledged by it, and what came of each damage."""
+    """Damages an ensemble's files repeatedly, and tracks acknowledged writes and the outcomes."""
 
     def __init__(self, ensemble: CoordEnsemble, seed: int) -> None:
         self.ensemble = ensemble
         self.random = random.Random(seed)
         self.acknowledged: dict[str, set[bytes]] = {}
-        """What each node may hold: the last acknowledged value, and those of unknown outcome."""
+        """Each znode's allowed values: the last acknowledged one, and later unanswered ones."""
         self.outcomes: Counter[str] = Counter()
         self.flips = 0
         self._written = 0
@@ -68,7 +68,10 @@ class Flipping:
                 assert found in values, f"replica {replica}: {path} is {found!r}, not of {values}"
 
     def round(self, spoil: Callable[[Path], str] | None = None) -> None:
-        """Damage one replica. `spoil` damages its `log/ahead`; without it, any file is hit."""
+        """Stop a replica, damage one of its files, restart it, and check the result.
+
+        `spoil`, if given, damages `log/ahead`. Otherwise bits flip in that file or in an LMDB file.
+        """
         ensemble, draw = self.ensemble, self.random
         self.write()
         victim = draw.choice(list(ensemble.ids))
@@ -103,7 +106,7 @@ class Flipping:
             raise
 
     def _meanwhile(self, victim: int) -> int:
-        """While the victim is down, another is killed (its id, else 0), or more is written."""
+        """While `victim` is down, maybe write or kill another replica. Return its id, or 0."""
         if self.random.random() < 0.2:
             other = self.random.choice([i for i in self.ensemble.ids if i != victim])
             self.ensemble.kill(other)
@@ -113,7 +116,7 @@ class Flipping:
         return 0
 
     def _start(self, victim: int, other: int, before: int) -> None:
-        """Start the victim, and later who else is down; wait until it serves or has ended."""
+        """Start `victim`, then `other` if not 0. Wait until all agree or `victim` has exited."""
         ensemble = self.ensemble
         process = ensemble.processes[victim]
         process.start()
@@ -132,11 +135,14 @@ class Flipping:
         )
 
     def _lacks_state(self, before: int) -> bool:
-        """Whether somebody said that the tree is gone: then two of three may be one too few."""
+        """Return whether a replica has logged that a tree must be fetched from the leader.
+
+        In that case, the two running replicas may be unable to serve without the third.
+        """
         return any("fetched" in p.output[before:] for p in self.ensemble.processes.values())
 
     def _judge_end(self, victim: int, before: int) -> None:
-        """It has said one line, and why; it was not ended by a signal."""
+        """Check that the damaged replica exited with status 1 and a one-line reason."""
         process = self.ensemble.processes[victim]
         output = process.output[before:]
         said = [line for line in output.splitlines() if line.startswith("coord: ")]
@@ -147,7 +153,7 @@ class Flipping:
         self.outcomes["ended with one line"] += 1
 
     def _note(self, file: str, output: str) -> None:
-        """Count what it said of the damage that it could do without."""
+        """Count how a replica that survived the damage dealt with it, according to its log."""
         assert "Traceback" not in output
         if "fetched from the leader" in output:
             self.outcomes["tree fetched anew"] += 1

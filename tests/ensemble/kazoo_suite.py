@@ -27,7 +27,7 @@ class ManagedCoord(common.ManagedZooKeeper):
     """One replica, configured as kazoo configures ZooKeeper."""
 
     def run(self) -> None:
-        """Start it; who is started again is waited for, since tests wait five seconds at most."""
+        """Start the replica. On a restart, wait until it serves, as kazoo's tests wait only 5 s."""
         if self.running:
             return
         folder = Path(self.working_path)
@@ -87,5 +87,5 @@ def start(cluster: common.ZookeeperCluster) -> None:
 os.environ.setdefault("ZOOKEEPER_VERSION", "3.8.0")
 common.ManagedZooKeeper = ManagedCoord
 common.ZookeeperCluster.start = start
-# The ensemble stays for the next class, unless that wants other settings.
+# Keep the ensemble for the next test class, unless that class needs other settings.
 harness.KazooTestCase.tearDownClass = classmethod(lambda _cls: None)

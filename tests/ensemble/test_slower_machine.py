@@ -1,4 +1,4 @@
-"""The slower machine of the benchmarks: flushes and messages take longer, and nothing else."""
+"""Tests of the tools with which the benchmarks slow down flushes, messages and clocks."""
 
 import contextlib
 import socket
@@ -35,7 +35,7 @@ for flush in (
 
 @needs_compiler
 def test_a_flush_takes_at_least_so_long_and_another_write_does_not_wait(tmp_path):
-    """With a flush of an hour the second program would not end."""
+    """Plain writes are tried with a flush delay of one hour, so a delayed one would hang."""
 
     def run(script, delay_ms):
         program = ("-I", "-S", "-c", OPEN + script, str(tmp_path / "file"))

@@ -1,4 +1,4 @@
-"""The disks of the tests of stalls really stall, and leave nothing behind."""
+"""Tests of `StallingDisk`, a test tool: it really stalls writes, and cleans up after itself."""
 
 import os
 import signal
@@ -26,7 +26,10 @@ with StallingDisk() as disk:
 
 
 def attachment(device):
-    """Identify the present use of a loop device, which another test may take next; None if free."""
+    """Return a number that identifies a loop device's current attachment, or None if it is free.
+
+    The device number alone does not, because another test may take the device next.
+    """
     with suppress(OSError):
         return Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop").stat().st_ino
     return None

@@ -28,20 +28,20 @@ QUOTA = f"/zookeeper/quota{BASE}"
 LARGE = b"x" * (4_000_000)
 MANY = BUDGET.session + 2 * BUDGET.entry
 LONG_MS = 21 * PATIENT_MS
-"""More than 20 ticks."""
+"""A session timeout above the default maximum of 20 ticks."""
 NEW_SETTINGS = {
     "local_sessions": "upgrade",
     "session_max_ms": LONG_MS,
     "request_bytes_max": 4 << 20,
     "four_letter_words": ["srvr", "mntr"],
 }
-"""What the first release does not know is set with the upgrade."""
+"""Settings that the first release lacks. A replica gets them when it is upgraded."""
 PACKAGES = ("coord", "client")
 MISSING_LINUX_CONSTANTS = """
 import socket as _socket
 vars(_socket).update(TCP_USER_TIMEOUT=18, TCP_NOTSENT_LOWAT=25)
 """
-"""Replicas of the first two releases need these names, which some builds of Python lack."""
+"""Code that adds socket constants which the first two releases need, and some Pythons lack."""
 
 
 def has(revision: str) -> bool:
@@ -52,7 +52,7 @@ def has(revision: str) -> bool:
 
 
 def unpack(revision: str, folder: Path) -> Path:
-    """Put the packages of a revision into a folder, as sources."""
+    """Extract the source packages of a git revision into `folder`, and return that folder."""
     command = ["git", "archive", revision, *PACKAGES]
     archive = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=True).stdout
     folder.mkdir(parents=True, exist_ok=True)
@@ -60,14 +60,15 @@ def unpack(revision: str, folder: Path) -> Path:
     if not hasattr(socket, "TCP_USER_TIMEOUT"):
         with (folder / "coord" / "__init__.py").open("a") as file:
             file.write(MISSING_LINUX_CONSTANTS)
-    (folder / "coord" / "commit.txt").write_text(revision)  # as its build does
+    (folder / "coord" / "commit.txt").write_text(revision)  # as the release's build would
     return folder
 
 
 class OldEnsemble(CoordEnsemble):
-    """Three replicas of a release; `upgrade` lets one run the present code.
+    """Three replicas that run an earlier release. `upgrade` moves one to the current code.
 
-    Their quorums are majorities, and fast ones, which the first release names and does not use.
+    Their quorums are majorities. They also have a fast quorum of all three, which the first release
+    accepts in its configuration but does not use.
     """
 
     def __init__(self, folder: Path, release: Path, *, has_console: bool = False) -> None:
@@ -78,7 +79,7 @@ class OldEnsemble(CoordEnsemble):
             process.environment = {"PYTHONPATH": str(release)}
 
     def upgrade(self, replica: int) -> None:
-        """End a replica as an operator does, and start it with the present code."""
+        """Stop a replica with SIGTERM, as an operator does, and restart it on the current code."""
         assert self.processes[replica].terminate() == 0, f"replica {replica} had to end"
         self.processes[replica].environment = self.environment()
         self._upgraded.add(replica)
@@ -93,7 +94,7 @@ class OldEnsemble(CoordEnsemble):
 
 
 def _has_newest_rules(ensemble: CoordEnsemble, replica: int) -> bool:
-    """Whether /zookeeper/config tells an election port of its own, as of format level 7."""
+    """Return whether /zookeeper/config lists a separate election port, as from format level 7."""
     with Probe(ensemble.address(replica)) as probe:
         first = (probe.get("/zookeeper/config")[0] or b"").decode().splitlines()[0]
     _host, port, election_port, *_rest = first.split(":")
@@ -109,7 +110,7 @@ def _is_upgraded(ensemble: CoordEnsemble, replica: int) -> bool:
 
 
 def _has_newest_level(release: Path) -> bool:
-    """Whether an unpacked release has today's format level, so that an upgrade announces none."""
+    """Return whether an unpacked release has the current format level, so an upgrade keeps it."""
     declaration = f"FORMAT_LEVEL: Final = {FORMAT_LEVEL}\n"
     return any(declaration in source.read_text() for source in release.glob("coord/state/*.py"))
 
@@ -122,7 +123,7 @@ def _limit(ensemble: CoordEnsemble) -> None:
 
 
 def _counts_all(ensemble: CoordEnsemble, replica: int) -> bool:
-    """Whether the quota tells how many znodes there are, those from before included."""
+    """Return whether the quota's count includes all znodes, also those from before the upgrade."""
     with Probe(ensemble.address(replica)) as probe:
         below = _descendants(probe, BASE)
         used = probe.get(f"{QUOTA}/zookeeper_stats")[0] or b""
@@ -130,7 +131,11 @@ def _counts_all(ensemble: CoordEnsemble, replica: int) -> bool:
 
 
 def _obeys(ensemble: CoordEnsemble, replica: int) -> bool:
-    """Whether NEW_SETTINGS hold: a session is its own until that owns a znode, which all know."""
+    """Return whether `NEW_SETTINGS` are in force at this replica.
+
+    A session must stay local to the replica until it creates an ephemeral znode. Another replica
+    must then see that znode, with its large value and its owner.
+    """
     assert "not in the whitelist" in ensemble.ask(replica, "wchp")
     assert ensemble.ask(replica, "isro") == "rw"
     with Probe(ensemble.address(replica), timeout_ms=LONG_MS) as probe:
@@ -144,7 +149,10 @@ def _obeys(ensemble: CoordEnsemble, replica: int) -> bool:
 
 
 def _end_a_large_session(ensemble: CoordEnsemble, replica: int) -> None:
-    """Do what newer rules do otherwise: many ephemeral znodes, far down, go with their session."""
+    """Close a session that owns many deeply nested ephemeral znodes, and check that they go.
+
+    Newer format levels apply this differently from older ones.
+    """
     chain = [f"/deep-{replica}" + "/a" * depth for depth in range(COUNTED_DEPTH + 3)]
     creates = [frames.create_body(f"{chain[-1]}/{n}", b"", frames.EPHEMERAL) for n in range(MANY)]
     with Probe(ensemble.address(replica)) as other:
@@ -162,7 +170,7 @@ def _descendants(probe: Probe, path: str) -> int:
 
 @contextmanager
 def _held_lock(ensemble: CoordEnsemble) -> Iterator[None]:
-    """Hold a lock throughout a block. The last write fails unless the servers still know it."""
+    """Hold a lock during the block, then make a write that fails if the lock was lost."""
     with blocking.connect(ensemble.hosts) as zk, zk.lock("/held") as held:
         yield
         held.client.put("/written-by-the-holder", b"")
@@ -171,18 +179,20 @@ def _held_lock(ensemble: CoordEnsemble) -> Iterator[None]:
 def upgraded(
     release: Path, folder: Path, use_console: Callable[[OldEnsemble], None] | None = None
 ) -> int:
-    """Upgrade all replicas while clients write, watch and hold a lock; return the writes' count.
+    """Upgrade all replicas while clients write, watch and hold a lock; return the write count.
 
-    use_console: is called before the first step, and after each one.
+    `use_console` is called before the first upgrade, and after each replica's upgrade.
     """
     old = OldEnsemble(folder, release, has_console=use_console is not None)
     use_console = use_console or (lambda _ensemble: None)
     with old as ensemble, LoadUnderKills(ensemble) as storm, _held_lock(ensemble):
         use_console(ensemble)
         _limit(ensemble)
-        # The leader last: each of the others then follows one of another release for a while.
+        # Upgrade the leader last, so that each upgraded follower runs under an old leader for a
+        # time.
         leader = ensemble.leader()
-        # The first release tells no commit, and neither do sources that were never built.
+        # The first release does not report its git commit, and neither do sources that were never
+        # built.
         are_named = bool(COMMIT) or "coord.commit=" in ensemble.ask(leader, "envi")
         for replica in sorted(ensemble.ids, key=lambda replica: replica == leader):
             _end_a_large_session(ensemble, replica)

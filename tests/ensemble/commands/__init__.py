@@ -1,0 +1,1 @@
+"""Tests of the `coord` commands, mostly as real processes against real replicas."""

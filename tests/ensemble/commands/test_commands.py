@@ -1,4 +1,7 @@
-"""The command line: the contract that scripts outside the project rely on."""
+"""The exit statuses and messages of `coord dev`, `serve`, `shell` and `status`.
+
+Scripts outside the project rely on them.
+"""
 
 import os
 import re
@@ -18,7 +21,7 @@ from tests.support.servers import CoordEnsemble, kazoo
 
 
 def state_of(pid):
-    """The letter for what a process does, and the signals sent to it that it has not taken."""
+    """Return a process's state letter from /proc, and the bit mask of its pending signals."""
     text = Path(f"/proc/{pid}/status").read_text()
     found = re.search(r"^State:\s(\w).*^ShdPnd:\s(\w+)", text, re.MULTILINE | re.DOTALL)
     assert found, text
@@ -27,7 +30,7 @@ def state_of(pid):
 
 @contextmanager
 def dev(*options):
-    """`coord dev` with one replica: the process, that of the replica, and where that serves."""
+    """Run `coord dev` with one replica; yield its process, the replica's pid and its address."""
     hosts = f"127.0.0.1:{dev_port(1)}"
     port = hosts.partition(":")[2]
     with start_coord("dev", "--replicas", "1", "--port", port, *options) as process:
@@ -58,27 +61,27 @@ def test_dev_serves_its_console_ends_at_any_signal_and_keeps_its_tree_with_data(
         with kazoo(hosts) as zk:
             zk.create("/kept")
         port = int(hosts.partition(":")[2]) + CONSOLE_OFFSET
-        direct = build_opener(ProxyHandler({}))  # whatever http_proxy says
+        direct = build_opener(ProxyHandler({}))  # ignores http_proxy
         with direct.open(f"http://127.0.0.1:{port}/console", timeout=PATIENCE_S) as response:
             assert b'<script type="module" src="/console/console.js">' in response.read()
-        process.send_signal(signal.SIGSTOP)  # so that all of them wait when it goes on
+        process.send_signal(signal.SIGSTOP)  # so that all signals are pending when it resumes
         for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):
             process.send_signal(number)
     with dev(*kept) as (process, replica, hosts):
         with kazoo(hosts) as zk:
             assert zk.exists("/kept")
-        os.kill(replica, signal.SIGSTOP)  # so that it does not end by itself
+        os.kill(replica, signal.SIGSTOP)  # so that the replica cannot obey SIGTERM
         wait_for(lambda: state_of(replica)[0] == "T", "it stands still")
         process.send_signal(signal.SIGINT)
         asked = 1 << (signal.SIGTERM - 1)
         wait_for(lambda: state_of(replica)[1] & asked, "dev asks its replica to end")
         assert process.poll() is None
-        process.send_signal(signal.SIGINT)  # and now at once
+        process.send_signal(signal.SIGINT)  # a second SIGINT ends dev at once
     place = ("--replicas", "1", "--port", hosts.partition(":")[2])
     with start_coord("dev", *place, "--", "sh", "-c", "sleep 600 & echo on; wait") as process:
         assert "on\n" in (process.stdout or ())
         process.kill()
-        process.communicate(timeout=PATIENCE_S)  # until nobody is left who could write there
+        process.communicate(timeout=PATIENCE_S)  # returns once all writers of the pipe have exited
 
 
 def test_dev_refuses_quorums_that_miss_each_other_ports_in_use_and_folders(tmp_path):
@@ -124,7 +127,7 @@ def test_serve_says_in_one_line_why_it_cannot_start(tmp_path):
     assert (faulty.returncode, len(faulty.stderr.splitlines())) == (2, 2)
     assert "colour: unknown key" in faulty.stderr
     assert not (config.parent / "data").exists()
-    ensemble.command(1)  # writes it anew
+    ensemble.command(1)  # restores the configuration file
     with socket.create_server(ensemble.address(1)):
         done = run_coord("serve", str(config))
     assert (done.returncode, len(done.stderr.splitlines())) == (2, 1)
@@ -174,7 +177,8 @@ def test_an_entry_that_only_the_leader_has_is_explained(tmp_path):
     with CoordEnsemble(tmp_path, 3) as ensemble, ExitStack() as drops:
         wait_for(lambda: "no uncommitted entry is known" in explained(ensemble), "a quiet log")
         leader = ensemble.leader()
-        # Only now: nobody pings meanwhile, and a session that has ended writes nothing.
+        # Connect only now: a Probe sends no pings, so its session could have expired during the
+        # wait.
         probe = Probe(ensemble.address(leader))
         drops.callback(probe.drop)
         for follower in ensemble.followers():

@@ -38,11 +38,11 @@ server {
     include /etc/nginx/live/answer;
 }
 """
-"""It needs the host's own settings, a file beside nginx.conf, and another file of its release."""
+"""An nginx site that needs the host's nginx.conf, a file beside that, and a published file."""
 
 
 class NginxHost:
-    """A folder that stands for /etc/nginx, its nginx, and the unit's command."""
+    """A running nginx with a temporary folder for /etc/nginx, and the manual's follower command."""
 
     def __init__(self, hosts, zk, place, stack):
         self.hosts, self.zk, self.place, self.stack = hosts, zk, place, stack

@@ -1,4 +1,4 @@
-"""A folder in git reaches three kinds of readers; a bad release does not, and is reverted."""
+"""Configuration from git reaches three kinds of readers; a bad release is refused and reverted."""
 
 import json
 import os
@@ -64,7 +64,7 @@ WAIT = ("--wait", "--readers", "3", "--timeout", str(PATIENCE_S))
 
 
 class Shop:
-    """The checkout, and the programs that read what is applied from it."""
+    """A git checkout with configuration, and the programs that read it once it is published."""
 
     def __init__(self, hosts, place, stack):
         self.hosts, self.place, self.stack = hosts, place, stack
@@ -117,7 +117,7 @@ class Shop:
 
 
 def asked(reader):
-    """Its rate, and whether it knows that to be old."""
+    """Ask a reader process for its rate and its `is_stale`, and return the line that it prints."""
     print(file=reader.stdin, flush=True)
     return reader.stdout.readline().strip()
 

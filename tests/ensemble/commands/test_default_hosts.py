@@ -1,4 +1,4 @@
-"""Commands with neither --hosts nor COORD_HOSTS, on a network of their own."""
+"""Commands with neither --hosts nor COORD_HOSTS, in a network namespace of their own."""
 
 import re
 import shutil
@@ -12,7 +12,7 @@ from tests.support.pages import page
 from tests.support.processes import PATIENCE_S
 
 ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
-"""All processes end with the shell."""
+"""A command prefix for new network and pid namespaces, whose processes end with the shell."""
 COORD = f"""#!{sys.executable}
 from pathlib import Path
 from coord.cli import main, connecting
@@ -24,7 +24,11 @@ main.main(prog_name="coord")
 
 @pytest.fixture
 def shell(tmp_path):
-    """Runs a script in a folder with the files of three replicas, and of one that is alone."""
+    """A function that runs a shell script in its own network namespace.
+
+    The script's folder has the configuration files of a three-replica ensemble (2.toml to 4.toml)
+    and of a single replica (5.toml).
+    """
     if shutil.which("ip") is None or run(*ALONE, "true").returncode:
         pytest.skip("no network namespace can be made")
     (tmp_path / "coord").write_text(COORD)

@@ -1,6 +1,7 @@
-"""`coord lock` as a whole process: what becomes of the command's descendants, and of its session.
+"""How `coord lock` and similar commands treat their command's descendants and their session.
 
-Every process of a job inherits a pipe, or the lock of a file. Its end proves that all are gone.
+Every process of a job inherits a pipe or a file lock. When the pipe closes or the file lock is
+free, all of those processes have exited.
 """
 
 import fcntl
@@ -36,7 +37,7 @@ while time.monotonic() < end and not os.fork():
     os.setsid()
     time.sleep(0.002)
 """
-"""One process at a time, with another id and session every 2 ms."""
+"""A program that is hard to kill: it moves to a new pid and Unix session every 2 ms."""
 FLEEING = f"""
 exec 9>"$0"; flock 9
 timeout 300 sh -c 'echo ready; exec sleep 300' &
@@ -46,7 +47,7 @@ setsid sh -c 'trap "" TERM; echo ready; exec sleep 300' &
 echo $PPID $$
 wait
 """
-"""The file `$0` stays locked while any of these processes lives."""
+"""A shell script whose children try to evade signals. The file `$0` is locked while any lives."""
 SAVING = """
 import signal, sys, time
 ending = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT}
@@ -57,7 +58,7 @@ sys.stdin.readline()
 print("saved")
 """
 LONG = "--session-timeout=600"
-"""A session that outlasts the test's patience, unless somebody closes it."""
+"""A session timeout longer than any wait in a test, so only a close frees the lock in time."""
 
 
 @contextmanager
@@ -69,7 +70,10 @@ def started(*words, **environment):
 
 @contextmanager
 def fleeing(file, *words, **environment):
-    """Run FLEEING. Yield the process of `coord`, and the ids of the guardian and the command."""
+    """Run the script `FLEEING` under `coord`; yield coord's process, and two pids.
+
+    The pids are those of coord's guardian process and of the script.
+    """
     with started(*words, "--", "sh", "-c", FLEEING, str(file), **environment) as process:
         lines = sorted(process.stdout.readline() for _ in range(5))
         assert lines[1:] == [b"ready\n"] * 4
@@ -107,7 +111,8 @@ def test_no_descendant_runs_beside_the_next_holder(brisk, tmp_path, victim, numb
     with blocking.connect(brisk.hosts) as zk, fleeing(file, *words) as (holder, guardian, command):
         if victim == "znode":
             zk.delete(f"{path}/{zk.get_children(path)[0]}")
-            holder.wait(PATIENCE_S)  # such a loss gives no time ahead
+            # A deletion gives no notice, so the command ends only afterwards.
+            holder.wait(PATIENCE_S)
         else:
             os.kill(
                 {"holder": holder.pid, "guardian": guardian, "command": command}[victim], number
@@ -320,12 +325,12 @@ def test_a_signal_from_the_time_of_waiting_does_not_reach_the_command(brisk):
 
 
 def is_passed_on(hosts, path, **environment):
-    """Kill a holder whose session is long. Return whether the lock is free then."""
+    """Kill a `coord lock` that has a long session timeout; return whether the lock is then free."""
     words = "lock", f"--hosts={hosts}", LONG, path, "--", "sh", "-c", "echo ready; exec sleep 300"
     with started(*words, **environment) as holder:
         assert holder.stdout.readline() == b"ready\n"
         holder.kill()
-        assert rest_of(holder) == b""  # the guardian has the pipe too
+        assert rest_of(holder) == b""  # waits for the guardian, which shares the pipe
     done = run(*COORD, "lock", f"--hosts={hosts}", "--no-wait", path, "--", "true", **environment)
     return done.returncode == 0
 
@@ -389,7 +394,8 @@ def test_the_command_gets_the_callers_environment(brisk, tmp_path, command, syst
     line = [sys.executable, "-m", "coord", *f"{command} {words} -- env".split()]
     lines = subprocess.check_output(line, env=given, text=True, timeout=PATIENCE_S).splitlines()
     got = dict(each.split("=", 1) for each in lines)
-    if system != "linux" and sys.version_info >= (3, 15):  # nothing shows that Python has set it
+    # Coord cannot see that Python itself has set LC_CTYPE.
+    if system != "linux" and sys.version_info >= (3, 15):
         given.setdefault("LC_CTYPE", "C.UTF-8")
     ours = "COORD_HOSTS", "COORD_LOCK_", "COORD_TERM_", "COORD_WATCH_"
     assert {name: got[name] for name in got if not name.startswith(ours)} == given

@@ -24,7 +24,10 @@ from tests.support.servers import kazoo
 
 @contextmanager
 def dev(port, *options, **variables):
-    """Run one replica; give the lines up to the end of the greeting, standard error included."""
+    """Run `coord dev` with one replica; yield its output lines up to the hint about Ctrl-C.
+
+    The lines include standard error.
+    """
     with start_coord("dev", "--replicas=1", f"--port={port}", *options, **variables) as process:
         lines: list[str] = []
         for line in process.stdout or ():

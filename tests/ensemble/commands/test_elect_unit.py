@@ -18,7 +18,7 @@ print("serving", os.getpid(), flush=True)
 while signal.sigwait([signal.SIGTERM, signal.SIGUSR1]) == signal.SIGTERM:
     print("SIGTERM", flush=True)
 """
-"""Prints each SIGTERM, and ends at SIGUSR1."""
+"""A server program that prints each SIGTERM, and exits at SIGUSR1."""
 
 
 def line_with(words, process):

@@ -26,7 +26,8 @@ ENTRYPOINT, CMD = (
     json.loads(re.search(f"(?m)^{word} (.*)", IMAGE)[1]) for word in ("ENTRYPOINT", "CMD")
 )
 START = (*COORD, *ENTRYPOINT[1:])
-# From public compose files. Ports become free ones, and a service's name becomes localhost.
+# Variables from public compose files. `Container` replaces the client port with a free one, and the
+# service's name with localhost.
 PUBLIC = {
     "apache/druid": {"ZOO_MY_ID": "1"},  # distribution/docker/docker-compose.yml
     "apache/pinot": {  # docker/images/pinot/docker-compose.yml
@@ -53,7 +54,7 @@ def tmp_path():
 
 
 class Container:
-    """The volumes and variables of one service."""
+    """Imitates a container of the image, with folders as volumes, variables and a process."""
 
     def __init__(self, folder, written=None, **variables):
         self.folder = folder
@@ -154,14 +155,14 @@ def test_the_container_refuses_to_start_until_its_variables_point_to_the_existin
 @pytest.mark.zookeeper
 def test_later_starts_keep_new_writes_and_refuse_files_that_have_changed(written, tmp_path):
     container = Container(tmp_path, written)
-    (tmp_path / "data/coord/replica.new/log").mkdir(parents=True)  # of an interrupted takeover
+    (tmp_path / "data/coord/replica.new/log").mkdir(parents=True)  # left by an interrupted takeover
     (tmp_path / "data/coord/replica.new/identity.json").touch()
     with container.client() as zk:
         zk.set("/app/rate", b"8")
     (log,) = (tmp_path / "datalog/version-2").iterdir()
     content = log.read_bytes()
     times = log.stat()
-    log.write_bytes(content[:-1] + b"\1")  # ZooKeeper writes into a log of its final size
+    log.write_bytes(content[:-1] + b"\1")  # same size, as ZooKeeper preallocates its logs
     os.utime(log, ns=(times.st_atime_ns, times.st_mtime_ns))
     assert f"({'dataLogDir/' + log.name} differs)" in container.refusal()
     log.write_bytes(content)

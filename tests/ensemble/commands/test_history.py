@@ -1,4 +1,4 @@
-"""Configuration with a past, at real replicas: a bad night, and a folder in git."""
+"""`coord history` and `coord config` on a real replica: list and revert changes, sync with git."""
 
 import io
 import json
@@ -60,7 +60,7 @@ def client(ensemble, tmp_path, monkeypatch):
 
 @pytest.fixture
 def follow(ensemble, tmp_path):
-    """Starts a follower; returns the option that names its folder."""
+    """A function that starts `coord backup --follow`, and returns `--from=` with its folder."""
     folder, started = tmp_path / "kept", []
 
     def start():
@@ -84,7 +84,7 @@ def history_with(text, *arguments):
 
 
 class SlowYes(io.StringIO):
-    """A user who says yes, while somebody else does something."""
+    """A standard input that calls `meanwhile` when a prompt reads it, and then answers "y"."""
 
     def __init__(self, meanwhile):
         super().__init__("y\n")

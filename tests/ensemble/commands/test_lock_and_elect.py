@@ -1,6 +1,7 @@
-"""`coord lock` and `coord elect`: exit statuses, signals, and the end of a hold that was lost.
+"""`coord lock` and `coord elect`: exit statuses, signals, and what happens when a lock is lost.
 
-One loss here; `python -m tests.ensemble.support.lock_command_deadline` times all kinds repeatedly.
+This file times one way to lose a lock. To time all of them repeatedly, run `python -m
+tests.ensemble.support.lock_command_deadline`.
 """
 
 import os
@@ -19,18 +20,18 @@ from tests.support.commands import run_coord
 from tests.support.servers import CoordEnsemble
 
 SESSION_S = 15.0
-"""Every margin is a share of it: the guardian has 0.3 s to be scheduled."""
+"""The session timeout. The margins scale with it: this gives the guardian 0.3 s to be scheduled."""
 
 
 def holding(hosts, path, *command, elect=False, wait=False, **more):
-    """What `coord lock` or `coord elect` makes of these arguments."""
+    """Return the `Holding` that `coord lock` or `coord elect` would build from these arguments."""
     options = {"data": "me", "layout": "coord", "wait": wait, "session_timeout": None}
     what = "lead" if elect else "lock"
     return Holding(hosts=hosts, path=path, command=command, what=what, **options | more)
 
 
 def status_of(hosts, path, script, **options):
-    """How it ends with a shell script."""
+    """Run a shell script under `coord lock` in this process, and return the exit status."""
     return trio.run(holding(hosts, path, "sh", "-c", script, **options).run)
 
 
@@ -40,10 +41,10 @@ def status_of(hosts, path, script, **options):
         ("exit 0", 0),
         ("exit 7", 7),
         ("kill -KILL $$", 137),
-        # What is sent to `coord lock` reaches the command, which decides what becomes of it.
+        # `coord lock` forwards a signal to the command, which decides how to react.
         ("trap 'exit 9' TERM; kill -TERM $PPID; while :; do sleep 0.05; done", 9),
         ("kill -USR1 $PPID; while :; do sleep 0.05; done", 138),
-        # What it leaves behind is ended before the lock is released.
+        # A process that the command leaves behind is ended before the lock is released.
         ("sleep 600 & exit 4", 4),
     ],
 )
@@ -117,7 +118,8 @@ async def test_a_signal_while_waiting_ends_it_and_leaves_nothing_in_the_queue(co
 
 @pytest.mark.short
 def test_a_znode_that_somebody_deletes_ends_the_command_with_69(coord, base, capfd):
-    # By the command itself: before it runs, a znode that has gone is only made anew.
+    # The command deletes the znode itself. If it vanished earlier, `coord lock` would only recreate
+    # it.
     delete = f'{sys.executable} -m coord shell -- delete "$COORD_LOCK_ZNODE"'
     assert status_of(coord.hosts, f"{base}/lock", f"{delete}; exec sleep 600") == 69
     assert "was lost: the holder's znode was deleted" in capfd.readouterr().err

@@ -24,11 +24,11 @@ with open(sys.argv[1], "a", buffering=1) as notes:
         notes.write(f"{time.monotonic()}\\n")
         time.sleep(0.01)
 """
-"""Notes when it lives, and works on for 2 s after SIGTERM."""
+"""A job that logs the time every 10 ms, and keeps running for 2 s after SIGTERM."""
 
 
 class Host:
-    """A `coord lock --limit 2` with its own link to the server. A shell starts its job."""
+    """A `coord lock --limit 2` behind its own proxy, which can cut it off. A shell runs its job."""
 
     def __init__(self, server, notes):
         self._notes = notes

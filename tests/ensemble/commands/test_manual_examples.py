@@ -30,7 +30,7 @@ from coord import client
 with client.blocking.connect() as zk:
 {}
 """
-"""The guide tells readers to put an example without imports into this program."""
+"""The program around an example without imports, as the guide tells readers to write it."""
 FRAMEWORKS = ("apscheduler", "celery", "fastapi", "flask")
 """Optional packages that some examples import; `.[dev]` installs them."""
 
@@ -132,7 +132,7 @@ def test_coord_dev_runs_the_readme_example_returns_its_exit_status_and_stops_its
 
 
 def typed_beside_dev(script, *options):
-    """Return what a page's commands print."""
+    """Run a page's shell commands under `coord dev --http`, and return their output."""
     if not (shutil.which("curl") and shutil.which("openssl")):
         pytest.skip("curl or openssl is not installed")
     port = dev_port()

@@ -1,4 +1,7 @@
-"""A few whole commands with Linux's own calls hidden; `pytest --like` does that to any test."""
+"""Runs a few commands on simulated macOS, POSIX and Windows, with Linux-only calls hidden.
+
+`pytest --like` runs any test that way.
+"""
 
 import os
 import re

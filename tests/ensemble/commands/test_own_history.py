@@ -1,4 +1,4 @@
-"""A replica with `history = true` answers `coord history` by itself."""
+"""`coord history` on replicas with `history = true`, which need no followed backup for it."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""SIGHUP ends what a terminal started when that hangs up; a service opens its log anew."""
+"""SIGHUP makes a service reopen its log, and ends a job whose terminal has hung up."""
 
 import os
 import resource
@@ -61,7 +61,7 @@ def service(folder, *arguments, start=("-m", "coord"), **environment):
 
 
 def rotate(pid, log, *others):
-    """Rename the log, send the signal, and wait until these processes write to a new file."""
+    """Rename `log`, send SIGHUP to `pid`, and wait until it and `others` write to a new log."""
     log.rename(log.with_suffix(".1"))
     os.kill(pid, signal.SIGHUP)
     streams = [Path(f"/proc/{each}/fd/{number}") for each in (pid, *others) for number in (1, 2)]
@@ -178,7 +178,7 @@ def test_commands_that_run_as_services_go_on(tmp_path):
 
 @contextmanager
 def job(tmp_path, launcher):
-    """A replica in the background of a shell: that one's terminal, the pid, and the log."""
+    """Run a replica as a background job of bash; yield the terminal, the pid and the log's path."""
     command = shlex.join(CoordEnsemble(tmp_path, 1).command(1))
     log = tmp_path / "log"
     log.touch()
@@ -238,7 +238,7 @@ def test_a_lock_is_kept_when_every_process_of_its_service_gets_the_signal(tmp_pa
     ):
         wait_for(lambda: "holds" in it.output, "the lock")
         for pid in (it.pid, *below(it.pid)):
-            with suppress(ProcessLookupError):  # a `sleep`
+            with suppress(ProcessLookupError):  # a `sleep` may have ended
                 os.kill(pid, signal.SIGHUP)
         (tmp_path / "over").touch()
         wait_for(lambda: not it.running, "its end")

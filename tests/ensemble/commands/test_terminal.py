@@ -1,4 +1,4 @@
-"""The commands at a terminal: the shell's prompt, and who gets Ctrl-C."""
+"""The commands in a pseudo-terminal: the shell's prompt, and which process gets Ctrl-C."""
 
 import os
 import signal
@@ -48,7 +48,7 @@ def test_the_prompt_completes_prints_events_and_keeps_its_history(coord, base, t
     with PseudoTerminal(*patient, "shell", "--hosts", coord.hosts, home=tmp_path) as terminal:
         terminal.read_until(r"event: Connected")
         terminal.read_until("0>")
-        terminal.type(f"create {base}/one{CTRL_C}")  # never carried out
+        terminal.type(f"create {base}/one{CTRL_C}")  # Ctrl-C discards the line
         terminal.read_until("0>")
         terminal.type(f"create {base}/two first\n")
         terminal.read_until(rf"\n{base}/two")
@@ -70,7 +70,7 @@ def test_the_prompt_completes_prints_events_and_keeps_its_history(coord, base, t
         terminal.read_until("3>")
         terminal.type("addauth digest ann:secret\n")
         terminal.read_until("4>")
-        terminal.process.send_signal(signal.SIGTERM)  # as Ctrl-D, whatever is being typed
+        terminal.process.send_signal(signal.SIGTERM)  # acts like Ctrl-D, even amid a line
         assert terminal.end() == 0
     kept = (tmp_path / "coord" / "shell_history").read_text()
     assert f"get -w {base}/two" in kept
@@ -124,7 +124,8 @@ def test_ctrl_c_and_ctrl_z_reach_a_locked_command_once_and_keys_a_pager(coord, b
         assert "interrupted" not in terminal.read_until("(?s).*read a line")[0]
         terminal.type("echo status $?\n")
         terminal.read_until("status 7")
-        # In a pipeline it gets the terminal when it reads, and not before: a pager reads, too.
+        # In a pipeline, the command must get the terminal only when it reads from it, because a
+        # pager reads from it too.
         os.mkfifo(go := tmp_path / "go")
         pager = f'(read held; read typed </dev/tty; echo "<$held $typed>"; : >{go}; cat)'
         terminal.type(f"{command} sh -c 'echo held; : <{go}; head -n 1' | {pager}\nfirst\n")
@@ -154,5 +155,5 @@ def test_a_command_beside_dev_gets_ctrl_c_once_and_ends_with_the_terminal(tmp_pa
         terminal.read_until("interrupted")
         terminal.type("a line\n")
         assert "interrupted" not in terminal.read_until("(?s).*read a line")[0]
-        os.dup2(0, terminal._ours)  # which closes the terminal
+        os.dup2(0, terminal._ours)  # closes the terminal
         assert terminal.process.wait(SECONDS) == 128 + signal.SIGHUP

@@ -1,4 +1,4 @@
-"""`coord watch`: every state is printed, or handed to a command."""
+"""`coord watch` prints each state of a znode, or passes it to a command."""
 
 import json
 
@@ -22,7 +22,7 @@ async def wait_until_noted(notes, line):
 
 
 async def change(zk, path, notes):
-    """Three states, each after the one before was handled."""
+    """Create a znode, then set it, each time after the watch's command has logged a state."""
     await wait_until_noted(notes, "0  []")
     await zk.create(path, b"one")
     await wait_until_noted(notes, "1 0 [one]")

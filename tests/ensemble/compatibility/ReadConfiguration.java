@@ -2,7 +2,7 @@ import java.util.Properties;
 import org.apache.zookeeper.server.quorum.QuorumPeer.QuorumServer;
 import org.apache.zookeeper.server.quorum.flexible.QuorumMaj;
 
-/** Reads /zookeeper/config with ZooKeeper's own classes, and prints who is who. */
+/** Reads /zookeeper/config with ZooKeeper's own classes, and prints each member. */
 public class ReadConfiguration {
     public static void main(String[] arguments) throws Exception {
         var text = new Properties();

@@ -5,7 +5,7 @@ from tests.support import frames
 
 
 def seen_below(probe, path):
-    """All that there is at a path and below it."""
+    """Yield the path, data, stat and ACL of the znode at `path` and of each descendant."""
     data, stat = probe.get(path)
     acl = probe.call(frames.GET_ACL, frames.text(path)).body[: -record.STAT_SIZE]
     yield path, (data, stat, acl)

@@ -1,4 +1,4 @@
-"""coord answers random requests as a real ZooKeeper does, byte for byte less ids and times."""
+"""coord answers random requests exactly as a real ZooKeeper does, apart from ids and times."""
 
 import pytest
 
@@ -9,7 +9,10 @@ from tests.support.pages import page
 
 @pytest.fixture(scope="module")
 def addresses(tmp_path_factory):
-    """A coord and a ZooKeeper of their own: a stranger's session that ends would take a zxid."""
+    """The addresses of a coord and a ZooKeeper that no other test uses.
+
+    If another test's session ended during a comparison, that would consume a zxid.
+    """
     require_zookeeper()
     with beside_zookeeper(tmp_path_factory.mktemp("differential")) as (_, _, found):
         yield found

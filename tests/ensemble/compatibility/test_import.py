@@ -1,4 +1,4 @@
-"""What a real ZooKeeper has on its disk becomes a backup with which an ensemble of ours begins."""
+"""`coord import` turns a real ZooKeeper's files into a backup; `coord export` reverses that."""
 
 import gzip
 import shutil
@@ -42,7 +42,7 @@ Seen = tuple[bytes | None, StatFields, bytes]
 
 @attrs.frozen
 class KilledServer:
-    """The folder of a ZooKeeper that was killed, and what it said last."""
+    """The data folder of a killed ZooKeeper, with the znodes and last zxid that it served."""
 
     folder: Path
     seen: dict[str, Seen]
@@ -50,7 +50,7 @@ class KilledServer:
 
 
 def write_all_kinds(probe):
-    """Make znodes of every kind, and change them long enough for some snapshots."""
+    """Create znodes of every kind, and write enough to make ZooKeeper take several snapshots."""
     probe.create("/app", b"data")
     probe.set("/app", b"changed")
     probe.create("/app/null", None)
@@ -70,10 +70,10 @@ def write_all_kinds(probe):
 
 
 def write_until_snapshot(probe, folder):
-    """Write until the newest snapshot is whole, and at least 50 writes away from the next one.
+    """Write until the newest snapshot is complete, and at least 50 writes away from the next one.
 
-    ZooKeeper draws when it begins a new log, and has a thread write a snapshot then. It leaves that
-    snapshot out if the one before is not finished.
+    ZooKeeper begins a new log after a random number of writes, and a thread then writes a snapshot.
+    It skips that snapshot if the previous one is not finished.
     """
 
     def is_whole():
@@ -115,13 +115,13 @@ def folder(disk, tmp_path):
 
 @attrs.frozen
 class Restored:
-    """An ensemble that was founded with what was imported."""
+    """The tree and a request shell of a replica that was restored from an imported backup."""
 
     tree: TreeStore
     shell: StoredShell
 
     def seen(self, path):
-        """What `seen_below` gives of the same znode."""
+        """Return a znode's data, stat and ACL, in the form that `seen_below` yields."""
         found = self.tree.get(path.encode())
         assert found is not None, path
         reader = FieldReader(record.body_of(found))
@@ -187,7 +187,10 @@ def files(folder, kind):
 
 
 def test_a_fuzzy_snapshot_imports_to_the_same_state(folder):
-    """The newest one, under the name of an older one, has all that can be in that too early."""
+    """Fake a fuzzy snapshot by giving the newest snapshot the name of an older one.
+
+    The file then contains later writes than its name says, as a fuzzy snapshot can.
+    """
     expected, snapshots = znodes(folder), files(folder, "snapshot")
     assert len(snapshots) > 2
     while len(snapshots) > 1:
@@ -215,7 +218,7 @@ def compress_snapshot(folder):
 @pytest.mark.parametrize(
     ("change", "lost", "said"),
     [
-        (cut_tail, 1, ""),  # nobody was told that this had happened
+        (cut_tail, 1, ""),  # a torn write was never acknowledged
         (damage_snapshot, 0, "so the import skips this snapshot; an older snapshot is used"),
         (compress_snapshot, 0, ""),
     ],
@@ -290,13 +293,13 @@ def test_logs_may_have_a_folder_of_their_own(disk, folder, tmp_path):
 
 
 def test_zookeeper_starts_from_an_export(disk, tmp_path):
-    """All that was imported comes back as it was, Stats included."""
+    """After an import and an export, ZooKeeper serves the original znodes, with their stats."""
     imported(disk.folder)
     backup, data = disk.folder / "backup", tmp_path / "1" / "data"
     (tmp_path / "damaged").write_bytes(backup.read_bytes()[:-1])
     assert coord_here("export", str(tmp_path / "damaged"), str(data)).returncode == 1
     assert not data.parent.exists()
-    (data / "version-2").mkdir(parents=True)  # as a run leaves it that was interrupted
+    (data / "version-2").mkdir(parents=True)  # as an interrupted export leaves it
     done = coord_here("export", str(backup), str(data))
     assert done.returncode == 0, done.stderr
     assert coord_here("export", str(backup), str(data)).returncode == 2, "it has data"

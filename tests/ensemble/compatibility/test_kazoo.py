@@ -18,7 +18,7 @@ SECONDS = 60
 
 @pytest.fixture
 def connect(coord, base):
-    """Opens kazoo clients, whose replicas have `base` by then; they are closed at the end."""
+    """A function that opens kazoo clients, which see `base`. They are closed after the test."""
     with ExitStack() as stack:
         yield lambda **options: stack.enter_context(kazoo(coord.hosts, **options))
 

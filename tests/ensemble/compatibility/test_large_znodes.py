@@ -1,4 +1,4 @@
-"""What Solr and Pulsar do with a `jute.maxbuffer` of 10 MiB."""
+"""Large znodes and replies, as Solr and Pulsar use them with a `jute.maxbuffer` of 10 MiB."""
 
 import random
 import shutil
@@ -19,7 +19,7 @@ PROGRAM = Path(__file__).with_name("LargeAnswers.java")
 
 
 class StartedAsZooKeeper(CoordEnsemble):
-    """One replica with a zoo.cfg, and the flag in its environment."""
+    """A coord replica that starts from a zoo.cfg, with `jute.maxbuffer` in SERVER_JVMFLAGS."""
 
     def environment(self):
         return super().environment() | {"SERVER_JVMFLAGS": f"-Xmx1g {FLAG}"}

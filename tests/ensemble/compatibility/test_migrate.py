@@ -1,4 +1,4 @@
-"""Clients and znodes of a living ZooKeeper move to coord, and notice a reconnection at the most."""
+"""`coord migrate` moves a running ZooKeeper's znodes and clients to coord; sessions survive."""
 
 import signal
 from contextlib import ExitStack, contextmanager
@@ -34,7 +34,11 @@ def everything(ensemble, path):
 
 @contextmanager
 def session_that_is_over(port):
-    """With a new one instead, its client would believe that it still holds its locks."""
+    """Close a session before the block, and check afterwards that resuming it is refused.
+
+    If the client silently got a new session instead, it would believe that it still holds its
+    locks.
+    """
     with Probe(("127.0.0.1", port)) as probe:
         pass
     yield
@@ -50,7 +54,7 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
         ZooKeeperEnsemble(tmp_path / "old", 2, jvm=(*JVM_QUICK, SUPER_USER)) as old,
         pinging(old.address(1)),
         pinging(old.address(2)),
-        # Its sessions last 10 s, so the command leaves a follower that stands still after 7 s.
+        # The session of `coord migrate` lasts 10 s, so it leaves a paused follower after 7 s.
         GuardedEnsemble(tmp_path / "new", tick_ms=5000, election_ms=PATIENT_MS) as new,
         kazoo(old.hosts, auth_data=[("digest", "ann:secret")]) as stranger,
         ExitStack() as ended,
@@ -61,7 +65,7 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
             stranger.create("/app/n-", b"%d" % number, sequence=True, acl=[ANN])
         stranger.delete("/app/n-0000000007")
         stranger.create("/locks/stranger", ephemeral=True)
-        stranger.create("/long", bytes(FRAME_BYTES_MAX - 60))  # with its Stat it is over the limit
+        stranger.create("/long", bytes(FRAME_BYTES_MAX - 60))  # with its Stat it exceeds the limit
         ask = ended.enter_context(migrating(old.hosts, new.hosts, port))
         ask("znodes are there")
         workers = [Worker(f"127.0.0.1:{port}", name) for name in ("one", "two")]
@@ -69,9 +73,10 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
             ended.callback(worker.end)
         ours = ended.enter_context(blocking.connect(f"127.0.0.1:{port}", session_timeout=60))
         lock = ended.enter_context(ours.lock("/locks/ours"))
-        assert ours.get("/zookeeper/config").data == b""  # or Curator would go where that leads
+        assert ours.get("/zookeeper/config").data == b""  # otherwise Curator would bypass the relay
         stranger.set_acls("/app", [EVERYBODY])
-        # Lines of progress name the same fault, and do not say that the attempt is over.
+        # Wait for the line with "switched". Progress lines name the same problem, but do not show
+        # that the attempt has ended.
         assert "cannot be copied, such as /long: the request" in ask("switched", signal.SIGUSR1)
         stranger.delete("/long")
         assert "owns /locks/stranger, and is not connected" in ask("switched", signal.SIGUSR1)
@@ -82,7 +87,7 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
             assert "switched in" in ask("switched", signal.SIGUSR1)
         wait_for(lambda: sum(len(worker.jobs) for worker in workers) > before + 50, "all go on")
         assert everything(new, "/app") == everything(old, "/app")
-        ask("clients are still connected here")  # first: it is said only once
+        ask("clients are still connected here")  # check this first: it is printed only once
         ask("switched already", signal.SIGUSR1)
         lock.client.sync()  # raises LockLost unless it is held
         for worker in workers:

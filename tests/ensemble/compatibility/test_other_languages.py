@@ -106,7 +106,11 @@ def secure_gateways(serve, tmp_path, monkeypatch):
 
 @pytest.fixture
 def launch(tmp_path):
-    """Start programs. None may report a data race, or print a holder ID or a password."""
+    """A function that starts a program with the given gateway URLs, and returns its process.
+
+    At the test's end, no program may have reported a data race, or printed a holder ID or a
+    password.
+    """
     numbers = count()
 
     def launched(command, urls, folder=None, **variables):
@@ -350,7 +354,10 @@ def test_a_waiter_releases_its_lock_even_if_a_proxy_dropped_the_acquire_response
 
 @pytest.mark.parametrize("is_down", [False, True])
 def test_a_waiter_leaves_the_queue_at_the_gateway_of_its_take_first(shop, launch, is_down):
-    """The watches fail at that gateway, so the client as a whole has moved on to the other."""
+    """A waiter that gives up sends its DELETE first to the gateway that got its PUT.
+
+    The client's watches fail at that gateway, so its other requests already go to the second one.
+    """
 
     def first(method, _target):
         if method == "GET":
@@ -379,7 +386,7 @@ def test_a_waiter_leaves_the_queue_at_the_gateway_of_its_take_first(shop, launch
         status = program.terminate()
         has_left.set()
     wanted = ["first", "second"] if is_down else ["first"]
-    # If the machine has stalled for 4 s, the take has timed out and moved on too.
+    # If the machine has stalled for 4 s, the PUT has timed out and moved to the second gateway too.
     assert (status, deletes) == (0, ["second"] if was_too_slow.is_set() else wanted)
 
 

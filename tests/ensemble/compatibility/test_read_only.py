@@ -39,7 +39,10 @@ def test_a_replica_that_restarts_alone_shows_what_it_had_served(three):
 
 
 def test_a_client_that_dials_like_clickhouse_leaves_a_replica_without_a_quorum(three, tmp_path):
-    """It accepts read-only mode, drops its session at a refused write, and dials in order."""
+    """ClickHouse accepts read-only mode, and tries its servers in a fixed order.
+
+    It drops its session when a write is refused, and must then get past the read-only replica.
+    """
     three.kill(2)
     three.kill(3)
     wait_for(lambda: three.mode(1) == "read-only", "the replica is read-only")

@@ -16,7 +16,7 @@ CONFIG = "/zookeeper/config"
 
 @pytest.fixture(scope="module")
 def ensemble(tmp_path_factory):
-    """Each test leaves three members."""
+    """Three running replicas, and a fourth that can join. Each test must leave three members."""
     with ChangingEnsemble(tmp_path_factory.mktemp("founders"), 3, 4) as ensemble:
         yield ensemble
 
@@ -43,7 +43,7 @@ def test_kazoo_lets_a_server_join_observe_vote_and_leave(ensemble, zk):
         assert (version_of(data), stat.version) == (stat.mzxid, -1)
         assert version_of(first) < version_of(data)
         while version_of(heard := told.get(timeout=SECONDS)) < version_of(data):
-            pass  # the ensemble makes versions of its own while a member joins
+            pass  # skip the versions that the ensemble writes while a member joins
         assert f"{role};{ensemble.hosts_of([4])}\n".encode() in heard
         wait_for(lambda mode=mode: ensemble.mode(4) == mode, mode)
     data, _stat = zk.reconfig(None, "4", None, from_config=version_of(zk.get(CONFIG)[0]))
@@ -95,7 +95,7 @@ def test_zkcli_shows_and_changes_the_members(ensemble, tmp_path):
 
 
 def test_servers_that_move_one_by_one_are_found_and_listed(ensemble):
-    """Each has its new addresses in its own file only."""
+    """Each replica gets new ports, which only its own configuration file mentions."""
     for replica in (1, 2, 3):
         process = ensemble.processes[replica]
         process.terminate()

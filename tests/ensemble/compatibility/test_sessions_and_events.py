@@ -1,7 +1,7 @@
-"""What a compatible server does at its sockets: each test runs against coord and ZooKeeper.
+"""Sessions, watch events and four-letter words: each test runs against coord and ZooKeeper.
 
-What each request does to the tree is compared by `test_differential`, and of one replica alone in
-tests/operations and tests/replica. Here several replicas and connections are needed.
+These tests need several replicas or connections. `test_differential` compares what each request
+does to the tree. tests/operations and tests/replica test that on a single replica.
 """
 
 import re
@@ -61,7 +61,7 @@ def test_closing_ends_ephemerals_at_once(ensemble, base):
 
 @pytest.fixture
 def brief(ensemble, tmp_path):
-    """Servers of the same kind that allow sessions of 2 s."""
+    """An ensemble of the same kind as `ensemble` (coord or ZooKeeper) that allows 2 s sessions."""
     if ensemble.kind == "zookeeper":
         yield ensemble
         return
@@ -76,7 +76,8 @@ def test_a_lost_link_ends_ephemerals_only_after_the_timeout(brief):
         watcher.add_watch(path, 0).reader()
         with probes.FrameConnection(brief.address(brief.leader())) as link:
             started = time.monotonic()
-            # Both at once: the session would not outlast a pause between them.
+            # Send the connect request and the create together: the 2 s session could expire in
+            # between.
             link.socket.sendall(b"".join(map(frames.buffer, (greeting(timeout_ms=2000), create))))
             assert frames.FieldReader(link.receive_frame()).take("ii") == (0, 2000)
             link.receive_frame()
@@ -89,11 +90,12 @@ def test_after_a_reattach_the_old_connection_does_nothing_more(ensemble, probe, 
     for old_home, new_home in ((first, first), (first, second), (second, first)):
         old = Probe(ensemble.address(old_home))
         with Probe(ensemble.address(new_home), session=old.session) as new:
-            new.ping()  # ZooKeeper's leader answers a greeting before it notes the move
+            new.ping()  # ZooKeeper's leader answers a connect request before it records the move
             if old_home == new_home:
                 assert old.is_closed_by_server()
             else:
-                # Elsewhere the old replica may learn of the move by the request it gets.
+                # If the session has moved to another replica, the old one may learn of that only
+                # from this request.
                 with pytest.raises((probes.ClosedError, ConnectionError, AssertionError)):
                     old.set(base, b"by the old connection")
             probe.sync()
@@ -105,7 +107,7 @@ def test_a_session_comes_back_on_another_replica_with_its_ephemerals(ensemble, b
     first = Probe(ensemble.address(1))
     first.create(base + "/a", flags=frames.EPHEMERAL)
     first.drop()
-    # A server that is behind what the client has seen closes the connection instead.
+    # Sync first: a server that is behind the client's last zxid would close the connection.
     with Probe(ensemble.address(2)) as caught_up:
         caught_up.sync()
     with Probe(ensemble.address(2), session=first.session, last_zxid=first.last_zxid) as second:

@@ -1,4 +1,4 @@
-"""/zookeeper/config as ZooKeeper's own classes read it, and with them Curator, Flink, Spark …"""
+"""ZooKeeper's own Java classes, which Curator, Flink and Spark use, parse /zookeeper/config."""
 
 import subprocess
 from pathlib import Path

@@ -138,7 +138,7 @@ def test_the_leak_scan_detects_the_marked_data_when_run_as_super_user(teams):
     views = ("znode", "search", "locks", "readers", "sessions", "users")
     lists = ("dump", "wchc", "wchp", "watches", "watches_by_path")
     expected = {*(f"/console/{each}" for each in views), *(f"/commands/{each}" for each in lists)}
-    # `top` names a team only if its latest sample has met that team's requests.
+    # Ignore `top`, which names a team only if its latest sample includes that team's requests.
     assert pages_that_tell(teams, SUPER) - {"/console/top"} == expected
 
 

@@ -1,4 +1,4 @@
-"""What scripts and odd editors post to the console of a real replica."""
+"""POST requests to a real replica's console, as scripts send them: limits, ACLs and bad input."""
 
 import json
 import shutil
@@ -49,7 +49,7 @@ def save(ensemble, path, data):
 
 @contextmanager
 def following(ensemble):
-    """Begin the backup that the replica's file names."""
+    """Run `coord backup --follow` into the replica's `console_history` folder during the block."""
     folder = ensemble.folder / "kept"
     shutil.rmtree(folder, ignore_errors=True)
     assert post(ensemble, "history", {"path": "/"})[0] == 503, "the folder is not there yet"

@@ -1,4 +1,4 @@
-"""The simulator in a real browser: as a written site, and in a replica's console."""
+"""The simulator page in a real browser: as a static site, and in a replica's console."""
 
 import json
 import re
@@ -24,7 +24,7 @@ MOMENT = (
 FETCHED = "performance.getEntriesByType('resource').map((each) => each.name)"
 REPORTER = f"""const channel = new BroadcastChannel("test");
 channel.onmessage = () => channel.postMessage({FETCHED});"""
-"""Is appended to the worker, whose requests the page does not see."""
+"""JavaScript appended to the web worker to report its requests, which the page cannot see."""
 FETCHED_BY_THE_WORKER = """new Promise((resolve) => {
     const channel = new BroadcastChannel("test");
     channel.onmessage = ({ data }) => resolve(data);
@@ -62,7 +62,7 @@ def tab(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
-    """The address of the site, below a sub-path."""
+    """Write the simulator's static site, serve it below a sub-path, and yield its URL."""
     if installed_pyodide() is None:
         pytest.skip(f"pyodide is not installed: npm install pyodide@{VERSION}")
     top = tmp_path_factory.mktemp("www")
@@ -86,7 +86,7 @@ def load(tab, url):
 
 @pytest.fixture
 def page(tab, site):
-    """The site, loaded once for several tests: Python takes seconds to start."""
+    """A browser tab with the simulator site. Tests share it, as Pyodide takes seconds to start."""
     if not tab.run("location.href").startswith(site):
         load(tab, site)
     tab.use("desktop", "light")
@@ -126,7 +126,10 @@ def test_an_election_under_flexible_quorums_and_a_link_to_its_moment(page, site)
 
 
 def is_at_or_skips_to(page, stop):
-    """The story plays meanwhile, and may reach the stop before the click."""
+    """Return whether the page shows this stop, or a click on "Skip ahead" has succeeded.
+
+    The story keeps playing, so it may reach the stop before the click.
+    """
     return stop["title"] in page.texts(".stopped h2") or page.try_click("Skip ahead")
 
 

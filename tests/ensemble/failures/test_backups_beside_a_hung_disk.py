@@ -15,12 +15,15 @@ from tests.support.stalling_disks import DEVICE, FSFREEZE, disk_at, disks_missin
 
 IN_ORDER = "import random; random.shuffle = lambda _addresses: None"
 AS_SUPER = {"COORD_AUTH": f"digest:{SUPER}", "COORD_PREFER_NEAR": "false"}
-"""With both, a command begins at the first of its addresses: replica 1, whose disk hangs."""
+"""The environment of a command that logs in as super user, and does not prefer near servers.
+
+Together with `IN_ORDER`, it makes the command start at replica 1, whose disk hangs.
+"""
 
 
 @pytest.fixture
 def servers(tmp_path):
-    """Not started yet."""
+    """An ensemble that is not started yet. Replica 1's data lie on a disk that can be stalled."""
     if reason := disks_missing():
         pytest.skip(reason)
     servers = GuardedEnsemble(tmp_path, 3, history=True)

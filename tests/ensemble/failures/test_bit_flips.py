@@ -1,4 +1,4 @@
-"""Bytes of real files are changed; `python -m tests.ensemble.flips` plays a thousand."""
+"""Bits flip in the files of real replicas; `python -m tests.ensemble.flips` flips a thousand."""
 
 import shutil
 from functools import partial
@@ -18,7 +18,10 @@ def test_acknowledged_writes_survive_flipped_bits(tmp_path):
 
 
 def frame_starts(data):
-    """Return the offsets of the frames with the first one's secret and transaction."""
+    """Return the offsets of the current frames in the bytes of a write-ahead file.
+
+    A current frame has the same secret and transaction number as the first one.
+    """
     pages = range(0, len(data), PAGE_BYTES)
     return [at for at in pages if data[at + 8 : at + 24] == data[8:24]]
 
@@ -43,7 +46,7 @@ def test_only_a_flipped_bit_in_the_last_frame_ends_a_replica(tmp_path):
 
 
 def all_write_ahead(flipping):
-    """Write; tell whether each replica appends frames, and has room for 50 more."""
+    """Write; return whether each replica appended write-ahead frames and has room for 50 more."""
     files = [*flipping.ensemble.folder.glob(f"?/data/log/{AHEAD}")]
     before = [file.read_bytes() for file in files]
     flipping.write()

@@ -20,7 +20,7 @@ VICTIM = "/victim"
 
 @pytest.fixture
 def ensemble(tmp_path):
-    """Three replicas whose trees are flushed: on each disk is a znode to be spoilt."""
+    """Three replicas that have each flushed the znode `VICTIM` to their tree's file."""
     with CoordEnsemble(tmp_path) as ensemble:
         with kazoo(ensemble.hosts) as client:
             client.create(VICTIM, b"value")
@@ -28,7 +28,8 @@ def ensemble(tmp_path):
                 client.create(f"/large{number}", b"x" * 900_000)
         for replica in ensemble.ids:
             (file,) = data_dir(ensemble, replica).glob("tree.*/data.mdb")
-            # The changes are there twice when they are in the tree and no more in its journal only.
+            # The file reaches this size once the changes are in the tree itself, and not only in
+            # its journal.
             wait_for(lambda file=file: file.stat().st_size > 16 << 20, "a flush")
         yield ensemble
 
@@ -65,7 +66,7 @@ def has_fetched_once(ensemble, replica, before):
 
 
 def read(ensemble, replica):
-    """The victim as one replica has it; a client asks again when its connection is cut."""
+    """Return the data of `VICTIM` at one replica, and retry if the connection is lost."""
     with kazoo(ensemble.hosts_of([replica])) as client:
         return client.retry(client.get, VICTIM)[0]
 
@@ -75,7 +76,7 @@ def test_a_state_that_differs_from_the_leaders_is_replaced_by_the_leaders(ensemb
     storage = stopped_storage(ensemble, replica)
     record = storage.tree.get(VICTIM.encode())
     assert record is not None
-    wrong = record[HEAD_AT:].replace(b"value", b"wrong")  # whole by its checksum, all the same
+    wrong = record[HEAD_AT:].replace(b"value", b"wrong")  # `sealed` gives it a valid checksum
     storage.tree.put(VICTIM.encode(), sealed(VICTIM.encode(), wrong))
     write_checkpoint(storage.tree, storage.tree.point, storage.tree.configuration)
     old_tree = storage.log.tree
@@ -135,7 +136,7 @@ def test_a_single_replica_takes_a_later_start_by_itself_but_ends_without_its_tre
         process.kill()
         storage = Storage.open(data_dir(ensemble, 1), 1)
         first = storage.log.start
-        storage.log.outrun(1)  # the clock was ahead until now
+        storage.log.outrun(1)  # as if the clock had been ahead until now
         storage.close()
         ensemble.restart(1)
         process.kill()
@@ -160,8 +161,8 @@ class Observed(CoordEnsemble):
 
 
 def test_a_single_voter_does_without_a_damaged_entry_that_its_tree_covers(tmp_path):
-    """Nobody asks for it but an observer that was away."""
-    # A single voter looks for the others for two election timeouts, so those are short.
+    """Only an observer that was down needs the damaged log entry, and it must still catch up."""
+    # A single voter waits two election timeouts for other replicas, so keep those short.
     with Observed(tmp_path, 2, tick_ms=PATIENT_MS) as ensemble:
         ensemble.kill(2)
         with kazoo(ensemble.hosts_of([1])) as client:

@@ -1,4 +1,4 @@
-"""Only what a client's TCP sends or acknowledges keeps its session alive."""
+"""A session stays alive only while its client's host still sends or acknowledges TCP packets."""
 
 import shutil
 import sys

@@ -1,4 +1,4 @@
-"""Files go under running replicas: those of their data folders, and those of the package."""
+"""Files are deleted under running replicas: from their data folders, or from coord's package."""
 
 import json
 import re
@@ -47,7 +47,7 @@ def test_deleting_all_data_folders_under_running_replicas_is_recoverable(tmp_pat
         zk.create("/before")
         for replica in ensemble.ids:
             wait_for((ensemble.data(replica) / "log" / "ahead").exists, "it has all its files")
-            with ensemble.paused(replica):  # or it may create a file meanwhile
+            with ensemble.paused(replica):  # otherwise the replica may create a file meanwhile
                 shutil.rmtree(ensemble.data(replica))
         for replica in ensemble.ids:
             ensemble.wait_until_told(replica, f"ERROR replica {replica}: files of the data folder")
@@ -86,7 +86,7 @@ def test_the_backup_of_an_only_replica_without_its_folder_has_everything(tmp_pat
         with ensemble.paused(1):
             mishap(ensemble.data(1))
         ensemble.wait_until_told(1, "`coord restore` that backup")
-        for number in range(20):  # more than one flush of the tree takes
+        for number in range(20):  # more than one checkpoint holds
             zk.create(f"/{number}", b"x" * 500_000)
         assert coord_here("backup", saved, "--hosts", ensemble.hosts).returncode == 0
         assert ensemble.processes[1].terminate() == 0
@@ -143,7 +143,7 @@ main()
 
 
 class Installed(WithAdminAddresses):
-    """Replicas that run a copy of the package, and say what they import once that is gone."""
+    """Replicas that run a copy of coord's package, and log each import after its deletion."""
 
     def environment(self):
         return {"PYTHONPATH": str(self.folder / "site")}
@@ -219,7 +219,7 @@ storage.Storage.open(Path("../data"), 1).close()
 """
 
 
-@pytest.mark.parametrize("revision", RELEASES[1:])  # the first refuses a folder with frames
+@pytest.mark.parametrize("revision", RELEASES[1:])  # the first release refuses write-ahead frames
 def test_a_downgrade_voids_the_stamp_and_an_upgrade_renews_it(tmp_path, revision):
     def write(entries):
         with closing(Storage.open(tmp_path / "data", 1)) as storage:

@@ -1,4 +1,4 @@
-"""Replicas on small disks: one or all fill up, deletes pass, and the replicas recover."""
+"""Replicas on small disks: one or all fill up, deletes still work, and the replicas recover."""
 
 import contextlib
 import shutil
@@ -21,13 +21,13 @@ from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble, kazoo
 
 DISK_MIB = 120
-TAKEN_MIB = 8  # by somebody else, of the 15 that each replica keeps for deletes
+TAKEN_MIB = 8  # taken by another program, of the 15 MiB that a replica reserves for deletes
 VALUE = b"x" * 900_000
 
 
 @contextlib.contextmanager
 def small_disk(folder, mib):
-    """Link a folder to it; skip the test where mounting is not permitted.
+    """Mount a tmpfs of `mib` MiB and link `folder` to it. Skip the test if mounting is forbidden.
 
     The mount point is outside the test's folder, which pytest deletes even after a crash.
     """
@@ -47,7 +47,7 @@ def small_disk(folder, mib):
 
 
 def refusals(ensemble):
-    """What the replicas say of themselves: 1 refuses, 0 takes writes."""
+    """Return the set of the replicas' `writes_refused` metrics: "1" if refusing, "0" if not."""
     return {ensemble.metrics(i).get("zk_coord_writes_refused", "?") for i in ensemble.ids}
 
 
@@ -56,13 +56,16 @@ def lines(ensemble, text):
 
 
 def all_said_so(ensemble):
-    """Each has a line: one for its own disk, one for the leader's word, whichever holds."""
+    """Return whether each replica has logged a nearly full disk, at least two of them their own.
+
+    A replica may instead log that the leader has reported a full disk.
+    """
     own = lines(ensemble, "the disk is nearly full")
     return sum(own) >= 2 and all(lines(ensemble, "nearly full"))
 
 
 def write_until_refused(client):
-    """Create nodes below /kept: how many."""
+    """Create large znodes below /kept until a write is refused, and return their number."""
     written = 0
     with contextlib.suppress(QuotaExceededError):
         while written < DISK_MIB:
@@ -110,7 +113,7 @@ def each_writer_is_told_of_the_disk(hosts):
 def fill_up(ensemble, client, disks):
     client.create("/kept", b"kept")
     written = write_until_refused(client)
-    # Who looked first refuses first, and then nobody writes any more: the others are not short yet.
+    # The first refusal stops all writes, before the other disks are nearly full. So fill them all.
     for disk in disks:
         (disk / "ballast").write_bytes(bytes(TAKEN_MIB * 2**20))
 
@@ -131,10 +134,11 @@ def fill_up(ensemble, client, disks):
     both.delete("/kept/1")
     assert both.commit() == [True, True]
     assert client.exists("/kept/1") is None
-    with kazoo(ensemble.hosts_of([ensemble.leader()])) as other:  # a session begins, and ends
+    with kazoo(ensemble.hosts_of([ensemble.leader()])) as other:  # sessions still open and close
         assert len(other.get_children("/kept")) == written - 2
     assert all(process.running for process in ensemble.processes.values())
-    # And again if there was room for a moment, after a flush; but not for each look at the disk.
+    # A replica may log the line again if a flush briefly freed space, but not at each check of the
+    # disk.
     assert set(lines(ensemble, "nearly full")) <= {1, 2, 3, 4}
 
 
@@ -175,7 +179,7 @@ def test_large_concurrent_writes_stop_before_the_disk_reserve_and_resume_after_d
 
 
 def leave(disk, free_bytes):
-    """Take the rest of a disk, as another program does; return its file."""
+    """Fill a disk with a file, as another program might, until `free_bytes` are left; return it."""
     ballast = disk / ".ballast"
     with ballast.open("wb", buffering=0) as file:
         file.write(bytes(shutil.disk_usage(disk).free - free_bytes))

@@ -1,6 +1,6 @@
 """Eight clients write and each replica has a watcher, while replicas are killed with SIGKILL.
 
-`python -m benchmarks kills` does so at length, and says for how long no write was answered.
+`python -m benchmarks kills` runs this for longer, and reports how long writes were interrupted.
 """
 
 import pytest
@@ -10,14 +10,19 @@ from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble
 
 GAP_S_MAX = 40.0
-"""Much more than it takes, and much less than followers wait for a leader that is only silent."""
+"""The longest allowed pause in writes after a kill.
+
+It is far above a normal failover, and far below the election timeout of 90 s, for which followers
+would wait on a silent leader.
+"""
 
 
 @pytest.mark.short
 def test_followers_leaders_and_all_replicas_are_killed_and_nobody_else_is_disturbed(tmp_path):
-    """Followers notice the death of a leader by their connections, or not for long.
+    """With an election timeout of 90 s, followers must notice a dead leader by its closed links.
 
-    Any two are a quorum, as weights say it: what is counted otherwise runs compiled here, too.
+    The quorums are plain majorities written as weights, so that the code for weighted quorums also
+    runs in the compiled build.
     """
     quorums = "weighted 1=1 2=1 3=1 R=2"
     patient = CoordEnsemble(tmp_path, quorums=quorums, election_ms="90s")

@@ -1,4 +1,4 @@
-"""Programs ask for far more at once than they take: all is answered, and nothing of it stays."""
+"""Clients request far more data than they read at once; the replica's memory must stay bounded."""
 
 import struct
 
@@ -13,16 +13,16 @@ from tests.support.processes import wait_for
 LARGE = 100_000
 NODES = 20
 MORE_MB = 64
-"""What a replica may take more than before."""
+"""How much the replicas' memory may grow under the load."""
 LEFT_MB = 24
-"""The same once nobody asks any more."""
+"""How much of that growth may remain after the clients have left."""
 WRITES_MIN = 10
-"""So many writes another client makes meanwhile, at least."""
+"""The least number of writes that another client must complete during the large reads."""
 
 
 @pytest.fixture(scope="module")
 def large(coord):
-    """A node whose children have long data."""
+    """The path of a znode with 20 children of 100 kB each."""
     with Probe(coord.address(coord.leader())) as owner:
         owner.create("/large")
         for number in range(NODES):

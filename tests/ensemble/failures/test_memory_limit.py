@@ -1,7 +1,8 @@
-"""A replica lives within the manual's 2 GiB, which the system enforces, whatever one client does.
+"""A replica stays within the manual's 2 GiB, enforced by prlimit, whatever one client does.
 
-Each load would take more than that, were nothing refused. The clients' socket buffers are small:
-the kernel has one budget for all of TCP, and over it drops the packets of other tests.
+Each load would need more than that if the replica refused nothing. The clients' socket buffers are
+small, because the kernel has one memory budget for all TCP connections. Beyond it, the kernel would
+drop the packets of other tests.
 """
 
 import contextlib
@@ -34,7 +35,7 @@ def watch_long_paths(connect):
         probe = connect()
         with contextlib.suppress(ClosedError, ConnectionError):
             for number in range(60):
-                watch[100:104] = b"%02d%02d" % (connection, number)  # amid the path
+                watch[100:104] = b"%02d%02d" % (connection, number)  # makes each path unique
                 probe.socket.sendall(watch)
             for _ in range(60):
                 probe.reply_to(1).reader()
@@ -57,7 +58,7 @@ def leave_requests_unfinished(connect):
         probe.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)
     pacer = connect()
     for _ in range(MEGABYTE // BUFFER_BYTES):
-        pacer.ping()  # the replica has had a turn to read
+        pacer.ping()  # lets the replica read from its sockets
         for probe, rest in left.items():
             with contextlib.suppress(OSError):
                 left[probe] = rest[probe.socket.send(rest) :]

@@ -1,4 +1,4 @@
-"""Writes go on within 10 s, whatever the DNS does and whatever a proxy forgets."""
+"""Writes resume within 10 s when DNS is slow or dead, or a proxy silently drops connections."""
 
 import shutil
 import subprocess
@@ -13,7 +13,7 @@ from tests.support.commands import ENVIRONMENT, ROOT, run
 from tests.support.processes import ALONE, PATIENCE_S
 
 AT_ONCE = 3
-"""The cases wait most of the time."""
+"""How many cases run in parallel. They spend most of their time waiting."""
 
 
 def run_alone(case, folder):
@@ -30,7 +30,7 @@ def run_alone(case, folder):
 
 @pytest.fixture(scope="module")
 def runs(request, tmp_path_factory):
-    """The selected cases, which run side by side."""
+    """Start the selected cases in parallel, and map each name to the future of its process."""
     if not (shutil.which("ip") and shutil.which("unshare")) or run(*ALONE, "true").returncode:
         pytest.skip("no network namespace can be made")
     tests = [item for item in request.session.items if item.module is request.module]

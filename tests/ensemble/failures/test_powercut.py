@@ -40,7 +40,7 @@ os.write(os.open(folder + "/direct", os.O_WRONLY | os.O_CREAT | os.O_DSYNC), b"k
 
 
 def test_a_simulated_power_cut_keeps_exactly_the_synced_data(tmp_path):
-    """The test of the tool itself."""
+    """This tests the power-cut simulation itself, on a small program instead of a replica."""
     trace, folder, after = tmp_path / "trace", tmp_path / "data", tmp_path / "after"
     process = subprocess.Popen([*tracer(trace), sys.executable, "-c", PROGRAM, str(folder)])
     process.wait(30)
@@ -60,7 +60,7 @@ class PowerCut:
     """A coord ensemble under strace that takes writes until the power fails everywhere."""
 
     durable_on = 2
-    """So many replicas must have synced a write."""
+    """How many replicas must have flushed a write before its reply."""
 
     def __init__(self, folder):
         self.traces = {i: folder / f"trace.{i}" for i in (1, 2, 3)}
@@ -76,8 +76,8 @@ class PowerCut:
             with Probe(self.ensemble.address(self.ensemble.ids[-1])) as probe:
                 self.acknowledged += write(probe, range(WRITES, WRITES + 10))
                 self.moment = time.time()
-                """When the power fails."""
-                # More writes are on their way then.
+                """The wall-clock time of the simulated power cut."""
+                # Send more writes, which come after the power cut.
                 late = [frames.create_body(f"/late{number}", b"", 0) for number in range(20)]
                 for xid in [probe.send(frames.CREATE, body) for body in late]:
                     probe.reply_to(xid)
@@ -87,12 +87,15 @@ class PowerCut:
         return self.ensemble.folder / str(replica) / "data"
 
     def _writes_ahead(self, replica):
-        """Whether it has made the file for that, which it flushes as well, but once in its life."""
+        """Return whether a replica has created its write-ahead file at full size.
+
+        Creating the file causes flushes of its own, once, which the tests must not count.
+        """
         file = self.data(replica) / "log" / AHEAD
         return file.exists() and file.stat().st_size == FILE_BYTES
 
     def lose_what_was_not_synced(self):
-        """Let the disks hold what a power cut leaves; the next start is not traced."""
+        """Replace each data folder with what the power cut would leave, and turn off strace."""
         self.ensemble.wrapper = lambda _: ()
         for i, process in self.ensemble.processes.items():
             disk = TracedDisk.at(self.moment, self.traces[i], self.data(i))
@@ -101,7 +104,7 @@ class PowerCut:
             process.command = self.ensemble.command(i)
 
     def _stop(self):
-        """Kill all replicas at once and wait until their traces are whole."""
+        """Kill all replicas, and wait until their strace logs are complete."""
         pids = {i: self.ensemble.processes[i].pid for i in self.ensemble.ids}
         self.ensemble.stop()
         for i, pid in pids.items():
@@ -118,7 +121,7 @@ def write(probe, numbers):
 
 
 def test_each_reply_comes_when_a_replication_quorum_has_the_write_on_its_disks(cut):
-    # The first thing sent is the answer to the greeting; the last replies end the session.
+    # Skip the first message, the connect response, and the last ones, which end the session.
     _, *sent = replies(cut.traces[cut.home], cut.port)[: WRITES + 1]
     assert len(sent) == WRITES
     durable: list[dict[bytes, float]] = [{} for _ in cut.ensemble.ids]
@@ -132,7 +135,10 @@ def test_each_reply_comes_when_a_replication_quorum_has_the_write_on_its_disks(c
 
 
 def test_a_write_waits_for_the_device_once_on_each_replica(cut):
-    """Once on a quorum for each write; who is late may make one of several."""
+    """Each write costs a quorum one flush each.
+
+    A late replica may cover several writes with one.
+    """
     logs = [TracedDisk.at(cut.ended, cut.traces[i], cut.data(i) / "log") for i in cut.ensemble.ids]
     counts = [sum(cut.begun < at for at, _ in log.flushes) for log in logs]
     assert max(counts) <= WRITES + 2

@@ -1,4 +1,7 @@
-"""A replica that a peer has refused is restarted, as by Kubernetes, while that peer is away."""
+"""A replica that a peer has refused stays out when it restarts while that peer is down.
+
+Kubernetes restarts an exited replica like that.
+"""
 
 import re
 import shutil
@@ -64,7 +67,8 @@ def test_a_replaced_ensemble_does_not_serve_while_its_successor_is_away(tmp_path
         shutil.rmtree(tmp_path / "2/data")
         assert coord_here("restore", backup, str(tmp_path / "2/coord.toml")).returncode == 0
         ensemble.restart(2)
-        first = last_words(ensemble, 1, 3)  # replica 2 dials the one, and is dialled by the other
+        # Replica 2 connects to one of them, and the other connects to replica 2.
+        first = last_words(ensemble, 1, 3)
         witness = r"on \d{4}-\S+Z, replica 2 at \S+ served an ensemble that was founded later"
         keys = {re.search(rf"{witness}.* {LIFT}=(\S+)", line)[1] for line in first}
         assert len(keys) == 1

@@ -1,4 +1,7 @@
-"""Replicas with stale trees serve on, raise the alert, and never cost a sound tree."""
+"""Replicas with stale trees keep serving and raise an alert, but never overwrite a sound tree.
+
+In a stale tree, a znode has an outdated value on disk.
+"""
 
 import shutil
 from contextlib import closing
@@ -20,7 +23,7 @@ from tests.support.servers import PATIENT_MS, CoordEnsemble, kazoo
 FETCHED = "the state is fetched from the leader anew"
 SUPER = make_digest_acl_credential("super", "test")
 WITHOUT_SUMS = "5482d708"
-"""The last release that does not add up its records."""
+"""The last release that keeps no sum over a tree's records, and so cannot detect a stale tree."""
 
 
 def data_dir(ensemble, replica):
@@ -28,7 +31,10 @@ def data_dir(ensemble, replica):
 
 
 def make_stale(ensemble, *replicas):
-    """Write /db, and outdate it at these replicas. Their logs are trimmed, to force snapshots."""
+    """Write /db, then put an older value into the tree files of these replicas.
+
+    Their logs are trimmed too, so that they can bring others up to date only by snapshot.
+    """
     with kazoo(ensemble.hosts) as client:
         client.create("/db", b"new")
     ensemble.agree()
@@ -54,7 +60,7 @@ def empty(ensemble, replica, *, wait=True):
 
 
 def states(ensemble):
-    """Return each replica's value of /db, and whether it raises the alert."""
+    """Return each replica's value of /db, and whether it reports its tree as stale."""
     found = []
     for replica in ensemble.ids:
         with kazoo(ensemble.hosts_of([replica])) as client:
@@ -100,7 +106,7 @@ def test_a_backup_passes_over_stale_replicas(tmp_path):
         failed = take(1, 2)
         assert (failed.returncode, "the backup is damaged" in failed.stderr) == (1, True)
         assert "each server is now asked" in failed.stderr
-        for _ in range(5):  # the client chooses its first server
+        for _ in range(5):  # the client picks its first server at random
             assert take(1, 2, 3).returncode == 0
     assert coord_here("backup", "check", file).returncode == 0
 

@@ -1,4 +1,4 @@
-"""Three replicas with history, each on a real file system whose quick disk stalls without warning.
+"""Three replicas with history, each on a real file system whose disk stalls without warning.
 
 A stall must outlast a session and the 10 s until it is reported, so each test checks many things.
 """
@@ -46,11 +46,14 @@ with blocking.connect(hosts, session_timeout=session_s) as zk, zk.lock("/old") a
 
 
 class EnsembleOnDisks(AdminEnsemble):
-    """Its timers are as patient as its sessions allow, and still shorter than each stall."""
+    """Three replicas, each on its own disk that can be stalled, with a fake systemd watchdog.
+
+    The tick and election timeout are as long as the sessions allow, but shorter than each stall.
+    """
 
     def __init__(self, folder, stack):
         self.session_s = min(round(stretched(10)), 16)
-        """The client's default, unless the machine is busy."""
+        """The session timeout: the client's default of 10 s, or up to 16 s on a busy machine."""
         half_ms = 500 * self.session_s
         super().__init__(folder, tick_ms=half_ms, election_ms=half_ms, history=True)
         self.disks = {i: stack.enter_context(disk_at(self.data(i))) for i in self.ids}
@@ -94,7 +97,7 @@ def stack():
 
 @pytest.fixture
 def servers(tmp_path, stack):
-    """Not started yet."""
+    """An `EnsembleOnDisks` that is not started yet."""
     if reason := disks_missing():
         pytest.skip(reason)
     return EnsembleOnDisks(tmp_path, stack)
@@ -102,7 +105,11 @@ def servers(tmp_path, stack):
 
 @contextmanager
 def unharmed_clients(servers, *, writes_go_on):
-    """Run clients of each kind at each replica, and check that the block has cost them nothing."""
+    """Run holders, readers and writers at each replica, and check that the block does no harm.
+
+    No client may lose its lock or connection, the leader must stay, and reads must not pause for
+    long. With `writes_go_on`, neither must writes.
+    """
     with RecordingClients(servers.session_s) as clients:
         for hosts in servers.hosts.split(","):
             clients.add_holder(hosts)
@@ -128,7 +135,7 @@ def assert_operators_get_answers(servers, replicas):
     for replica in replicas:
         assert servers.ask(replica, "ruok", servers.session_s) == "imok"
         for word in WORDS.split(","):
-            servers.send_word(replica, word, servers.session_s)  # or TimeoutError
+            servers.send_word(replica, word, servers.session_s)  # raises TimeoutError if unanswered
         assert [page for page in PAGES if servers.get(replica, page)[0] != 200] == []
         wait_for(lambda replica=replica: servers.has_fed_watchdog(replica), "a keep-alive")
 
@@ -152,7 +159,11 @@ def assert_reported_as_hanging(servers, replicas, exit_status):
 
 @contextmanager
 def reported_stall(servers, layers, exit_status=VOTER_LOST):
-    """Stall a layer of some replicas' disks, until that is reported and a session has passed."""
+    """Stall disks until the stall is reported and has outlasted a session, and check the reports.
+
+    `layers` maps each replica to the layer at which its disk stalls. The block runs as soon as the
+    stall has begun.
+    """
     began, replicas = time.monotonic(), set(layers)
     with ExitStack() as stalls:
         for replica, layer in layers.items():
@@ -191,7 +202,7 @@ def test_a_replica_with_the_only_stalled_disk_serves_writes_watches_and_expiries
                 dying.create("/mortal", flags=frames.EPHEMERAL)
                 watcher.get("/mortal", watch=True)
                 dying.drop()
-            if role == "leader":  # a follower falls behind beyond `Limits.in_flight`
+            if role == "leader":  # a follower would fall behind by more than `Limits.in_flight`
                 make_checkpoint_due(watcher)
             assert watcher.events or watcher.wait_event()
             assert watcher.try_exists("/mortal").error == frames.NO_NODE
@@ -226,7 +237,7 @@ def test_a_hung_tree_volume_beside_a_healthy_log_volume_is_reported(servers, sta
 
 
 def wait_for_new_proofs(holders):
-    """Wait until each holder's deadline has moved on; a holder is its `seconds_left`."""
+    """Wait until each holder's deadline has advanced. `holders` are `seconds_left` functions."""
     deadlines = {left: left() + time.monotonic() for left in holders}
     wait_for(
         lambda: all(

@@ -3,7 +3,8 @@
     python -m tests.ensemble.library.sharded_worker HOSTS PATH SHARDS SESSION_SECONDS LOG
 
 Each line of the log has a word, the shard, the token, the pid, and a time of the monotonic clock.
-`begin` and `end` surround the work. `valid` says until when the client has vouched for the hold.
+`begin` and `end` surround the work. `valid` gives the time until which the client guarantees that
+it holds the shard.
 """
 
 import os

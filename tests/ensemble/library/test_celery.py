@@ -31,7 +31,7 @@ def write_export(number, token):
         raise ConnectionError("the database is away")
     zk.put(f"/exported/{number}", b"")
 """
-"""In this Celery application, the export task with argument N fails N times."""
+"""Code appended to the guide's Celery example: a file broker, and export N fails N times."""
 
 
 def test_retries_keep_the_reservation_and_hide_its_ticket_and_the_last_attempt_releases_it(

@@ -73,7 +73,10 @@ def test_the_rate(client, db):
     assert Order.objects.create().rate == 1
 """,
 }
-"""What a team adds by itself. The models import the live settings, before any conftest.py."""
+"""The Django files that a team would write besides the guide's.
+
+The models import the live settings, which happens before any conftest.py is loaded.
+"""
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Programs with one event loop after another, and with green threads."""
+"""The client in programs that run several asyncio loops in turn, or use gevent or eventlet."""
 
 import asyncio  # noqa: TID251  (the client for it is tested)
 import pickle

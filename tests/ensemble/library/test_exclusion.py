@@ -1,6 +1,6 @@
-"""Twenty-one clients and one lock: the leader is killed, and a holder of each kind stands still.
+"""21 clients share one lock while the leader is killed and a holder of each kind is paused.
 
-`python -m tests.ensemble.exclusion` goes on for as long as one likes.
+`python -m tests.ensemble.exclusion` runs any number of rounds.
 """
 
 import attrs
@@ -17,7 +17,7 @@ SECOND = BodyRun("threads", "/b", token=2, start=2.0, end=3.0)
 
 @needs_compiler
 def test_clients_of_all_kinds_exclude_each_other_over_a_kill_and_stops(tmp_path):
-    # Sessions are those of one replica until they ask for the lock.
+    # With local sessions, only its own replica knows a session until it asks for the lock.
     servers = CoordEnsemble(tmp_path, tick_ms=750, election_ms=PATIENT_MS, local_sessions="upgrade")
     with servers as ensemble, contest(ensemble, 1.5) as clients:
         ensemble.kill(ensemble.leader())

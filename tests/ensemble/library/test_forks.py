@@ -1,4 +1,4 @@
-"""A client for threads in a program that forks, as web servers and workers do."""
+"""The blocking client in a program that forks, as web servers and workers do."""
 
 import pytest
 
@@ -51,7 +51,7 @@ threading.Thread(target=globals()[sys.argv[1]], daemon=True).start()
 has_begun.wait()
 next(generated := generate())  # Python ends it when no other thread is left
 """
-"""Ends while a thread of it holds, or follows, something."""
+"""A program that exits while a daemon thread holds a lock or follows a watch."""
 
 WITHOUT_HOOKS = """
 import ctypes, os, pathlib, sys, time
@@ -77,7 +77,7 @@ for is_used in (False, True):
 zk.sync()
 print(zk.session.id == parent, zk.exists("/parent") is not None)
 """
-"""Forks as uWSGI does."""
+"""A program that forks from C without Python's fork hooks, as uWSGI does."""
 
 SETTINGS = """
 import asyncio, os, queue, sys, threading

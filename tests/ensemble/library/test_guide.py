@@ -98,7 +98,7 @@ def test_programs_accept_each_step_of_a_change_of_settings_and_of_its_rollback(
             running.close()
             zk.sync()
             assert set(zk.get_children(path)) == keys
-            for fields in programs:  # each can also start now
+            for fields in programs:  # each program must also be able to start now
                 settings = make_dataclass("Settings", [(field, int) for field in fields])
                 config = zk.config(path, settings, ignore_unknown=True, name="program")
                 current = running.enter_context(config).ready(timeout=PATIENCE_S)

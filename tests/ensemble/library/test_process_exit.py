@@ -1,4 +1,4 @@
-"""The end of a process whose daemon threads hold something."""
+"""What happens at a process's exit to the locks and leases that its daemon threads hold."""
 
 import pytest
 

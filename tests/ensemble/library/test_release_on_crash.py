@@ -1,4 +1,7 @@
-"""Real processes with `release_on_crash`; `python -m tests.ensemble.crashes` runs more."""
+"""With `release_on_crash`, a killed process loses its lock at once, and a living one keeps it.
+
+`python -m tests.ensemble.crashes` repeats such kills and faults more often.
+"""
 
 import os
 import shutil
@@ -29,7 +32,10 @@ pytestmark = pytest.mark.skipif(
     sys.platform != "linux" or LIKE in os.environ, reason="only Linux tells the TCP state"
 )
 ATTEMPTS = 5
-"""A holder may die with a reply unread, and the machine may stand still."""
+"""How many holders a test may kill until one's lock is freed quickly.
+
+One attempt can fail, because a holder may die with a reply unread, or the machine may stall.
+"""
 
 
 @pytest.fixture(scope="module")
@@ -111,7 +117,7 @@ def test_an_exported_session_outlives_a_kill(servers, zk):
 
 
 def test_a_fork_that_exits_leaves_its_parents_tls_connection_alone(servers, zk):
-    """A record of the child, such as close_notify, would end the connection or the session."""
+    """A TLS record from the child, such as close_notify, would end the connection or session."""
     with ScriptedHolder(servers.tls_url(1)) as holder:
         holder.order("fork")
         holder.hear("child ")

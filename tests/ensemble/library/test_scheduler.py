@@ -26,7 +26,7 @@ def contenders(zk, path):
 
 @pytest.fixture
 def zk(coord, monkeypatch):
-    # No hand-over in these tests can wait for this timeout and still pass.
+    # The session timeout is so long that a hand-over which waited for it would fail the test.
     monkeypatch.setenv("COORD_SESSION_TIMEOUT", "40")
     monkeypatch.setenv("COORD_HOSTS", coord.hosts)
     with blocking.connect() as client:
@@ -39,7 +39,7 @@ def test_one_worker_runs_the_jobs_and_another_takes_over_after_sigterm(zk, tmp_p
     pytest.importorskip(name)
     program = PYTHON_PROGRAMS["jobs"].replace("minutes=1", "seconds=0.1")
     program = "import os\n" + program.replace("term.token,", 'f"{term.token} in {os.getpid()}",')
-    if name == "gunicorn":  # as a Django model needs
+    if name == "gunicorn":  # jobs must be imported after the app, as Django's models require
         program = 'import sys\nassert "shop" in sys.modules, "imported too early"\n' + program
     (tmp_path / "jobs.py").write_text(program)
     (tmp_path / "gunicorn.conf.py").write_text(PYTHON_PROGRAMS["gunicorn.conf"])

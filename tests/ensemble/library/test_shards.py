@@ -23,7 +23,7 @@ TICK_MS = 1000
 
 @attrs.define
 class Tenure:
-    """One call of a shard's work, as the log has it."""
+    """The period in which one worker held one shard, with the times from the workers' log."""
 
     pid: int
     begin: float = math.inf
@@ -43,7 +43,7 @@ class Fleet:
         self._unread = ""
         self.live: list[subprocess.Popen] = []
         self.tenures: defaultdict[str, dict[int, Tenure]] = defaultdict(dict)
-        """By shard and token."""
+        """Maps a shard's name, and then a fencing token, to the logged period of that hold."""
 
     def start(self):
         command = (sys.executable, "-m", "tests.ensemble.library.sharded_worker", *self._arguments)
@@ -64,7 +64,7 @@ class Fleet:
             setattr(tenure, word, float(at))
 
     def settled(self):
-        """Wait until the live workers work on equal shares; return the tenure of each shard."""
+        """Wait until the live workers hold equal shares; return each shard's latest `Tenure`."""
 
         def latest():
             self.read()
@@ -130,7 +130,7 @@ def test_shards_never_overlap_and_few_move_while_workers_and_servers_fail(server
 
     for shard, tenures in fleet.tenures.items():
         for earlier, later in pairwise(tenures[token] for token in sorted(tenures)):
-            # A process that does not run cannot end its work: its hold must have run out.
+            # A killed or paused worker cannot end its work, so its hold must have expired instead.
             was_absent = earlier.pid in (killed.pid, paused.pid)
             over = min(earlier.end, earlier.valid) if was_absent else earlier.end
             assert over <= later.begin, (shard, earlier, later)

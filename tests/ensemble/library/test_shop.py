@@ -61,7 +61,7 @@ def test_the_shops_own_tests_pass_without_servers_and_leave_its_data_alone(folde
 
 
 class Shop:
-    """uvicorn and Celery with two workers each. Both write to one output."""
+    """The tutorial's shop as processes: uvicorn and Celery, with two workers each and one log."""
 
     def __init__(self, folder, zk):
         self.conf = shutil.copytree(SHOP / "conf", folder / "conf")
@@ -155,7 +155,7 @@ def test_the_shop_ships_through_killed_workers_a_bad_release_and_a_killed_replic
     shop.wait_for(lambda: re.search("(?s)packing order 1.*'skipped'", shop.web.output), "it skips")
     assert shop.publish(*waiting, price="300", packing_time="0s").returncode == 0
 
-    # Celery reads a message that its sender has not written yet, and goes on.
+    # Celery must survive reading a message file that its sender has not written yet.
     (shop.celery.folder / "queue" / "0_unwritten.celery.msg").touch()
     shop.wait_for(
         lambda: re.search("(?s)JSONDecodeError.*Connected to.*'skipped'", shop.web.output),
@@ -175,7 +175,7 @@ def test_the_shop_ships_through_killed_workers_a_bad_release_and_a_killed_replic
         "the new Celery worker has run a job",
     )
 
-    # A whole new Celery has only the cache file.
+    # A restarted Celery has only the cache file for valid settings: the bad release is still out.
     shop.celery.terminate()
     shop.celery.start()
     assert shop.order(2) == 300

@@ -142,7 +142,8 @@ def test_in_an_outage_orders_fail_at_their_deadline(shop, ensemble):
         orders = [send("PUT", number) for number in range(1, 321)]  # eight for each thread
         sent = time.monotonic()
         assert {order.getresponse().status for order in orders} == {503}
-        assert began + 8 <= time.monotonic() < sent + 30  # eight waits in turn take 64 s
+        # Eight waits of 8 s in a row would take 64 s.
+        assert began + 8 <= time.monotonic() < sent + 30
 
 
 def test_orders_wait_for_a_reconnect_and_delay_no_other_page(shop, ensemble):

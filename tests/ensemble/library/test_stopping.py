@@ -1,4 +1,4 @@
-"""The manual's long-running programs stop cleanly at SIGTERM, and go on after a loss."""
+"""The manual's long-running programs stop cleanly at SIGTERM, and continue after a lost claim."""
 
 import re
 import signal
@@ -21,7 +21,7 @@ def edited(program, old, new):
     return program.replace(old, new)
 
 
-# The examples end by themselves. Each edit makes one run on, as its reader would.
+# The examples exit by themselves. Each edit makes one keep running, as a reader's program would.
 SERVICES = {
     "sigterm": ("  # serve here", "; signal.pause()"),
     "sigterm-asyncio": ("  # serve here", "; await asyncio.Future()"),
@@ -45,7 +45,7 @@ def zk(coord, monkeypatch):
 
 @pytest.fixture
 def start(zk, tmp_path):
-    """Starts a program, and waits for its first line."""
+    """A function that starts a Python program, waits for its first line and returns the process."""
     with ExitStack() as stack:
 
         def started(program):
@@ -91,7 +91,7 @@ def test_the_subprocess_under_a_lock_ends_with_its_holder_at_sigterm(start):
 
 
 def queue_worker(*work):
-    """The example, with these lines at the start of each claim's block."""
+    """Return the manual's work queue example, with the lines `work` added to each claim's block."""
     lines = ["print('attempt', claim.attempt)", *work, "both.create"]
     indented = "\n".join(rf"\1{line}" for line in lines)
     return "import time\n" + re.sub(r"( +)both\.create", indented, PYTHON_PROGRAMS["work_queue"])

@@ -6,7 +6,7 @@ import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.RetryOneTime;
 
-/** Does with Curator what each line says, and answers "done" or the error. */
+/** Reads lines of a verb and a path, runs each with Curator, and prints "done" or the error. */
 public class TeamHost {
     public static void main(String[] arguments) throws Exception {
         System.setProperty("zookeeper.client.secure", "true");
@@ -37,7 +37,7 @@ public class TeamHost {
             }
             case "elect" -> {
                 try (var latch = new LeaderLatch(curator, path)) {
-                    latch.getParticipants();  // `await` would not tell of a refusal
+                    latch.getParticipants();  // `await` would not report a refusal
                     latch.start();
                     latch.await();
                 }

@@ -1,0 +1,1 @@
+"""Tests of TLS, logins, users and grants with real replicas."""

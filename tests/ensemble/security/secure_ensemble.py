@@ -14,7 +14,10 @@ HOST = Path("coord-ensemble/localhost")
 
 
 def configure(client_ports):
-    """Run `coord init` in the working directory, and give the replicas free other ports."""
+    """Run `coord init --secure` in the working directory, with these client ports.
+
+    Then replace the peer and admin ports in the generated files with free ones.
+    """
     hosts = [f"127.0.0.1:{port}" for port in client_ports]
     data_dir = Path.cwd() / "data"
     succeeds("init", "--secure", "--http", *hosts, *PLACEHOLDER_PORTS, f"--data-dir={data_dir}")
@@ -28,7 +31,10 @@ def configure(client_ports):
 
 @pytest.fixture
 def serve(tmp_path, monkeypatch):
-    """Generate three replicas' configuration, and put the super user's login in the environment."""
+    """A function that starts replicas by number, from the files of `coord init --secure`.
+
+    The fixture generates three replicas' files, and puts the super user's login in the environment.
+    """
     monkeypatch.chdir(tmp_path)
     configure(reserve_ports(3))
     for line in Path("coord-ensemble/super.env").read_text().splitlines():

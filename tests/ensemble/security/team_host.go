@@ -1,5 +1,5 @@
-// Does with go-zookeeper what each line says, and answers "done" or the error.
-// `connect` comes from docs/examples/go-zookeeper/dialer.go.
+// Reads lines of a verb and a path, carries each out with go-zookeeper, and prints "done" or the
+// error. `connect` comes from docs/examples/go-zookeeper/dialer.go.
 package main
 
 import (

@@ -1,4 +1,7 @@
-"""The mistakes of tests/client/comeback that need certificates, names or backups."""
+"""The client's long-lived features recover from mistakes with certificates, DNS or backups.
+
+These cases extend tests/client/comeback with those that need a real replica.
+"""
 
 import shutil
 import socket
@@ -16,9 +19,9 @@ from tests.support.servers import PATIENT_MS
 
 
 def restart(ensemble):
-    """Only a new connection reads certificates, and looks names up."""
+    """Restart the replica, because clients read certificates and DNS only when they reconnect."""
     ensemble.kill(1)
-    ensemble.command(1)  # writes its file again
+    ensemble.command(1)  # rewrites the configuration file
     ensemble.restart(1)
 
 
@@ -86,7 +89,8 @@ async def test_no_part_stays_alive_and_useless(ensemble, monkeypatch, mistake):
     async with as_background_thread(monkeypatch), client.connect(ensemble.hosts) as operator:
         table = Table(config, 3)
         async with table.running(operator):
-            with mistake(ensemble):  # in this thread: a replica ends with the one that started it
+            # Not in a worker thread: a replica dies with the thread that started it.
+            with mistake(ensemble):
                 table.made.set()
                 with pytest.raises((client.Away, client.ClientConfigError)):
                     await client.connect(config, connect_timeout=1).__aenter__()

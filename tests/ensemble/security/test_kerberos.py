@@ -1,4 +1,4 @@
-"""Clients log in with a ticket of Kerberos, at a realm of Debian's krb5-kdc on loopback."""
+"""Clients log in with Kerberos tickets, from a realm that Debian's krb5-kdc serves on loopback."""
 
 import importlib.util
 import os
@@ -33,13 +33,13 @@ database_name = {folder}/principal
 key_stash_file = {folder}/stash
 }}
 """
-"""Of who logs in, and of the KDC."""
+"""A krb5.conf that serves both the clients and the KDC."""
 SERVICE = "zookeeper/localhost"
 
 
 @pytest.fixture(scope="module")
 def realm(tmp_path_factory):
-    """The folder of a realm with a service and a user, each with a keytab; its KDC runs."""
+    """Run a KDC, and yield its folder, which has keytabs for the service and the user bob."""
     folder = tmp_path_factory.mktemp("realm")
     (port,) = reserve_ports(1)
     config = folder / "krb5.conf"
@@ -69,7 +69,7 @@ def tell(*command, check=True):
 
 @pytest.fixture(scope="module")
 def hosts(realm):
-    """A replica that has the keys of the service."""
+    """The address of a running replica that has the Kerberos service's keytab."""
     with CoordEnsemble(realm / "coord", 1, sasl_keytab=f"{realm}/service.keytab") as ensemble:
         yield f"localhost:{ensemble.client_ports[1]}"
 

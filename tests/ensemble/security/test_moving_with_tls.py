@@ -1,4 +1,7 @@
-"""Three servers with only TLS ports, whose certificates name their hosts only in the CN."""
+"""The manual's move from ZooKeeper to coord, for three servers that have only TLS ports.
+
+Their certificates name the hosts only in the CN.
+"""
 
 import re
 import shutil
@@ -87,7 +90,10 @@ def java(arguments):
 
 
 def make_certificates(folder):
-    """The impostor's certificate is a client's, whose common name is a server's host."""
+    """Create the certificates of the servers and clients with the manual's openssl commands.
+
+    The client "impostor" gets a certificate whose common name is a server's host name.
+    """
     shop = block("access", "openssl-client")
     impostor = shop.replace("CN=shop", "CN=zoo3").replace("shop", "impostor")
     clients = shop + shop.replace("shop", "client") + impostor
@@ -99,7 +105,7 @@ def make_certificates(folder):
 
 @pytest.fixture
 def hosts(tmp_path):
-    """Hosts on which ZooKeeper is configured."""
+    """Network namespaces as hosts, with ZooKeeper's configuration and certificates in place."""
     with network(tmp_path) as hosts:
         make_certificates(tmp_path)
         etc = tmp_path / "etc"

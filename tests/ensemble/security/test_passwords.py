@@ -1,4 +1,7 @@
-"""Passwords open what they opened at a ZooKeeper with another digestAlg; a lost one is replaced."""
+"""Digest passwords keep working after a move from a ZooKeeper with another `digestAlg`.
+
+The last test replaces a forgotten super user's password.
+"""
 
 import json
 import signal
@@ -25,7 +28,10 @@ SHA3 = (
     f"{PROVIDER}.superDigest={digest_id(SUPER.encode(), 'SHA3-256')}",
 )
 LONG_QUIET = "from coord.migration import switch; switch.QUIET_S = 2.0"
-"""On a busy machine a writer pauses for longer than the usual 0.2 s."""
+"""Set-up code that makes `coord migrate` wait 2 s for ZooKeeper to be free of writes.
+
+On a busy machine, an active writer can pause for longer than the usual 0.2 s.
+"""
 MINE = [make_acl("auth", "", all=True)]
 
 
@@ -60,7 +66,10 @@ def old(tmp_path_factory):
 
 
 def restored(old, folder, *options, **settings):
-    """Return an ensemble that is ready to start, and the warnings of import and of restore."""
+    """Import ZooKeeper's data and restore it; return the unstarted ensemble and the warnings.
+
+    The warnings are the standard error of `coord import`, then that of `coord restore`.
+    """
     new, backup = CoordEnsemble(folder / "new", 1, **settings), str(folder / "backup")
     imported = coord_here("import", str(old.folder / "1" / "data"), backup, *options)
     done = coord_here("restore", backup, str(folder / "new" / "1" / "coord.toml"))
@@ -152,7 +161,8 @@ def test_a_migration_finds_the_algorithm_and_names_clients_that_bypass_it(
         assert ask("still work with ZooKeeper").endswith(him)
         bob.create("/late")
         assert "it changed /late after the switch" in ask("still writes")
-        bob.delete("/parent", recursive=True)  # the parent might have been a container
+        # The parent is not reported: it might have been a container.
+        bob.delete("/parent", recursive=True)
         late = ask("still writes")
         assert "it changed /parent/child after the switch" in late
         assert late.endswith(him)

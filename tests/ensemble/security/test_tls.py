@@ -46,7 +46,7 @@ def alice(secure):
 
 
 def is_refused(port, context):
-    """Whether a connection over TLS ends without a word."""
+    """Return whether the server at `port` closes a TLS connection without sending any data."""
     plain = socket.create_connection((PEER_HOST.strip("[]"), port), timeout=60)
     try:
         with context.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
@@ -66,7 +66,8 @@ def test_status_speaks_tls_as_the_client_is_told(secure, alice, monkeypatch):
     told = coord_here("status", "--hosts", hosts)
     assert told.returncode == 0, told.stdout
     assert "no TLS connection" in coord_here("status", "--hosts", secure.hosts).stdout
-    same = ("3", secure.peer(3), secure.hosts_of([3]))  # the plain entrance: it is there, too
+    # The replica also listens at this plain port.
+    same = ("3", secure.peer(3), secure.hosts_of([3]))
     refused = coord_here("member", "move", *same, "--hosts", hosts)
     assert "the ensemble has no super user" in refused.stderr
     nobody = client.connect(hosts, tls=client.Tls(secure.authority.path), connect_timeout=5)
@@ -108,7 +109,10 @@ def test_kazoo_works_over_tls_with_the_identity_of_its_certificate(secure, alice
 
 
 def test_kazoo_gets_all_pipelined_replies_without_a_ping(secure, alice):
-    """Its first ping is due after 20 s, and would uncover a reply that it has overlooked."""
+    """The replies must arrive within 10 s, before kazoo's first ping at 20 s.
+
+    The ping's reply would make kazoo read a TLS record that it had overlooked, and hide the bug.
+    """
     with secure.kazoo(alice, 1) as zk:
         with secure.paused(1):  # so that the replica answers many requests in one round
             results = [zk.exists_async("/") for _ in range(200)]
@@ -131,7 +135,7 @@ def test_a_replica_answers_after_a_key_update(secure, alice):
     command = ["openssl", "s_client", "-connect", f"127.0.0.1:{secure.spare_ports[1]}", *options]
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     with subprocess.Popen(["timeout", f"{PATIENCE_S}", *command], bufsize=0, **pipes) as process:
-        process.stdin.write(b"K\n")  # updates its key, and asks the replica to do the same
+        process.stdin.write(b"K\n")  # updates openssl's key, and asks the replica to do the same
         assert b"KEYUPDATE\n" in iter(process.stderr.readline, b"")
         process.stdin.write(b"isro")
         assert process.stdout.read() == b"rw"

@@ -1,4 +1,4 @@
-"""A server with a zoo.cfg lets in nobody whom ZooKeeper keeps out, and its advice works."""
+"""coord with a zoo.cfg admits no client that ZooKeeper refuses, and its errors' advice works."""
 
 import base64
 import http.client
@@ -32,7 +32,7 @@ DEMAND = "SERVER_JVMFLAGS=-Dzookeeper.sessionRequireClientSASLAuth=true"
 
 
 class Host:
-    """A folder with a zoo.cfg."""
+    """A folder with a zoo.cfg and reserved ports, from which coord or ZooKeeper can be started."""
 
     def __init__(self, folder):
         self.folder = folder
@@ -174,7 +174,7 @@ def test_with_a_flag_that_demands_a_login_only_a_folder_that_has_served_starts(h
     with host.serving() as process:
         wait_for(lambda: "demands a login" in process.output, "the log warns")
         assert "demands a login" in run_coord("status", "--hosts", host.hosts).stdout
-    (host.folder / "data/log/ahead").unlink(missing_ok=True)  # the first release has none
+    (host.folder / "data/log/ahead").unlink(missing_ok=True)  # the first release has no such file
     assert run_coord("serve", "--check", str(host.file)).returncode == 0
 
     shutil.rmtree(host.folder / "data")

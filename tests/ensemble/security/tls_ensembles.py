@@ -1,4 +1,4 @@
-"""Real replicas, of this version or of a release, with a plain port and one for TLS."""
+"""Real replicas, of this version or an earlier release, with a plain and a TLS client port."""
 
 from pathlib import Path
 
@@ -9,12 +9,12 @@ from tests.support.servers import CLIENTS_AT, PEER_HOST, CoordEnsemble, kazoo
 
 
 class TlsEnsemble(CoordEnsemble):
-    """Each replica has a plain entrance for clients, and one for TLS at its spare port."""
+    """Each replica has a plain client port, and a TLS one (`spare_ports`). Peers use TLS too."""
 
     def __init__(self, folder, **settings):
         self.authority = Authority(folder)
         self.identities: dict[int, tuple[Path, Path, Path]] = {}
-        """By replica: its certificate, the key, and the authority that it trusts."""
+        """Maps a replica's id to its certificate, its key, and the authority that it trusts."""
         super().__init__(folder, **settings)
 
     def settings(self, replica):
@@ -49,10 +49,10 @@ class TlsEnsemble(CoordEnsemble):
         return int(self.metrics(replica)["zk_uptime"])
 
     def lines(self, replica, text):
-        """The lines of its log with this text; waits for the first."""
+        """Return the lines of a replica's log that contain `text`, once there is at least one."""
         process = self.processes[replica]
         return wait_for(lambda: [it for it in process.output.splitlines() if text in it], text)
 
 
 class OldTlsEnsemble(TlsEnsemble, OldEnsemble):
-    """Such replicas of a release; `upgrade` lets one run the present code."""
+    """A `TlsEnsemble` of an earlier release. `upgrade` moves a replica to the current code."""
