@@ -56,7 +56,7 @@ def parse() -> argparse.Namespace:
 
 
 def check_alone(base: Path, options: argparse.Namespace) -> str:
-    """Run the check in an emptied folder, unless another run still uses that folder."""
+    """Run the chosen system's check in an emptied folder, unless another run is using it."""
     work = base / (f"run-{options.name}" if options.name else "run")
     with open(f"{work}.lock", "w") as lock:
         try:

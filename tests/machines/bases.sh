@@ -1,4 +1,4 @@
-# Makes, in the current folder, the part of a system that does not depend on coord.
+# Builds, in the current folder, the part of a test system that does not depend on coord.
 # usage: bash bases.sh guest|image|cluster|wine
 set -euo pipefail
 

@@ -1,4 +1,4 @@
-# The steps that run in the guest. manual/ has the manual's commands.
+# The steps that run inside the virtual machine. manual/ has the install guide's commands.
 address=10.0.2.15
 
 unit_has() { says "^$3$" systemctl show --value --property "$2" "$1"; }
@@ -99,7 +99,7 @@ logged_once() {
     says '^1 ' wc -l lines
 }
 
-# reported PATTERN: the log and the status say it, but the replica still counts as well.
+# reported PATTERN: the log (once) and `coord status` show the warning, and the replica stays ready.
 reported() {
     eventually says "$1" coord status --strict
     logged_once "$1"
@@ -121,7 +121,8 @@ starved() {
     eventually gauge_is coord_starved 0
 }
 
-# Another program fills the replica's volume for a minute. The unit alone must bring it back.
+# Another program fills the replica's volume for a minute. The systemd unit must bring the replica
+# back without help.
 full_disk() {
     as_team
     /opt/coord/bin/python guest_load.py writes >acknowledged 2>writer.log &
@@ -149,7 +150,8 @@ cached_percent() { echo $((100 * $(fincore -bno RES "$(tree_file)") / $(stat -c 
 is_cached() { (($(cached_percent) >= 99)); }
 read_mib() { awk '/^read_bytes/ { print int($2 / 2^20) }' "/proc/$(<$cgroup/cgroup.procs)/io"; }
 
-# For the time of two passes, the replica reads little more than its own evicted code.
+# The evicted tree stays out of the page cache: in 70 s, enough for two attempts to read it back,
+# the replica reads little more than its own evicted code.
 stays_evicted() {
     local before=$(read_mib) cached=$(cached_percent)
     sleep 70
@@ -157,7 +159,8 @@ stays_evicted() {
     (($(read_mib) - before < 40 && cached < 75 && $(cached_percent) < cached + 10))
 }
 
-# The kernel reports a failure because it finds less to reclaim than this.
+# Evicts the replica's page cache. The kernel reports a failure, because it finds less than 1 GB to
+# reclaim.
 evict() {
     echo 1G 2>/dev/null >$cgroup/memory.reclaim || true
     (($(cached_percent) < 50))

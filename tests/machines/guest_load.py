@@ -1,4 +1,4 @@
-"""Runs in the guest, and gives its replica work: its argument names one of the functions."""
+"""A load for the replica in the virtual machine. The argument is `locks`, `tree` or `writes`."""
 
 import sys
 from contextlib import suppress
@@ -8,7 +8,7 @@ import trio
 from coord import client
 
 PATIENCE_S = 40
-"""An emulated guest on a busy host stands still for seconds."""
+"""The session and connect timeout. An emulated guest on a busy host stalls for seconds."""
 
 
 async def take_locks(zk: client.Client, path: str) -> None:
@@ -24,7 +24,7 @@ async def locks(zk: client.Client) -> None:
 
 
 async def tree(zk: client.Client) -> None:
-    """Store 150 MB more, in two new folders."""
+    """Add 150 MB to the tree, below two new parent znodes, whose paths are printed."""
     for _ in range(2):
         folder = await zk.create("/shop/part-", sequence=True)
         print(folder)

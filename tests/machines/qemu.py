@@ -1,4 +1,4 @@
-"""Boots the guest. It reaches no network; some of its ports are forwarded from loopback."""
+"""Boots the QEMU guest, which has no network but for some ports forwarded from loopback."""
 
 import subprocess
 from collections.abc import Iterator, Sequence

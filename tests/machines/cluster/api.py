@@ -1,4 +1,4 @@
-"""A client of the cluster's apiserver."""
+"""A client of the Kubernetes API server of the test cluster."""
 
 import json
 import ssl
@@ -10,7 +10,7 @@ from http.client import HTTPException, HTTPResponse
 from pathlib import Path
 
 ADDRESS = "10.9.0.1"
-"""Of the control plane, the DNS server and the stand-in."""
+"""The address of the control plane, the DNS server and the stand-in for the kubelets."""
 SERVER = f"https://{ADDRESS}:6443"
 CERTIFICATE, KEY = "cluster.crt", "cluster.key"
 WATCH_S = 600
@@ -30,7 +30,7 @@ class Api:
         self._tls.load_cert_chain(work / CERTIFICATE, work / KEY)
 
     def open(self, method: str, path: str, body: dict | None = None) -> HTTPResponse:
-        """A path without a leading slash is below /api/v1."""
+        """Send a request and return the response. A relative path is taken below /api/v1."""
         url = SERVER + (path if path.startswith("/") else f"/api/v1/{path}")
         kind = "strategic-merge-patch+json" if method == "PATCH" else "json"
         data = None if body is None else json.dumps(body).encode()
@@ -44,13 +44,13 @@ class Api:
 
 
 class Mirror:
-    """The current objects of one kind, by namespace and name. A watch keeps them current."""
+    """A local copy of all Kubernetes objects of one kind, which a watch keeps up to date."""
 
     def __init__(self, api: Api, path: str) -> None:
         self._api, self._path = api, path
         self._items: dict[tuple[str, str], dict] = {}
         self.listeners: list[Callable[[], object]] = []
-        """They are called after each change."""
+        """Functions that are called after each change of the mirrored objects."""
 
     def get(self, namespace: str, name: str) -> dict | None:
         return self._items.get((namespace, name))

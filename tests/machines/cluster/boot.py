@@ -1,4 +1,4 @@
-"""Process 1 of the cluster's namespaces. Its end is the end of all that it has started.
+"""Boots the test cluster as process 1 of its namespaces. When it exits, the cluster ends.
 
 usage, by launch.py: python -m tests.machines.cluster.boot WORK (--keep | SCENARIO [STEP...])
 """

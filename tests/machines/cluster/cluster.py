@@ -1,4 +1,4 @@
-"""What a scenario can do with the running cluster."""
+"""The interface of a scenario to the running test cluster: shell scripts, API calls, faults."""
 
 import os
 import signal
@@ -16,7 +16,7 @@ from tests.machines.cluster.standin import network
 
 NODES = ("node1", "node2", "node3", "node4", "node5")
 CLIENTS_NODE = "clients"
-"""One more node. Its taint of this name keeps all pods away but the holders of locks."""
+"""An extra node, with a taint of the same name, so that only the lock holders' pods run there."""
 
 
 class Result(NamedTuple):
@@ -29,7 +29,7 @@ class Cluster:
     def __init__(self, work: Path) -> None:
         self.work = work
         self.home = work / "home"
-        """Where scripts run, unless they are given another folder."""
+        """The default working directory of scripts."""
 
     def sh(self, script: str, *, cwd: Path | None = None, timeout: float = 300) -> Result:
         """Run a script in bash, up to its first failing command. Raise if it takes too long."""
@@ -74,7 +74,7 @@ class Cluster:
         return Api(self.work).call(method, path, body)
 
     def tag(self, image: str, name: str) -> None:
-        """Offer the image `checkout` or `released` under a name, as a push to a registry does."""
+        """Make the image `checkout` or `released` available as `name`, like a registry push."""
         images.tag(self.work, image, name)
 
     @contextmanager

@@ -29,7 +29,7 @@ ADMISSION = {
     "kind": "AdmissionConfiguration",
     "plugins": [{"name": "PodSecurity", "configuration": POD_SECURITY}],
 }
-# The times are kubeadm's. Nothing is forwarded, so other names do not exist.
+# CoreDNS's configuration, with kubeadm's TTLs. Nothing is forwarded, so other names do not exist.
 COREFILE = f"""
 cluster.local in-addr.arpa {{
     bind {ADDRESS}
@@ -64,7 +64,7 @@ APISERVER = (
     "--kubelet-preferred-address-types=InternalIP",
     "--authorization-mode=RBAC",
     "--admission-control-config-file=admission.json",
-    # conda-forge's etcd 3.4 is too old for the cache's requests of progress.
+    # conda-forge's etcd 3.4 is too old for the watch cache's progress requests.
     "--watch-cache=false",
     # The WebSocket of `kubectl exec` then reaches the stand-in as it is, and not as SPDY.
     "--feature-gates=TranslateStreamCloseWebsocketRequests=false",
@@ -89,7 +89,7 @@ def start_control_plane(cluster: Cluster) -> None:
     start(work, "apiserver", "kube-apiserver", *APISERVER)
     cluster.eventually("kubectl get --raw /readyz")
     keys = (f"--root-ca-file={CERTIFICATE}", f"--service-account-private-key-file={KEY}")
-    plugins = "--flex-volume-plugin-dir=/run/flex"  # or it makes a folder in /usr/libexec
+    plugins = "--flex-volume-plugin-dir=/run/flex"  # else it creates a folder in /usr/libexec
     start(work, "controllers", "kube-controller-manager", *CONTROLLER, *keys, plugins)
     start(work, "scheduler", "kube-scheduler", *CONTROLLER)
     start(work, "coredns", "coredns", "-conf", "Corefile")

@@ -1,4 +1,7 @@
-"""Drains and silent nodes, under replicas and gateways, while clients hold locks."""
+"""Drains and silences the Kubernetes nodes of replicas and gateways, while clients hold locks.
+
+All packets from and to the pods of a silent node are dropped.
+"""
 
 import json
 import socket
@@ -11,14 +14,20 @@ from tests.machines.cluster.standin.probes import http_get
 
 CLIENT_PORT = 2181
 SILENCE_S = 11
-"""Longer than a session's default timeout, and too short for Kubernetes to notice."""
+"""How long a node's packets are dropped.
+
+That is longer than the default session timeout, and too short for Kubernetes to notice.
+"""
 RECOVERY_S = 15
-"""For a returned replica to link up with both others. Until then a silence is a second failure."""
+"""The time that a replica gets to reconnect to both others after its node was cut off.
+
+If the next node were cut off earlier, two replicas would be out at once.
+"""
 ESTABLISHED = "01"
 
 
 def drains(cluster: Cluster, namespace: str, access: Access, rounds: int = 10) -> str:
-    """In each round, drain the nodes of all replicas in turn, as fast as the budget allows."""
+    """In each round, drain all replicas' nodes in turn, as fast as the disruption budget allows."""
     replicas = Replicas(cluster, namespace)
     with holders_in(cluster, namespace, access) as holders:
         for number in range(1, rounds + 1):
@@ -59,7 +68,7 @@ def _drain_at_once(cluster: Cluster, nodes: set[str]) -> str:
 
 
 def silent_nodes(cluster: Cluster, namespace: str, access: Access, rounds: int = 5) -> str:
-    """In each round, silence the node of a replica to which holders are connected."""
+    """In each round, drop all packets of a node whose replica has lock holders connected."""
     replicas = Replicas(cluster, namespace)
     leaders = connections = 0
     with holders_in(cluster, namespace, access) as holders:
@@ -100,14 +109,14 @@ class Replicas:
         raise AssertionError(f"the replicas in {self._namespace} are not ready after 5 minutes")
 
     def drain(self, node: str) -> None:
-        """Other pods stay, so that the round does not wait for them."""
+        """Evict only the replica from a node, so that the drain does not wait for other pods."""
         self._cluster.run(f"""
             trap 'kubectl uncordon {node}' EXIT
             kubectl drain {node} --delete-emptydir-data --pod-selector {self._selector} --timeout 4m
         """)
 
     def connections(self, pod: dict, source: str) -> int:
-        """Count a replica's open connections from clients at an address, as its kernel does."""
+        """Count a replica's open client connections from `source`, in the pod's /proc/net/tcp."""
         table = self._cluster.run(
             f"kubectl exec --namespace {self._namespace} {pod['metadata']['name']}"
             " -- cat /proc/net/tcp /proc/net/tcp6"
@@ -121,7 +130,11 @@ class Replicas:
 
 
 def _victim(replicas: Replicas, holders: Holders, *, prefers_leader: bool) -> tuple[dict, int]:
-    """Choose a replica in the preferred role, if one has holders at the advised address."""
+    """Choose a replica to cut off; return its pod and the number of its holders' connections.
+
+    Only holders that use the manual's advised address count, and the replica must have one.
+    `prefers_leader` decides between the leader and the followers.
+    """
     counted = [(x, replicas.connections(x, holders.addresses[ADVISED])) for x in replicas.ready()]
     used = [(pod, count) for pod, count in counted if count]
     assert used, "no replica has a connection from the holders at the advised address"

@@ -1,4 +1,4 @@
-"""Pods that hold locks while a scenario causes faults. Each kind of address has its own pod."""
+"""Pods that hold locks while a scenario causes faults: one pod for each way to reach coord."""
 
 import json
 import time
@@ -28,20 +28,20 @@ RESTRICTED = {
 
 @attrs.frozen
 class Access:
-    """How the holders reach an ensemble."""
+    """The addresses and credentials with which the lock-holding pods reach an ensemble."""
 
     advised: str
-    """The hosts that the manual advises. A loss there fails the scenario."""
+    """The hosts string that the manual advises. A lock lost through it fails the scenario."""
     others: dict[str, str] = attrs.Factory(dict)
-    """Further hosts, by a word for their kind. Losses there are only counted."""
+    """Further hosts strings, each by a short name. Locks lost through them are only counted."""
     authority: tuple[str, str] | None = None
     """For TLS: a Secret in the ensemble's namespace, and its key with the CA's certificate."""
     login: str | None = None
-    """As in COORD_AUTH."""
+    """The holders' login, in the format of COORD_AUTH."""
     path: str = "/held"
     """The locks are below this znode."""
     gateway: str | None = None
-    """The URL for holders over HTTP. A loss there fails the scenario too."""
+    """The gateway's URL, for holders that use HTTP. A lock lost through it fails the scenario."""
     gateway_authority: str | None = None
     """For HTTPS: the text of the CA's certificate."""
 
@@ -49,16 +49,19 @@ class Access:
 class Holders:
     def __init__(self, addresses: dict[str, str]) -> None:
         self.addresses = addresses
-        """Of the pods, by the kind of their hosts."""
+        """The IP address of each holders' pod, by its way to reach coord, such as "advised"."""
         self._first = self._last = self._confirmed()
 
     def settle(self) -> dict[str, int]:
-        """Wait until the servers confirm every hold. Return the new losses of each kind."""
+        """Wait until every holder has its lock; return each pod's losses since the last call."""
         before, self._last = self._last, self._confirmed()
         return {kind: _losses(self._last[kind]) - _losses(before[kind]) for kind in before}
 
     def judge(self) -> str:
-        """Fail unless each holder at the advised address or a gateway still has its first token."""
+        """Assert that no lock was lost through the advised address or a gateway.
+
+        Return a summary of the losses of all holders.
+        """
         self.settle()
         counts = ", ".join(
             f"{len(states)} holders ({kind}) lost {_losses(states)} locks"
@@ -83,7 +86,7 @@ class Holders:
 
 @contextmanager
 def holders_in(cluster: Cluster, namespace: str, access: Access) -> Iterator[Holders]:
-    """Begin the block once every holder has its lock."""
+    """Start the lock-holding pods, and enter the block once every holder has its lock."""
     hosts = {ADVISED: access.advised, **access.others}
     if access.gateway:
         hosts[HTTP] = access.gateway

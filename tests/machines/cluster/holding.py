@@ -47,7 +47,10 @@ class Holder:
                 time.sleep(0.2)
 
     def state(self) -> dict:
-        """The token is None unless the servers have just accepted a write that the hold guards."""
+        """Return this holder's fencing token and its past losses of the lock.
+
+        The token is None unless the servers have just accepted a write that the lock guards.
+        """
         token = None
         if held := self._held:
             with suppress(client.ZooKeeperError, client.LockLost):
@@ -60,7 +63,7 @@ class Holder:
 
 
 class HttpHolder:
-    """Has the times of "Holding a lock safely" in docs/reference/http.md."""
+    """Holds a lock over HTTP, with the timing of "Holding a lock safely" in the HTTP reference."""
 
     def __init__(self, path: str) -> None:
         self._path, self._id = path, uuid.uuid4().hex

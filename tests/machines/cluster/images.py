@@ -1,4 +1,4 @@
-"""Builds the cluster's images, and keeps the names under which pods find them."""
+"""Builds the test cluster's container images, and maps image names to them."""
 
 import fcntl
 import json
@@ -11,9 +11,9 @@ from tests.machines.steps import ALONE, emptied, run
 from tests.support.pages import ROOT
 
 RELEASE = "1d699245"
-"""The commit of version 0.9, over which a scenario applies today's manifests."""
+"""The commit of version 0.9, which a scenario upgrades by applying the current manifests."""
 NOT_INSTALLED = ("docs", "tests", "benchmarks")
-"""The build does not see these folders, so a change in them leaves its cached layers valid."""
+"""Folders that the image build ignores, so that changes in them keep its cached layers valid."""
 UNPACK = """
 container=$(buildah from --pull-never "$1")
 cp --archive "$(buildah mount "$container")" "$2/root"
@@ -23,7 +23,7 @@ buildah rm --all
 
 
 def build_images(base: Path, work: Path) -> None:
-    """Put the images `checkout` and `released` into `work`, as coord:latest and coord:released."""
+    """Build the images `checkout` and `released`, and tag them coord:latest and coord:released."""
     folder = emptied(work / "build")
     released = emptied(folder / "released")
     run("git", "archive", "--output", folder / "released.tar", RELEASE, cwd=ROOT)

@@ -1,6 +1,7 @@
-"""Types the commands of docs/operating/kubernetes.md, and checks what the page promises.
+"""Runs the commands of docs/operating/kubernetes.md, and checks what that page promises.
 
-The steps build on each other. Those of the open ensemble come first, and leave a backup of it.
+The steps build on each other. The first ones use an open ensemble, without TLS or users, and leave
+a backup of it for the last step.
 """
 
 import re
@@ -36,7 +37,7 @@ def typed(cluster: Cluster, *names: str, **placeholders: str) -> str:
 
 
 def inline(start: str) -> str:
-    """Return the code in the page's text that begins like this."""
+    """Return the inline code span of the Kubernetes page that begins with `start`."""
     (code,) = re.findall(rf"`({re.escape(start)}[^`]*)`", PAGE)
     return code
 
@@ -76,7 +77,7 @@ def secure_with_http(cluster: Cluster) -> Access:
 
 
 def expect_health(cluster: Cluster, namespace: str, prometheus: Prometheus) -> None:
-    """Each pod is scraped once, under its name, and no alert fires or is pending."""
+    """Check that Prometheus scrapes each pod once, under its name, and that no alert is active."""
     for job in ("coord", "coord-http"):
         pods = cluster.api("GET", f"namespaces/{namespace}/pods?labelSelector=app={job}")["items"]
         names = [x["metadata"]["name"] for x in pods if "deletionTimestamp" not in x["metadata"]]
@@ -93,7 +94,7 @@ def trial(cluster: Cluster) -> None:
 
 
 def over_a_release(cluster: Cluster) -> str:
-    """The open manifest replaces that of the last release, while clients hold locks."""
+    """Upgrade version 0.9 by applying the current open manifest, while clients hold locks."""
     apply = "sed s/coord:latest/{}/ | kubectl -n old apply -f -"
     done = "kubectl -n old rollout status statefulset/coord"
     shell = "kubectl -n old exec coord-0 -- env COORD_HOSTS=coord coord"
@@ -124,7 +125,7 @@ def open_gateway_drains(cluster: Cluster) -> str:
 
 
 def leave_open(cluster: Cluster) -> None:
-    """Prometheus finds the open ensemble healthy, and then notices that its pods are gone."""
+    """Stop the open ensemble as the page says, and check Prometheus's view before and after."""
     with prometheus_for(cluster, "old", is_secure=False) as prometheus:
         expect_health(cluster, "old", prometheus)
         typed(cluster, "leave-open", OLD="old")
@@ -144,7 +145,7 @@ def install(cluster: Cluster) -> None:
 
 
 def connect(cluster: Cluster) -> None:
-    """A program in another namespace has only what the page gives it."""
+    """Check that a pod in another namespace can use coord with only what the page gives it."""
     container = {
         "name": "program",
         "image": "coord:latest",
@@ -176,7 +177,7 @@ def connect(cluster: Cluster) -> None:
 
 
 def monitor(cluster: Cluster) -> None:
-    """The first backup gets its rehearsal without anybody's help."""
+    """Check that Prometheus sees a healthy ensemble, whose first backup is rehearsed unasked."""
     with prometheus_for(cluster, "coord", is_secure=True) as prometheus:
         prometheus.expect("max by (job) (coord_backup_rehearsed_seconds) > 0", "job", ["coord"])
         expect_health(cluster, "coord", prometheus)
@@ -200,9 +201,10 @@ def renew(cluster: Cluster) -> None:
 
 
 def foreign_issuer(cluster: Cluster) -> None:
-    """Secrets as cert-manager makes them: a key alone in its file, and only the advised names.
+    """Replace the TLS Secrets with ones as cert-manager makes them. Later steps use those.
 
-    All later steps run with these.
+    Each key is alone in its file, and each certificate has only the names that `coord init`
+    advises.
     """
     advice = (cluster.home / "coord-ensemble/kustomization.yaml").read_text()
     spec = yaml.safe_load("\n".join(re.findall(r"#   (.*)", advice)))
@@ -245,7 +247,7 @@ def silences(cluster: Cluster) -> str:
 
 
 def grow_and_shrink(cluster: Cluster) -> None:
-    """Twice, because the second time uses the ids of removed members."""
+    """Grow to five replicas and shrink to three, twice: the second time reuses removed ids."""
     rounds = (("grow", "components: [five]", 5), ("shrink", "components: []", 3))
     for name, line, count in rounds * 2:
         edit_kustomization(cluster, r"components: \[.*?\]", inline(line))
@@ -285,7 +287,10 @@ def still_has(cluster: Cluster, path: str, value: str, earlier_token: int) -> st
 
 
 def lose_volumes(cluster: Cluster, *numbers: int) -> None:
-    """All pods go at once. Otherwise the first would vote again before the next is lost."""
+    """Delete these replicas' volumes and pods at once, and wait until the new pods run.
+
+    One by one, the first replica would vote again before the next is lost.
+    """
     each = [example(PAGE, "empty-volume").replace("POD", f"coord-{n}").strip() for n in numbers]
     cluster.run("".join(f"({command}) &\n" for command in each) + "wait")
     pods = " ".join(f"coord-{n}" for n in numbers)
@@ -315,7 +320,11 @@ def two_lost_volumes(cluster: Cluster) -> str:
 
 
 def false_alarm(cluster: Cluster) -> None:
-    """Old pods meet a later ensemble. They stay stopped without it, until a person decides."""
+    """Check that replicas stay quarantined after a mistaken rescue, until an operator lifts that.
+
+    Two old replicas meet the rescued ensemble. They must stay stopped even when that ensemble is
+    gone.
+    """
     careless = "sed '/^    require_no_claim_but/d' kubernetes/recover.sh >careless.sh"
     typed(cluster, "stop")
     cluster.run(f"""
@@ -334,7 +343,7 @@ def false_alarm(cluster: Cluster) -> None:
 
 
 def move_in(cluster: Cluster) -> str:
-    """The backup of the open ensemble becomes a closed one."""
+    """Restore the open ensemble's backup into the secure one, and check that access is closed."""
     before = next_token(cluster)
     typed(cluster, "stop", "restore-file", "await-voters")
     stranger = cluster.sh("kubectl exec coord-0 -- env COORD_AUTH= coord shell -- get /shop/kept")

@@ -16,7 +16,10 @@ from tests.support.pages import DEPLOYMENT
 
 KUBECTL = "kubectl --namespace monitoring"
 FILES = "/var/run/secrets/kubernetes.io/serviceaccount"
-"""The stand-in gives a pod no token, so one Secret brings it here with all other files."""
+"""The service account's folder in the Prometheus pod.
+
+The stand-in for the kubelet mounts no token, so one Secret puts the token and all other files here.
+"""
 
 
 class Prometheus:
@@ -44,7 +47,7 @@ class Prometheus:
 
 @contextmanager
 def prometheus_for(cluster: Cluster, namespace: str, *, is_secure: bool) -> Iterator[Prometheus]:
-    """Prometheus gets only the rights and the files that its configuration asks for."""
+    """Run Prometheus for a namespace, with only the rights and files that it needs."""
     configuration = _configuration(namespace, is_secure=is_secure)
     (cluster.home / "prometheus.yaml").write_text(yaml.safe_dump(configuration))
     files = ["prometheus.yaml", f"{DEPLOYMENT}/alerts.yaml", f"ca.crt={cluster.work / CERTIFICATE}"]
@@ -66,7 +69,7 @@ def prometheus_for(cluster: Cluster, namespace: str, *, is_secure: bool) -> Iter
 
 
 def _configuration(namespace: str, *, is_secure: bool) -> dict:
-    """Edit the shipped file as its comments say."""
+    """Return the shipped prometheus.yaml, adapted to `namespace` as its comments advise."""
     text = (DEPLOYMENT / "kubernetes/prometheus.yaml").read_text()
     text = text.replace("[coord]", f"[{namespace}]").replace(".coord.svc", f".{namespace}.svc")
     configuration = yaml.safe_load(text)

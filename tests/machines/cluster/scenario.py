@@ -1,7 +1,7 @@
-"""Plays a scenario: a module of this package with a dict STEPS of functions by their names.
+"""Runs a scenario: a module of this package whose dict STEPS maps names to functions.
 
-Each step takes the `Cluster`, and may return a few words on what it has shown.
-In a cluster that `--keep` holds up, from the checkout:
+Each step takes the `Cluster`, and may return a few words on what it has shown. To run steps in a
+cluster that was started with `--keep`, from the checkout:
 
     WORK/enter python -m tests.machines.cluster.scenario SCENARIO [STEP...]
 """

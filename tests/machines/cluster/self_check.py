@@ -1,4 +1,7 @@
-"""Shows that the stand-in does what the other scenario relies on. Run it after changing it."""
+"""Tests `standin`, the substitute for the kubelet and the network that page.py relies on.
+
+Run this scenario after changing `standin`.
+"""
 
 import json
 import os
@@ -22,7 +25,7 @@ REFUSED, TIMED_OUT = 7, 28
 
 @contextmanager
 def namespace(cluster: Cluster, name: str) -> Iterator[None]:
-    """Work in a new namespace. A failure leaves it there, to be looked at."""
+    """Run the block in a new Kubernetes namespace, which is kept for inspection after a failure."""
     cluster.run(
         f"kubectl create namespace {name}; kubectl config set-context test --namespace {name}"
     )
@@ -192,7 +195,10 @@ def services(cluster: Cluster) -> None:
 
 
 def silence(cluster: Cluster) -> None:
-    """A connect that the Service has sent to a silent pod stays there, also when it is repeated."""
+    """Check that a connection which a Service routes to an unreachable pod hangs.
+
+    Its retransmitted SYNs must go to the same pod, as they do behind kube-proxy.
+    """
     with namespace(cluster, "silence"):
         create(cluster, "Service", "web", {"selector": {"web": "yes"}, "ports": [{"port": 8000}]})
         for name, node in zip(("user", "alive", "dead"), NODES, strict=False):

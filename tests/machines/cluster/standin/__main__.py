@@ -1,4 +1,7 @@
-"""usage, by boot.py: python -m tests.machines.cluster.standin WORK"""
+"""Runs the stand-in for the kubelets, kube-proxy, the network plugin and the volume provisioner.
+
+usage, by boot.py: python -m tests.machines.cluster.standin WORK
+"""
 
 import os
 import sys

@@ -19,7 +19,7 @@ class Container:
     def __init__(self, spec: dict, waiting_reason: str) -> None:
         self.spec = spec
         self.process: Process | None = None
-        """The one that runs, or that ran last."""
+        """The container's current process, or the last one if none runs."""
         self.previous_log: Path | None = None
         self.starts = 0
         self.is_unhealthy = False
@@ -34,7 +34,7 @@ class Container:
 
     @property
     def exit_status(self) -> int | None:
-        """None unless the container has ended, and does not wait for a restart."""
+        """The container's exit status, or None if it is running or waiting to start or restart."""
         return self._state.get("terminated", {}).get("exitCode")
 
     def status(self) -> dict:
@@ -75,7 +75,7 @@ class Container:
         self._state = {"terminated": {"exitCode": exit_status, "reason": reason, **times}}
 
     def back_off(self) -> int:
-        """Note that a restart is due. Return the seconds until then."""
+        """Put the container into CrashLoopBackOff, and return the seconds until its restart."""
         if time.monotonic() - self._began > FORGIVEN_AFTER_S:
             self._crashes = 0
         seconds = BACK_OFFS_S[min(self._crashes, len(BACK_OFFS_S) - 1)]

@@ -1,8 +1,9 @@
-"""The network. Each pod is wired to its node, and each node to the hub: the cluster's namespace.
+"""The test cluster's network: each pod is linked to its node, and each node to the hub.
 
-A node sends every packet of its pods to the hub, which applies Services and NetworkPolicies.
-A silent node drops packets only after the hub has tracked them. A repeated SYN therefore goes
-to the same silent pod, as it does behind kube-proxy.
+The hub is the cluster's own network namespace. A node sends every packet of its pods to the hub,
+which applies Services and NetworkPolicies. A *silent* node drops all packets, but only after the
+hub has tracked them. A repeated SYN therefore goes to the same unreachable pod, as it does behind
+kube-proxy.
 """
 
 import subprocess
@@ -12,9 +13,9 @@ from tests.machines.cluster.api import ADDRESS
 
 SERVICES = "10.96.0.0/16"
 SILENT = Path("/run/silent")
-"""Has a file for each silent node."""
+"""A folder with one file for each node whose packets are being dropped."""
 GATEWAY = "169.254.1.1"
-"""Each node has this address towards its pods."""
+"""The default gateway of every pod. Each node has this address on its links to pods."""
 ROUTER = (
     "sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=0"
     " net.ipv4.conf.default.rp_filter=0 net.ipv4.conf.all.send_redirects=0"
@@ -39,7 +40,7 @@ def create_hub() -> None:
 
 
 def pod_address(node_number: int, count: int) -> str:
-    """The address of a node's pod with this count. No address is used twice."""
+    """Return the IP address of the cluster's `count`-th pod, on a node. None is used twice."""
     return f"10.{200 + node_number}.{count // 250}.{count % 250 + 1}"
 
 
@@ -63,7 +64,7 @@ END
 
 
 def add_pod(node: str, name: str, address: str) -> None:
-    """Make the network namespace `name`."""
+    """Create a pod's network namespace `name`, and link it to its node."""
     _sh(f"""
         ip netns add {name}
         ip -netns {node} -batch - <<END
@@ -99,6 +100,9 @@ def is_silent(node: str) -> bool:
 
 
 def replace_rules(table: str, rules: list[str]) -> None:
-    """Replace one of the hub's tables at once. Small kernels lack the NAT of nftables."""
+    """Atomically replace an iptables table.
+
+    Use iptables-legacy: small kernels lack nftables' NAT.
+    """
     text = "\n".join([f"*{table}", *rules, "COMMIT", ""])
     subprocess.run(["iptables-legacy-restore", "--wait"], input=text, text=True, check=True)

@@ -20,7 +20,7 @@ class Nodes:
     def __init__(self, world: World, disks: Disks) -> None:
         self._world, self._disks = world, disks
         self._pods: dict[str, Pod] = {}
-        """By their uid."""
+        """The pods on all nodes, by their uid."""
         self._count = itertools.count()
         for node, number in NUMBERS.items():
             network.add_node(node, number)

@@ -1,4 +1,4 @@
-"""The life of one pod on its node."""
+"""Runs one pod as a kubelet would: its volumes, network, containers and status reports."""
 
 import threading
 import time
@@ -15,7 +15,7 @@ from tests.machines.cluster.standin.world import NotYetError, World, spawn
 
 TICK_S = 0.2
 REFRESH_S = 10
-"""How often mounted ConfigMaps and Secrets follow their objects. A kubelet takes over a minute."""
+"""The seconds between updates of mounted ConfigMaps and Secrets. A kubelet takes over a minute."""
 
 
 class Pod:
@@ -56,7 +56,7 @@ class Pod:
         self._world.write("DELETE", f"namespaces/{self.namespace}/pods/{self.name}", options)
 
     def _retry(self, container: Container, attempt: Callable[[], None]) -> bool:
-        """Repeat an attempt until it succeeds. Return False if the pod is deleted before."""
+        """Repeat `attempt` until it succeeds. Return False if the pod is deleted first."""
         while not self._deleted.is_set():
             try:
                 attempt()
@@ -106,7 +106,7 @@ class Pod:
         container.begin(Process(recipe, self._network, mounts, log), self.node, self._address)
 
     def _attend(self, container: Container) -> int:
-        """Wait for the container's exit status. Stop the container if that is due."""
+        """Return the container's exit status. Stop it first if it is unhealthy or being deleted."""
         refreshed = time.monotonic()
         while (status := container.process.status(TICK_S)) is None:
             if network.is_silent(self.node):

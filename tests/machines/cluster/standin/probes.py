@@ -1,4 +1,4 @@
-"""Probes and hooks."""
+"""Runs the liveness, readiness and startup probes of containers, and their lifecycle hooks."""
 
 import http.client
 import socket
@@ -51,13 +51,13 @@ class Prober:
             was_silent = network.is_silent(self._node)
             passed = self.succeeds(probe, probe["timeoutSeconds"])
             if was_silent or network.is_silent(self._node):
-                continue  # the probe came from the hub, where a kubelet's would be local
+                continue  # a real kubelet's probe is local, and would not be dropped
             last, streak = passed, streak + 1 if passed == last else 1
             if streak >= probe["successThreshold" if passed else "failureThreshold"]:
                 yield passed
 
     def succeeds(self, action: dict, timeout: float) -> bool:
-        """Carry out the action of a probe or a hook."""
+        """Carry out the action of a probe or a lifecycle hook, and return whether it succeeded."""
         try:
             if request := action.get("httpGet"):
                 return 200 <= http_get(self._address, self._container, request, timeout)[0] < 400

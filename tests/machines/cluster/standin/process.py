@@ -1,4 +1,4 @@
-"""A container's process 1, in namespaces of its own and in the files of its image."""
+"""Runs a container's process 1 in new namespaces, with its image as the root file system."""
 
 import ctypes
 import os
@@ -30,7 +30,7 @@ mount -t tmpfs -o mode=755 dev root/dev
 cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/fd /dev/std* root/dev
 mkdir -m 1777 root/dev/shm
 """
-# The standard input is a pipe, through which the container says that it is set up.
+# Standard input is a pipe, on which the container reports that it is set up.
 ANNOUNCE = ("sh", "-c", 'echo >&0; exec "$@" </dev/null', "start")
 
 
@@ -77,7 +77,7 @@ class Process:
         self._process.send_signal(number)
 
     def status(self, wait_s: float = 0) -> int | None:
-        """The exit status, or None if the process still runs after this time."""
+        """Return the exit status, or None if the process still runs after `wait_s` seconds."""
         self._copier.join(wait_s)
         if (status := self._process.poll()) is None and not self._copier.is_alive():
             try:

@@ -1,4 +1,4 @@
-"""Works out how a container runs, from its pod and its image."""
+"""Derives a container's user, environment and command from its pod's spec and its image."""
 
 import re
 from pathlib import Path
@@ -15,7 +15,7 @@ class Recipe(NamedTuple):
     hostname: str
     user: int
     groups: list[int]
-    """The first is the primary group."""
+    """The ids of the container's groups, with the primary group first."""
     directory: str
     environment: dict[str, str]
     command: list[str]
@@ -52,7 +52,7 @@ def recipe_of(world: World, pod: dict, container: dict, address: str) -> Recipe:
 
 
 def _account(root: Path, of_image: str, security: dict) -> tuple[int, int, str]:
-    """Return the user, the group and the home folder."""
+    """Return the uid, the gid and the home folder with which a container runs."""
     user, _, group = (of_image or "0").partition(":")
     if "runAsUser" in security:
         user, group = str(security["runAsUser"]), ""
@@ -89,7 +89,10 @@ def _variables(world: World, pod: dict, container: dict, address: str) -> dict[s
 
 
 def _service_links(world: World, namespace: str) -> dict[str, str]:
-    """The variables that name each Service. Those of `coord` begin with COORD_, like settings."""
+    """Return the variables that Kubernetes sets for each Service of a namespace.
+
+    Those of the Service `coord` begin with COORD_, like coord's own settings.
+    """
     links = {}
     for service in world.services.all():
         host, ports = service["spec"].get("clusterIP", "None"), service["spec"].get("ports")

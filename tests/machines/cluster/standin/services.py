@@ -4,7 +4,7 @@ from tests.machines.cluster.standin.network import SERVICES, replace_rules
 from tests.machines.cluster.standin.world import World
 
 LAG_S = 1
-"""The rules follow a change this much later."""
+"""The delay between a change of a Service or its endpoints and the update of the rules."""
 
 
 def route_services(world: World) -> None:
@@ -28,7 +28,7 @@ def route_services(world: World) -> None:
 
 
 def _targets(world: World, service: dict, port_name: str) -> list[tuple[str, int]]:
-    """The ready endpoints of a port. Without any, those that terminate but still serve."""
+    """Return a Service port's ready endpoints, or else the terminating ones that still serve."""
     endpoints = [
         (endpoint, port["port"])
         for part in world.slices.all()

@@ -51,11 +51,11 @@ class Request(BaseHTTPRequestHandler):
             _execute(container.process, query, self._upgrade())
 
     def do_POST(self) -> None:
-        """kubectl tries again with SPDY after a refusal, and shows only this answer."""
+        """Answer POST like GET: after a refusal kubectl retries by POST, and shows that answer."""
         self.do_GET()
 
     def log_message(self, *_: object) -> None:
-        """Requests stay out of the stand-in's log."""
+        """Keep requests out of the log."""
 
     def _answer(self, status: int, text: str = "") -> None:
         self.send_response(status)

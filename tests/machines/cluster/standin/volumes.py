@@ -47,7 +47,7 @@ class Volumes:
                 self._sources[name] = self._make(volume)
 
     def refresh(self) -> None:
-        """Follow changed ConfigMaps and Secrets. A deleted one leaves its files as they are."""
+        """Update the files of mounted ConfigMaps and Secrets. A deleted one keeps its files."""
         for name in self._written:
             with self._refreshing, suppress(NotYetError):
                 self._project(self._volumes[name])
@@ -99,7 +99,7 @@ class Volumes:
             self._written[volume["name"]] = files
 
     def _files(self, volume: dict) -> Files:
-        """Of a projected volume, only ConfigMaps and Secrets appear. So no pod has a token."""
+        """Return the files of a volume's ConfigMaps and Secrets. Tokens and others are left out."""
         (kind,) = PROJECTED & volume.keys()
         files = {}
         for part in volume[kind]["sources"] if kind == "projected" else [volume]:

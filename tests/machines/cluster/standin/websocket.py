@@ -57,7 +57,7 @@ class Channels:
         return first, (int.from_bytes(masked) ^ int.from_bytes(mask)).to_bytes(size)
 
     def _send_frame(self, opcode: int, payload: bytes) -> None:
-        """The payload is shorter than 64 KiB. It is discarded if the client has left."""
+        """Send one frame, whose payload must be below 64 KiB. Discard it if the client has left."""
         size = (
             bytes([len(payload)]) if len(payload) < 126 else struct.pack("!BH", 126, len(payload))
         )

@@ -1,4 +1,4 @@
-"""What the parts of the stand-in share: Kubernetes' objects, and threads."""
+"""Shared by the kubelet stand-in's modules: copies of Kubernetes' objects, and thread helpers."""
 
 import os
 import threading
@@ -30,7 +30,10 @@ class World:
                 mirror.start()
 
     def write(self, method: str, path: str, body: dict | None = None) -> None:
-        """Change an object, unless it is gone or another has taken its name. Repeat if need be."""
+        """Send a write to the API server, and retry after network errors, 429 and 5xx.
+
+        Give up on other errors, such as when the object is gone or another has taken its name.
+        """
         while True:
             try:
                 self.api.call(method, path, body)
@@ -48,7 +51,7 @@ class NotYetError(Exception):
 
 
 def spawn(work: Callable, *arguments: object) -> threading.Thread:
-    """Start a thread. Its failure ends the stand-in, because half a kubelet would mislead."""
+    """Start a thread whose exception ends this process: a half-working kubelet would mislead."""
 
     def guarded() -> None:
         try:
@@ -63,7 +66,7 @@ def spawn(work: Callable, *arguments: object) -> threading.Thread:
 
 
 def after_changes(mirrors: list[Mirror], act: Callable[[], None], lag_s: float = 0) -> None:
-    """Call `act` in a thread of its own, this long after the objects have changed."""
+    """Call `act` in a background thread, `lag_s` seconds after any of `mirrors` has changed."""
     changed = threading.Event()
 
     def follow() -> None:
