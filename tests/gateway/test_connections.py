@@ -45,7 +45,10 @@ def test_a_request_with_an_http2_upgrade_header_keeps_its_body(http):
 
 @pytest.mark.parametrize("head_bytes", [100, 32 << 10])
 def test_headers_and_a_large_body_that_arrive_in_one_burst_are_accepted(http, head_bytes):
-    """On Windows, asyncio delivers many buffers in a row before the application can read any."""
+    """Deliver a request in many buffers at once, as asyncio does on Windows.
+
+    The application gets no chance to read between them.
+    """
     sock = http.raw(GET)
     body = bytes(200_000)
     assert Answer(sock).status == 404

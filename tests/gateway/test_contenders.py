@@ -1,4 +1,4 @@
-"""GET /v1/locks, while the first in the queue has not been granted the lock."""
+"""GET /v1/locks while the first waiter in the queue has not been granted the lock yet."""
 
 from contextlib import asynccontextmanager
 

@@ -1,4 +1,4 @@
-"""The log names callers at a bounded rate, and never their secrets."""
+"""The gateway logs callers' addresses at a bounded rate, and never logs their secrets."""
 
 import pytest
 
