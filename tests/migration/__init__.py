@@ -1,0 +1,1 @@
+"""Tests of the parts of `coord migrate`, without a real ZooKeeper: copy, relay and switch."""

@@ -1,4 +1,4 @@
-"""Changes during the copy of a large tree are carried over before the switch."""
+"""`coord migrate` copies the old tree, and carries later changes over before the switch."""
 
 from collections.abc import Sequence
 from contextlib import aclosing, suppress
@@ -28,7 +28,7 @@ READ_ONLY = [Acl(Permission.READ, Id("world", "anyone"))]
 
 
 class Taking:
-    """Requests to an ensemble that does all it is asked to."""
+    """A fake target ensemble that answers every request with success."""
 
     async def exchange_all(self, requests: Sequence[Pending]) -> None:
         for each in requests:
@@ -99,7 +99,7 @@ async def test_the_last_catch_up_has_a_write_that_its_server_has_yet_to_apply(se
 
 @pytest.fixture
 async def sides(with_super_user, autojump_clock):
-    """Two ensembles, the copy between them, and a switch whose relay has no clients."""
+    """A source and a target ensemble, the `Copy` between them, and a `Switch` without clients."""
     async with (
         testing.ensemble(1) as old,
         testing.ensemble(1, seed=1) as new,
@@ -304,7 +304,7 @@ async def test_a_switch_that_fails_late_leaves_no_ephemeral_znode_and_no_quota(s
     await sides.source.create("/a/e", ephemeral=True)
     for name in "ab":
         await sides.source.create(f"/zookeeper/quota/{name}")
-    await sides.target.create("/zookeeper/quota/b")  # as an earlier step has left it
+    await sides.target.create("/zookeeper/quota/b")  # as if left by an earlier step
     with pytest.raises(NotYet, match=why):
         await sides.switch.carry_out()
     assert await sides.target.get_children("/a") == []

@@ -1,4 +1,4 @@
-"""The new ensemble learns the old one's digest algorithm."""
+"""`coord migrate` gives the new ensemble the digest algorithm that the old one uses."""
 
 from types import SimpleNamespace
 

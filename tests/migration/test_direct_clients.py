@@ -1,4 +1,4 @@
-"""The clients that the old servers list are named by address."""
+"""`coord migrate` lists the clients that bypass its relay, from the old servers' `cons` output."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""The relay leads clients to the old ensemble, holds them back, then moves their sessions."""
+"""The relay forwards clients to the old ensemble, holds them back, then moves their sessions."""
 
 from contextlib import suppress
 
@@ -22,7 +22,11 @@ WELCOME = encode_frame(jute.encode(ConnectResponse(0, 4000, 70, SECRET)))
 
 
 class RelayInMemory(ClientRelay):
-    """Its servers accept each session. `reached` has the side and the handshake of each."""
+    """A relay to fake in-memory servers that accept every session.
+
+    `reached` records, for each connection, whether it went to the new ensemble, and its connect
+    request.
+    """
 
     def __init__(self, nursery):
         super().__init__([], [])

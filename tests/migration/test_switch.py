@@ -1,4 +1,4 @@
-"""The switch holds clients back for less time than their sessions live."""
+"""The switch to the new ensemble holds clients back for less than their session timeouts."""
 
 import resource
 import socket
@@ -24,7 +24,7 @@ OWNER = 7
 
 @attrs.define
 class NotingDoor:
-    """Notes where it leads, and from when on."""
+    """A fake relay that records when it is shut, and when it opens to the old or new ensemble."""
 
     told: list[tuple[float, str]] = attrs.field(factory=list)
     moved: dict[int, object] = attrs.Factory(lambda: {OWNER: object()})
@@ -45,14 +45,14 @@ class NotingDoor:
 
 @attrs.define
 class StuckCopy:
-    """Of an ensemble that answers no more once the door is shut, until `back_s`."""
+    """A fake copy whose last catch-up hangs until the time `back_s`, as if a server were down."""
 
     back_s: float
     source_zxid = behind = 0
     fault = ""
 
     async def scan_all(self) -> None:
-        """All is there."""
+        """Do nothing: the fake has copied everything already."""
 
     come_close = disown = scan_all
 
@@ -68,7 +68,7 @@ class StuckCopy:
 
 
 class Old:
-    """The old ensemble, without quotas."""
+    """A fake of the old ensemble's client, which finds no quotas."""
 
     async def get_children(self, _path: str) -> list[str]:
         return []
@@ -105,7 +105,7 @@ async def test_late_writes_are_watched_until_one_outage_is_long_enough(autojump_
 
     old, copy = SimpleNamespace(), SimpleNamespace(late_changes=late_changes)
     nursery.start_soon(come_and_go)
-    await trio.sleep(0.5)  # the watch reads the state between two changes
+    await trio.sleep(0.5)  # so that the state is polled between two changes
     await Switch(old, None, copy, None, print).watch_late_writes(None)
     assert trio.current_time() == pytest.approx(3 * STOPPED_S, abs=1)
 
@@ -125,7 +125,7 @@ async def test_each_znode_that_is_written_late_is_reported_once(autojump_clock):
 
 
 async def test_a_session_is_not_waited_for_longer_than_clients_wait(autojump_clock):
-    """Else one that hangs would keep the next switch out for ever."""
+    """A move to a silent server must time out, or it would block every later switch."""
     with trio.fail_after(6), socket.create_server(("127.1", 0)) as silent:
         relay = ClientRelay([], [silent.getsockname()])
         relay.sessions[OWNER] = OldSession(b"", 10_000, 0)
@@ -144,18 +144,21 @@ async def test_the_relay_reports_once_that_no_server_took_a_client():
 async def test_a_client_that_was_silent_beyond_its_timeout_is_told_that_it_has_expired(
     autojump_clock,
 ):
-    """With a new one instead, it would believe that it still holds its locks."""
+    """If the client got a new session instead, it would believe that it still holds its locks."""
     relay = ClientRelay([], [])  # the old ensemble may be stopped
     relay.sessions[OWNER] = OldSession(b"", 4000, heard_at=trio.current_time())
     back = ConnectRequest(0, 0, 4000, OWNER, b"")
     await trio.sleep(3.9)
     assert relay._translated(back).session_id == 0
     await trio.sleep(0.1)
-    assert relay._translated(back).session_id == OWNER  # which the new ensemble refuses
+    assert relay._translated(back).session_id == OWNER  # the new ensemble refuses this id
 
 
 async def test_clients_go_on_with_the_old_ensemble_when_the_copy_fails(nursery, monkeypatch):
-    """As by a full disk of the new one: this is the only address that they have."""
+    """The relay must survive a failed copy, because it is the clients' only address.
+
+    A copy fails, for example, when the new ensemble's disk is full.
+    """
 
     class FailingMigration(Migration):
         async def _move(self):
@@ -190,13 +193,13 @@ class MovingDoor(NotingDoor):
 
 
 class SlowCopy:
-    """Takes `delay_s` to copy the ephemeral znodes."""
+    """A fake copy that takes `delay_s` seconds to copy the ephemeral znodes."""
 
     source_zxid = target_zxid = behind = 0
     fault, last_changed, adopted, delay_s = "", [], None, 60
 
     async def scan_all(self, *_):
-        """Everything is copied."""
+        """Do nothing: the fake has copied everything already."""
 
     come_close = catch_up = scan_all
 
