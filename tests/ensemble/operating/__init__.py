@@ -1,0 +1,1 @@
+"""Tests of operating real replicas: installation, backups, monitoring, changes and upgrades."""

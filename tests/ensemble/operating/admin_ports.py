@@ -1,4 +1,4 @@
-"""Real replicas with an admin port, and what their pages say."""
+"""Real replicas with an admin port, and helpers that fetch its pages and metrics."""
 
 import http.client
 import json
@@ -10,7 +10,7 @@ LABEL = r'\w+="(?:\\.|[^"\\])*"'
 SAMPLE = re.compile(rf"(\w+)(?:\{{({LABEL}(?:,{LABEL})*)\}})? ([0-9.e+-]+)")
 
 Scrape = dict[tuple[str, str], str]
-"""Name and labels of each series, and its value."""
+"""Maps the name and the labels of each Prometheus series to its value."""
 
 
 class Pages(ProcessEnsemble):

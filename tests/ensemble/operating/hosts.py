@@ -13,7 +13,7 @@ from tests.support.commands import ENVIRONMENT, run
 from tests.support.processes import ALONE, PATIENCE_S, stretched
 
 DESK = 9
-"""The operator's own machine, where `coord init` runs."""
+"""The host number of the operator's own machine, 10.0.0.9, where `coord init` runs."""
 NETWORK = """
 ip link add switch type bridge
 ip link set switch up
@@ -46,7 +46,7 @@ exec nsenter --target "$(cat "$home.pid")" --net --mount env --chdir="$home" HOM
 PROGRAMS = {
     "coord": f'#!/bin/sh\n{PYTHON} -m coord "$@"\n',
     "python3": f'#!/bin/sh\n{PYTHON} "$@"\n',
-    # The namespaces have only one user.
+    # The user namespace maps only one user, so fake the commands for users and groups.
     "useradd": '#!/bin/bash\necho "${!#}:x:0:0::/:" >> /etc/passwd\n'
     'echo "${!#}:x:0:" >> /etc/group\n',
     "groupadd": "#!/bin/sh\n",
@@ -60,7 +60,7 @@ MOVED = {
     "/backups": "/var/lib/backups",
     "/var/tmp/": "/var/lib/tmp/",
 }
-"""Replacements for paths that the namespaces share with the real machine, which must not change."""
+"""Replacements for paths in scripts, so that the scripts do not write to the real machine."""
 WITH_PROGRAM = ' --program "$(command -v coord)"'
 """The option of `coord init` with which install.sh finds coord on these hosts."""
 

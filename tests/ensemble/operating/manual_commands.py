@@ -1,4 +1,4 @@
-"""Takes commands from the pages of the operating manual."""
+"""Extracts commands from the pages of the operating manual, so that tests run them as printed."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""A load of transactions that shows whether a copy of the tree is consistent."""
+"""A background load of two-znode transactions, to check that a copy of the tree is consistent."""
 
 import threading
 from contextlib import contextmanager
@@ -8,7 +8,10 @@ from tests.support.servers import kazoo
 
 @contextmanager
 def pairs(hosts):
-    """The same number is written to two znodes, in one transaction; the list has what was."""
+    """During the block, keep writing a rising number to two znodes in one transaction.
+
+    Yield the growing list of the acknowledged numbers.
+    """
     acknowledged, is_over = [0], threading.Event()
     with kazoo(hosts) as client:
         client.create("/pair/one", b"0", makepath=True)

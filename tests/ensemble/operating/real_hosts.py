@@ -1,6 +1,6 @@
 """The manual's hosts 10.0.0.N, each a new Debian that boots systemd in its own namespaces.
 
-Their network has no way out. They have cron and ssh, and their mail lands in /var/mail/all.
+Their network is isolated. They have cron and ssh, and their mail goes to /var/mail/all.
 Every login has a umask of 027, and the user `admin` has sudo.
 """
 
@@ -59,7 +59,7 @@ class RealHosts:
         return self._folder / str(host)
 
     def boot(self, host):
-        """Boot the host, which is new at its first boot, and wait until it has started."""
+        """Boot a host and wait for systemd. The first boot starts from a fresh copy of Debian."""
         if not self.root(host).exists():
             step("cp", "-a", self._folder / "debian", self.root(host))
         self._boots += 1
@@ -166,7 +166,7 @@ def real_hosts():
     if not (shutil.which("debootstrap") and shutil.which("ssh-keygen")):
         pytest.skip("debootstrap or ssh-keygen is not installed")
     with ExitStack() as stack:
-        # pytest's own folders are in memory, of which a replica warns.
+        # pytest's own folders are in memory, and a replica would warn of that.
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
         switch = subprocess.Popen(["unshare", "--net", "sh", "-ec", SWITCH], **PIPES)
         assert stack.enter_context(switch).stdout.readline() == "unshared\n"

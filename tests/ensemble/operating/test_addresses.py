@@ -1,4 +1,4 @@
-"""Ensembles that are reached otherwise than at 127.0.0.1: everybody finds them."""
+"""Clients and commands reach ensembles over IPv6, and by name behind forwarded ports."""
 
 import pytest
 
@@ -12,7 +12,7 @@ from tests.support.servers import CoordEnsemble, kazoo
 
 
 class PublishedEnsemble(CoordEnsemble):
-    """Known by a name and by ports at which no replica listens."""
+    """Replicas that advertise `localhost` and other ports than those on which they listen."""
 
     def __init__(self, folder):
         self.published = dict(zip((1, 2, 3), reserve_ports(3), strict=True))
@@ -37,7 +37,7 @@ class PublishedEnsemble(CoordEnsemble):
 
 
 def everybody_finds(hosts, path):
-    """What each client does first, and that all of them are at the same ensemble."""
+    """Check that kazoo, coord's client, `coord status` and zkCli.sh all work with `hosts`."""
     with kazoo(hosts) as zk:
         zk.create(path, b"found")
         told = zk.get("/zookeeper/config")[0].decode()
@@ -59,7 +59,7 @@ def test_an_ensemble_is_found_over_ipv6(coord):
 
 @needs_compiler
 def test_an_ensemble_is_found_by_name_behind_published_ports(tmp_path):
-    """A relay forwards them, as `docker run --publish` does."""
+    """A TCP relay forwards the advertised ports, as `docker run --publish` does."""
     ensemble = PublishedEnsemble(tmp_path)
     with slow_links(tmp_path, 0, ensemble.ports), ensemble:
         everybody_finds(ensemble.hosts, "/published")

@@ -1,7 +1,7 @@
 """The admin address of real replicas: ZooKeeper's commands, and metrics that raise alerts.
 
-What /metrics tells at each stage of a trouble becomes a time series in which that stage lasts for
-some minutes; promtool evaluates the alert rules on it as a Prometheus server would.
+A test scrapes /metrics once at each stage of a failure, and stretches each stage to some minutes of
+a time series. promtool then evaluates the alert rules on it, as Prometheus would.
 """
 
 import json
@@ -20,21 +20,27 @@ from tests.support.processes import wait_for
 from tests.support.servers import ZooKeeperEnsemble, kazoo
 
 LASTS = 28
-"""Scrapes for which each stage lasts: seven minutes, so that a window of five forgets the last."""
+"""How many scrapes of 15 s each stage lasts in the time series.
+
+Those are seven minutes, so that a rule's five-minute window no longer covers the previous stage.
+"""
 SLOW = "CoordLogSyncsSlow"
 OF_BUSY_MACHINES = ("CoordWritesSlow", "CoordElections")
-"""A busy machine raises these by itself. tests/gates/alerts.yaml shows when they fire."""
+"""Alerts that are ignored, because a busy machine raises them. See tests/gates/alerts.yaml."""
 SLOW_DISK = ("--seccomp-bpf", "-e", "inject=fsync,fdatasync:delay_exit=150000")
 
 
 def slow(replica):
-    """Replica 3 has a disk on which each sync takes 150 ms longer."""
+    """Return a command prefix that delays each flush of replica 3 by 150 ms; none for others."""
     command = ["strace", "-f", "-D", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", *SLOW_DISK]
     return command if replica == 3 else ()
 
 
 class ZooKeeperPages(Pages, ZooKeeperEnsemble):
-    """One server alone: others need the port for elections."""
+    """A standalone ZooKeeper with its admin server on the spare port.
+
+    In an ensemble, that port would be needed for elections.
+    """
 
     def settings(self, replica):
         port = self.spare_ports[replica]
@@ -107,7 +113,10 @@ def test_watches_sizes_digests_and_resets_are_reported_as_by_zookeeper(kind, tmp
 
 
 def fired(stages, expected, folder):
-    """Compare the alerts in the middle of each stage with those expected; what differs."""
+    """Check with promtool which alerts fire in the middle of each stage of scraped metrics.
+
+    Return "" if they are the `expected` ones, and otherwise promtool's report.
+    """
     series = []
     for name, labels in sorted({key for stage in stages for key in stage}):
         if name == "coord_starved":
@@ -137,13 +146,20 @@ def fired(stages, expected, folder):
 
 
 def _firing(names):
-    """Which alerts are compared: the slow disk stays slow, which shows when it has to write."""
+    """Return the label selector of the alerts to compare in a stage that expects `names`.
+
+    The slow disk stays slow, and shows whenever it writes. So its alert is ignored in the stages
+    that expect other alerts.
+    """
     ignored = [*OF_BUSY_MACHINES, SLOW] if names and SLOW not in names else OF_BUSY_MACHINES
     return f'alertstate="firing",alertname!~"{"|".join(ignored)}"'
 
 
 def steady(ensemble, voters):
-    """A scrape in which so many replicas serve and count for their one leader; 0: none leads."""
+    """Wait until `voters` replicas serve and count as votes at one leader; return that scrape.
+
+    With 0, wait until no replica serves or leads.
+    """
 
     def scrape():
         found = ensemble.scrape()

@@ -1,4 +1,4 @@
-"""Backups of a real ensemble that is written to, and an ensemble that begins with one."""
+"""Backups of a real ensemble under writes, and new ensembles restored from them."""
 
 import shutil
 import sys
@@ -29,7 +29,7 @@ def test_a_backup_under_load_is_consistent_and_founds_an_ensemble(coord, tmp_pat
         after = acknowledged[-1]
     assert taken.returncode == 0, taken.stderr
     assert coord_here("backup", "check", file).returncode == 0
-    # A restored replica looks for the others for two election timeouts, so those are short.
+    # A restored replica waits two election timeouts for other replicas, so keep those short.
     new = CoordEnsemble(tmp_path / "new", 3, tick_ms=PATIENT_MS, ttl=True)
     restored = coord_here("restore", file, str(tmp_path / "new" / "1" / "coord.toml"))
     assert restored.returncode == 0, restored.stderr
@@ -46,7 +46,10 @@ def test_a_backup_under_load_is_consistent_and_founds_an_ensemble(coord, tmp_pat
 
 
 def value_at(folder, config, zxid):
-    """What /a held after an operation, by a restored ensemble; None while that is not there."""
+    """Restore a followed backup up to `zxid`, and return the number in /a.
+
+    Return None if the backup does not reach that zxid yet.
+    """
     data = config.parent / "data"
     shutil.rmtree(data, ignore_errors=True)
     done = coord_here("restore", str(folder), str(config), "--zxid", hex(zxid))

@@ -1,4 +1,4 @@
-"""The manual's first hour as typed, on hosts that are network and mount namespaces."""
+"""Runs the install guide's commands as printed, on hosts that are network and mount namespaces."""
 
 import shutil
 import sys
@@ -39,7 +39,7 @@ def install_by_hand(hosts):
 
 
 def add_and_use_a_user(hosts, text):
-    """Type the page's steps for the first user, whose lock over HTTP is the last."""
+    """Run the steps of the install guide `text` for the first user, up to its lock over HTTP."""
     assert "access: closed" in hosts.run(DESK, example(text, "first-user"))
     curl = example(text, "http-lock").strip() + PATIENT_CURL
     assert '"valid_ms"' in hosts.run(DESK, example(text, "team-shell"), curl)

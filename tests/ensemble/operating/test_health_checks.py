@@ -1,4 +1,4 @@
-"""A real HAProxy judges the admin address, with its health check in each form."""
+"""A real HAProxy checks the health of the admin address, with each form of `option httpchk`."""
 
 import csv
 import shutil
@@ -39,9 +39,9 @@ def configuration(port, stats):
 
 
 async def codes(stats):
-    """The status of HTTP that each check got last; nothing while HAProxy starts.
+    """Return the last HTTP status of each of HAProxy's checks, or [] while HAProxy starts.
 
-    It is "" before a check has run, and "0" while one is under way.
+    A status is "" before its check has run, and "0" while the check is under way.
     """
     try:
         stream = await trio.open_unix_socket(stats)

@@ -79,7 +79,7 @@ class Host:
 
     @property
     def state(self):
-        """The users, coord's files with their modes and owners, and what systemctl was told."""
+        """A listing of coord's users and files with modes and owners, and of systemctl's calls."""
         return self.run("""cd /etc; getent passwd coord coord-http | cut -d: -f1
             find . -name '*coord*' -type f -printf '%m %u %g ' -exec md5sum {} ';' | sort
             ls /srv/active; cat /srv/calls""").stdout

@@ -1,4 +1,4 @@
-"""Replicas start again with settings below what their data and their sessions already use."""
+"""Replicas restart with limits lower than their existing znodes and sessions already use."""
 
 import shutil
 

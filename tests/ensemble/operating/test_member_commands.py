@@ -1,4 +1,4 @@
-"""Commands change an ensemble of real replicas, which serves its clients meanwhile."""
+"""`coord member`, `quorum` and `leader` change an ensemble of real replicas while it serves."""
 
 import pytest
 
@@ -25,14 +25,14 @@ def appear(ensemble, replica):
 
 
 def wait_until_in_step(ensemble, voters):
-    """A change is refused while a voter that it needs is behind."""
+    """Wait until exactly these members vote and have caught up, or a change may be refused."""
     wanted = dict.fromkeys(voters, True)
     level = lambda: {m.id: m.is_whole and m.is_level for m in ensemble.told().members}  # noqa: E731
     wait_for(lambda: level() == wanted, f"{voters} are in step")
 
 
 def places(ensemble, replica):
-    """Its id and addresses, as the commands take them."""
+    """Return a replica's id, peer address and client address, as `coord member add` takes them."""
     return str(replica), ensemble.peer(replica), ensemble.hosts_of([replica])
 
 
@@ -43,7 +43,7 @@ def done(*arguments):
 
 
 def refused(*arguments):
-    """Run a command that must be refused in one line."""
+    """Run a command that must exit with status 1 and a one-line error, and return that line."""
     ended = coord_here(*arguments)
     assert ended.returncode == 1, (arguments, ended.stdout, ended.stderr)
     [line] = ended.stderr.splitlines()
@@ -57,7 +57,8 @@ def test_an_impossible_change_is_refused_and_changes_nothing(ensemble, monkeypat
         briefly.setattr("coord.cli.ensemble.member.STARTS_WITHIN_S", 0.5)
         assert "start replica 6 there first" in refused("member", "add", *places(ensemble, 6))
     ensemble.estrange(6)
-    ensemble.restart(6)  # until it has founded its own ensemble, it could be added
+    # Waits until it has founded its own ensemble; before that, it could be added.
+    ensemble.restart(6)
     assert "data of another ensemble" in refused("member", "add", *places(ensemble, 6))
     assert "but replica 5" in refused("member", "add", "5", *places(ensemble, 6)[1:])
     ensemble.kill(6)

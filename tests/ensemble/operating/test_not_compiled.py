@@ -1,4 +1,4 @@
-"""An installation that could not be compiled says so where people look."""
+"""An installation that could not be compiled gives the reason in its log and `coord status`."""
 
 import shutil
 import sys
@@ -10,7 +10,8 @@ from tests.support.commands import ROOT, dev_port, run
 
 @pytest.mark.parametrize("reason", ["Python.h: No such file or directory", ""])
 def test_the_log_and_the_status_name_the_reason_if_the_build_left_one(tmp_path, reason):
-    built = shutil.ignore_patterns("*.so", "not_compiled.txt", "*.pyc.*")  # the last get renamed
+    # Another process may be renaming *.pyc.*.
+    built = shutil.ignore_patterns("*.so", "not_compiled.txt", "*.pyc.*")
     shutil.copytree(ROOT / "coord", tmp_path / "coord", ignore=built)
     if reason:
         (tmp_path / "coord" / "not_compiled.txt").write_text(reason)

@@ -1,4 +1,4 @@
-"""SIGTERM to a real replica that has many clients."""
+"""SIGTERM makes a real replica hand its many clients over to the others before it exits."""
 
 import signal
 from contextlib import ExitStack

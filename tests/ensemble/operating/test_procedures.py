@@ -42,7 +42,7 @@ def install(hosts, host, name=None):
 
 
 def found(hosts):
-    """Found the install guide's ensemble without its extras, which some tests add afterwards."""
+    """Set up the install guide's ensemble without HTTP, metrics and backups, which tests add."""
     init = re.sub(r" --(http|metrics|backup \S+)", "", block("install", "init").strip())
     steps = ("start-replicas", "first-user", "team-shell")
     hosts.run(DESK, init + WITH_PROGRAM, *(block("install", name) for name in steps))
@@ -231,7 +231,7 @@ def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
         empty.run(host, "echo hosts: files > /etc/nsswitch.conf")
     empty.run(DESK, "coord init --secure one.example" + WITH_PROGRAM)
     install(empty, 1, "one.example")
-    # Nothing listens at the second address, so the host provider may have to move on.
+    # Nothing listens at the second address, so go-zookeeper may have to try the next one.
     program = "./go $COORD_HOSTS,one.example:2182 ${COORD_AUTH#digest:} $COORD_TLS_CA"
     assert "\ndone\n" in empty.run(DESK, SOURCED, HEALTHY, f"echo lock /job | {program}")
 

@@ -1,4 +1,4 @@
-"""An operator's first hour and first chores as typed, with real systemd, cron and more."""
+"""Runs the manual's installation and routine procedures on hosts with real systemd and cron."""
 
 import json
 import re

@@ -9,7 +9,10 @@ from tests.support.processes import wait_for
 
 
 def change(storm, kill_after_s, is_done, **wanted):
-    """Make a change while the leader is killed, and see writes go on."""
+    """Request a reconfiguration, kill the leader `kill_after_s` later, and restart it.
+
+    Check that writes continue, and wait until `is_done()`.
+    """
     ensemble = storm.ensemble
     ensemble.wait_for_voters(member.id for member in ensemble.told().members)
     leader = ensemble.leader()
@@ -24,14 +27,19 @@ def change(storm, kill_after_s, is_done, **wanted):
 
 
 def verify(ensemble, storm):
-    """See that nothing was lost or done twice, and that all members hold the same."""
+    """Check that no write was lost or applied twice, and that all voters have the same tree."""
     ensemble.ids = sorted(ensemble.voters())
     storm.verify()
 
 
 def test_members_and_quorums_change_while_the_leader_is_killed(tmp_path):
-    """Before it has heard of a change, while old quorums and new ones are needed, and later."""
-    # Any replica may lead. A window in which a dead voter has the last word lasts until a timeout.
+    """The three kills aim at different phases of a reconfiguration.
+
+    Those are: before the leader gets the request, while both the old and the new quorums are
+    needed, and afterwards.
+    """
+    # Keep the election timeout short, as any replica may lead. A fast-path window that needs a dead
+    # voter's vote stays open until a timeout.
     four = ChangingEnsemble(tmp_path, 3, 4, election_ms="2s")
     with four as ensemble, LoadUnderKills(ensemble) as storm:
         with client.blocking.connect(ensemble.hosts) as zk, zk.lock("/locks/storm") as held:
@@ -51,7 +59,7 @@ def test_members_and_quorums_change_while_the_leader_is_killed(tmp_path):
 
 
 def test_three_of_five_disks_are_lost_for_good_and_replaced(tmp_path):
-    """No election would succeed meanwhile: ZooKeeper would stand still for ever."""
+    """Too few voters are left for an election meanwhile, so ZooKeeper would stop for ever."""
     five = ChangingEnsemble(tmp_path, 5, 5, quorums="simple L=4 R=2")
     with five as ensemble, LoadUnderKills(ensemble) as storm:
         leader, (_, *dead) = ensemble.leader(), ensemble.followers()

@@ -1,4 +1,4 @@
-"""What the process of a replica tells systemd and its log; `tests.status` has their words."""
+"""A real replica's notifications to systemd, and its log format; `tests.status` has the texts."""
 
 import os
 import re

@@ -24,7 +24,10 @@ def test_the_last_release_is_upgraded_under_load_with_its_console_open(tmp_path,
     made = []
 
     def use_console(ensemble: OldEnsemble) -> None:
-        """The tab is loaded once, so the release's scripts go on to read upgraded replicas."""
+        """Visit each view of the console in a tab that is loaded only once.
+
+        The old release's scripts thus keep running against the upgraded replicas.
+        """
         if not made:
             tab.open(f"http://127.0.0.1:{ensemble.spare_ports[1]}/console")
         with Probe(ensemble.address(2)) as probe:
@@ -43,7 +46,8 @@ def test_a_folder_and_a_backup_of_a1749474_in_the_middle_of_a_sweep_open_whole(t
         pytest.skip("this clone has no history: a1749474 is not in it")
     release, backup = unpack("a1749474", tmp_path / "release"), str(tmp_path / "backup")
     steps = release / "coord" / "replica" / "long_steps.py"
-    steps.write_text(steps.read_text() + "\nSWEPT_AT_ONCE = 0\n")  # it stays in the middle
+    # So that the deletion of a session's znodes stays half done.
+    steps.write_text(steps.read_text() + "\nSWEPT_AT_ONCE = 0\n")
 
     def is_whole(ensemble: CoordEnsemble) -> bool:
         with Probe(ensemble.address(1)) as probe:

@@ -1,6 +1,7 @@
-"""The manual's procedures that replace a data folder, as typed, in each layout of volumes.
+"""Runs the manual's procedures that replace a data folder, in each layout of volumes.
 
-Each of the three hosts has another layout. Its mounts exist only in its own namespace.
+One host has a plain folder, one a mount point, and one a separate volume for the log. A host's
+mounts exist only in its own namespace.
 """
 
 import re
@@ -50,7 +51,7 @@ def await_service(hosts):
 
 
 def reboot(hosts, some=HOSTS):
-    """Restart, with each volume unmounted wherever it is, and mounted where fstab would have it."""
+    """Imitate a reboot: stop the replicas, remount each volume as fstab would, and start them."""
     on(hosts, some, STOP)
     for host in MOUNT_POINTS.keys() & some:
         point = MOUNT_POINTS[host]
@@ -68,7 +69,7 @@ def write(hosts, host=1):
 
 
 def empty(hosts, host):
-    """Return the name of the subfolders with the old data."""
+    """Empty a data folder as the manual says; return the subfolder name of the old data."""
     return hosts.run(host, block("failures", "empty-folder")).strip()
 
 
@@ -103,7 +104,7 @@ def test_a_folder_with_a_damaged_write_ahead_file_is_saved_and_restored(hosts, h
 
 @in_each_layout
 def test_a_replica_returns_with_an_emptied_folder(hosts, host):
-    """As after a lost disk, lost files, a stale tree, or a second ensemble."""
+    """The manual advises this after a lost disk, lost files, a stale tree or a second ensemble."""
     earlier = write(hosts)
     old = empty(hosts, host)
     hosts.run(host, inline("failures", START))
