@@ -1,4 +1,4 @@
-"""What holds for all tests: sources or compiled modules, and which process runs what."""
+"""Configures pytest for all tests: plugins, sources or compiled modules, and work for workers."""
 
 import argparse
 import atexit
@@ -27,12 +27,12 @@ from tests.support.systems.stubs import LIKE, SYSTEMS, environment_like, is_like
 TESTS_COMPILED_CODE = bool(os.environ.get("COORD_TEST_COMPILED"))
 EXAMPLES = 10
 if not TESTS_COMPILED_CODE:
-    run_sources()  # all tests run these, unless the compiled modules themselves are tested
+    run_sources()  # tests run the sources, unless COORD_TEST_COMPILED is set
     EXAMPLES = 40
 
 hypothesis.settings.register_profile(
     "suite",
-    deadline=None,  # a machine that stands still is no fault
+    deadline=None,  # a stall of the machine must not fail a test
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
     max_examples=EXAMPLES,
     print_blob=True,
@@ -56,10 +56,10 @@ pytest_plugins = [
 ]
 
 MEMORY = Path("/dev/shm")
-"""Where tests have their files, if it has room: a flush to a busy disk takes up to seconds."""
+"""The folder for temporary files, if it has room: a flush to a busy disk can take seconds."""
 
 SERVERS = ("[coord", "[zookeeper")
-"""What the ids of tests tell that are run with servers of each kind."""
+"""Parts of a test's id that show that it is parametrized with real coord or ZooKeeper servers."""
 
 WAITING = ("benchmarks/", "tests/ensemble/")
 """The tests of these folders spend much of their time waiting for real servers."""
@@ -68,11 +68,14 @@ LONG_TIMEOUT_S = 1200
 """The time limit of a test in the long folders. pyproject.toml has that of the others."""
 
 WORKERS_MAX = 8
-"""Each worker collects all tests, and a container may see cores that it may not use."""
+"""The most pytest workers to start.
+
+Each worker collects all tests, and a container may see cores that it may not use.
+"""
 
 
 def use_memory() -> None:
-    """Let this process and all that it starts have their temporary files in memory."""
+    """Put the temporary files of this process and its children in /dev/shm, if that has room."""
     if "TMPDIR" in os.environ or not MEMORY.is_dir():
         return
     told = os.statvfs(MEMORY)
@@ -81,7 +84,10 @@ def use_memory() -> None:
 
 
 def pretend() -> None:
-    """Follow `--like` here and in all that is started; pytest reads it after coord's import."""
+    """Apply `--like`, which imitates another system, to this process and its children.
+
+    The option is parsed here because pytest would parse it only after coord has been imported.
+    """
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
     parser.add_argument("--like", choices=SYSTEMS)
     if (system := parser.parse_known_args()[0].like) and LIKE not in os.environ:
@@ -108,8 +114,8 @@ if is_like_windows():  # these files import the server, which does not run on Wi
         "client/flavours/test_beside_release.py",
         "client/flavours/test_connection_strings.py",
     ]
-os.environ.pop("COORD_ENV_FILE", None)  # a developer's shell may name production's
-os.environ["COORD_SCRATCH_DATA"] = "1"  # no replica warns of that
+os.environ.pop("COORD_ENV_FILE", None)  # a developer's shell may point it at production
+os.environ["COORD_SCRATCH_DATA"] = "1"  # so that no replica warns about its data being in memory
 # Tests read what their subprocesses print, and Python prints this kind of deprecation.
 os.environ.setdefault("PYTHONWARNINGS", "ignore::FutureWarning")
 # Where the environment forbids bytecode, hundreds of processes would compile the same sources.
@@ -130,7 +136,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)  # before pytest-xdist, whose workers call it as well
 def pytest_cmdline_main(config: pytest.Config) -> None:
-    """Part of the protocol of pytest: a single file and a debugger need no other processes."""
+    """Start no workers for a single test file, or when the debugger is requested."""
     files = {Path(argument.partition("::")[0]) for argument in config.args}
     if config.option.usepdb or (len(files) == 1 and files.pop().is_file()):
         config.option.numprocesses = 0
@@ -143,7 +149,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
     cores = os.cpu_count() or 1
     if hasattr(os, "sched_getaffinity"):
         cores = len(os.sched_getaffinity(0))
-    if config.option.markexpr == "compiled":  # none of these waits
+    if config.option.markexpr == "compiled":  # none of those tests waits for servers
         return min(cores, WORKERS_MAX)
     few_wait = names_no_tests(config) or config.option.markexpr == "short" or config.option.sample
     return min(cores + 1 if few_wait else 2 * cores, WORKERS_MAX)
@@ -180,7 +186,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 class Scopes(LoadScopeScheduling):
-    """A file goes to one worker as a whole, and so does all that shares the same servers."""
+    """Gives each test file to one worker, and all tests that share real servers to one worker."""
 
     def _split_scope(self, nodeid: str) -> str:
         if self.config.getoption("--servers") or shares_servers(nodeid):
@@ -191,18 +197,22 @@ class Scopes(LoadScopeScheduling):
 
 
 def import_shuffled(config: pytest.Config, worker: str) -> None:
-    """Import the tests in an order of this worker's own, so that it compiles a part of them."""
+    """Import the test files in an order that differs from worker to worker.
+
+    The workers then share the work of compiling them to bytecode.
+    """
     found = sorted(path for folder in config.args for path in Path(folder).rglob("test_*.py"))
     for path in random.Random(worker).sample(found, len(found)):
         if config.hook.pytest_ignore_collect(collection_path=path.absolute(), config=config):
             continue
-        with suppress(Exception, pytest.skip.Exception):  # pytest imports it again, and tells
+        # Pytest imports it again, and reports that.
+        with suppress(Exception, pytest.skip.Exception):
             importlib.import_module(".".join(path.with_suffix("").parts))
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
-    """Part of the protocol of pytest: what is imported is no garbage, now or later."""
+    """Collect with the garbage collector off, then freeze the imported modules so it skips them."""
     gc.disable()
     try:
         if hasattr(session.config, "workerinput"):

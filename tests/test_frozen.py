@@ -1,4 +1,4 @@
-"""A class whose methods are written at its first use is the class that attrs makes."""
+"""A class of `coord.frozen`, whose methods are generated at first use, acts like one of attrs."""
 
 import copy
 import inspect
@@ -61,14 +61,20 @@ def unpickled(made):
 
 
 def helped(made):
-    """Less `__replace__` of Python 3.13: attrs names it after the class that it has made last.
-    And less `__annotations__`, which Python 3.14 keeps elsewhere."""
+    """Return the `help()` text of a class, without the parts that depend on Python's version.
+
+    attrs names the `__replace__` of Python 3.13 after the class that it has made last, and Python
+    3.14 keeps `__annotations__` elsewhere.
+    """
     text = pydoc.plain(pydoc.render_doc(made.Labelled))
     return re.sub(r" \|  (__replace__|__annotations__).*\n.*\n", "", text)
 
 
 def listed(cls):
-    """Less where annotations are kept: from Python 3.14 on, that depends on who has read them."""
+    """Return `dir(cls)` without the attributes that store annotations.
+
+    From Python 3.14 on, those depend on whether the annotations have been read.
+    """
     return [name for name in dir(cls) if not name.startswith("__annotat")]
 
 

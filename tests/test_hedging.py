@@ -1,4 +1,4 @@
-"""The corners of a hedge. The tests of backups and of the history show its use."""
+"""Edge cases of `Hedge`, which races attempts. The tests of backups and history show normal use."""
 
 import pytest
 import trio

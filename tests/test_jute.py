@@ -1,4 +1,4 @@
-"""Records to bytes and back, whatever the bytes."""
+"""Tests the codec of Jute records, ZooKeeper's wire format, also with malformed bytes."""
 
 import struct
 from typing import Annotated, Any
@@ -57,7 +57,7 @@ class Nothing:
 
 @attrs.frozen
 class Backwards:
-    """Brings its own codec: two bytes, the low one first."""
+    """A record with its own codec: a number in two bytes, the low one first."""
 
     number: int
 
@@ -108,7 +108,7 @@ TABLE: list[tuple[Any, str]] = [
 
 @pytest.mark.parametrize(("record", "data"), TABLE, ids=lambda x: type(x).__name__)
 def test_a_record_has_exactly_these_bytes_and_is_read_wherever_they_stand(record, data):
-    """Cut short anywhere they are an error; with more behind, where the record must fill all."""
+    """Truncated bytes fail to decode. Surplus bytes fail only in `decode_all`."""
     encoded = bytes.fromhex(data)
     assert jute.encode(record) == encoded
     assert jute.decode_all(type(record), encoded) == record

@@ -1,4 +1,4 @@
-"""What is loaded at its first use works in threads, after a fork and after an upgrade."""
+"""Lazily imported modules work from several threads, after a fork, and after a package upgrade."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""A limit is lowered below what is in use: what is there stays, and nothing more is let in."""
+"""When a limit is lowered below current use, what exists stays, and nothing more is admitted."""
 
 from contextlib import AsyncExitStack, closing, suppress
 
@@ -12,7 +12,7 @@ from tests.operations.quotas import LIMITS, limited
 from tests.operations.shell import answers
 
 OVER = f"{limited('count=9')}; create /a/c xy; set {LIMITS} countHardLimit=1,byteHardLimit=6"
-"""Three znodes with ten bytes."""
+"""Shell commands that fill /a with three znodes and ten bytes, then set its quota below that."""
 
 test_a_quota = answers(
     ("what is there can be read", f"{OVER}; get /a/b", "child"),

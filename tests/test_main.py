@@ -1,4 +1,4 @@
-"""Without the extra `server`, `coord` says in one line what to install."""
+"""If the extra `server` is not installed, `coord` prints one line that says what to install."""
 
 import re
 import sys

@@ -1,4 +1,4 @@
-"""A server in this process: how it starts, is rebuilt after a fault, and ends."""
+"""Tests a server inside this process: how it starts, is rebuilt after a fault, and stops."""
 
 import json
 import os
@@ -54,7 +54,7 @@ REPLACED = ReplacedEnsembleError(Witness(2, "10.0.0.2"), 0xAB)
 
 
 def loopback(tmp_path, count=1, **more):
-    """The file of replica 1 among `count`. The others never start."""
+    """Return the configuration of replica 1 of `count`, on loopback. The others never start."""
     places = (f"127.0.0.1:{port}" for port in reserve_ports(2 * count))
     replicas = [{"id": n + 1, "peer": next(places), "client": next(places)} for n in range(count)]
     return structure({"id": 1, "data_dir": str(tmp_path / "data"), "replicas": replicas, **more})
@@ -86,7 +86,10 @@ class ScriptedStarts:
 
 @pytest.fixture
 def starts(monkeypatch):
-    """Leaves the signals, the limits and the garbage collector of this process alone."""
+    """Return a `ScriptedStarts`, which runs a server in this process and injects faults.
+
+    The server is patched to leave this process's signals, limits and garbage collector alone.
+    """
     script = ScriptedStarts()
     open_storage = Storage.open
 
@@ -104,7 +107,7 @@ def starts(monkeypatch):
 
 
 def assert_released(file):
-    """The folder and the ports are free, and no disk thread is left."""
+    """Assert that the data folder and the ports are free, and that no disk thread is left."""
     Storage.open(file.data_dir, file.id, may_lack_tree=True).close()
     for place in file.places.values():
         socket.create_server((place.host, place.port)).close()
@@ -361,7 +364,7 @@ async def test_only_a_replica_that_is_alone_in_its_file_may_found_a_new_ensemble
 
 @pytest.fixture
 def built(tmp_path, request):
-    """A server that does not listen."""
+    """Yield a `Server` that is constructed, but does not run or listen."""
     file = config(tmp_path, **getattr(request, "param", {}))
     with closing(Storage.open(file.data_dir, file.id)) as storage:
         made = Server(file, storage, ServiceManager({}))

@@ -23,14 +23,14 @@ ZONES = {
     "St. John's": "NST3:30NDT,M3.2.0,M11.1.0",
     "Lord Howe": "<+1030>-10:30<+11>-11,M10.1.0,M4.1.0",
 }
-"""In POSIX's form, which needs no database. Lord Howe moves its clocks by half an hour."""
+"""Time zones as POSIX TZ strings, which need no database. Lord Howe's DST shift is half an hour."""
 
 MOMENTS = [
     datetime.fromisoformat(f"{text}:59.123Z")
     for text in (
         *("2026-10-25T00:29", "2026-10-25T01:29"),  # Berlin's clocks show 02:29 twice
-        *("2026-11-01T03:59", "2026-11-01T04:59"),  # those of St. John's 01:29
-        *("2026-04-04T14:44", "2026-04-04T15:14"),  # and those of Lord Howe 01:44
+        *("2026-11-01T03:59", "2026-11-01T04:59"),  # the clocks of St. John's show 01:29 twice
+        *("2026-04-04T14:44", "2026-04-04T15:14"),  # the clocks of Lord Howe show 01:44 twice
         "2026-12-31T23:59",
     )
 ]

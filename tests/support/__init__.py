@@ -1,1 +1,1 @@
-"""What tests and benchmarks share: real processes, a raw client, plugins of pytest, episodes."""
+"""Helpers that tests and benchmarks share: server processes, a raw client, pytest plugins."""

@@ -19,7 +19,8 @@ FLAGS = (
     *("--disable-component-update", "--disable-sync", "--no-first-run", "--disable-extensions"),
     *("--remote-debugging-pipe", "--hide-scrollbars", "--no-proxy-server"),
     "--host-resolver-rules=MAP rebound.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-    *(["--no-sandbox"] if os.geteuid() == 0 else []),  # else it refuses to start
+    # Chromium refuses to start as root without it.
+    *(["--no-sandbox"] if os.geteuid() == 0 else []),
 )
 SCREENS = {"desktop": (1280, 800), "phone": (360, 740)}
 MISFITS = """[...document.querySelectorAll("body *")].filter((each) => {
@@ -34,7 +35,7 @@ MISFITS = """[...document.querySelectorAll("body *")].filter((each) => {
 
 
 class ChromiumTab:
-    """The one tab of a browser."""
+    """The only tab of a headless Chromium, which a test drives by DevTools commands."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         assert process.stdin is not None
@@ -96,13 +97,13 @@ class ChromiumTab:
         return self.run(f"{found}.filter((e) => e.checkVisibility()).map((e) => e.textContent)")
 
     def rows(self, selector: str) -> list[list[str]]:
-        """The cells of the tables within the elements that match."""
+        """Return the cell texts of each body row of the tables inside the matching elements."""
         found = f"[...document.querySelectorAll({json.dumps(f'{selector} tbody tr')})]"
         script = f"{found}.map((row) => [...row.cells].map((cell) => cell.textContent))"
         return [[cell.replace("\xa0", " ") for cell in row] for row in self.run(script)]
 
     def shows(self, selector: str, text: str = "") -> str:
-        """Wait for an element with this in its text; return its text."""
+        """Wait for a visible matching element whose text contains `text`, and return its text."""
         try:
             return wait_for(lambda: next((t for t in self.texts(selector) if text in t), ""), text)
         except TimeoutError as error:
@@ -113,7 +114,7 @@ class ChromiumTab:
         wait_for(lambda: self.try_click(text, within), f"a button {text}")
 
     def try_click(self, text: str, within: str = "body") -> bool:
-        """Click a button if it is there; tell whether it was."""
+        """Click the button with this text if the page shows one; return whether it did."""
         found = f"""[...document.querySelectorAll("{within} :is(button, summary):not(:disabled)")]
             .findLast((each) => each.checkVisibility() && each.textContent == {json.dumps(text)})"""
         return bool(self.run(f"((it) => (it?.click(), !!it))({found})"))
@@ -122,9 +123,10 @@ class ChromiumTab:
         self.run(f"document.querySelector({json.dumps(selector)}).value = {json.dumps(text)}")
 
     def check_layout(self, name: str) -> None:
-        """Demand that nothing is cut off or a sliver, on each screen.
+        """Check, at each screen size, that no element is cut off or squeezed into a narrow column.
 
-        With CONSOLE_PICTURES set to a folder, leave a picture of each screen and theme there.
+        If the variable CONSOLE_PICTURES names a folder, save a screenshot of each screen size and
+        theme there.
         """
         folder = os.environ.get("CONSOLE_PICTURES")
         for screen, (width, height) in reversed(SCREENS.items()):

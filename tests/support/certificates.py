@@ -1,4 +1,4 @@
-"""Certificates for tests: authorities, and what they sign, as files."""
+"""Creates certificate authorities and signed certificates for tests, as PEM files."""
 
 import datetime
 import os
@@ -20,7 +20,7 @@ class Authority:
     """Signs certificates and writes them into a folder."""
 
     def __init__(self, folder: Path, name: str = "authority", above: "Authority | None" = None):
-        """`above`: who signs its own certificate; None: itself."""
+        """`above` is the authority that signs this one's certificate. With None, it is a root."""
         self._folder = folder
         self._trustme: trustme.CA = (
             trustme.CA() if above is None else above._trustme.create_child_ca()
@@ -31,7 +31,7 @@ class Authority:
     def sign(
         self, name: str, *hosts: str, person: str | None = None, **times: Any
     ) -> tuple[Path, Path]:
-        """Files of a new certificate for hosts or addresses, and of its key."""
+        """Issue a certificate for hosts or addresses; return its file and the file of its key."""
         made = self._trustme.issue_cert(
             *(hosts or ("127.0.0.1", "::1", "localhost")), common_name=person, **times
         )
@@ -39,7 +39,7 @@ class Authority:
         key = self._folder / f"{name}.key"
         certificate.write_bytes(b"".join(part.bytes() for part in made.cert_chain_pems))
         made.private_key_pem.write_to_path(key)
-        for path in (certificate, key):  # the kernel gives writes within some ms the same time
+        for path in (certificate, key):  # the kernel gives writes within a few ms the same mtime
             os.utime(path, ns=(time.time_ns(),) * 2)
         return certificate, key
 
@@ -47,7 +47,7 @@ class Authority:
         return CredentialFiles(*self.sign(name, *hosts), self.path, client_auth)
 
     def context(self, certificate: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
-        """A client's view: it believes this authority, and shows a certificate if it has one."""
+        """Return a client's TLS context that trusts this authority, and presents `certificate`."""
         made = ssl.create_default_context(cafile=self.path)
         if certificate is not None:
             made.load_cert_chain(certificate, key)
@@ -55,7 +55,7 @@ class Authority:
 
 
 def admits(listener: ssl.SSLContext, caller: ssl.SSLContext) -> bool:
-    """Whether a handshake with 127.0.0.1 succeeds on both sides."""
+    """Return whether a TLS handshake between the two contexts, run in memory, succeeds."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
         caller.wrap_bio(back, there, server_hostname="127.0.0.1"),

@@ -26,17 +26,18 @@ COORD = (
     sys.executable,
     "-c",
     "from coord.cli import main; from coord.cli.serve import dev\n"
-    "dev.SERVES_WITHIN_S = dev.ENDS_WITHIN_S = 600.0\n"  # a machine that stands still is no fault
+    # A stall of the machine must not fail a test.
+    "dev.SERVES_WITHIN_S = dev.ENDS_WITHIN_S = 600.0\n"
     "main.main(prog_name='coord')",
 )
-if is_like_windows():  # `dev` does not import there
+if is_like_windows():  # `coord dev` cannot be imported on Windows
     COORD = (sys.executable, "-m", "coord")
 
 
 def run(
     *command: str, folder: Path = ROOT, typed: str = "", **environment: str
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command with this checkout on its path; its output and status."""
+    """Run a command with this checkout on PYTHONPATH, and return its output and exit status."""
     return subprocess.run(
         command,
         cwd=folder,
@@ -54,7 +55,7 @@ def run_coord(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def run_python(*arguments: str, folder: Path = ROOT, **environment: str) -> str:
-    """Run a program that must succeed; all that it said."""
+    """Run Python with these arguments, assert that it succeeds, and return stdout plus stderr."""
     done = run(sys.executable, *arguments, folder=folder, **environment)
     said = done.stdout + done.stderr
     assert done.returncode == 0, said
@@ -62,7 +63,7 @@ def run_python(*arguments: str, folder: Path = ROOT, **environment: str) -> str:
 
 
 def committed(folder: Path) -> str:
-    """Make a repository of what a folder holds; the name of its only commit."""
+    """Commit a folder's files to a new git repository there, and return the commit's hash."""
     if shutil.which("git") is None:
         pytest.skip("git is not installed")
     for command in ("init", "add .", "-c user.name=a -c user.email=a@b commit -m One"):
@@ -71,7 +72,7 @@ def committed(folder: Path) -> str:
 
 
 def coord_here(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """The same in this process, which takes a tenth of the time."""
+    """Run `coord` inside this process, which takes a tenth of the time of `run_coord`."""
     out, err = (io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True) for _ in range(2))
     with redirect_stdout(out), redirect_stderr(err), pytest.raises(SystemExit) as ended:
         main(arguments, prog_name="coord")
@@ -82,7 +83,7 @@ def coord_here(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 class Background(subprocess.Popen[str]):
-    """A command in a `with` block, which waits for its end: a test that fails there asks for it."""
+    """A subprocess that its `with` block waits for, and terminates first if the block raises."""
 
     def __exit__(
         self,
@@ -99,7 +100,10 @@ class Background(subprocess.Popen[str]):
 
 
 def coord_after(setup: str) -> tuple[str, ...]:
-    """The command `coord`, behind some lines of Python that lengthen a time limit."""
+    """Return a command line that runs the Python code `setup`, and then `coord`.
+
+    Tests use `setup` to lengthen a time limit.
+    """
     program = f"{setup}\nfrom coord.cli.main import main\nmain(prog_name='coord')"
     return (sys.executable, "-c", program)
 
@@ -116,9 +120,10 @@ def start_coord(*arguments: str, setup: str = "", **environment: str) -> Backgro
 
 
 def dev_port(replicas: int = 3, ensembles: int = 1) -> int:
-    """A port for `coord dev --port`: it and its neighbours are reserved, with all that follow.
+    """Reserve all ports that `coord dev --port PORT` will use, and return PORT.
 
-    ensembles: each further one begins at the console's port of the one before.
+    `ensembles` is the number of ensembles to reserve ports for. Each further one starts at the
+    console port of the previous one.
     """
     starts = range(0, ensembles * CONSOLE_OFFSET, CONSOLE_OFFSET)
     offsets = {

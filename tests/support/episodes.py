@@ -65,7 +65,7 @@ NO_FIELDS: Reasons = {}
 NOT_SET = "(not set)"
 RUNNING = "<running>"
 PROBES = ("is_set", "locked", "qsize", "done", "closed", "value", "cancel_called", "statistics")
-"""What an object of another package (a lock, an event, a channel) tells about its state."""
+"""The attributes that show the state of another package's object: a lock, an event, a channel."""
 
 
 class FieldCopy:
@@ -115,7 +115,7 @@ def _subscript(key: object, position: int) -> str:
 
 
 def _sorted_if_heap(items: Any) -> list[object]:
-    """Two heaps with the same entries may store them in different orders."""
+    """Return the items as a list, sorted if they form a heap: equal heaps may differ in order."""
     try:
         if isinstance(items, list) and all(
             isinstance(item, tuple) and not item < items[max(at - 1, 0) // 2]
@@ -166,7 +166,7 @@ def copy_fields(subject: object) -> FieldCopy:
 
 
 class EpisodeCheck:
-    """Compares the copies that are taken around the two runs."""
+    """Checks that an episode leaves no state behind, from copies of its subject after each run."""
 
     def __init__(self, new: object, may_differ: Reasons, may_grow: Reasons) -> None:
         assert all([*may_differ.values(), *may_grow.values()]), "each name needs a reason"
@@ -184,7 +184,7 @@ class EpisodeCheck:
         self._runs: list[tuple[FieldCopy, object]] = []
 
     def after_run(self, subject: object, result: object) -> None:
-        """Check what a run has left."""
+        """Copy the subject after a run of the episode, and assert that no state is left."""
         __tracebackhide__ = True
         left = copy_fields(subject)
         self._runs.append((left, result))
@@ -234,7 +234,7 @@ class EpisodeCheck:
                     pending.append((path + step, inner, part, counterpart))
 
     def _describe(self, owner: FieldCopy, step: str, now: FieldCopy, before: FieldCopy) -> set[str]:
-        """Return the descriptions that fit a private field, or an item of one."""
+        """Return the exemptions, such as `Links.<set>`, that fit a private field or its item."""
         if RUNNING in self._exempt and before.is_running and now.kinds == ["number"]:
             return {RUNNING}
         prefixes = ["", *(f"{name}." for name in owner.classes)] if step[0] == "." else []

@@ -1,8 +1,8 @@
-"""Replicas without the start of an interpreter: forked from a process that has imported coord.
+"""Starts replicas quickly, by forking them from a process that has already imported coord.
 
-Most of what a replica computes in a test is its imports. Python's own forkserver makes them once.
-Commands, benchmarks, and whatever runs under strace start `coord serve` as everybody does, and so
-does `test_commands`.
+In a test, a replica spends most of its processor time on imports. Python's forkserver does them
+only once. Commands, benchmarks, replicas under strace and `test_commands` start `coord serve` in
+the ordinary way.
 """
 
 import ctypes
@@ -29,18 +29,19 @@ FORKS.set_forkserver_preload(
 )
 COMMAND = [sys.executable, "-m", "coord", "serve"]
 IS_USED = "PYTEST_VERSION" in os.environ
-"""Pytest sets it for all that runs below it."""
+"""Whether replicas are forked. pytest sets this variable for all processes that it starts."""
 
 
 def may_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
-    """Whether a command is a replica of the present code, and nothing must be loaded before it."""
+    """Return whether a command is `coord serve` from this checkout, with no preloaded library."""
     is_present = environment.get("PYTHONPATH") == python_path()
     return command[: len(COMMAND)] == COMMAND and is_present and "LD_PRELOAD" not in environment
 
 
 def serve(folder: Path, environment: Mapping[str, str], arguments: Sequence[str]) -> None:
-    gc.freeze()  # what was imported is no garbage, and looking at it would copy it
-    # It dies with the process that forks, which ends when nobody holds its other descriptors.
+    gc.freeze()  # a collection would touch, and so copy, the pages shared with the parent
+    # Die with the forkserver. That exits once no other process holds its descriptors, so close the
+    # inherited ones.
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)
     os.closerange(3, 256)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
@@ -55,7 +56,7 @@ def serve(folder: Path, environment: Mapping[str, str], arguments: Sequence[str]
 
 
 class Forked:
-    """What `subprocess.Popen` tells of a process, for a replica."""
+    """A forked replica process, with the methods of `subprocess.Popen` that tests use."""
 
     def __init__(self, folder: Path, environment: Mapping[str, str], arguments: Sequence[str]):
         values = (folder, dict(environment), tuple(arguments))

@@ -1,7 +1,8 @@
-"""ZooKeeper's wire format once more, by hand, for the probe.
+"""A second, independent implementation of ZooKeeper's wire format, for the raw client `Probe`.
 
-Deliberately not `coord.wire`: a mistake shared by the two sides of one codec would be invisible.
-Requests are built by joining fields; replies are read field by field with `FieldReader`.
+It deliberately does not use `coord.wire`: a mistake that both the encoder and the decoder of one
+codec make would stay invisible. Requests are built by joining fields; replies are read field by
+field with `FieldReader`.
 """
 
 import struct
@@ -16,7 +17,7 @@ AUTH, SET_WATCHES, SASL, GET_EPHEMERALS, GET_ALL_CHILDREN_NUMBER = range(100, 10
 SET_WATCHES2, ADD_WATCH, WHO_AM_I = range(105, 108)
 CREATE_SESSION, CLOSE_SESSION = -10, -11
 
-# xids with a meaning of their own.
+# Reserved xids.
 NOTIFICATION_XID, PING_XID, AUTH_XID, SET_WATCHES_XID = -1, -2, -4, -8
 
 # Error codes, event types, create flags and permissions: those that the tests name.
@@ -42,7 +43,7 @@ def boolean(value: bool) -> bytes:
 
 
 def buffer(value: bytes | None) -> bytes:
-    """A length and bytes; None is length -1 and differs from empty."""
+    """Encode bytes with a length prefix. None is encoded as length -1, unlike empty bytes."""
     return int32(-1) if value is None else int32(len(value)) + value
 
 
@@ -70,7 +71,7 @@ def create_body(path: str | None, data: bytes | None, flags: int, acl: bytes = O
 
 
 def multi_body(operations: Iterable[tuple[int, bytes]]) -> bytes:
-    """Operations as (code, body), each behind its header, and the end mark."""
+    """Encode a multi request from (opcode, body) pairs: a header before each, then the end mark."""
     pieces = [struct.pack(">i?i", code, False, -1) + body for code, body in operations]
     return b"".join(pieces) + struct.pack(">i?i", -1, True, -1)
 

@@ -18,4 +18,4 @@ def require_curator():
 
 
 GOPATH = os.environ.get("COORD_TEST_GOPATH", "/usr/share/gocode")
-"""Where the library is; Debian's is from 2018, and a later one may be put under the same name."""
+"""The GOPATH with go-zookeeper. Debian's is from 2018; the variable can select a newer one."""

@@ -5,9 +5,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOYMENT = ROOT / "docs" / "deployment"
-"""What operators take as it is."""
+"""The folder of deployment files that operators use unchanged."""
 EXAMPLES = ROOT / "docs" / "examples"
-"""Programs that are too long for a page."""
+"""The folder of the example programs that are too long to show on a page."""
 PAGES = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
     for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))

@@ -1,4 +1,4 @@
-"""A folder with certificates and keys, as a configuration names them."""
+"""A fixture with a folder of valid and broken certificates and keys, for tests of TLS settings."""
 
 from datetime import UTC, datetime
 
@@ -23,7 +23,7 @@ def folder(tmp_path_factory):
 
 
 def files(folder, names, client_auth="need"):
-    """Those of a certificate, a key and, where a third name stands, an authority."""
+    """Return the `CredentialFiles` in `folder` for `names`: "CERTIFICATE KEY [AUTHORITY]"."""
     certificate, key, *rest = names.split()
     authority = folder / f"{rest[0]}.pem" if rest else None
     own = folder / f"{certificate}.pem", folder / f"{key}.key"

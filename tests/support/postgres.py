@@ -1,4 +1,4 @@
-"""One PostgreSQL, as Debian packages it, with its default settings."""
+"""Runs one PostgreSQL server, as Debian packages it, with its default settings."""
 
 import os
 import shutil
@@ -22,12 +22,15 @@ def postgres_programs() -> Path | None:
 
 
 def postgres_missing() -> str | None:
-    """Why no PostgreSQL can be started here, or None."""
+    """Return the reason why PostgreSQL cannot be started on this machine, or None."""
     return None if postgres_programs() else "the Debian package postgresql is not installed"
 
 
 class PostgresServer(ProcessEnsemble):
-    """PostgreSQL. It refuses to run as root, so root runs it as nobody, in a folder of its own."""
+    """A PostgreSQL server process with a temporary data folder.
+
+    PostgreSQL refuses to run as root, so root runs it as the user nobody.
+    """
 
     kind = "postgres"
 
@@ -68,6 +71,6 @@ class PostgresServer(ProcessEnsemble):
         self._data.cleanup()
 
     def mode(self, replica: int) -> str | None:
-        """Return standalone once it takes connections."""
+        """Return "standalone" once the server accepts connections, and None before."""
         is_ready = "ready to accept connections" in self.processes[replica].output
         return "standalone" if is_ready else None

@@ -1,4 +1,4 @@
-"""A ZooKeeper client that hides nothing: one socket, one frame at a time, every byte to see."""
+"""A raw ZooKeeper client for tests: it sends and reads single frames, and exposes every byte."""
 
 import contextlib
 import socket
@@ -16,7 +16,7 @@ SECONDS = 60.0
 
 @attrs.frozen
 class RawReply:
-    """One frame from the server, less its length."""
+    """One frame from the server, without its length prefix."""
 
     xid: int
     zxid: int
@@ -24,7 +24,7 @@ class RawReply:
     body: bytes
 
     def reader(self) -> FieldReader:
-        """To read the body of a request that must have succeeded."""
+        """Assert that the request has succeeded, and return a reader for the reply's body."""
         assert self.error == 0, f"error {self.error}"
         return FieldReader(self.body)
 
@@ -37,7 +37,7 @@ class SentEvent:
 
 @attrs.frozen
 class ResumableSession:
-    """What a client keeps of its session to come back with."""
+    """The id, password and timeout with which a client resumes its session on a new connection."""
 
     id: int
     password: bytes
@@ -45,7 +45,7 @@ class ResumableSession:
 
 
 class RefusedError(Exception):
-    """The server answered the greeting with timeout 0: the session is not valid."""
+    """The server answered the ConnectRequest with timeout 0: the session is not valid."""
 
 
 class ClosedError(Exception):
@@ -53,7 +53,7 @@ class ClosedError(Exception):
 
 
 class FrameConnection:
-    """A TCP connection that sends and receives frames; no greeting yet."""
+    """A TCP connection that sends and receives length-prefixed frames. It opens no session."""
 
     def __init__(self, address: tuple[str, int], *, seconds: float = SECONDS) -> None:
         self.socket = socket.create_connection(address, timeout=seconds)
@@ -82,7 +82,7 @@ class FrameConnection:
         return payload
 
     def is_closed_by_server(self) -> bool:
-        """Waits for the end of the connection: True when nothing came before it."""
+        """Wait, and return whether the server closes the connection without sending more bytes."""
         try:
             if not self._received:
                 self._receive()
@@ -109,7 +109,10 @@ def greeting(
     last_zxid: int = 0,
     read_only: bool = False,
 ) -> bytes:
-    """A ConnectRequest, as clients send it since 3.4. The session is long: a Probe never pings."""
+    """Encode a ConnectRequest, as clients send it since ZooKeeper 3.4.
+
+    The default session timeout is long, because a `Probe` never pings by itself.
+    """
     known = session or ResumableSession(0, bytes(16), timeout_ms)
     request = struct.pack(">iqiq", 0, last_zxid, timeout_ms, known.id)
     return request + frames.buffer(known.password) + frames.boolean(read_only)
@@ -125,7 +128,7 @@ class Probe(FrameConnection):
     def __init__(
         self, address: tuple[str, int], *, last_zxid: int = 0, seconds: float = SECONDS, **told: Any
     ) -> None:
-        """`told`: what else its greeting says."""
+        """`told` holds further arguments of `greeting`, which builds the ConnectRequest."""
         super().__init__(address, seconds=seconds)
         self.events: list[SentEvent] = []
         self.last_zxid = last_zxid
@@ -151,7 +154,7 @@ class Probe(FrameConnection):
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Close the session when the connection still stands, so that no ephemerals stay."""
+        """Close the session if the connection is still open, so that no ephemeral znodes remain."""
         with contextlib.suppress(ClosedError, OSError, AssertionError):
             self.socket.settimeout(SECONDS)
             self.send(frames.CLOSE_SESSION)
@@ -188,7 +191,7 @@ class Probe(FrameConnection):
         return reply
 
     def reply_to(self, xid: int) -> RawReply:
-        """The next reply, which must be this one."""
+        """Return the next reply that is no watch notification; assert that it has this xid."""
         while True:
             reply = self.receive()
             if reply.xid != frames.NOTIFICATION_XID:
@@ -261,7 +264,7 @@ class Probe(FrameConnection):
         return self.call(frames.ADD_WATCH, frames.text(path) + frames.int32(mode))
 
     def sync(self) -> None:
-        """What was acknowledged to anybody before is visible on this replica afterwards."""
+        """Send a sync, after which this replica has every write that was acknowledged before."""
         self.call(frames.SYNC, frames.text("/")).reader()
 
     def close_session(self) -> RawReply:
@@ -269,7 +272,7 @@ class Probe(FrameConnection):
 
 
 def remove_tree(probe: Probe, path: str) -> None:
-    """Delete a node and all below it; only the nodes with children must be readable."""
+    """Delete a znode and its subtree. Only the znodes that have children need to be readable."""
     waiting, parents = [path], []  # no recursion: some trees are deeper than Python's stack
     for each in waiting:
         if probe.try_delete(each).error == frames.NOT_EMPTY:

@@ -1,7 +1,7 @@
-"""Processes on loopback: free ports, start, kill, pause, and waits that are bounded.
+"""Reserves loopback ports, starts and signals server processes, and waits with time limits.
 
-Every process dies with the thread that started it (PR_SET_PDEATHSIG): start servers from the
-main thread, so that nothing outlives a test run that was itself killed.
+Every process dies with the thread that started it (PR_SET_PDEATHSIG). Start servers from the main
+thread, so that nothing outlives a test run that was itself killed.
 """
 
 import contextlib
@@ -21,20 +21,24 @@ import attrs
 
 from tests.support.forked import COMMAND, IS_USED, Forked, may_fork
 
-# Below the range from which the kernel takes ports for outgoing connections: a client that
-# knocks at a dead server's port could otherwise be given that very port and talk to itself.
+# These ports lie below the kernel's range for outgoing connections. Otherwise a client that
+# connects to a dead server's port could be given that very port, and connect to itself.
 PORTS = range(12_000, 32_000)
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 POLL_S = 0.02
 PATIENCE_S = 120.0
-"""Much more than anything takes: a machine that does much else is no fault."""
+"""The default limit of a wait. It is generous, so that a busy machine does not fail a test."""
 ANSWER_S = 5.0
-"""A ZooKeeper that has just started never answers who was too early: then ask again."""
+"""The timeout of a four-letter word.
+
+A ZooKeeper that is still starting never answers a request that came too early, so the caller must
+time out and ask again.
+"""
 LAUNCHER = (
     "import ctypes, os, signal, sys\n"
     "ctypes.CDLL(None).prctl(1, signal.SIGKILL)\n"
-    # A test run under nohup ignores it, and so would all that it starts: a replica is deaf then.
+    # Under nohup the tests ignore SIGHUP. Replicas would inherit that, and never get the signal.
     "signal.signal(signal.SIGHUP, signal.SIG_DFL)\n"
     "os.execvp(sys.argv[1], sys.argv[1:])\n"
 )
@@ -42,16 +46,19 @@ LAUNCHER = (
 T = TypeVar("T")
 
 RESERVATIONS_MAX = 400
-"""Each costs a descriptor, and a long run makes over a thousand. An older port is no longer needed,
-or a server listens on it."""
+"""How many port reservations are kept open at a time.
+
+Each costs a descriptor, and a long test run makes over a thousand. An older port is no longer
+needed, or a server listens on it.
+"""
 _reservations: list[socket.socket] = []
 _ever_reserved: set[int] = set()
 
 
 def wait_for(condition: Callable[[], T | None], what: str, *, seconds: float = PATIENCE_S) -> T:
-    """Ask until the answer is true, and return it; TimeoutError says what did not come.
+    """Poll `condition` until its result is true, and return that. Raise TimeoutError about `what`.
 
-    Time for which this process oversleeps does not count: the machine stood still.
+    Time by which this process oversleeps does not count, because the machine was stalled.
     """
     deadline = time.monotonic() + seconds
     while True:
@@ -75,14 +82,15 @@ def wait_until_passes(check: Callable[[], None]) -> None:
 
 
 def stretched(seconds: float) -> float:
-    """A promised time, longer by the factor by which the machine's cores are overbooked."""
+    """Scale a promised time by the machine's load per core, if that load is above 1."""
     return seconds * max(1.0, os.getloadavg()[0] / (os.cpu_count() or 1))
 
 
 def reserve_ports(count: int) -> list[int]:
-    """Free ports that no other run on this machine picks, and this one never picks again."""
+    """Reserve free ports that neither another test process nor a later call will pick."""
     ports: list[int] = []
-    for port in random.Random().sample(PORTS, 100 * count):  # a seed of a test means nothing here
+    # Deliberately independent of the test's seed.
+    for port in random.Random().sample(PORTS, 100 * count):
         if len(ports) == count:
             return ports
         if is_reserved(port):
@@ -141,7 +149,7 @@ class ServerProcess:
     command: Sequence[str]
     folder: Path
     environment: Mapping[str, str] = attrs.field(factory=dict)
-    """Added to this process's environment."""
+    """Variables that the server gets in addition to this process's environment."""
     _process: subprocess.Popen[bytes] | Forked | None = attrs.field(default=None, init=False)
 
     @property
@@ -155,7 +163,7 @@ class ServerProcess:
 
     @property
     def running(self) -> bool:
-        """Whether it was started and has not ended (a paused process runs)."""
+        """Whether the process was started and has not exited. A paused process counts too."""
         return self._process is not None and self._process.poll() is None
 
     @property
@@ -164,7 +172,7 @@ class ServerProcess:
 
     @property
     def output(self) -> str:
-        """What it has written so far to its standard output and error, over all its starts."""
+        """All that the process has written to stdout and stderr, over all its starts."""
         path = self.folder / "output"
         return path.read_text(errors="replace") if path.exists() else ""
 
@@ -185,12 +193,12 @@ class ServerProcess:
             )
 
     def signal(self, number: int) -> None:
-        """Send it a signal; nothing happens when it has ended."""
+        """Send the process a signal, unless it has exited."""
         if self._process is not None:
             self._process.send_signal(number)
 
     def kill(self) -> None:
-        """SIGKILL, and wait until the kernel has buried it."""
+        """Send SIGKILL, and wait until the process has exited."""
         if self._process is not None:
             with contextlib.suppress(ProcessLookupError):
                 self._process.send_signal(signal.SIGKILL)
@@ -203,7 +211,10 @@ class ServerProcess:
         return self._process.wait(PATIENCE_S)
 
     def cpu_seconds(self) -> float:
-        """Of all its threads, by the clock that clock_getcpuclockid names: it counts in ns."""
+        """Return the processor time of all the process's threads.
+
+        It reads the clock that clock_getcpuclockid would name, which counts in nanoseconds.
+        """
         return time.clock_gettime(~self.pid << 3 | 2)
 
     def _stat(self) -> list[str]:
@@ -211,4 +222,7 @@ class ServerProcess:
 
 
 ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
-"""Runs a command with a network and mounts of its own. All its processes end with the first one."""
+"""A command prefix that gives a command its own network, PID and mount namespaces.
+
+All processes in them end when the first one does.
+"""

@@ -1,4 +1,4 @@
-"""Makes this process run coord's sources, even where compiled modules stand beside them.
+"""Makes this process import coord's sources, even where compiled modules lie beside them.
 
 Tests then see the current source files, and can patch functions, which compiled code does not
 allow. `tests/gates/test_compiled.py` and `.ci/run client virtual` test the compiled modules.
@@ -12,7 +12,7 @@ from types import ModuleType
 
 
 class Sources:
-    """Finds the modules of coord, in their sources only."""
+    """An import finder that loads coord's modules from `.py` files, ignoring compiled ones."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, _target: ModuleType | None = None
@@ -23,6 +23,6 @@ class Sources:
 
 
 def run_sources() -> None:
-    """Do so from now on; before anything of coord is imported."""
+    """Import coord's modules from their sources from now on. Call this before any is imported."""
     assert not any(name.startswith("coord.") for name in sys.modules)
     sys.meta_path.insert(0, Sources())

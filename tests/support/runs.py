@@ -1,4 +1,4 @@
-"""What the commands of this folder share: their options, and an ensemble that leaves nothing."""
+"""Helpers for test programs that run as commands: option parsing, and a temporary ensemble."""
 
 import argparse
 from collections.abc import Iterator, Sequence
@@ -14,7 +14,11 @@ KINDS = {"coord": CoordEnsemble, "zookeeper": ZooKeeperEnsemble}
 def options(
     description: str | None, arguments: Sequence[str] | None = None, **defaults: object
 ) -> argparse.Namespace:
-    """The options of a command by their defaults: of a tuple the first, of a list all."""
+    """Parse a command line that has one option for each keyword in `defaults`.
+
+    A tuple lists the choices, and its first item is the default. A list allows several choices, and
+    all are the default. False makes a flag. Any other value gives the option's type and default.
+    """
     parser = argparse.ArgumentParser(
         description=description, formatter_class=argparse.RawDescriptionHelpFormatter
     )

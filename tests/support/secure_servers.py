@@ -56,7 +56,7 @@ class SecureCoordEnsemble(CoordEnsemble):
         return [*self.program, "serve", str(file)]
 
     def adapted(self, replica: int, text: str) -> str:
-        """Change the configuration that `coord init` has written, so that it can run here."""
+        """Return a replica's configuration from `coord init`, with this test's ports filled in."""
         written = tomllib.loads(text)
         ports = {**self.peer_ports, **self.relay_ports}
         moved = {each["peer"]: ports[each["id"]] for each in written["replicas"]}

@@ -18,28 +18,30 @@ from tests.support.processes import ANSWER_S, PATIENCE_S, ServerProcess, wait_fo
 from tests.support.systems.stubs import python_path
 
 ZOOKEEPER_JAR = Path("/usr/share/java/zookeeper.jar")
-# coord's replicas reach each other over IPv6, and take clients over both families at one socket:
-# what comes in differs from IPv4 alone, and compiled modules are particular about that.
+# Where IPv6 exists, coord's replicas reach each other over it, and accept IPv4 and IPv6 clients on
+# one socket. Peer addresses then have another form than with IPv4 alone, and compiled modules check
+# types strictly.
 PEER_HOST, CLIENTS_AT = ("[::1]", "[::]") if processes.has_ipv6() else ("127.0.0.1", "127.0.0.1")
 
-# The four-letter words that coord answers; ZooKeeper is told to answer the same.
+# The four-letter words that coord answers. ZooKeeper is configured to answer the same ones.
 WORDS = "ruok,srvr,stat,mntr,conf,envi,isro,cons,wchs,dump,wchc,wchp,dirs,hash,crst,srst"
 
 PATIENT_MS = 30_000
-"""The tick and the election timeout of servers whose timers a test is not about.
+"""The tick and the election timeout of *patient* servers, for tests that are not about timers.
 
-While a process stands still for up to 15 s, no lease ends and the leader stays. Every client gets a
-session of 60 s at least, whatever it asks for. Replicas notice a killed leader by their links.
+A process can then stall for up to 15 s without a lease expiring or the leader changing. Every
+client gets a session timeout of at least 60 s, whatever it asks for. Replicas still notice a killed
+leader at once, because its connections close.
 """
 
 # Functional tests run a few short requests: no time for the optimising compiler to pay off.
 JVM_QUICK = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto")
-# As one would run it: a 512 MB heap and the defaults of the virtual machine.
+# JVM options as in production: a 512 MB heap, and otherwise the defaults.
 JVM_BENCHMARK = ("-Xms512m", "-Xmx512m")
 
 
 def zookeeper_missing() -> str | None:
-    """Why no ZooKeeper can be started here, or None."""
+    """Return the reason why ZooKeeper cannot be started on this machine, or None."""
     if shutil.which("java") is None:
         return "no ZooKeeper to compare with: java is not installed"
     if not ZOOKEEPER_JAR.exists():
@@ -49,7 +51,7 @@ def zookeeper_missing() -> str | None:
 
 @contextlib.contextmanager
 def kazoo(hosts: str, **options: object) -> Iterator[KazooClient]:
-    """A client of kazoo that is connected, and closed in the end."""
+    """Yield a connected kazoo client, and close it afterwards."""
     client = KazooClient(hosts, **{"timeout": 2 * PATIENT_MS / 1000, **options})
     client.start(timeout=PATIENCE_S)
     try:
@@ -60,7 +62,10 @@ def kazoo(hosts: str, **options: object) -> Iterator[KazooClient]:
 
 
 class ProcessEnsemble(ABC):
-    """Replicas with ids from 1, one process each, on loopback; a context that leaves nothing."""
+    """An ensemble with one process per replica, on loopback, with ids from 1.
+
+    A `with` block starts the processes, and kills them at its end.
+    """
 
     kind: str
     """What the servers are: coord or zookeeper."""
@@ -83,16 +88,16 @@ class ProcessEnsemble(ABC):
 
     @abstractmethod
     def command(self, replica: int) -> Sequence[str]:
-        """The command line of a replica; writes its configuration."""
+        """Write a replica's configuration, and return its command line."""
 
     def relay(self, ports: Mapping[int, int]) -> None:
-        """Let the replicas, not started yet, reach each other through a relay at these ports."""
+        """Route the links between replicas through a relay at these ports, before `start`."""
         self.relay_ports = ports
         for i in self.ids:
             self.command(i)
 
     def environment(self) -> dict[str, str]:
-        """What a replica's environment needs besides this process's own."""
+        """Return the variables that a replica needs in addition to this process's environment."""
         return {}
 
     @property
@@ -132,7 +137,7 @@ class ProcessEnsemble(ABC):
         self.stop()
 
     def _told_by(self, replica: int) -> str:
-        """With what a replica has ended, if it has, and what it said last."""
+        """Return a replica's exit status and the end of its output, for an error message."""
         process = self.processes[replica]
         return f"replica {replica}, status {process.status}:\n{process.output[-2000:]}"
 
@@ -148,7 +153,7 @@ class ProcessEnsemble(ABC):
             process.kill()
 
     def ask(self, replica: int, word: str, seconds: float = PATIENCE_S) -> str:
-        """The answer to a four-letter word; empty when nobody answers."""
+        """Return a replica's answer to a four-letter word, or "" if it does not answer."""
         with contextlib.suppress(OSError):
             if not self.processes[replica].is_stopped:
                 return self.send_word(replica, word, seconds)
@@ -159,7 +164,7 @@ class ProcessEnsemble(ABC):
         return processes.four_letter_word(self.address(replica), word, seconds)
 
     def mode(self, replica: int) -> str | None:
-        """The role that srvr tells (standalone, leader, follower, observer); None when none."""
+        """Return the role that `srvr` reports (standalone, leader, follower, observer), or None."""
         if not self.processes[replica].running:
             return None
         lines = self.ask(replica, "srvr", self.mode_s).splitlines()
@@ -189,7 +194,10 @@ class ProcessEnsemble(ABC):
         return wait_for(self.leader_nowait, "a leader")
 
     def leader_nowait(self) -> int | None:
-        """The id of a replica that says that it leads, or None; asks the last one first."""
+        """Return the id of a replica that reports itself as leader, or None.
+
+        The previous leader is asked first.
+        """
         ids = sorted(self.ids, key=lambda i: i != self._last_leader)
         leader = next((i for i in ids if self.mode(i) in ("leader", "standalone")), None)
         self._last_leader = leader or 0
@@ -200,7 +208,7 @@ class ProcessEnsemble(ABC):
         return [i for i in self.ids if i != leader and self.processes[i].running]
 
     def goes_on_without(self, replicas: Iterable[int]) -> bool:
-        """Whether the others can elect, and commit, while these are gone."""
+        """Return whether the remaining replicas can elect and commit while `replicas` are down."""
         return 2 * len(set(self.ids) - set(replicas)) > len(self.ids)
 
     def kill(self, replica: int) -> None:
@@ -212,7 +220,7 @@ class ProcessEnsemble(ABC):
             self.wait_until_serving([replica])
 
     def pause(self, replica: int) -> None:
-        """SIGSTOP: the process stands still, its connections stay open."""
+        """Stop a replica's process with SIGSTOP. Its connections stay open."""
         process = self.processes[replica]
         process.signal(signal.SIGSTOP)
         wait_for(lambda: process.is_stopped or not process.running, f"replica {replica} stops")
@@ -247,7 +255,7 @@ class ZooKeeperEnsemble(ProcessEnsemble):
         jvm: Sequence[str] = JVM_QUICK,
         **settings: object,
     ) -> None:
-        """Without `tick_ms` the servers are patient. `settings`: what else each zoo.cfg says."""
+        """`settings` are further keys of each zoo.cfg. Without `tick_ms`, all timeouts are long."""
         self.jvm = jvm
         patient = {
             "minSessionTimeout": 2 * PATIENT_MS,
@@ -262,7 +270,10 @@ class ZooKeeperEnsemble(ProcessEnsemble):
         return {"admin.enableServer": "false"}
 
     def command(self, replica: int) -> Sequence[str]:
-        """Write zoo.cfg and myid; the fourth port of a server is its election port."""
+        """Write a server's zoo.cfg and myid, and return its command line.
+
+        The server's entry in `spare_ports` is its election port.
+        """
         folder = self.folder / str(replica)
         data = folder / "data"
         data.mkdir(parents=True, exist_ok=True)
@@ -282,7 +293,7 @@ class ZooKeeperEnsemble(ProcessEnsemble):
         lines = [f"{key}={value}" for key, value in settings.items()]
         if len(self.ids) > 1:
             (data / "myid").write_text(str(replica))
-            # Each listens at its own line's ports. That of the elections is never relayed.
+            # A server listens at the ports in its own line. The election port is never relayed.
             ports = {**self.peer_ports, **self.relay_ports, replica: self.peer_ports[replica]}
             lines += [f"server.{i}=127.0.0.1:{ports[i]}:{self.spare_ports[i]}" for i in self.ids]
         (folder / "zoo.cfg").write_text("\n".join(lines) + "\n")
@@ -292,7 +303,7 @@ class ZooKeeperEnsemble(ProcessEnsemble):
 
 
 class CoordEnsemble(ProcessEnsemble):
-    """coord, one `coord serve` process a replica."""
+    """An ensemble of coord, with one `coord serve` process per replica."""
 
     kind = "coord"
 
@@ -306,14 +317,17 @@ class CoordEnsemble(ProcessEnsemble):
         wrapper: Callable[[int], Sequence[str]] = lambda replica: (),
         **settings: object,
     ) -> None:
-        """Without `tick_ms` the replicas are patient. `settings`: what else each file says."""
+        """`settings` are further keys of each coord.toml. Without `tick_ms`, timeouts are long."""
         self._settings = {"election_ms": PATIENT_MS, **settings} if tick_ms is None else settings
         self.quorums = quorums
         self.wrapper = wrapper
         super().__init__(folder, size, tick_ms=tick_ms or PATIENT_MS)
 
     def serves(self, replica: int) -> bool:
-        """A replica tells its role a heartbeat before it has a lease."""
+        """Return whether a replica has a role, and also reports that it serves clients.
+
+        A replica reports its role one heartbeat before it gets its lease.
+        """
         return super().serves(replica) and self.metrics(replica).get("zk_coord_serving") == "1"
 
     def goes_on_without(self, replicas: Iterable[int]) -> bool:
@@ -322,7 +336,7 @@ class CoordEnsemble(ProcessEnsemble):
         return system.is_election_quorum(others) and system.is_replication_quorum(others)
 
     def is_alike(self, replicas: Iterable[int] = ()) -> bool:
-        """Whether all, or these, serve and have the same state after the same operation."""
+        """Return whether `replicas` (default: all) serve, with the same zxid and tree digest."""
         told = [self.metrics(replica) for replica in replicas or self.ids]
         states = {(each.get("zk_coord_zxid"), each.get("zk_coord_digest")) for each in told}
         return len(states) == 1 and all(each.get("zk_coord_serving") == "1" for each in told)
@@ -331,28 +345,28 @@ class CoordEnsemble(ProcessEnsemble):
         wait_for(self.is_alike, "all have the same state")
 
     def environment(self) -> dict[str, str]:
-        """The replica runs in its own folder and must still find the package."""
+        """Return PYTHONPATH, so that a replica finds coord although it runs in its own folder."""
         return {"PYTHONPATH": python_path(is_replica=True)}
 
     def peer(self, replica: int) -> str:
-        """Where the others reach a replica."""
+        """Return the address at which the other replicas reach this one."""
         if self.relay_ports:
             return f"127.0.0.1:{self.relay_ports[replica]}"
         return f"{PEER_HOST}:{self.peer_ports[replica]}"
 
     def listens(self, replica: int) -> dict[str, str]:
-        """Where it listens, if that is not where others reach it; by the keys that say so."""
+        """Return the configuration keys that set the addresses at which a replica listens."""
         clients = {"client_address": f"{CLIENTS_AT}:{self.client_ports[replica]}"}
         if self.relay_ports:
             return clients | {"peer_address": f"127.0.0.1:{self.peer_ports[replica]}"}
         return clients
 
     def listed(self, replica: int) -> Iterable[int]:
-        """Whom the file of a replica names."""
+        """Return the ids of the members that this replica's configuration file lists."""
         return self.ids
 
     def settings(self, replica: int) -> dict[str, object]:
-        """What else the file of this replica says."""
+        """Return further keys for this replica's configuration file."""
         return {}
 
     def role(self, replica: int) -> str:

@@ -65,7 +65,7 @@ class StallingDisk:
 
     @contextmanager
     def stalled(self, layer: str) -> Iterator[None]:
-        """Freeze one of LAYERS during a block. SIGKILL ends no process that waits for it."""
+        """Freeze one of LAYERS during a block. A process blocked on it survives even SIGKILL."""
         try:
             self._order(layer)  # Ctrl-C may come after the freeze, but before its reply
             yield
@@ -96,7 +96,7 @@ def stalled(disks: Iterable[StallingDisk], layer: str) -> Iterator[None]:
 
 @cache
 def disks_missing() -> str | None:
-    """Return why no disk can stall here, or None."""
+    """Return the reason why this machine cannot make a `StallingDisk`, or None."""
     if missing := [program for program in PROGRAMS if shutil.which(program) is None]:
         return f"no disk can stall: {', '.join(missing)} is not installed"
     try:

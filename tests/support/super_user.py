@@ -8,7 +8,7 @@ from coord.state.passwords import digest_id
 
 @pytest.fixture
 def with_super_user(monkeypatch):
-    """Found the kit's ensembles with a super user, who may change their settings."""
+    """Give the test kit's ensembles a super user, who may change the ensemble's settings."""
 
     def settings(level, password_key, path_key, _super_digest, **more):
         return Settings(level, password_key, path_key, digest_id(b"super:secret"), **more)

@@ -1,4 +1,4 @@
-"""A terminal for a command: a pseudo-terminal that is typed at and read."""
+"""Runs a command in a pseudo-terminal, so that a test can type into it and read its screen."""
 
 import contextlib
 import fcntl
@@ -24,7 +24,7 @@ _ESCAPES = re.compile(r"\x1b\[[0-9;?]*[ -/]*[@-~]|\x1b[=>78]|\x1b\][^\x07]*\x07|
 
 
 class PseudoTerminal:
-    """A command with a terminal of its own, of 30 lines and 200 columns; a context that ends it."""
+    """A command in its own terminal of 30 lines and 200 columns. Leaving `with` kills it."""
 
     def __init__(self, *command: str, home: Path) -> None:
         self._ours, theirs = pty.openpty()
@@ -41,7 +41,7 @@ class PseudoTerminal:
         )
         os.close(theirs)
         self.screen = ""
-        """All that was written and not looked at yet, less what moves the cursor and colours."""
+        """The output that `read_until` has not consumed yet, without cursor and colour escapes."""
 
     def __enter__(self) -> Self:
         return self
@@ -55,7 +55,7 @@ class PseudoTerminal:
         os.write(self._ours, text.encode())
 
     def read_until(self, pattern: str) -> re.Match[str]:
-        """Read until this is on the screen; what is before it was looked at then."""
+        """Read until the pattern appears in the output, and consume the output up to its end."""
         deadline = time.monotonic() + SECONDS
         while (found := re.search(pattern, self.screen)) is None:
             ready, _, _ = select.select([self._ours], [], [], max(0, deadline - time.monotonic()))
@@ -66,17 +66,21 @@ class PseudoTerminal:
             except OSError as error:  # the command has ended
                 raise EOFError(f"{pattern!r} is not in {self.screen!r}") from error
             if "\x1b[6n" in data:
-                self.type("\x1b[1;1R")  # where the cursor is
+                self.type("\x1b[1;1R")  # answer the query for the cursor's position
             self.screen += _ESCAPES.sub("", data)
         self.screen = self.screen[found.end() :]
         return found
 
     def complete(self, text: str, whole: str) -> None:
-        """Type a part and let it be completed; a menu may show the whole before it is typed."""
+        """Type `text` and Tab, and wait until the input line contains `whole`.
+
+        It is not enough that `whole` is on the screen, because the completion menu may show it
+        first.
+        """
         self.type(text + TAB)
 
         def is_typed() -> bool:
-            self.type(CTRL_L)  # draws all anew
+            self.type(CTRL_L)  # redraws the screen
             return whole in self.read_until(r"\d> ?([^\n]*)")[1]
 
         wait_for(is_typed, f"{text!r} becomes {whole!r}")

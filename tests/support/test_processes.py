@@ -1,4 +1,4 @@
-"""Ports that tests reserve."""
+"""Tests the reservation of loopback ports in `tests.support.processes`."""
 
 import os
 import socket
@@ -11,7 +11,7 @@ from tests.support.processes import is_reserved, reserve_ports
 
 @pytest.fixture
 def few_reservations(monkeypatch):
-    """Keep three reservations, apart from those of other tests."""
+    """Keep at most three port reservations open, in a list separate from that of other tests."""
     monkeypatch.setattr(processes, "RESERVATIONS_MAX", 3)
     monkeypatch.setattr(processes, "_reservations", claims := [])
     yield

@@ -1,7 +1,7 @@
 """Real replicas on a virtual clock: only time, links, disks and the processor are simulated.
 
-A link carries what is sent over it in order, as TCP does. A disk makes durable in one flush what
-has come together during the one before. All times are in ms.
+A link delivers in order, as TCP does. Each flush of a disk makes durable all that was written
+during the previous flush. All times are in ms.
 """
 
 import math
@@ -26,36 +26,42 @@ from tests.support.frames import SET_DATA, buffer, int32
 
 SESSION_MS = 40_000
 FRAME_BYTES = 78
-"""What Ethernet, IP and TCP add to a message."""
+"""The bytes that Ethernet, IP and TCP add to each message."""
 ANY_LENGTH = (1 << 31) - 1
 WAIT_MS = 600_000
-"""After so long something is taken for never."""
+"""The default limit of `run_until`, in virtual milliseconds."""
 PATH = buffer(b"/zookeeper")
-"""A znode that is there from the beginning."""
+"""The encoded path of a znode that exists in every new ensemble."""
 VALUE = buffer(bytes(64)) + b"\xff" * 4
 
 Request = Callable[[int], bytes]
-"""Returns the next request, with this xid."""
+"""A function that returns the next encoded request, given its xid."""
 
 
 @attrs.define(kw_only=True)
 class Conditions:
-    """What the replicas run on; it may change while they do."""
+    """The simulated network and disk speeds, and the replicas' timers.
+
+    A test may change the speeds while the replicas run.
+    """
 
     travel_ms: Callable[[int, int], float]
     """How long a message takes from one replica to another."""
     flush_ms: Callable[[], float] = lambda: 0.0
     """How long a disk takes for a flush."""
     line_mbit: float = math.inf
-    """What a replica sends in a second."""
+    """The outgoing bandwidth of each replica, in Mbit/s."""
     heartbeat_ms: int = 400
-    """Rarer than in a real ensemble: that takes less of the machine which runs this."""
+    """The heartbeat interval. It is longer than in a real ensemble, to save processor time."""
     window_pause_ms: int = 60_000
-    """At most so long after a collision the next window is opened (`coord.consensus.fast_path`)."""
+    """The longest pause after a collision before the next fast-path window opens.
+
+    See `coord.consensus.fast_path`.
+    """
 
 
 def overwrite(xid: int) -> bytes:
-    """Write 64 bytes to the one znode."""
+    """Return a request that writes 64 bytes to the znode /zookeeper."""
     return buffer(int32(xid) + int32(SET_DATA) + PATH + VALUE)
 
 
@@ -67,10 +73,10 @@ class MeteredNetwork(VirtualNetwork):
         self.messages = 0
         self._around = around
         self._line_free_ms: dict[Party, float] = {}
-        """When each replica's line has taken all that was sent."""
+        """For each replica, the time at which its outgoing line will have sent all queued bytes."""
 
     def delay(self, sender: Party, receiver: Party, data: bytes | None) -> float:
-        """A message leaves when the sender's line is free."""
+        """Return a message's delay: its wait for the sender's line, its sending, and its travel."""
         assert isinstance(sender, int)
         assert isinstance(receiver, int)
         self.messages += data is not None
@@ -82,7 +88,7 @@ class MeteredNetwork(VirtualNetwork):
 
 
 class VirtualEnsemble(MemoryEnsemble):
-    """Replicas under some `Conditions`."""
+    """Real replicas in memory, on a virtual clock, with the network and disks of `Conditions`."""
 
     def __init__(self, voters: int, quorums: str, around: Conditions, seed: int = 0) -> None:
         """The first leader is established when this returns."""
@@ -121,7 +127,7 @@ class VirtualEnsemble(MemoryEnsemble):
 
     @property
     def followers(self) -> list[int]:
-        """All that run and do not lead."""
+        """The ids of the running replicas other than the leader."""
         leader = self.leader
         return [number for number in self.running if number != leader]
 
@@ -156,13 +162,13 @@ class VirtualClient(ConnectionEnd):
     def run(
         self, make: Request, count: int, *, depth: int = 1, pause_ms: float = 0.0
     ) -> list[float]:
-        """Send so many requests, `depth` at a time; return how long each took."""
+        """Send `count` requests, `depth` at a time, and return the latency of each in ms."""
         self.begin(make, count, depth=depth, pause_ms=pause_ms)
         self._ensemble.run_until(lambda: self.is_done)
         return self.latencies_ms
 
     def begin(self, make: Request, count: int, *, depth: int = 1, pause_ms: float = 0.0) -> None:
-        """Send them while time passes; after an answer the client pauses before it goes on."""
+        """Start `count` requests without waiting for them. After each reply, pause `pause_ms`."""
         self._make, self._pause_ms = make, pause_ms
         self._count, self._begun, self.latencies_ms = count, 0, []
         for _ in range(depth):
@@ -170,7 +176,7 @@ class VirtualClient(ConnectionEnd):
 
     @property
     def is_done(self) -> bool:
-        """Everything is answered."""
+        """Whether all requests have been answered."""
         return len(self.latencies_ms) == self._count
 
     def _go_on(self, pause_ms: float) -> None:

@@ -13,7 +13,7 @@ HERE = Path(__file__).parent
 
 
 class NotCompiled(Exception):  # noqa: N818 - it names what was found
-    """A C compiler is missing, or lacks something."""
+    """A C file could not be compiled: the compiler is missing, or has failed."""
 
 
 def compiled(source: Path, folder: Path, *options: str) -> Path:
@@ -32,19 +32,19 @@ def compiled(source: Path, folder: Path, *options: str) -> Path:
 
 
 def preloaded(name: str, folder: Path) -> dict[str, str]:
-    """Return what a process's environment needs so that a C file beside this module has a say."""
+    """Compile the C file `name` of this package; return the environment that preloads it."""
     library = compiled(HERE / f"{name}.c", folder, "-shared", "-fPIC", "-ldl")
-    # What is preloaded already stays.
+    # Keep the libraries that are already preloaded.
     return {"LD_PRELOAD": ":".join([str(library), *os.environ.get("LD_PRELOAD", "").split()])}
 
 
 def slow_disk(folder: Path, delay_ms: float) -> dict[str, str]:
-    """Return what a process's environment needs so that each flush takes longer."""
+    """Return the environment variables that make each flush of a process take `delay_ms` longer."""
     return {**preloaded("slow_disk", folder), "SLOW_DISK_NS": str(round(delay_ms * 1e6))}
 
 
 def slow_clock(folder: Path, times: int) -> dict[str, str]:
-    """Return what a process's environment needs so that its clocks are so many times slower."""
+    """Return the environment variables that slow a process's clocks by the factor `times`."""
     return {**preloaded("slow_clock", folder), "SLOW_CLOCK": str(times)}
 
 
@@ -52,9 +52,10 @@ def slow_clock(folder: Path, times: int) -> dict[str, str]:
 def slow_links(
     folder: Path, delay_ms: float, targets: Mapping[int, int], jitter_ms: float = 0.0
 ) -> Iterator[ServerProcess]:
-    """A scope with a relay from ports to others, on which each message takes so long, one way.
+    """Run a TCP relay during a block, which delays each message by `delay_ms` in each direction.
 
-    `jitter_ms`: the mean of a random part that comes to it.
+    `targets` maps each port of the relay to the port that it forwards to. `jitter_ms` is the mean
+    of an additional random delay.
     """
     program = compiled(HERE / "slow_links.c", folder, "-pthread", "-lm")
     ports = [str(port) for pair in targets.items() for port in pair]

@@ -1,7 +1,7 @@
-/* Lets the clocks of a process go slower by SLOW_CLOCK times, and its waits in epoll take longer.
- * machine.py compiles and preloads it.
+/* Slows a process's clocks by the factor SLOW_CLOCK, and lengthens its epoll timeouts to match.
+ * __init__.py in this folder compiles and preloads it.
  *
- * Processor time is told as it is.
+ * The clocks of processor time are not changed.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

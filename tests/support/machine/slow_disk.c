@@ -1,6 +1,7 @@
-/* Lets each flush of a process take longer, as on a slower disk. machine.py compiles and preloads it.
+/* Makes each flush of a process take longer, as on a slower disk.
+ * __init__.py in this folder compiles and preloads it.
  *
- * A flush is what returns when the data is durable: fsync, fdatasync, msync with MS_SYNC, and a
+ * A flush is a call that waits for durable data: fsync, fdatasync, msync with MS_SYNC, and a
  * write to a file opened with O_DSYNC or O_SYNC or with one of the flags RWF_DSYNC and RWF_SYNC.
  */
 #define _GNU_SOURCE
@@ -39,7 +40,7 @@ static int is_durable(int fd, int flags)
     return opened != -1 && (opened & O_DSYNC || flags & (RWF_DSYNC | RWF_SYNC));
 }
 
-/* Defines `name` as: flush when `condition` holds, then do what libc does. */
+/* Defines `name` as: wait for the delay if `condition` holds, then call libc's function. */
 #define SLOW(type, name, parameters, arguments, condition)       \
     type name parameters                                         \
     {                                                            \

@@ -1,6 +1,6 @@
-/* Longer links: what comes to one port on loopback goes on to another, each byte a fixed time
- * after it came, in order, as much as there is; and so do the answers. To that comes a random time,
- * now short, now long (exponential), which is JITTER on average.
+/* A TCP relay on loopback that imitates long links. It forwards each PORT to its TARGET, in both
+ * directions, in order, and without a bandwidth limit. It delays each byte by NANOSECONDS, plus an
+ * exponentially distributed random time whose mean is JITTER.
  *
  *     slow_links NANOSECONDS JITTER PORT TARGET [PORT TARGET ...]
  *
@@ -48,7 +48,7 @@ static long now(void)
     return time.tv_sec * SECOND + time.tv_nsec;
 }
 
-/* What has come, or NULL at the end. */
+/* Returns the received bytes with the time at which they are due, or NULL at end of stream. */
 static struct piece *receive(struct direction *way, char *room)
 {
     ssize_t size = recv(way->from, room, PIECE_BYTES_MAX, 0);
@@ -66,7 +66,7 @@ static struct piece *deliver(struct piece *piece, struct direction *way)
     ssize_t sent = 0, more = 0;
     for (; sent < piece->size && more >= 0; sent += more)
         more = send(way->to, piece->data + sent, piece->size - sent, MSG_NOSIGNAL);
-    if (more < 0) /* Nobody takes it: then nobody shall send more. */
+    if (more < 0) /* The receiver is gone, so shut the sender out too. */
         shutdown(way->from, SHUT_RDWR);
     struct piece *next = piece->next;
     free(piece);
@@ -110,8 +110,9 @@ static struct sockaddr_in loopback(int port)
     return address;
 }
 
-/* Whether the target could be reached. Whoever comes a little before it listens is kept waiting: it
- * would try again if it were refused, but here it is already connected, and gives up when sent away.
+/* Connects to the target, retrying for 5 s, and returns whether that worked. A caller may arrive
+ * just before the target listens. It would retry a refused connection, but it is already connected
+ * to the relay, and would give up if the relay closed that connection.
  */
 static int reach(int to, int port)
 {
@@ -125,7 +126,7 @@ static int reach(int to, int port)
     return 0;
 }
 
-/* Both directions of a connection, until both have ended. */
+/* Relays both directions of a connection, until both have ended. */
 static void *link_up(void *argument)
 {
     struct arrival arrival = *(struct arrival *)argument;

@@ -1,4 +1,4 @@
-"""Makes a run repeatable: `--seed` decides what each test draws, whichever tests ran before it."""
+"""Makes tests repeatable: `--seed` fixes each test's random values, whichever tests ran before."""
 
 import gc
 import os
@@ -47,12 +47,12 @@ def pytest_xdist_setupnodes(config: pytest.Config) -> None:
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     seed = f"{item.config.option.seed} {item.nodeid}"
     random.seed(f"random {seed}")
-    _run._r.seed(f"scheduler {seed}")  # pytest-trio has told Trio to sort its tasks first
+    _run._r.seed(f"scheduler {seed}")  # pytest-trio makes Trio sort its tasks before it shuffles
     with pytest.MonkeyPatch.context() as patch:
         if not has_real_servers(item):
             draw = random.Random(f"urandom {seed}").randbytes
             patch.setattr(os, "urandom", draw)
-            patch.setattr(random, "_urandom", draw)  # behind `secrets`
+            patch.setattr(random, "_urandom", draw)  # `secrets` uses this one
         return (yield)
 
 
@@ -64,4 +64,4 @@ def pytest_runtest_teardown(
     yield
     if nextitem is None or nextitem.path != item.path:
         gc.collect()
-        gc.freeze()  # or each later collection would search all that earlier files have left
+        gc.freeze()  # otherwise each later collection would scan what earlier files have left

@@ -29,7 +29,7 @@ IN_VIRTUAL_TIME = (
 )
 
 VARIABLES = {"coord.client._flavours.bridge._thread"}
-"""Compiled code reads these anew each time, so a patch works."""
+"""Module variables that tests may patch, because compiled code reads them anew at each use."""
 
 
 def runs_compiled(item: pytest.Item) -> bool:

@@ -1,7 +1,8 @@
 """Makes a test that exceeds its time limit fail with the stacks of all threads and Trio tasks.
 
-pytest-timeout provides the settings; this is a timer for it. Its own timer rings once, prints the
-stacks where pytest-xdist discards them, and raises inside Trio's run loop, which abandons tasks.
+pytest-timeout provides the settings, and this plugin replaces its timer. The original timer fires
+only once, prints the stacks where pytest-xdist discards them, and raises inside Trio's run loop,
+which abandons tasks.
 """
 
 import gc
@@ -76,7 +77,7 @@ def pytest_timeout_cancel_timer() -> bool:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
-    """Limit each phase by itself. An interruption between two phases would end the whole run."""
+    """Time setup, call and teardown separately: a timeout between two of them would end pytest."""
     if settings := item.stash.get(SETTINGS, None):
         pytest_timeout_set_timer(item, settings)
     try:
@@ -92,7 +93,7 @@ pytest_runtest_call = pytest_runtest_teardown = pytest_runtest_setup
 def pytest_runtest_makereport(
     item: pytest.Item,
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Fail the test, even if it has caught the interruption."""
+    """Fail a test that has timed out, even if it has caught the timeout's exception."""
     report = yield
     if STACKS in item.stash:
         report.outcome = "failed"

@@ -1,7 +1,7 @@
-"""Fails a test that leaves a thread, a process or a task of the clients' thread running.
+"""Fails a test that leaves a thread, a process or a task of the client's Trio thread running.
 
-A leftover disturbs later tests, which then fail at random. While a fixture of a module lives, the
-check waits for the end of that fixture: a test may have restarted one of its servers.
+A leftover disturbs later tests, which then fail at random. While a module-scoped fixture is active,
+the check is put off until that fixture ends: a test may have restarted one of its servers.
 """
 
 import os
@@ -22,12 +22,18 @@ RESIDENT = re.compile(
     r"thread (Trio thread \d+|Dummy-\d+|coord client)$"
     r"|process .* multiprocessing\.(forkserver|resource_tracker) import main"
 )
-"""Libraries keep these for their next use. A thread of Trio has this name only while it is idle."""
+"""Threads and processes that libraries keep for reuse, and that are therefore no leaks.
+
+A worker thread of Trio has the name `Trio thread N` only while it is idle.
+"""
 
 Running = threading.Thread | trio.lowlevel.Task | int
 
 _accepted: set[Running] = set()
-"""What was there before the tests, belongs to a fixture of the session, or has been reported."""
+"""Threads, tasks and processes that the leak check ignores.
+
+They ran before the tests, belong to a session fixture, or have already been reported.
+"""
 _started_by: dict[Running, str] = {}
 _module_fixtures: set[pytest.FixtureDef] = set()
 
@@ -37,7 +43,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def descendants(pid: int, depth: int = 0) -> Iterator[tuple[int, str]]:
-    """Yield the id and a description of each live process below one. It needs Linux's /proc."""
+    """Yield the pid and a description of each live descendant of a process. Needs Linux's /proc."""
     with suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task"):
             with suppress(OSError):
@@ -51,7 +57,7 @@ def descendants(pid: int, depth: int = 0) -> Iterator[tuple[int, str]]:
 
 
 def running() -> dict[Running, str]:
-    """Describe what runs and is not accounted for."""
+    """Return the running threads, tasks and processes that may be leaks, with descriptions."""
     found: dict[Running, str] = {each: f"thread {each.name}" for each in threading.enumerate()}
     if bridge._thread is not None and not bridge._thread.has_failed:  # a crash abandons its tasks
         found |= {each: f"task {each.name}" for each in bridge._thread._nursery.child_tasks}

@@ -1,6 +1,6 @@
-"""Lets the CliRunner of click 8.1, the oldest that coord takes, answer like that of click 8.2.
+"""Makes the CliRunner of click 8.1, the oldest that coord supports, behave like that of click 8.2.
 
-A result then has `stderr` by itself, and `output` has both streams.
+A result then has a separate `stderr`, and its `output` contains both streams.
 """
 
 import inspect

@@ -8,7 +8,10 @@ import pytest
 
 @pytest.fixture(scope="session")
 def unpacked(tmp_path_factory: pytest.TempPathFactory, worker_id: str) -> Callable[[str], Path]:
-    """Give the folder with a revision's sources. All workers share it, so change nothing there."""
+    """Return a function that gives the folder with a revision's unpacked sources.
+
+    All pytest workers share that folder, so change nothing there.
+    """
     from tests.ensemble.upgrade import has, unpack  # it imports the server, which needs Unix
 
     own = tmp_path_factory.getbasetemp()

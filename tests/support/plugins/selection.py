@@ -1,9 +1,10 @@
 """Decides which tests run. Plain `pytest` runs the short selection, and `pytest --all` the suite.
 
 A test is in the short selection for one of two reasons:
-1. A fault of tests/faults or a promise of docs/guarantees.md names it, and it is quick
-   and not costly.
-2. It has the mark `short`. These tests stand for the other packages, real servers and the README.
+
+1. A planted fault of tests/faults or a promise of docs/guarantees.md names it, and it is quick and
+   not costly.
+2. It has the mark `short`. These tests cover the other packages, real servers and the README.
 
 A command that names a path, or has an option that selects, chooses from all tests.
 
@@ -31,7 +32,10 @@ OWN_WARNINGS_ARE_ERRORS = r"error:::(coord|client|tests|benchmarks)(\.|$)"
 
 ONE_IN = 10
 ONE_IN_AT_SERVERS = 40
-"""With `--servers` a test waits for three processes, and the tests run one after another."""
+"""With `--servers`, `--sample` takes only one test in this many.
+
+Each test then waits for three server processes, and the tests run one after another.
+"""
 
 SERVER_FIXTURES = frozenset({"fake", "real_server"})
 """`--servers` changes only the tests that use one of these."""
@@ -96,7 +100,7 @@ def is_quick(item: pytest.Item) -> bool:
 
 
 def is_named(item: pytest.Item) -> bool:
-    """Whether a fault or a promise names this case, its function or its file."""
+    """Whether a planted fault or docs/guarantees.md names this case, its function or its file."""
     names = {item.nodeid, item.nodeid.partition("[")[0], item.nodeid.partition("::")[0]}
     return bool(names & named_tests())
 
@@ -112,9 +116,11 @@ def is_steady(item: pytest.Item) -> bool:
 
 
 def is_sampled(item: pytest.Item) -> bool:
-    """Choose by a hash of the test's id, so that adding a test does not change the other choices.
+    """Return whether `--sample` runs this test.
 
-    A test that depends on the version of Python or of a package has the mark `sampled`.
+    A hash of the test's id decides, so that adding a test does not change the other choices. A test
+    that depends on the version of Python or of a package has the mark `sampled`, and is always
+    chosen, except with `--servers`.
     """
     digest = zlib.crc32(f"{item.config.option.seed} {item.nodeid}".encode())
     if item.config.getoption("--servers"):

@@ -1,4 +1,4 @@
-"""With `--all-installed`, a skip is a failure unless its cause is one that no package can mend."""
+"""With `--all-installed`, a skipped test fails, unless installing a package could not help it."""
 
 import re
 from collections.abc import Generator
@@ -9,7 +9,7 @@ BEYOND_PACKAGES = re.compile(
     "no network namespace can be made|mounting is not permitted|there is no IPv6|only root can"
     "|not in memory|a process may open only|this clone has no history|Linux|py-lmdb has one format"
 )
-"""Parts of the reasons that name a limit of the kernel, of the user's rights or of the clone."""
+"""Matches the skip reasons that name a limit of the kernel, the user's rights or the git clone."""
 
 Report = pytest.TestReport | pytest.CollectReport
 

@@ -1,10 +1,11 @@
-"""Gives Trio a default clock that does not count the time in which the process stands still.
+"""Gives Trio a default clock that does not count the time in which this process is stalled.
 
-On a busy machine, a stall would else end a session of the ensemble in memory, or a handshake, in
-the middle of a test. Real servers go on counting, so their tests keep the real time.
+On a busy machine, a stall would otherwise expire a session of an in-memory ensemble, or time out a
+handshake, in the middle of a test. The clocks of real servers keep running, so their tests use real
+time.
 
-The limits of asyncio and of `client.blocking.fail_after` count a stall in full, so a test must pass
-even if a short limit passes at once. The autojump clock does not wait for threads or child
+The timeouts of asyncio and of `client.blocking.fail_after` count a stall in full, so a test must
+pass even if a short timeout fires at once. The autojump clock does not wait for threads or child
 processes; see the fixture `beside_threads` in tests/client/conftest.py.
 """
 
@@ -20,12 +21,15 @@ STEP_S = 0.05
 """Trio sleeps at most this long. So a longer gap between two readings of its clock is a stall."""
 
 SystemClock = _run.SystemClock
-"""Trio's own default, for the tests that are about it."""
+"""Trio's original default clock, for the tests that are about that clock."""
 
 
 class StallFreeClock(trio.abc.Clock):
     step_s = math.inf
-    """Shared, because the run of Trio in the clients' thread outlives the tests."""
+    """The most that the clock advances between two readings.
+
+    It is a class attribute because the Trio loop in the client's thread outlives each test.
+    """
 
     def __init__(self) -> None:
         self._read_s = self._now_s = monotonic()

@@ -1,1 +1,1 @@
-"""Runs coord with what another system lacks hidden from it."""
+"""Imitates macOS or Windows on Linux, by hiding from coord what that system lacks (`--like`)."""

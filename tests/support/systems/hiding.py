@@ -1,8 +1,9 @@
-"""Hides from coord's code what another system lacks; a process runs it as its `sitecustomize`.
+"""Hides from coord the functions and modules that macOS or Windows lacks, to test it on Linux.
 
-Trio, the standard library and the tests' own tools see Linux as it is: they have their own code for
-each system. Beside the names of `lacking.json`, /proc and glibc's own functions are hidden. What
-macOS has in their stead is built here from what Linux has.
+A process runs this module as its `sitecustomize`. Trio, the standard library and the tests' own
+tools see Linux as it is, because they have their own code for each system. Hidden are the names in
+`lacking.json`, /proc and glibc's own functions. What macOS has instead is emulated with what Linux
+has.
 """
 
 import builtins
@@ -21,7 +22,10 @@ from types import ModuleType
 F_GETPATH, F_FULLFSYNC = 50, 51
 KQ_FILTER_READ, KQ_FILTER_WRITE, KQ_EV_ADD, KQ_EV_DELETE = -1, -2, 1, 2
 OURS = ("coord.", "importlib._bootstrap", "trio._core._run")
-"""Compiled code has no frames: it seems to be whoever has imported it, or runs its task."""
+"""Prefixes of the modules whose stack frames count as coord's.
+
+Compiled code has no frames, so it appears as the import machinery or as Trio's task runner.
+"""
 
 
 def is_ours(frame) -> bool:
@@ -31,7 +35,7 @@ def is_ours(frame) -> bool:
 
 
 def is_for_us() -> bool:
-    """Whether coord has called the caller, perhaps through the standard library."""
+    """Return whether coord has called our caller, directly or through the standard library."""
     frame = sys._getframe(2)
     while frame and frame.f_globals.get("__name__", "").split(".")[0] in sys.stdlib_module_names:
         frame = frame.f_back
@@ -63,7 +67,10 @@ def hide_modules(names: list[str]) -> None:
 
 
 class WithoutProc:
-    """A function of a path. It is no `def`, which would become a method in a class."""
+    """Wraps a function that takes a path, so that /proc does not exist when coord calls it.
+
+    It is a class, because a plain function would become a method when stored in a class.
+    """
 
     def __init__(self, real):
         self.real = real
@@ -98,7 +105,10 @@ class Kevent:
 
 
 class Kqueue:
-    """Tells each direction of a descriptor apart, and an end as readiness, as the real one does."""
+    """Emulates `select.kqueue` with epoll.
+
+    Like the real one, it reports reading and writing separately, and a hangup as readiness.
+    """
 
     def __init__(self, epoll=select.epoll):
         self._epoll = epoll()

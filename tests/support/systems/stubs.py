@@ -1,4 +1,4 @@
-"""What a system lacks of Linux's Python, as the typeshed stubs that come with mypy say it."""
+"""Finds the standard library's names that macOS or Windows lacks, from mypy's typeshed stubs."""
 
 import ast
 import json
@@ -12,9 +12,12 @@ from types import SimpleNamespace
 
 ROOT = Path(__file__).resolve().parents[3]
 LIKE = "COORD_TEST_LIKE"
-"""Names the folder of the `sitecustomize` that hides."""
+"""The environment variable that names the folder with the `sitecustomize.py` for `--like`."""
 SYSTEMS = {"darwin": "darwin", "posix": "darwin", "win32": "win32"}
-"""What can be pretended, and whose stubs count. `posix` gets no kqueue, nor macOS's own flags."""
+"""The values of `--like`, each with the platform whose stubs apply.
+
+`posix` gets neither kqueue nor macOS's own flags.
+"""
 STUBS = {
     "errno": "errno",
     "fcntl": "fcntl",
@@ -49,7 +52,7 @@ def names_in(statements: list[ast.stmt], platform: str) -> Iterator[str]:
 
 
 def lacking(platform: str) -> dict[str, list[str] | None]:
-    """By module: the names that Linux has and that system has not; None: the whole module."""
+    """Return, by module, the names that Linux has and `platform` lacks; None for a whole module."""
     spec = find_spec("mypy")
     assert spec is not None, "mypy brings the stubs"
     typeshed = Path(str(spec.origin)).parent / "typeshed/stdlib"
@@ -62,7 +65,10 @@ def lacking(platform: str) -> dict[str, list[str] | None]:
 
 
 def environment_like(system: str, folder: Path) -> dict[str, str]:
-    """Variables with which each Python process begins with `hiding`; the folder has to stay."""
+    """Return the environment that makes each Python process run `hiding.py` at its start.
+
+    The files for that are written to `folder`, which must outlive those processes.
+    """
     told = {"system": system, "lacking": lacking(SYSTEMS[system])}
     (folder / "lacking.json").write_text(json.dumps(told))
     shutil.copy(Path(__file__).with_name("hiding.py"), folder / "sitecustomize.py")
@@ -75,7 +81,10 @@ def is_like_windows() -> bool:
 
 
 def python_path(*, is_replica: bool = False) -> str:
-    """For a process that is to find this coord, and to follow `--like`; Windows has no replicas."""
+    """Return the PYTHONPATH with which a subprocess finds this coord and obeys `--like`.
+
+    A replica ignores `--like win32`, because replicas do not run on Windows.
+    """
     if LIKE not in os.environ or (is_replica and is_like_windows()):
         return str(ROOT)
     return f"{ROOT}{os.pathsep}{os.environ[LIKE]}"
