@@ -21,7 +21,7 @@ VERSION = re.compile(rb"^__version__ = .*", re.MULTILINE)
 
 
 class CannotRunError(Exception):
-    """A side gives no traces, so nothing is known about differences."""
+    """One side of the comparison has produced no traces, so nothing is known about differences."""
 
 
 def git(*arguments: str) -> bytes:
@@ -33,7 +33,7 @@ def git(*arguments: str) -> bytes:
 
 class Checkout:
     def __init__(self, name: str, root: Path, covered: str | None = None) -> None:
-        """covered: the patterns of the files whose coverage is measured."""
+        """`covered` has the glob patterns of the files whose coverage is measured."""
         self.name = name
         self.root = root
         self._covered = covered
@@ -52,9 +52,9 @@ class Checkout:
 
     @classmethod
     def of_revision(cls, revision: str, root: Path, *, beside: "Checkout") -> Self:
-        """Unpack a revision, with this tool and the version number of the other side.
+        """Unpack a git revision, and copy into it tests/compare and the version of `beside`.
 
-        Clients and servers send that number, so another one would change every trace.
+        Clients and servers send the version number, so a different one would change every trace.
         """
         root.mkdir()
         subprocess.run(["tar", "-xf", "-"], cwd=root, input=git("archive", revision), check=True)
@@ -66,9 +66,10 @@ class Checkout:
 
     @contextmanager
     def recording(self, workload: str, folder: Path) -> Iterator[Path]:
-        """Record a workload beside the block. The yielded file has the traces afterwards.
+        """Record a workload's traces in a subprocess while the block runs; yield their file.
 
-        Its name follows from the checkout's files, so a file that exists is not recorded again.
+        The file is complete after the block. Its name is a hash of the checkout's files and the
+        workload, so an existing file is reused.
         """
         digest = self._digest.copy()
         digest.update(workload.encode())

@@ -1,6 +1,7 @@
-"""A story of several clients whose tasks crowd one lock, beside programs of other libraries.
+"""A story in which many tasks of several clients contend for one lock, beside other libraries.
 
-It shows who enters when, and what the clients send as they queue, withdraw, release and sweep.
+Its trace shows which task gets the lock when, and what the clients send as they queue, withdraw,
+release and delete leftover znodes.
 """
 
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -93,7 +94,7 @@ class CrowdStory(Story):
         self.servers.errors = {}
 
     async def stall(self):
-        """Slow the replies down within a call, so that its cleanup meets its deadline."""
+        """Delay replies from the middle of a lock call on, so that its cleanup runs out of time."""
         self.servers.at_request(self.rng.randrange(24), self._slow_down)
         self.start(self.use, self.clients[0], self.recipes[0], self.layouts[0], 0.5, 9)
         await trio.sleep(2)

@@ -10,7 +10,7 @@ from tests.compare.traces import Trace, read_traces
 
 CONTEXT_LINES = 5
 SHOWN_MAX = 3
-"""Of further traces that differ, only the names are printed."""
+"""How many differing traces are shown in detail. Of further ones, only the names are printed."""
 
 
 class Verdict(Enum):
@@ -60,7 +60,7 @@ def print_first_difference(old: Trace, new: Trace) -> None:
 
 
 def report(workload: str, old_file: Path, new_file: Path) -> bool:
-    """Print the differences and a summary; return whether the work tree does all as before."""
+    """Print the differences and a summary; return whether no trace differs or has disappeared."""
     counts: Counter[Verdict] = Counter()
     for old, new in paired(read_traces(old_file), read_traces(new_file)):
         verdict = verdict_of(old, new)

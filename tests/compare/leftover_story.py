@@ -1,6 +1,7 @@
-"""A story of recipes whose callers give up, lose a reply or are refused, at any request.
+"""A story in which a recipe's caller is cancelled, loses a reply or is refused, at any request.
 
-It shows which znodes the client then deletes, when it tries again, and what it warns of.
+Its trace shows which leftover znodes the client then deletes, when it retries, and which warnings
+it logs.
 """
 
 from contextlib import asynccontextmanager
@@ -32,7 +33,7 @@ async def reservation(zk, path):
 
 @asynccontextmanager
 async def unclaimed_ticket(zk, path):
-    """Do what happens if a thread is interrupted just as its ticket arrives."""
+    """Reserve a lock and hand the ticket back, as when a thread is interrupted as it arrives."""
     ticket = await zk.reserve(path, 60, timeout=1)
     try:
         yield ticket

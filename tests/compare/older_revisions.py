@@ -1,4 +1,4 @@
-"""Hides what was renamed in `tests/` after release 0.15, as this tool also runs in old trees."""
+"""Bridges the renames in `tests/` after release 0.15, since this tool also runs in old trees."""
 
 import re
 from collections import Counter
@@ -14,7 +14,7 @@ __all__ = ["Fake", "make_clients_switch", "rename_counts"]
 
 
 def rename_counts(counts: Counter[str]) -> None:
-    """Give a run's counts of invariants today's keys, because its summary has a hash of them."""
+    """Rename the old keys in a simulation run's counters, which its summary has a hash of."""
     for key in list(counts):
         if old := re.fullmatch(r"premise (\d+)", key):
             counts[f"invariant {old[1]} exercised"] = counts.pop(key)

@@ -1,4 +1,4 @@
-"""The servers of a story. They may do what real ones never would, such as mix kinds of pings."""
+"""The fake servers of a story. They may misbehave as real ones never do, as in replies to pings."""
 
 from functools import partial
 
@@ -18,7 +18,7 @@ class UnreliableServers(Fake):
         self._rng = rng
         self.ping_answers = [rng.choice((PROOF, PROOF, NO_PROOF, b""))]
         self.delay = rng.choice((0, 0.002, 0.002, 0.05))
-        """The mean time that each piece of a reply takes."""
+        """The mean delay of each piece of a reply, in seconds."""
         self.piece_bytes = None
         self.errors = {}
         """By op code: the error with which each such request is refused."""

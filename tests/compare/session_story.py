@@ -1,4 +1,4 @@
-"""A story of a session: its pings, proofs, logins, moves and its end, under overlapping faults."""
+"""A story of a session's pings, proofs of life, logins, server changes and end, under faults."""
 
 from collections import Counter
 from functools import partial
@@ -20,7 +20,7 @@ PASSWORDS = (b"ann:1", b"ann:2", b"bob:1", b"bob:2")
 
 class SessionStory(Story, client.Instrument):
     slept = 1000.0
-    """How far the clock of the proofs is ahead of Trio's."""
+    """How far the client's clock is ahead of Trio's, in seconds. A machine's sleep raises it."""
 
     async def plot(self):
         rng = self.rng
@@ -54,7 +54,7 @@ class SessionStory(Story, client.Instrument):
         )
 
     def _draw_steps(self):
-        """Return a few kinds of steps. With all kinds, the harsh ones would hide the others."""
+        """Draw a few kinds of steps for this story. With all, harsh ones would hide the rest."""
         uses = [self.lock, self.lock, self.read, self.write, self.watch, self.other_hold]
         uses += [self.log_in, self.hurry]
         faults = [self.slow, self.narrow, self.mute, self.throttle, self.other_pings, self.pause]
@@ -86,7 +86,7 @@ class SessionStory(Story, client.Instrument):
         return trio.current_time() + self.slept
 
     def _part(self, name):
-        """Return a part of the session loop. Release 0.13 has no parts, and does it all itself."""
+        """Return a part of the session loop, or the loop itself in release 0.13, which has none."""
         return getattr(self.loop, name, self.loop)
 
     def _look(self):
@@ -138,7 +138,7 @@ class SessionStory(Story, client.Instrument):
         await self.zk.add_auth("digest", self.rng.choice(PASSWORDS))
 
     async def hurry(self):
-        """Do what each use of a shared client does."""
+        """Ask the client to retry a refused login now, as each use of a shared client does."""
         for _ in range(self.rng.choice((1, 4))):
             self._part("logins").hurry()
             self.start(self.read)
@@ -153,7 +153,10 @@ class SessionStory(Story, client.Instrument):
     # What goes wrong.
 
     async def _for_a_while(self, timeouts, **changes):
-        """Set fields of the servers. Each value is a pair: one for now, and one for afterwards."""
+        """Change fields of the servers for a random time of up to `timeouts` session timeouts.
+
+        Each value in `changes` is a pair: the value during that time, and the value afterwards.
+        """
         for name, (now, _) in changes.items():
             setattr(self.servers, name, now)
         await trio.sleep(self.up_to(timeouts))
@@ -188,7 +191,7 @@ class SessionStory(Story, client.Instrument):
 
     async def pause(self):
         if self.rng.random() < 0.5:
-            self.clock.jump(self.up_to(0.7))  # the process stands still
+            self.clock.jump(self.up_to(0.7))  # the process stalls
         else:
             self.slept += self.up_to(0.4)  # the machine sleeps
 

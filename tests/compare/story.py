@@ -1,4 +1,4 @@
-"""What all stories share: a seed, a clock that jumps, servers, and steps that are noted."""
+"""The base class of stories: a seed, an autojump clock, fake servers, and recorded steps."""
 
 import os
 import random
@@ -10,7 +10,10 @@ from coord.client.testing.chance import decided_by
 from tests.compare.servers import UnreliableServers
 
 BUGS = (AssertionError, AttributeError, NameError, TypeError)
-"""These fail the story. A step that is out of date would otherwise look equal on both sides."""
+"""Exceptions that fail a story, instead of being recorded as a step's outcome.
+
+Otherwise a step that is out of date would raise on both sides, and look equal.
+"""
 
 
 class Story:
@@ -52,5 +55,5 @@ class Story:
             self.note(step.__name__, "raises", repr(error), error)
 
     def up_to(self, timeouts):
-        """Return random seconds, at most so many session timeouts."""
+        """Return a random duration in seconds, of at most `timeouts` session timeouts."""
         return self.rng.uniform(0, timeouts * self.timeout)

@@ -1,4 +1,4 @@
-"""What a seed or a test has done, and the file in which a recording hands that over."""
+"""The trace of one seed or test, and the file format in which a recording process passes it on."""
 
 import gzip
 import json
@@ -12,7 +12,7 @@ import attrs
 @attrs.define
 class Trace:
     name: str
-    """The workload that runs only this seed or test."""
+    """The workload argument that runs only this trace's seed or test."""
     lines: list[str] = attrs.Factory(list)
     outcomes: list[str] = attrs.Factory(list)
     has_failed: bool = False

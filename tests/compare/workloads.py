@@ -1,6 +1,6 @@
-"""The process that runs one workload in one checkout: `python -m … WORKLOAD FILE`.
+"""The subprocess that records one workload in one checkout: `python -m … WORKLOAD FILE`.
 
-It imports coord late, because tests/conftest.py must come first.
+It imports coord late, because tests/conftest.py must be imported first.
 """
 
 import random
@@ -34,7 +34,7 @@ def record_seeds(kind, seeds, write):
             try:
                 run.to_the_end()
             except Exception as error:
-                if kind == "stories":  # it checks nothing, so it has crashed
+                if kind == "stories":  # a story asserts nothing, so this is a crash
                     error.add_note(f"in stories:{seed}:{seed + 1}")
                     raise
                 recorder.note_outcome(f"failed, {error!r}", has_failed=True)
