@@ -1,8 +1,8 @@
-"""Cancel a scope at every checkpoint that its task comes to, one after the other.
+"""Tests that a recipe cleans up, by cancelling it at each of its Trio checkpoints in turn.
 
-`leaves_nothing` cancels at the first checkpoint, then at the second, and so on until the attempt
-comes to its end; after each it demands that no znode of a hold is left, and that nothing is held.
-At the end another client must get what is asked for without waiting.
+`leaves_nothing` cancels an attempt at its first checkpoint, then at its second, and so on until the
+attempt completes. After each it asserts that no znode of a hold is left, and that the client holds
+nothing. Finally another client must get the same hold without waiting.
 """
 
 from collections.abc import Awaitable, Callable
@@ -16,16 +16,16 @@ from tests.client.support.fake import Fake
 from tests.client.support.waiting import Hold, leave, until_quiet
 
 Attempt = Callable[[client.Client], Hold]
-"""Makes what is tried, for one client."""
+"""A function that returns the `async with` block under test, such as a lock, for a client."""
 
-FOREIGNER = 99  # the session of somebody else's znodes
+FOREIGNER = 99  # the owner of znodes that stand for another client's
 
 CREATES = (OpCode.CREATE2, OpCode.MULTI)
-"""How the znodes of holds come to be."""
+"""The requests that create the znodes of holds."""
 
 
 class CancelAt(trio.abc.Instrument):
-    """Cancels a scope after the n-th step of a task; None: of whatever task, servers' included."""
+    """Cancels a scope after the n-th scheduler step of `task`, or of any task if that is None."""
 
     def __init__(self, number: int, scope: trio.CancelScope, task: Any) -> None:
         self._left = number
@@ -40,9 +40,10 @@ class CancelAt(trio.abc.Instrument):
 
 
 async def cancelled_at(number: int, attempt: Hold, *, of_any_task: bool = False) -> bool:
-    """Hold for three checkpoints, cancelled at the n-th step; return whether that came.
+    """Enter `attempt`, stay for three checkpoints, and cancel at scheduler step `number`.
 
-    of_any_task: servers' tasks included, for those in the background do the work.
+    Return whether the cancellation came before the block had ended. With `of_any_task`, the steps
+    of all tasks count, also the servers', because background tasks may do the work.
     """
     task = None if of_any_task else trio.lowlevel.current_task()
     with trio.CancelScope() as scope:
@@ -62,19 +63,22 @@ def ephemerals(fake: Fake) -> list[str]:
 
 
 def left_by_holds(fake: Fake) -> list[str]:
-    """What must have gone when nothing is held: no session owns the terms of leases."""
+    """Return the znodes that must be gone when nothing is held: ephemerals, and leases' terms.
+
+    The term znode of a lease belongs to no session, so it is found by its name.
+    """
     return [path for path, node in fake.tree.items() if node.owner or "/term-" in path]
 
 
 def away_for_a_while(fake: Fake) -> None:
-    """No server can be reached, now and when something is created."""
+    """Make all servers unreachable for 0.3 s, and cut the connections at the next creates."""
     for opcode in CREATES:
         fake.before(opcode, fake.cut)
     leave(fake, 0.3)
 
 
 def at_each(mishap: str, *opcodes: OpCode) -> Callable[[Fake], None]:
-    """Return what lets a mishap come at the next request of each of these kinds."""
+    """Return a function that plans the fault `mishap` for the next request of each opcode."""
 
     def arrange(fake: Fake) -> None:
         for opcode in opcodes:
@@ -103,14 +107,16 @@ async def leaves_nothing(
     prepare: Callable[[Fake], None] = lambda _fake: None,
     cancelled_at: Callable[[int, Hold], Awaitable[bool]] = cancelled_at,
 ) -> int:
-    """Cancel an attempt at each of its checkpoints; return how many there were.
+    """Cancel an attempt at each of its checkpoints in turn, and assert that it leaves nothing.
 
-    prepare: is called before each; what a foreigner owns then must have gone when it is over.
-    cancelled_at: how it is done.
+    Return the number of attempts made. `prepare` is called before each attempt; the znodes that it
+    creates for another client must be gone afterwards. `cancelled_at` runs and cancels one attempt.
     """
     prepare(fake)
     async with attempt(zk):
-        pass  # makes the parents: else the first attempts do, and none is cancelled further on
+        # Create the parents now. Otherwise the first attempts would, and no attempt would be
+        # cancelled in its later steps.
+        pass
     number, cancelled = 0, True
     while cancelled:
         number += 1
@@ -122,7 +128,7 @@ async def leaves_nothing(
             assert list(mine) == [], f"cancelled at checkpoint {number}"
         fake.down = set()
         await trio.sleep(1)
-        await zk.sync()  # whatever an old connection still carried is carried out by now
+        await zk.sync()  # afterwards, all requests of old connections have been applied
         fake.forget_mishaps()
         await until_quiet()
         assert left_by_holds(fake) == [], f"cancelled at checkpoint {number}"
@@ -135,7 +141,7 @@ async def leaves_nothing(
 
 
 def leaving_soon(fake: Fake, path: str) -> None:
-    """Put a foreigner's znode there, and take it away after a second."""
+    """Create another client's sequential ephemeral znode, and delete it after one second."""
     parent = path.rpartition("/")[0]
     for place in range(2, parent.count("/") + 2):
         ancestor = "/".join(parent.split("/")[:place])

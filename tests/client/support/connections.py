@@ -14,7 +14,6 @@ from coord.wire.connection import ServerConnection
 from coord.wire.frames import encode_frame
 from coord.wire.records import ConnectRequest, ConnectResponse
 
-# One connection: what its replies prove, for what it waits, what it knows of requests it loses.
 HELLO = ConnectRequest(0, 3, 10_000, 0, bytes(16), read_only=False)
 
 

@@ -1,4 +1,4 @@
-"""What the examples of the documentation are run in: an ensemble in memory, and names they use."""
+"""Runs the documentation's examples against an ensemble in memory, with the names they assume."""
 
 import ast
 import builtins
@@ -29,7 +29,7 @@ from tests.client.support.sample_service import Service
 from tests.support.processes import PATIENCE_S
 
 SECONDS = 3.0
-"""On the clock that jumps: for examples that go on for ever."""
+"""The time limit, on the autojump clock, for examples that never end."""
 
 SERVICE = b'{"host": "a", "port": 80}'
 
@@ -49,16 +49,16 @@ CONTENT = dict.fromkeys(FOLDERS.split(), b"") | {
     "/settings": b"{}",
     "/state": b"idle",
 }
-"""What is there before each example."""
+"""The znodes that exist before each example, with their data."""
 
 VERSIONS = {"/leader": 3, "/state": 3}
-"""Those that do not have version 0."""
+"""The znodes of `CONTENT` whose version is not 0."""
 
 MISSING = {"connect": "/a", "client.errors": "/jobs/7"}
-"""What an example makes itself."""
+"""By example: the path that is left out of `CONTENT`, because the example creates it itself."""
 
 REFUSED = {"Client.reconfig": client.NoAuth, "Term.resign_to": LookupError}
-"""What an example meets at servers that do not permit it, or alone."""
+"""By example: the error that it is expected to raise, for lack of permission or of a rival."""
 
 
 @attrs.frozen
@@ -72,12 +72,12 @@ class Duration:
 
 
 async def task(*_: object) -> None:
-    """Stands for the user's own work."""
+    """A placeholder for the user's own async function in an example."""
     await trio.lowlevel.checkpoint()
 
 
 class Anything:
-    """Stands for what a user's program has: it takes every call, and each can be awaited."""
+    """A placeholder for a user's object in an example. Any attribute, call or await works."""
 
     def __call__(self, *_: object, **__: object) -> "Anything":
         return self
@@ -90,7 +90,7 @@ class Anything:
 
 
 class Library:
-    """The package, but that its clients connect to the ensemble in memory."""
+    """Stands in for the package `coord.client`, with a `connect` to the ensemble in memory."""
 
     def __init__(self, connect: Callable[..., Any]) -> None:
         self.connect = connect
@@ -103,7 +103,7 @@ class Library:
 async def names_for(
     code: str, servers: testing.Ensemble, chroot: str, missing: str
 ) -> AsyncIterator[dict[str, Any]]:
-    """Yield those that an example uses, with a client of its own below a chroot of its own."""
+    """Yield the global names that an example uses, with its own client under its own chroot."""
 
     def connect(hosts: Any = "", **options: Any) -> AbstractAsyncContextManager[client.Client]:
         if isinstance(hosts, client.ClientConfig):
@@ -147,7 +147,7 @@ NEED_CLIENT: Mapping[str, Callable[[client.Client], Any]] = {
     "names": lambda zk: ["7"],
     "web": lambda zk: zk.discover("/services/web"),
 }
-"""What an example may use without having made it."""
+"""Names that an example may use without defining them, and how to make each from a client."""
 
 
 async def fill(zk: client.Client, missing: str) -> None:
@@ -179,7 +179,7 @@ async def run_example(servers: testing.Ensemble, number: int, name: str, code: s
 
 
 def run_plain_example(name: str, code: str, *, ends: bool) -> None:
-    """Run an example in this thread. One that does not end is stopped where it waits."""
+    """Run an example of the blocking client in this thread. An endless one is cut off at 0.2 s."""
     with (
         blocking.entered(testing.ensemble(replicas=1)) as servers,
         blocking.entered(

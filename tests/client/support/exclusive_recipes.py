@@ -24,7 +24,10 @@ OURS = {
 
 
 def is_kept_out(hold):
-    """Whether a hold of the blocking client is refused, or told that the path is in use."""
+    """Return whether entering a blocking client's hold raises WouldBlock or ValueError.
+
+    ValueError means that another kind of recipe uses the path.
+    """
     try:
         with hold:
             return False
@@ -57,7 +60,10 @@ def take_turns_with_reservations(zk, path, hold):
 
 
 def release_unseen(zk, path, acquire):
-    """Release a lock while ACLs hide that from a foreign waiter; return what `acquire` returns."""
+    """Release a lock while ACLs hide the release from another library's waiter, then reopen them.
+
+    `acquire` is that waiter. Return its result.
+    """
     zk.add_auth(*ANN[0])
     with ThreadPoolExecutor() as threads:
         with zk.lock(path):

@@ -1,9 +1,9 @@
-"""A small ensemble in memory that does what a test tells it to.
+"""A fake ensemble in memory, into which a test injects faults such as lost replies.
 
-`Fake.open_stream` takes the place of `trio.open_tcp_stream`. What its clients ask for is done by a
-replica's state machine (`fake_znodes`); here are the connections, the sessions and the
-mishaps. What a test may have happen is in `StagedEnsemble`, for `relay` does the same
-with real servers.
+`Fake.open_stream` takes the place of `trio.open_tcp_stream`. A replica's real state machine
+(`fake_znodes`) executes the clients' requests; this module has the connections, the sessions and
+the faults, which the code calls mishaps. The methods that inject faults are in the base class
+`StagedEnsemble`, because `relay` offers the same ones over real servers.
 """
 
 from collections import Counter
@@ -38,35 +38,43 @@ class StagedSession:
 class StagedMishap:
     opcode: OpCode
     kind: str
-    """before, request, reply, defer, or the code of an error."""
+    """"before", "request", "reply", "defer", an error code as text, or "" for no fault."""
     then: Callable[[], None] | None = None
 
 
 class StagedEnsemble:
-    """One state, reachable under any address that is not in `down`."""
+    """The base of the fake ensemble and of the relay, with the methods that inject faults.
+
+    All servers share one state, and clients reach it at any port that is not in `down`.
+    """
 
     cut_off: set[int]
-    """Ports of servers cut off from their leader, as a ZooKeeper server behaves then: pings and
-    reads are answered, but nobody hears of the sessions; writes and sync wait for ever."""
+    """Ports of servers that are cut off from their leader, and behave as ZooKeeper's do then.
+
+    They answer pings and reads, but that keeps no session alive. Writes and syncs wait for ever.
+    """
     alone: set[int]
-    """Ports of servers that have lost the ensemble and know it: they admit only clients who accept
-    read-only, to sessions of their own, and refuse whatever is not a read."""
+    """Ports of servers that have lost their quorum and serve read-only.
+
+    They admit only clients that accept read-only mode, give them local sessions, and refuse all
+    requests but reads.
+    """
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self.sessions: dict[int, StagedSession] = {}
         self.connections: list[Any] = []
         self.down: set[int] = set()
-        """Ports that cannot be reached; -1 for all of them."""
+        """The ports that refuse connections. An entry of -1 stands for all ports."""
         self.mute: set[OpCode] = set()
-        """What is neither carried out nor answered."""
+        """Opcodes whose requests are neither executed nor answered."""
         self.unknown: set[OpCode] = set()
-        """What these servers do not know: as old servers do, they say so and hang up."""
+        """Opcodes that the servers do not know. Like old servers, they refuse and disconnect."""
         self.requests: Counter[OpCode] = Counter()
-        """How often each was asked for, greetings as CREATE_SESSION."""
+        """The number of received requests by opcode. ConnectRequests count as CREATE_SESSION."""
         self.zxids: list[int] = []
-        """The last zxids that clients had seen when they greeted."""
+        """The `last_zxid_seen` of each ConnectRequest so far."""
         self.dialled: list[int] = []
-        """The ports of all attempts."""
+        """The port of each connection attempt so far."""
         self.greet_with_new_session = False
         """Answer a resume with a new session, as no server should."""
         self._mishaps: list[StagedMishap] = []
@@ -82,30 +90,30 @@ class StagedEnsemble:
         raise NotImplementedError
 
     def expire(self, session_id: int, *, quietly: bool = False) -> None:
-        """End a session; quietly: its connection goes on and hears nothing of it."""
+        """Expire a session. With `quietly`, its connection stays open and gets no notice."""
         raise NotImplementedError
 
     def drop_reply(self, opcode: OpCode, then: Callable[[], None] | None = None) -> None:
-        """Carry out the next such request, call `then`, and break the connection."""
+        """Execute the next request with this opcode, call `then`, and disconnect unanswered."""
         self._mishaps.append(StagedMishap(opcode, "reply", then))
 
     def drop_request(self, opcode: OpCode, then: Callable[[], None] | None = None) -> None:
-        """Break the connection instead of carrying out the next such request."""
+        """Break the connection instead of executing the next request with this opcode."""
         self._mishaps.append(StagedMishap(opcode, "request", then))
 
     def defer_request(self, opcode: OpCode) -> None:
-        """Break the connection at the next such request; carry it out before the next sync.
+        """Disconnect at the next request with this opcode, and execute it before the next sync.
 
-        So it goes with a request that its server has passed on to a slow leader.
+        This happens to a request that its server has forwarded to a slow leader.
         """
         self._mishaps.append(StagedMishap(opcode, "defer"))
 
     def before(self, opcode: OpCode, then: Callable[[], None]) -> None:
-        """Call `then` before the next such request is carried out."""
+        """Call `then` before the next request with this opcode is executed."""
         self._mishaps.append(StagedMishap(opcode, "before", then))
 
     def refuse_next(self, opcode: OpCode, error: int) -> None:
-        """Answer the next such request with an error."""
+        """Answer the next request with this opcode with the error code `error`."""
         self._mishaps.append(StagedMishap(opcode, str(error)))
 
     def forget_mishaps(self) -> None:
@@ -125,13 +133,13 @@ class StagedEnsemble:
             connection.hang_up()
 
     def hang_up(self, session: StagedSession, but: object = None) -> None:
-        """Break the connections of a session, but for one."""
+        """Break all connections of a session, except the connection `but`."""
         for connection in self.connections:
             if connection.session is session and connection is not but:
                 connection.hang_up()
 
     def begin(self, session: StagedSession) -> None:
-        """Let a session begin, and end when it has been silent for too long."""
+        """Register a new session, and expire it once it has been silent for its timeout."""
         self.sessions[session.id] = session
         self._nursery.start_soon(self._expire_when_silent, session)
 
@@ -157,11 +165,14 @@ class FakeConnection:
     wake: trio.Event = attrs.field(factory=trio.Event)
     is_ending: bool = False
     is_behind: bool = False
-    """Whether it has kept an event back: then it shows no state, for there is only the newest."""
+    """Whether a watch event was withheld because this server is cut off from its leader.
+
+    The connection then answers no reads: the fake has only the newest state, not a stale one.
+    """
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
 
     def watched(self, kind: WatcherType = WatcherType.ANY) -> set[str]:
-        """The paths on which its client has such watches."""
+        """Return the paths on which this connection's client has watches of this kind."""
         assert self.attached is not None
         watches = self.attached.server.machine.watches
         paths = watches.paths_of(self.attached)
@@ -180,7 +191,7 @@ class FakeConnection:
             self.send(encode_notification(event, path, zxid))
 
     async def write(self) -> None:
-        """Send what there is, until everything is sent and no more will come."""
+        """Write the queued frames to the stream, until the connection ends and all are sent."""
         while self.outbox or not self.is_ending:
             await self.wake.wait()
             self.wake = trio.Event()
@@ -190,7 +201,7 @@ class FakeConnection:
 
 
 class Attachment(MachineClient):
-    """A session whose client is told of events over its connection."""
+    """A session of the state machine that sends its watch events over a `FakeConnection`."""
 
     def __init__(self, znodes: FakeZnodes, attached: Attached, connection: FakeConnection) -> None:
         super().__init__(znodes, attached)
@@ -299,7 +310,7 @@ class Fake(StagedEnsemble):
         return True
 
     async def _handle(self, connection: FakeConnection, frame: bytes) -> bool:
-        """Carry out a request; False: break the connection."""
+        """Execute one request and send its reply. Return False to break the connection."""
         xid, opcode = (int.from_bytes(frame[i : i + 4], signed=True) for i in (0, 4))
         opcode = OpCode(opcode)
         self.requests[opcode] += 1
@@ -338,7 +349,7 @@ class Fake(StagedEnsemble):
         return not is_end and opcode != OpCode.CLOSE_SESSION
 
     def mishap(self, opcode: OpCode) -> StagedMishap:
-        if opcode == OpCode.SYNC:  # it goes behind all that was deferred
+        if opcode == OpCode.SYNC:  # a sync runs after all deferred requests
             deferred, self._deferred = self._deferred, []
             for carry_out in deferred:
                 carry_out()
@@ -348,7 +359,8 @@ class Fake(StagedEnsemble):
         session = connection.session
         attached = connection.attached
         if session is not None and attached is not None and session.id in self.sessions:
-            attached.attachment = self.tree.attachment_of(session.id)  # as if it had come in time
+            # As if it had arrived before the reconnect.
+            attached.attachment = self.tree.attachment_of(session.id)
             self._answer(connection, opcode, body)
 
     def _answer(self, connection: FakeConnection, opcode: OpCode, body: bytes) -> tuple[int, bytes]:

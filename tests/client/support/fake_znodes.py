@@ -1,7 +1,8 @@
 """Reads and changes the znodes of an ensemble directly, without the client under test.
 
-Here is that of the fake ensemble: a replica's real state, which no connection leads to. That of
-real servers is in `tests.client.support.real_znodes`.
+This module has the base class, and the version for the fake ensemble, which calls a replica's real
+state machine without a connection. The version for real servers is in
+`tests.client.support.real_znodes`.
 """
 
 from collections.abc import Callable
@@ -16,10 +17,10 @@ from tests.support import frames
 from tests.support.probe import Probe, RawReply, ResumableSession
 
 TIMEOUT_MS = 40_000
-"""Of sessions as the servers know them: no test lasts as long."""
+"""The session timeout that the servers are given. It is so long that no test outlasts it."""
 
 HIDDEN = "/zookeeper"
-"""The servers' own znodes."""
+"""The subtree of the servers' own znodes, which listings leave out."""
 
 
 @attrs.frozen
@@ -37,11 +38,11 @@ class SeenZnode:
 
 
 class Znodes:
-    """All of them but the servers' own."""
+    """A test's direct access to all znodes of an ensemble, except those under /zookeeper."""
 
     _hand: Probe
     _owners: dict[int, Probe]
-    """By what the tests call them: the sessions of somebody else."""
+    """The sessions that own other clients' ephemeral znodes, by the test's number for each."""
 
     def _new_session(self) -> Probe:
         raise NotImplementedError
@@ -74,7 +75,7 @@ class Znodes:
         paths = [root] if root in self else []
         for path in paths:
             paths += [f"{path.rstrip('/')}/{name}" for name in self.names(path)]
-        # A server removes an empty container whenever it likes, in here too.
+        # A server may remove an empty container at any time, even between the listing and the read.
         return [(path, node) for path in paths if (node := self.get(path)) is not None]
 
     def put(self, path: str, data: bytes | None, owner: int = 0) -> None:
@@ -98,7 +99,7 @@ class Znodes:
 
 
 class StateProbe(Probe):
-    """A session at a state in memory: what is asked is answered at once."""
+    """A `Probe` that calls a state machine in memory, so each request is answered at once."""
 
     def __init__(self, attached: MachineClient) -> None:
         self._attached = attached
@@ -120,12 +121,12 @@ def answered(attached: MachineClient, opcode: int, body: bytes) -> tuple[int, by
 
 
 class FakeZnodes(Znodes, LoneReplica):
-    """Those of a replica in memory."""
+    """Direct access to the znodes of the fake ensemble, which one replica in memory holds."""
 
     def __init__(self) -> None:
         LoneReplica.__init__(self)
         self.now_ms: Callable[[], int] = lambda: TIME_MS + self.zxid * 1000
-        """The servers' clock: a second for each write, where a test does not say otherwise."""
+        """The servers' clock. Unless a test replaces it, it advances one second per zxid."""
         self._owners = {}
         self._hand = self._new_session()
 
@@ -145,7 +146,7 @@ class FakeZnodes(Znodes, LoneReplica):
         return super().write(operation)
 
     def attachment_of(self, session_id: int) -> int:
-        """Under which its client may write now; 0: it is over."""
+        """Return the attachment (number of the current connection) of a session; 0 if it ended."""
         session = self.machine.session(session_id)
         return 0 if session is None else session.attachment
 

@@ -22,26 +22,29 @@ REQUESTS = (
 Mishap = Callable[[Fake], None]
 
 KINDS = ("drop_reply", "drop_request", "defer_request")
-"""What a fake ensemble does with a request: see there."""
+"""The names of the fake ensemble's methods that break a connection at a request."""
 
 
 def strike(fake: Fake, kind: str, opcode: OpCode, number: int = 1) -> None:
-    """Let something happen to the n-th request of a kind, counted from 1."""
+    """Inject the fault `kind` at the `number`-th next request with this opcode, counted from 1."""
     for _ in range(number - 1):
         fake.before(opcode, lambda: None)
     getattr(fake, kind)(opcode)
 
 
 STRIDE = int(os.environ.get("COORD_MISHAPS", "6"))
-"""Of the mishaps `everywhere` tests take one in so many. All of them:
-COORD_MISHAPS=1 python -m pytest tests/client/recipes"""
+"""`everywhere` yields only one in this many of its cases, to save time. To run them all:
+
+COORD_MISHAPS=1 python -m pytest tests/client/recipes
+"""
 
 
 def everywhere(opcodes: Sequence[OpCode], beside: str) -> Iterator[tuple[str, Mishap]]:
-    """Yield a name and a mishap for each kind, each of the requests, and its first and second time.
+    """Yield (name, function that injects faults) for a sample of all single-request faults.
 
-    beside: the kind of mishap that comes with each, to the first of these requests; decides which
-        are taken where not all are.
+    A case is one of `KINDS`, at the first or the second request with one of `opcodes`. Each case
+    also injects the fault `beside` at the first request with `opcodes[0]`. `beside` also decides
+    which cases the sample takes.
     """
     cases = itertools.product(KINDS, opcodes, (1, 2))
     for case in itertools.islice(cases, KINDS.index(beside) % STRIDE, None, STRIDE):
@@ -54,7 +57,7 @@ def everywhere(opcodes: Sequence[OpCode], beside: str) -> Iterator[tuple[str, Mi
 
 
 def make_repeatable(seed: int) -> random.Random:
-    """Let Trio and the clients draw from the seed, too."""
+    """Seed `random` and Trio's scheduler, and return a new generator with the same seed."""
     random.seed(seed)
     _run._r.seed(seed)
     return random.Random(seed)
@@ -62,7 +65,7 @@ def make_repeatable(seed: int) -> random.Random:
 
 @attrs.define(eq=False)
 class FaultRun:
-    """One run from a seed: clients at work amid mishaps; then all is healed, and must be right."""
+    """One run from a seed: clients work under random faults, which then end, and checks follow."""
 
     fake: Fake
     seed: int
@@ -78,9 +81,9 @@ class FaultRun:
         raise NotImplementedError
 
     async def disturb(self, *, expires: bool = True, pause: float = 3.0) -> None:
-        """Let one mishap follow the other, until the time is over or it is cancelled; then heal.
+        """Inject random faults for `self.seconds`, or until cancelled, and then remove them all.
 
-        expires: also end sessions at any moment, without a warning.
+        With `expires`, the faults include expiring a session at any moment, without warning.
         """
         fake = self.fake
         try:
@@ -117,7 +120,7 @@ class FaultRun:
                 fake.mute = {opcode}
                 await trio.sleep(chance.uniform(0, 8))
                 fake.mute = set()
-                fake.cut()  # whatever was swallowed is asked for again
+                fake.cut()  # so that clients do not wait for the ignored requests
             case 7:
                 fake.cut_off.add(chance.choice((1, 2, 3)))
                 await trio.sleep(chance.uniform(0, 8))
@@ -130,6 +133,6 @@ class FaultRun:
                 fake.alone = set()
 
 
-# Beside others.
+# A write by another client.
 def interfere(fake, theirs):
     fake.tree.delete("/a") if theirs is None else fake.tree.put("/a", theirs)

@@ -1,17 +1,17 @@
 """Runs clients under random faults, then heals the faults and checks the result. A seed is one run.
 
-    python -m tests.client.support.fault_runs locks --rounds 100 --seed 0
+python -m tests.client.support.fault_runs locks --rounds 100 --seed 0
 
 Connections break, requests and replies get lost, servers fall silent, are cut off from their leader
-or left alone, and sessions expire. Then all is healed, and it must be seen that:
+or serve read-only, and sessions expire. Each kind of run has its own checks:
 
-locks: nobody was beside one that is alone, no more than the limit had a permit, and all was given
-    back. The clients have patience that varies.
-work: every entry was finished exactly once, no two claims of it overlapped, each addition was
-    counted once, and every member is there with what it said last. Where sessions are ended from
-    outside at any moment (in odd seeds) nobody can be told before it happens: there claims may
-    overlap, but only one can finish.
-requests: what a client said of a write was true, and it came through.
+locks: no client held the lock together with a writer, the semaphore never exceeded its limit, and
+    everything was released. The clients give up after varying times.
+work: every queue entry was finished exactly once, no two claims of it overlapped, each addition to
+    a counter was counted once, and every group member has the data that it set last. Odd seeds
+    expire sessions at any moment, so a client cannot stop in time: there claims may overlap, but
+    only one can finish.
+requests: each write that a client reported as done was applied, and none was applied twice.
 watchers: see `tests.client.support.watcher_fault_run`.
 """
 
@@ -204,18 +204,21 @@ class Work(FaultRun):
 
 
 REFUSALS = (
-    client.BadVersion,  # a write that came late was before
+    client.BadVersion,  # a delayed write was applied first
     client.ConnectionLoss,
     client.NotReadOnly,
     client.LockLost,
     client.SessionExpired,
 )
-"""What a request may end with amid mishaps."""
+"""The errors that a request may raise while faults are injected."""
 
 
 @attrs.define(eq=False)
 class Requests(FaultRun):
-    """Tasks of one client, each with a znode of its own, so that it knows what must be there."""
+    """A run in which five tasks of one client write under faults, and check what was applied.
+
+    Each task has its own znode, so it knows what must be there.
+    """
 
     async def run(self) -> Counter[str]:
         options = {
@@ -230,17 +233,18 @@ class Requests(FaultRun):
                 nursery.start_soon(partial(self.disturb, pause=2))
                 for number in range(5):
                     nursery.start_soon(self._ask, zk, f"/{number}")
-            await trio.sleep(5)  # it has noticed that the last mishap is over
+            await trio.sleep(5)  # so that the client notices that the last fault is over
             await zk.sync()
             assert zk.state is client.State.CONNECTED
         await trio.sleep(60)
-        assert max(self.fake.sessions, default=0) <= 0  # those of servers alone are not ended
+        # Sessions of read-only servers (negative ids) stay.
+        assert max(self.fake.sessions, default=0) <= 0
         assert self.fake.connections == []
         return self.report
 
     async def _ask(self, zk: client.Client, path: str) -> None:
         sets = creates = 0
-        """How many may have been carried out."""
+        """Upper bounds for the number of sets and creates that the servers have applied."""
         made: list[str] = []
         for number in range(12):
             self.report["rounds"] += 1

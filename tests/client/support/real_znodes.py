@@ -19,14 +19,14 @@ SUPER = b"super:hand"
 QUOTAS = "/zookeeper/quota"
 
 SPUR_SECONDS = 0.25
-"""A reply takes some milliseconds."""
+"""How long to wait for a reply before a dummy write nudges the server. Replies take a few ms."""
 
 SPURS = int(PATIENCE_S / SPUR_SECONDS)
-"""After so many the server will not answer."""
+"""The number of dummy writes after which a server counts as not answering."""
 
 
 class OnlyTheFakeError(Exception):
-    """The test asks for what no real server can be told to do, or to show."""
+    """The test needs a fault or a view that only the fake ensemble offers, not real servers."""
 
 
 def only_the_fake(what: str) -> NoReturn:
@@ -34,10 +34,10 @@ def only_the_fake(what: str) -> NoReturn:
 
 
 class PatientProbe(Probe):
-    """A connection to a server that may need a spur: a ZooKeeper server may hold an answer back.
+    """A `Probe` that triggers a dummy write (`spur`) whenever a reply is overdue.
 
-    What is asked while others write may wait in one for a commit that has passed already; then it
-    is answered with the next write, whoever makes that.
+    A ZooKeeper server can hold a reply back: a request that arrives while other clients write may
+    wait for a commit that has already passed. The next write, by any client, releases it.
     """
 
     def __init__(self, address: tuple[str, int], spur: Callable[[], None]) -> None:
@@ -54,7 +54,10 @@ class PatientProbe(Probe):
 
 
 class RealZnodes(Znodes):
-    """All znodes, by one connection to each server; none at the beginning."""
+    """Direct access to the znodes of real servers, through one connection to each server.
+
+    The constructor deletes the znodes of earlier tests.
+    """
 
     def __init__(self, ensemble: ProcessEnsemble) -> None:
         self._ensemble = ensemble
@@ -62,7 +65,7 @@ class RealZnodes(Znodes):
         self._hand = self._probes[0]
         self._owners = {}
         self._is_ahead = True
-        """Whether something was written here that not every server is known to have."""
+        """Whether this object has made a write that some server may not have applied yet."""
         self._clear()
 
     def _clear(self) -> None:
@@ -79,7 +82,7 @@ class RealZnodes(Znodes):
         address = self._ensemble.address(server)
         try:
             return PatientProbe(address, self.spur)
-        except ClosedError:  # it is looking for its leader
+        except ClosedError:  # the server is looking for its leader
             self._ensemble.wait_until_serving(self._ensemble.ids)
             return PatientProbe(address, self.spur)
 
@@ -97,9 +100,9 @@ class RealZnodes(Znodes):
                 pass
 
     def level(self, *, is_needed: bool = True) -> None:
-        """Return when every server has carried out whatever any of them has acknowledged.
+        """Sync each server, so that all have applied every write that any has acknowledged.
 
-        is_needed: False where only what was written here can be amiss.
+        With `is_needed=False`, do so only if this object has written since the last sync.
         """
         if not (is_needed or self._is_ahead):
             return
@@ -109,7 +112,7 @@ class RealZnodes(Znodes):
             probe.reply_to(xid)
 
     def spur(self) -> None:
-        """Write something that nobody sees: a session begins and ends."""
+        """Make a write that changes no znode, by opening and closing a session."""
         for server in self._ensemble.ids:
             with suppress(ClosedError, OSError), Probe(self._ensemble.address(server)):
                 return

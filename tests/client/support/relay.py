@@ -1,13 +1,15 @@
-"""The verbs of the fake ensemble over three real servers: a relay that stands before them.
+"""A relay in front of three real servers, which injects faults as the fake ensemble does.
 
-`pytest tests/client --servers zookeeper` (or coord) runs the tests of the library with it. What
-clients send goes on to the servers, and what these answer comes back; on its way happens what a
-test has asked for. The clock moves only while nothing is under way (see `Pace`), so:
-* How long a session may be silent is counted here, on the test's clock; the servers are then told
-  to end it, and do what they do for one that has expired.
-* The reply to a write is handed over when all servers have carried it out, and told who watches.
+`pytest tests/client --servers zookeeper` (or coord) runs the client's tests through it. The relay
+forwards requests and replies, and applies the faults that a test has planned. The test's clock
+advances only while nothing is in flight (see `Pace`), so:
 
-Whatever no server can be told to do raises OnlyTheFakeError, and the test is skipped.
+* The relay counts session timeouts itself, on the test's clock. It then closes the session on the
+  servers, which clean up as for an expired one.
+* The relay forwards the reply to a write only after all servers have applied the write and notified
+  its watchers.
+
+A fault that real servers cannot produce raises OnlyTheFakeError, and the test is skipped.
 """
 
 import os
@@ -35,14 +37,14 @@ from tests.support.probe import RefusedError, ResumableSession
 from tests.support.servers import ProcessEnsemble
 
 REPLY_BYTES_MAX = (1 << 31) - 1
-"""How long they may be is for the client to judge."""
+"""The relay accepts replies of any length, so that the client's own limit is what applies."""
 PING = encode_frame(struct.pack(">ii", Xid.PING, OpCode.PING))
 
 HANG_UP = (trio.BrokenResourceError, trio.ClosedResourceError, FrameError)
 
 
 class Forbidden(set[Any]):
-    """A set that stays empty, for what no server can be told to do."""
+    """A set of ports that raises OnlyTheFakeError on `add`, for faults that real servers lack."""
 
     def add(self, *_: Any) -> None:
         only_the_fake("servers that are cut off, or alone")
@@ -55,17 +57,17 @@ class Asked:
     xid: int
     opcode: OpCode
     answer: bytes | None = None
-    """What the relay answers, as the servers were not asked."""
+    """The reply that the relay itself gives, for a request that it does not forward."""
     hangs_up: bool = False
-    """Whether the connection breaks when it has been answered."""
+    """Whether the relay breaks the connection after the reply."""
     mishap: StagedMishap | None = None
     is_relays: bool = False
-    """Whether the relay itself has asked, so that the client gets no reply."""
+    """Whether the relay itself has sent this request, so that the client gets no reply."""
 
 
 @attrs.define(eq=False)
 class RelayedConnection:
-    """One client, between its end and the server's."""
+    """One client's connection through the relay: a stream to the client, a socket to a server."""
 
     relay: "Relay"
     stream: trio.StapledStream
@@ -129,7 +131,7 @@ class RelayedConnection:
         return jute.encode(hello)
 
     async def _request(self, frame: bytes) -> bool:
-        """A request has come; return whether it goes on to the server."""
+        """Apply the planned faults to a client's request; return whether to forward it."""
         xid, opcode = (int.from_bytes(frame[at : at + 4], signed=True) for at in (0, 4))
         asked = Asked(xid, OpCode(opcode))
         relay = self.relay
@@ -282,10 +284,10 @@ class Relay(StagedEnsemble):
         finally:
             self.connections.remove(connection)
             connection.hang_up()
-            connection.upstream.socket.close()  # at once: a cancelled task could close one only
+            connection.upstream.socket.close()  # synchronously, since this task may be cancelled
             self.has_come()
 
-    # What the clock waits for.
+    # The pending work that `Pace` waits for before it advances the clock.
 
     @property
     def is_awaited(self) -> bool:
@@ -306,16 +308,17 @@ class Relay(StagedEnsemble):
 # The clock.
 
 QUIET_SECONDS = 0.003
-"""The real time without work before the servers are asked whether they have more to say."""
+"""How long all tasks must be idle, in real time, before the relay pings for pending events."""
 
 LONGEST_SECONDS = 3600.0
-"""What the clock jumps by where nobody waits for a time."""
+"""The longest jump of the clock, which applies when no task waits for a deadline."""
 
 
 class Pace:
-    """Moves the clock to the next deadline whenever nothing goes on.
+    """Advances the test's clock to the next deadline whenever no task or server has work to do.
 
-    It does so to the end of the run, whatever fails: those who clean up wait for the clock, too.
+    It continues until the Trio run ends, even after a failure, because cleanup code waits for the
+    clock too.
     """
 
     def __init__(self, clock: trio.testing.MockClock, relay: Relay) -> None:
@@ -329,7 +332,7 @@ class Pace:
         trio.lowlevel.spawn_system_task(self._run)
 
     def leave(self) -> None:
-        """Heed the servers no longer; raise what has gone wrong with them."""
+        """Stop waiting for the servers, and raise the error that such a wait has met, if any."""
         self._relay = None
         if self._failure is not None:
             raise self._failure
@@ -354,7 +357,7 @@ class Pace:
         await event.wait()
 
     async def _quiet(self) -> None:
-        quiet_at = -1  # how much has arrived if nothing comes but the replies to the pings
+        quiet_at = -1  # the value of `relay.arrived` if only the pings' replies arrive
         while True:
             await trio.testing.wait_all_tasks_blocked(QUIET_SECONDS)
             relay = self._relay
@@ -372,7 +375,7 @@ class Pace:
 
 
 async def _comes_in_time(relay: Relay) -> bool:
-    """Wait for something from the servers; False when nothing came for long, in real time."""
+    """Wait until the servers send something; return False after PATIENCE_S of real time."""
     came = relay.came
     for _ in range(SPURS):
         woken = trio.Event()

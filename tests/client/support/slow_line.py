@@ -16,7 +16,7 @@ class SlowLine(trio.abc.Stream):
     def __init__(self, servers) -> None:
         self.delay = 0.0
         self.is_open = trio.Event()
-        """While it is not set, nothing arrives."""
+        """While this event is not set, no reply or watch event reaches the client."""
         self.is_open.set()
         self._servers = servers
         self._stream: trio.abc.Stream | None = None

@@ -1,4 +1,4 @@
-"""What tests wait for: quiet, a state, a hold that is free; and who stands in a queue."""
+"""Helpers for client tests: waits for idleness or a state, outages, and probes of lock queues."""
 
 import re
 import time
@@ -17,23 +17,23 @@ from tests.client.support.fake import StagedEnsemble
 Hold = AbstractAsyncContextManager[Any]
 
 UNTIL_QUIET: trio.lowlevel.RunVar[Callable[[], Awaitable[None]]] = trio.lowlevel.RunVar("quiet")
-"""How to wait where answers of real servers may be under way: see `relay.Pace`."""
+"""Replaces the wait of `until_quiet` when real servers may still reply. See `relay.Pace`."""
 
 
 async def until_quiet() -> None:
-    """Wait until nothing goes on, while the clock stands still."""
+    """Wait until all tasks are blocked and no reply is in flight, without advancing the clock."""
     await UNTIL_QUIET.get(trio.testing.wait_all_tasks_blocked)()
 
 
 def compute_until(is_so: Callable[[], object]) -> None:
-    """Block whoever calls this until something is so, for a minute at most."""
+    """Busy-wait, blocking this thread, until `is_so()` is true or a minute has passed."""
     until = time.monotonic() + 60
     while not is_so() and time.monotonic() < until:
         pass
 
 
 def leave(fake: StagedEnsemble, seconds: float = inf) -> None:
-    """Let no server be reached, for so many seconds or until `fake.down` is emptied."""
+    """Make all servers unreachable, for `seconds` or until the test empties `fake.down`."""
     fake.down = {-1}
     fake.cut()
 
@@ -47,7 +47,7 @@ def leave(fake: StagedEnsemble, seconds: float = inf) -> None:
 
 @asynccontextmanager
 async def cut_off(fake: StagedEnsemble) -> AsyncIterator[None]:
-    """A scope in which no server can be reached; it begins when clients know."""
+    """Make all servers unreachable during a block, which starts once the clients have noticed."""
     leave(fake)
     await until_quiet()
     yield
@@ -55,16 +55,16 @@ async def cut_off(fake: StagedEnsemble) -> AsyncIterator[None]:
 
 
 async def is_taken(hold: Hold) -> bool:
-    """Whether it would have to be waited for. It is asked for with `wait=False`."""
+    """Return whether entering `hold`, made with `wait=False` or `timeout=0`, raises WouldBlock."""
     try:
         async with hold:
             return False
     except trio.WouldBlock as error:
-        return str(error) != ""  # it says what is taken
+        return str(error) != ""  # the error must say what is taken
 
 
 async def is_waited_for(hold: Hold, seconds: float = 1.0) -> bool:
-    """Whether it cannot be had within so many seconds."""
+    """Return whether `hold` cannot be entered within `seconds`."""
     is_had = False
     with trio.move_on_after(seconds):
         async with hold:
@@ -73,14 +73,14 @@ async def is_waited_for(hold: Hold, seconds: float = 1.0) -> bool:
 
 
 async def says_nothing(states: AsyncIterator[object], seconds: float = 5) -> bool:
-    """Whether nothing comes within so many seconds."""
+    """Return whether the iterator `states` yields nothing within `seconds`."""
     with trio.move_on_after(seconds) as patience:
         await anext(states)
     return patience.cancelled_caught
 
 
 class States(client.Instrument):
-    """What a client says of its connection."""
+    """An instrument that records each change of a client's connection state."""
 
     def __init__(self) -> None:
         self.names: list[str] = []
@@ -100,7 +100,10 @@ _ALIAS = re.compile("^[0-9a-f]{32}-[0-9a-f]{16}-?(__|lock|latch)")
 
 
 def without_twins(names: Iterable[str]) -> list[str]:
-    """Those of contenders, the first first."""
+    """Return the names of a lock's contenders in queue order, without their twin znodes.
+
+    A twin is an extra znode that makes a contender visible to kazoo's or Curator's locks.
+    """
     return sorted((name for name in names if not _ALIAS.search(name)), key=lambda name: name[-10:])
 
 
@@ -109,7 +112,7 @@ def contenders(fake: StagedEnsemble, path: str) -> list[str]:
 
 
 def until_contended(zk: client.blocking.Client, path: str) -> None:
-    """Wait until somebody waits there for who holds it."""
+    """Wait until the lock at `path` has two contenders: its holder and one waiter."""
     for names in zk.watch_children(path):
         if len(without_twins(names or ())) == 2:
             return
@@ -121,6 +124,6 @@ async def enter(block):
 
 
 def told(error):
-    """What a traceback says, without its lines of code."""
+    """Return an exception's traceback as text, without its stack frames."""
     lines = "".join(traceback.format_exception(error, limit=0)).splitlines()
     return "\n".join(line.lstrip(" |") for line in lines)

@@ -1,10 +1,10 @@
-"""Watchers under random changes, while connections break, sessions expire and servers fall silent.
+"""A run of watchers under random writes, broken connections, expiries and silent servers.
 
-    python -m tests.client.support.fault_runs watchers --rounds 100
+python -m tests.client.support.fault_runs watchers --rounds 100
 
-Every state of a subtree must be one that the servers had; every event must be given, in order,
-unless a gap is named; at the end everybody must know the last state. In each third seed the servers
-know no watches of subtrees.
+Every state of a subtree that a watcher yields must be one that the servers had. Every event must be
+delivered, in order, unless the client reports a gap. At the end every watcher must have the final
+state. With every third seed, the servers do not support recursive watches.
 """
 
 from collections import Counter
@@ -28,10 +28,13 @@ ROOT = "/t"
 NAMES = ("", "/a", "/b", "/a/x", "/a/y", "/a/x/1", "/a/x/2", "/b/x", "/b/y", "/b/z", "/c", "/d")
 PATHS = tuple(ROOT + name for name in NAMES)
 MARKS_MAX = 4 * len(PATHS)
-"""So many marks may a mirror of these znodes keep: one a znode and a kind of read, and some."""
+"""The most bookkeeping entries that the client's mirror of these znodes may keep.
+
+That is one for each znode and kind of read, and some to spare.
+"""
 
 State = dict[str, tuple[bytes, int, int, int]]
-"""Data, czxid, mzxid and pzxid by path below the root."""
+"""A state of the subtree: (data, czxid, mzxid, pzxid) by path below `ROOT`."""
 
 
 def state_of(tree: client.Tree) -> State:
@@ -42,7 +45,7 @@ def state_of(tree: client.Tree) -> State:
 
 
 class EveryState(MachineClient):
-    """Sees all that happens in the fake ensemble."""
+    """Records every event in the fake ensemble's subtree `ROOT`, and the state after each."""
 
     def __init__(self, tree: FakeZnodes) -> None:
         super().__init__(tree, tree.attach(AttachRequest(0, b"", TIMEOUT_MS)))
@@ -69,7 +72,10 @@ class EveryState(MachineClient):
 
 @attrs.define(eq=False)
 class StateWitness:
-    """Watches states, at his own pace: of one znode, of its children, or of the whole subtree."""
+    """Consumes one watch at its own pace, and checks the states that the watch yields.
+
+    The watch is on one znode, on its children, or on the whole subtree.
+    """
 
     name: str
     source: Iteration[Any]
@@ -88,7 +94,7 @@ class StateWitness:
                 await trio.sleep(self.pause())
 
     def measure(self) -> None:
-        """Demand that little is kept for this consumer."""
+        """Assert that the client buffers only a bounded amount for this consumer."""
         items = getattr(self.source, "_cache", self.source)
         feed = getattr(items, "_feed", None) or getattr(items, "_record", None)
         if feed is not None:
@@ -115,14 +121,17 @@ class StateWitness:
 
 @attrs.define(eq=False)
 class EventWitness(StateWitness):
-    """Watches events: none may be missing but in a gap, none may come twice or out of order."""
+    """Consumes a stream of watch events, and checks that each comes once and in order.
+
+    Events may be missing only where the client has reported a gap.
+    """
 
     place: int = -1
     is_gap: bool = True
     """Whether events may be missing before the next one."""
     resynced_at: int = -1
     known: dict[str, int] = attrs.field(factory=dict)
-    """What somebody who follows the events believes: the mzxid of each znode."""
+    """The mzxid of each znode, as a program would know it from these events alone."""
 
     def see(self, item: Any) -> None:
         if isinstance(item, client.Resynced):
@@ -138,7 +147,7 @@ class EventWitness(StateWitness):
         self.believe(item)
 
     def believe(self, event: client.Event) -> None:
-        """Follow an event. Where gaps are filled, each must be news."""
+        """Apply an event to `known`. In a stream with `fill=True`, it must change something."""
         known = self.known.get(event.path)
         if event.kind == EventType.NODE_DELETED:
             self.known.pop(event.path, None)
@@ -161,7 +170,7 @@ class EventWitness(StateWitness):
 
 @attrs.define(eq=False)
 class Watchers(FaultRun):
-    """Watch, change and disturb; heal, and demand that everybody knows the last state."""
+    """A run that writes and injects faults, then checks that all watchers reach the last state."""
 
     witnesses: list[StateWitness] = attrs.field(factory=list)
 
