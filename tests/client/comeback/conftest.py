@@ -1,4 +1,4 @@
-"""A replica in memory that enforces grants, on a clock that runs only as fast as threads can."""
+"""Fixtures: a replica in memory that enforces grants, and a clock that does not outrun threads."""
 
 import math
 
@@ -33,7 +33,10 @@ async def root(servers):
 
 @pytest.fixture
 async def skip(servers, root, autojump_clock, monkeypatch):
-    """Lead all flavours to `servers`. The clock then jumps only during `await skip(seconds)`."""
+    """Connect clients of all flavours to `servers`, and yield the function `skip`.
+
+    The clock then runs at real speed, and jumps ahead only during `await skip(seconds)`.
+    """
 
     async def jump(seconds):
         autojump_clock.autojump_threshold = 0

@@ -1,7 +1,8 @@
-"""Every long-lived part of the client, written for Trio. `table` rewrites them for each flavour.
+"""A small program for each long-lived feature of the client, such as a leader, cache or watch.
 
-A part calls `cell.begin` once it works. It returns once it has worked again after `cell.undone`.
-The operator writes 2 to the znodes at that time.
+These *parts* are written for Trio, and `table` rewrites them for threads. A part calls `cell.begin`
+once it works. It returns once it has worked again after `cell.undone`, the event that the
+operator's mistake is undone. At that time the operator writes 2 to the watched znodes.
 """
 
 from coord.client import Backoff

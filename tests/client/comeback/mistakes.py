@@ -1,4 +1,4 @@
-"""An operator's mistakes that the test kit can stage. Each lasts for a block."""
+"""An operator's mistakes, such as revoking a grant. Each is undone when its block ends."""
 
 from contextlib import asynccontextmanager, suppress
 

@@ -1,6 +1,7 @@
-"""Runs `long_lived_parts` through an operator's mistake: each flavour, `connect` and `shared`.
+"""Runs each of `long_lived_parts` through an operator's mistake, in each form of the client.
 
-The clients of threads and asyncio run in the test's own Trio run, and so on its clock.
+A form is a flavour (Trio, asyncio, threads) with `connect` or `shared`. The clients for threads and
+asyncio use the test's own Trio loop, and so its clock.
 """
 
 import asyncio  # noqa: TID251  (one of the flavours)
@@ -35,7 +36,7 @@ exec(in_flavour(Path(long_lived_parts.__file__).read_text(), "blocking"), FOR_TH
 
 @attrs.define
 class Cell:
-    """One part in one form."""
+    """The state and outcome of one long-lived feature (`part`) in one kind of client (`form`)."""
 
     form: str
     part: str
@@ -97,7 +98,10 @@ class Table:
 
     @asynccontextmanager
     async def running(self, operator: client.Client):
-        """Make and undo the mistake in this block. The parts begin before it."""
+        """Start all parts, run the block, and then assert that each part has the right outcome.
+
+        The caller makes the operator's mistake inside the block, and undoes it there.
+        """
         await operator.put("/shop/rate", b"1")
         async with trio.open_nursery() as forms:
             await forms.start(self._lead, operator)

@@ -62,7 +62,7 @@ CREATES = {
     "barrier": (BLOCKS["barrier"], OpCode.CREATE2),
     "reservation": (reservation, OpCode.RESERVE),
 }
-"""The blocks whose znodes outlive a barred session, and the requests that create them."""
+"""The recipes whose znodes outlive their session, each with the request that creates its znode."""
 
 
 async def enter(block, scope):

@@ -1,4 +1,4 @@
-"""After a mistake is undone, each long-lived part works again, or has ended with an error.
+"""After an operator undoes a mistake, each long-lived feature works again or has raised an error.
 
 tests/ensemble/security/test_comeback.py has the mistakes that need real replicas.
 """
@@ -17,7 +17,7 @@ from tests.client.comeback.mistakes import (
 from tests.client.comeback.table import Table
 
 ROWS = dict.fromkeys(MISTAKES, ("", SHOP))
-"""By mistake: the chroot and the login of the parts."""
+"""For each operator's mistake: the chroot and the login that the clients under test use."""
 ROWS |= {removed_chroot: (CHROOT, SHOP), changed_super_password: ("", SUPER)}
 
 

@@ -1,4 +1,4 @@
-"""A thread's block shows a refusal while it lasts, and works again afterwards."""
+"""In the blocking client, a `with` block reports a refusal while it lasts, and then recovers."""
 
 from contextlib import contextmanager
 from functools import partial

@@ -1,0 +1,1 @@
+"""Tests of the client's recipes: locks, elections, leases, barriers, queues and membership."""

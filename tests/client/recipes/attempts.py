@@ -1,4 +1,4 @@
-"""An attempt at each recipe, and the znode of a contender that makes the attempt wait."""
+"""For tests that run every recipe: how to enter each, and a rival's znode that makes it wait."""
 
 from collections.abc import Callable
 from contextlib import asynccontextmanager
@@ -34,7 +34,7 @@ def put_two(fake):
 class Case:
     attempt: Attempt
     foreigner: str = ""
-    """A znode of another client that stands in the way."""
+    """The path of another client's znode that blocks the attempt; `{}` is its sequence number."""
     prepare: Callable[[Fake], None] = lambda _fake: None
 
 

@@ -1,4 +1,4 @@
-"""Callers that keep coming to one recipe, over links on which every request takes time."""
+"""Generates load on one recipe from many callers, over connections that delay every request."""
 
 import random
 from collections.abc import AsyncIterator, Callable
@@ -23,7 +23,7 @@ def _only_reads(frames: bytes) -> bool:
 
 
 class DelayedLink(trio.abc.Stream):
-    """A connection whose requests arrive after a delay, in order. Replies need only bandwidth."""
+    """A connection that delays requests, in order. Only its bandwidth limits the replies."""
 
     def __init__(self, fake: Fake, stream: trio.abc.Stream, seconds: float) -> None:
         self.read_seconds = seconds
@@ -40,7 +40,7 @@ class DelayedLink(trio.abc.Stream):
         fake.start_soon(self._carry)
 
     def stall_after(self, sends: int, seconds: float) -> None:
-        """Let so many sends pass, then hold the next and all behind it back for `seconds`."""
+        """After `sends` more sends, delay the next one, and so all behind it, by `seconds`."""
         self._stall = (sends, seconds)
 
     async def _carry(self) -> None:
@@ -91,11 +91,11 @@ async def distant_clients(
 
 @attrs.define
 class Crowd:
-    """The callers of one recipe. They use the clients in turn."""
+    """Many callers that contend for one recipe, spread round-robin over several clients."""
 
     clients: list[client.Client]
     block: Callable
-    """Returns the block for a client, the call's number and a timeout."""
+    """A function of a client, the call's number and a timeout, which returns the recipe's block."""
     hold: float
     """The seconds that a body takes."""
     entries: list[float] = attrs.Factory(list)
@@ -106,7 +106,7 @@ class Crowd:
     _numbers: count = attrs.Factory(count)
 
     async def call(self, zk: client.Client, timeout: float | None) -> bool:
-        """Ask once; return whether the body ran."""
+        """Enter the recipe once; return True if the body ran, and False after a timeout."""
         began = trio.current_time()
         try:
             async with self.block(zk, next(self._numbers), timeout):
@@ -122,12 +122,12 @@ class Crowd:
         return True
 
     async def insist(self, zk: client.Client, timeout: float) -> None:
-        """Ask again after each timeout."""
+        """Call the recipe again after each timeout, until the body has run."""
         while not await self.call(zk, timeout):
             pass
 
     async def capacity(self, callers: int, entries: int) -> float:
-        """Return the entries a second of callers without a timeout, who ask again at once."""
+        """Return the acquisitions per second of `callers` tasks that loop without a timeout."""
 
         async def keep_calling(zk: client.Client) -> None:
             while len(self.entries) <= first + entries:
@@ -140,7 +140,7 @@ class Crowd:
         return entries / (self.entries[first + entries] - self.entries[first])
 
     async def arrive(self, caller: Callable, timeout: float, rate: float, seconds: float) -> None:
-        """Start `rate` callers a second for so long, then wait for their end."""
+        """Start `rate` callers per second for `seconds`, then wait until all have finished."""
         clients = cycle(self.clients)
         start = trio.current_time()
         async with trio.open_nursery() as nursery:
@@ -149,7 +149,7 @@ class Crowd:
                 nursery.start_soon(caller, next(clients), timeout)
 
     async def goodput(self, timeout: float, rate: float, seconds: float) -> float:
-        """Return the entries a second during `seconds`, once the first callers have given up."""
+        """Return the acquisitions per second, measured after the first callers have timed out."""
         start = trio.current_time() + 1.25 * timeout
         await self.arrive(self.call, timeout, rate, 1.25 * timeout + seconds)
         return sum(start < each <= start + seconds for each in self.entries) / seconds

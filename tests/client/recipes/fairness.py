@@ -1,6 +1,7 @@
-"""Runs unequal processes at one recipe, and the same arrivals at an ideal lock.
+"""Measures a lock recipe's fairness, by giving the same arrivals to it and to an ideal lock.
 
-The ideal lock serves in the order of asking. Joining it takes one write, and so does a release.
+The callers are processes with unequal demands. The ideal lock serves in the order of the calls.
+Joining its queue takes one write, and so does a release.
 """
 
 import random
@@ -20,45 +21,48 @@ from tests.client.support.fake import Fake
 
 READ_SECONDS = 0.001
 JUDGED_MIN = 8
-"""A kind of process that the ideal lock serves less often is not judged: chance would decide."""
+"""A kind of process is judged only if the ideal lock has served it at least this often.
+
+With fewer calls, chance would decide the result.
+"""
 
 
 @attrs.frozen
 class Processes:
-    """Equal processes, which are judged together. Times are in seconds."""
+    """A group of processes with the same demand for a lock, judged together. Times are seconds."""
 
     count: int
     hold: float
     timeout: float | None = None
     rate: float = 0
-    """The calls a second of each, at random moments."""
+    """The calls per second that each process starts, at random moments."""
     loops: int = 0
-    """The tasks of each that ask again at once."""
+    """The number of tasks in each process that call again as soon as a call ends."""
     cancelled: float = 0
     """The share of calls that are cancelled from outside after `patience`."""
     patience: float = inf
     deadline: float = inf
-    """Cancels each call from outside, during its wait or its body."""
+    """The seconds after which each call is cancelled from outside, during its wait or its body."""
     aborted: float = 0
     """The share of bodies that are cancelled at once, however long they have waited."""
     paths: int = 1
-    """The locks over which the calls and the loops are spread."""
+    """The number of locks over which the calls and the loops are spread."""
 
 
 @attrs.frozen
 class Demand:
-    """Who asks for the lock, and for how many seconds."""
+    """The load on a lock: groups of processes, and the seconds of warm-up and of measurement."""
 
     kinds: Sequence[Processes]
     settling: float
     counted: float
     write: float = 0.002
     first_hold: float = 0
-    """A slow first holder leaves a backlog of callers with little time left."""
+    """Extra seconds for the first holder. They leave a backlog of callers near their timeouts."""
     bytes_a_second: float = inf
     """The bandwidth towards each process."""
     options: dict[str, object] = attrs.Factory(dict)
-    """Of each client."""
+    """Options for each client's `connect`."""
 
 
 def _path(number: int) -> str:
@@ -67,15 +71,15 @@ def _path(number: int) -> str:
 
 @attrs.define
 class Service:
-    """What one lock has done for a demand."""
+    """Runs a `Demand` against one lock, real or ideal, and records the waits and the work done."""
 
     demand: Demand
     block: Callable
-    """Returns the block for a client, a path and a timeout."""
+    """A function of a client, a path and a timeout, which returns the lock's block."""
     waits: dict[Processes, list[float]] = attrs.Factory(dict)
     """How long each counted call has waited before it entered."""
     finished_seconds: float = 0
-    """The time that the counted bodies have taken which ran to their ends, with their releases."""
+    """The total time of the counted bodies that were not cancelled, including their releases."""
     lost_holds: int = 0
     _holds: int = 0
     _held: set[str] = attrs.Factory(set)
@@ -102,7 +106,7 @@ class Service:
             return traffic() - before
 
     async def lead(self, zk, path: str, task_status) -> None:
-        """Keep a hold that has nothing to do with the demand."""
+        """Hold a leadership at an unrelated path, and count it if the load makes it get lost."""
         try:
             async with zk.lead(path):
                 task_status.started()
@@ -146,20 +150,20 @@ class Service:
 
 @attrs.frozen
 class Fairness:
-    """A recipe's service. The first three are ratios to the ideal lock's."""
+    """How well a recipe has served a load. The first three fields are ratios to an ideal lock."""
 
     goodput: float
     worst_share: float
-    """The calls served, for the kind of process that fares worst."""
+    """The calls served, relative to the ideal lock, for the kind of process that fares worst."""
     worst_wait: float
-    """The mean wait, likewise."""
+    """The mean wait, relative to the ideal lock, for the kind of process that fares worst."""
     requests_per_hold: float
     bytes_per_hold: float
-    """Those that the clients have received."""
+    """The bytes that the clients have received, per hold."""
     finished: float
-    """The share of the locks' time that went to bodies which ran to their ends."""
+    """The share of the locks' time that was spent in bodies that ran to completion."""
     lost_holds: int
-    """With a limited bandwidth, each process also has a leadership to lose."""
+    """The number of holds lost. With limited bandwidth, each process also holds a leadership."""
 
 
 async def fairness_of(fake: Fake, block: Callable, demand: Demand) -> Fairness:

@@ -39,13 +39,12 @@ KINDS: dict[str, Take] = {
     "lease": lambda zk: zk.lease("/x", 10),
     "claim": lambda zk: zk.queue("/jobs").claim(),
 }
-"""What has `check`, `seconds_left` and `lost`."""
+"""A function for each kind of hold that has `check`, `seconds_left` and `lost`."""
 
 
 @pytest.fixture
 async def zk(fake, zk):
-    """A client whose fake server has two znodes, one queued job, and a clock that follows
-    Trio's."""
+    """A client whose fake ensemble has two znodes, a queued job, and a clock tied to Trio's."""
     fake.tree.now_ms = lambda: round((trio.current_time() + 3600) * 1000)
     await zk.create("/state")
     await zk.create("/number", b"7")

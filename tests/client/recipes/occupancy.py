@@ -4,7 +4,7 @@ import trio
 
 
 class Occupancy:
-    """Who is inside, how many were at most, and the order in which they came."""
+    """Records which tasks hold a lock now, the most that held it at once, and their order."""
 
     def __init__(self):
         self.inside: set[str] = set()

@@ -1,4 +1,4 @@
-"""Which worker should own which shard."""
+"""Tests the assignment of shards to workers: it is balanced, stable, and equal in all releases."""
 
 import random
 import tracemalloc
@@ -40,7 +40,7 @@ def test_the_assignment_is_the_same_in_every_release():
 
 
 def assigned_by_all_pairs(shards, workers):
-    """The definition, as released workers compute it."""
+    """The reference assignment: it ranks all pairs of shard and worker, as past releases do."""
     share, larger_shares = divmod(len(shards), len(workers))
     pairs = [(sha256(f"{s}/{w}".encode()).digest(), s, w) for s in shards for w in workers]
     owners, counts = {}, Counter()

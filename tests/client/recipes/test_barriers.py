@@ -50,7 +50,7 @@ async def test_a_block_keeps_the_barrier_closed_and_opens_it_however_it_ends(zk)
     async with barrier.closed():
         await barrier.open()
         await barrier.close()
-    assert await barrier.is_closed()  # it does not open what another has closed
+    assert await barrier.is_closed()  # a block does not open a barrier that another call has closed
 
 
 @pytest.mark.parametrize("quietly", [False, True])
@@ -84,7 +84,7 @@ async def test_a_barrier_is_opened_later_if_no_server_is_available(fake, nursery
 
 @pytest.mark.parametrize("kind", ["barrier", "lease"])
 async def test_a_closing_client_opens_its_barrier_if_it_reconnects_in_time(fake, kind):
-    """No session owns it: what a client that ends does not open stays closed for ever."""
+    """A barrier's znode is persistent, so it stays for ever if the closing client leaves it."""
     async with fake.connect(close_timeout=3) as zk:
         async with zk.barrier("/b").closed() if kind == "barrier" else zk.lease("/b", 10):
             leave(fake, 2.5)
@@ -118,7 +118,7 @@ async def test_no_lost_message_lets_a_waiter_pass_a_closed_barrier(fake, zk, kin
 
 
 async def test_a_lagging_server_lets_no_waiter_pass_a_closed_barrier(fake, zk):
-    # It learns of the barrier by the sync only, which is what a sync is for.
+    # The server applies the barrier's create only at the sync, as a lagging one would.
     fake.before(OpCode.SYNC, lambda: fake.tree.put("/b", b""))
     with pytest.raises(trio.TooSlowError), trio.fail_after(5):
         await zk.barrier("/b").wait()
@@ -126,7 +126,7 @@ async def test_a_lagging_server_lets_no_waiter_pass_a_closed_barrier(fake, zk):
 
 # Double barriers.
 class Party:
-    """Those who meet at a double barrier, and who is inside."""
+    """The members of one test's double barrier. It records each member that has entered."""
 
     def __init__(self, count, ended=0):
         self.count = count
@@ -186,7 +186,8 @@ async def test_a_member_that_loses_its_znode_before_the_round_joins_again(fake, 
         fake.tree.delete(first())
         await trio.sleep(1)
         assert len(fake.tree.names("/d/members")) == 1
-        # Once more between the look at the members and the multi: that is why the multi checks.
+        # Delete the znode again, between the listing of the members and the multi, which must check
+        # it.
         again = first()
         fake.before(OpCode.MULTI, lambda: fake.tree.delete(again))
         nursery.start_soon(party.take_part, other, 1)

@@ -9,7 +9,10 @@ from tests.client.support import fault_injection
 from tests.client.support.cancelling import MISHAPS, cancelled_at, leaves_nothing, leaving_soon
 
 SOME = ["none", "the reply to the create is lost"]
-"""Mishaps for all; the rest is for two, which have between them all there is to go wrong."""
+"""The faults that every recipe is tested with.
+
+The other faults run only with the lock and the semaphore, which together cover all failure paths.
+"""
 WHILE_ONE_WAITS = [
     "none",
     "a look at the children is lost",
@@ -42,7 +45,7 @@ async def test_cancelling_a_waiter_at_any_checkpoint_leaves_nothing_behind(fake,
 
 @pytest.mark.parametrize(("name", "seed"), [("member", 0), ("claim", 1)])
 async def test_cancelling_releases_the_holds_of_background_tasks(fake, zk, name, seed):
-    # In different orders of the tasks: the one that watches may not have run at all yet.
+    # The seed varies the order of tasks: the background task may not even have started yet.
     fault_injection.make_repeatable(seed)
     case = CASES[name]
     how = {"prepare": case.prepare, "cancelled_at": partial(cancelled_at, of_any_task=True)}

@@ -60,7 +60,7 @@ async def test_an_upgrade_behind_a_writer_is_described_as_waiting(fake, zk):
     ]
 
 
-# As others see it.
+# The lock as another client sees it.
 @at_real_servers
 async def test_a_description_lists_holders_and_waiters(fake, zk, other):
     async def stay(lock):

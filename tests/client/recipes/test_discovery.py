@@ -1,4 +1,4 @@
-"""Instances of a service: which are picked, and which are not."""
+"""Service discovery: which instances of a service are picked, and which are skipped or ejected."""
 
 from contextlib import ExitStack
 
@@ -35,10 +35,11 @@ async def test_instances_are_picked_in_turn_by_their_weights(fake, zk):
     put(fake, "b", weight=2)
     async with zk.discover("/svc") as service:
         assert picked(service, 9) == {"a": 3, "b": 6}
-        put(fake, "c")  # it is not picked thrice to make up for what it missed
+        put(fake, "c")  # the new instance gets no extra picks for the turns that it missed
         await until_quiet()
         assert picked(service, 8) == {"a": 2, "b": 4, "c": 2}
-    async with zk.discover("/svc", "random") as service:  # by chance, in the long run as often
+    # Random picks follow the weights on average.
+    async with zk.discover("/svc", "random") as service:
         assert 150 < picked(service, 1000)["a"] < 350
 
 
@@ -102,7 +103,8 @@ async def test_an_instance_is_in_the_list_while_its_check_passes(fake, zk, caplo
         mine = client.Instance("here:80").encode()
         async with server.member("/svc", mine, name="mine", check=check, check_seconds=5) as me:
             await me.registered()
-            for change in ({"sign": -1}, {"sign": 0}, {"seconds": 9}):  # no, an error, silence
+            # Returns False, raises, hangs.
+            for change in ({"sign": -1}, {"sign": 0}, {"seconds": 9}):
                 for now in (change, {"seconds": 0, "sign": 1}):
                     mood.update(now)
                     await trio.sleep(11)
@@ -136,7 +138,7 @@ async def test_an_instance_that_keeps_failing_is_ejected_for_longer_each_time(fa
         assert picked(service) == {"good": 4}
         await trio.sleep(4)
         with service.using(where=lambda each: each.name == "bad"):
-            pass  # it works again: the slate is clean
+            pass  # a success resets the length of the next ejection
         fail(service, 3)
         assert service.is_ejected(service.instances[0])
         await trio.sleep(5)

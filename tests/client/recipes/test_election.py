@@ -1,4 +1,4 @@
-"""Elections: leading is a hold; everybody can observe who leads."""
+"""Leader election: a term is a hold like a lock, and any client can observe who leads."""
 
 import itertools
 import threading
@@ -39,7 +39,7 @@ async def test_leaders_follow_each_other_and_are_seen(zk, layout):
         async for leader in leaders:
             if leader is not None:
                 seen.append((leader.data, leader.token))
-            elif len(seen) == 3:  # else the next one is about to come, as one client's tasks do
+            elif len(seen) == 3:  # an earlier None is only the gap between two leaders
                 break
     assert seen == terms == sorted(terms, key=lambda each: each[1])
     assert [name for name, _ in terms] == [b"a", b"b", b"c"]
@@ -68,14 +68,15 @@ async def test_a_leader_can_update_its_value(fake, zk, other, layout):
         await term.update(b"ready")
         assert await anext(leaders) == client.Leader(b"ready", term.token)
         assert term.value == b"ready"
-        with trio.CancelScope() as scope:  # it is known also when it did not wait
+        # The term keeps the new value even if the call is cancelled.
+        with trio.CancelScope() as scope:
             fake.before(OpCode.SET_DATA, scope.cancel)
             await term.update(b"busy")
         assert scope.cancelled_caught
         assert await anext(leaders) == client.Leader(b"busy", term.token)
         assert term.value == b"busy"
         fake.expire(other.session.id)
-    assert await anext(leaders) is None  # who observes goes on in another session
+    assert await anext(leaders) is None  # the observer continues in a new session
 
 
 async def test_a_former_leader_can_neither_update_its_value_nor_name_a_successor(fake, zk):
@@ -107,7 +108,7 @@ MEETINGS = {
 
 @pytest.mark.parametrize("meet", MEETINGS.values(), ids=MEETINGS)
 async def test_a_resigning_leader_can_name_its_successor(fake, zk, meet):
-    """The contenders ahead of the successor move behind it, and tokens still rise."""
+    """The contenders ahead of the named successor move behind it, and tokens still rise."""
     led: list[tuple[bytes, int]] = []
 
     async def stand(data):
@@ -149,7 +150,7 @@ def test_both_of_curators_elections_recognise_our_candidates():
     assert {"latch", "lock"} <= {name.split("-")[-2] for name in names}
 
 
-# Leading again and again.
+# `run_leader`, which joins the election again after each term.
 async def test_run_leader_rejoins_the_election_after_each_loss(fake, zk):
     terms = []
 
@@ -288,7 +289,7 @@ async def test_a_leader_that_has_resigned_rejoins_the_election_after_a_second(zk
 async def test_a_leader_writes_all_its_znodes_and_goes_on_watching_them(fake, zk):
     with trio.fail_after(1), pytest.raises(client.LockLost, match="deleted"):
         async with zk.lead("/e", b"old") as term:
-            await zk.create("/e/news", b"new")  # from now on it watches each znode
+            await zk.create("/e/news", b"new")  # from now on the leader watches each of its znodes
             await until_quiet()
             await term.update(b"new")
             await zk.delete("/e/news")
@@ -374,7 +375,7 @@ async def test_run_leader_passes_its_data_layout_and_prove_to_the_election(fake,
 
 
 def candidate(fake, number, name="c002d000{0:024x}-{0:016x}-{0:010d}"):
-    """Put the znode of a candidate whose data are its number; return its path."""
+    """Create another client's candidate znode, with `number` as its data, and return its path."""
     path = f"/svc/{name.format(number)}"
     fake.tree.put(path, b"%d" % number, owner=77)
     return path

@@ -1,4 +1,4 @@
-"""A kept znode outlives sessions while it is renewed, and its keeper deletes no other's data."""
+"""A znode of `zk.keep` outlives sessions while it is renewed. Other clients' data is spared."""
 
 from functools import partial
 
@@ -53,7 +53,7 @@ async def test_a_refused_renewal_ends_the_block_of_a_kept_znode_with_its_error(f
             await trio.sleep(11)
 
 
-# Any znode, kept for as long as somebody renews it.
+# Renewal and expiry.
 async def test_a_kept_znode_outlives_sessions_and_goes_when_nobody_renews_it(servers):
     async with servers.connect() as other, servers.connect() as zk:
         async with zk.keep("/tasks/7", b"1", 12) as kept:
@@ -73,7 +73,7 @@ async def test_a_kept_znode_outlives_sessions_and_goes_when_nobody_renews_it(ser
             await kept.update(b"3")
         async with zk.keep("/a", b"1", 60):
             await other.set("/a", b"theirs")
-        assert (await other.get("/a")).data == b"theirs"  # that of another stays
+        assert (await other.get("/a")).data == b"theirs"  # another client's data stays
 
 
 async def test_a_keeper_that_leaves_does_not_delete_another_clients_data(fake, zk, caplog):

@@ -18,7 +18,7 @@ DAY_MS = 86_400_000
 
 @pytest.fixture
 def timed(fake):
-    """The fake ensemble with a clock of its own, an hour ahead of the clients'."""
+    """The fake ensemble, with a clock that runs with Trio's but an hour ahead of it."""
     fake.tree.now_ms = lambda: round((trio.current_time() + 3600) * 1000)
     return fake
 
@@ -29,7 +29,7 @@ def terms(fake):
 
 @pytest.fixture
 def suspensions():
-    """The seconds for which the process was suspended: its clock ran on, and Trio's did not."""
+    """A list of seconds for which the process was suspended. Only `sleeper` counts them."""
     return []
 
 
@@ -40,7 +40,8 @@ async def sleeper(fake, suspensions):
 
 
 async def test_a_lease_has_one_holder_and_the_next_has_a_greater_token(timed, zk, other):
-    timed.refuse_next(OpCode.SET_DATA, client.NotReadOnly.code)  # it waits, as a lock does
+    # The lease waits out read-only mode, as a lock does.
+    timed.refuse_next(OpCode.SET_DATA, client.NotReadOnly.code)
     async with zk.lease("/l", TERM, b"me") as lease:
         (name,) = terms(timed)
         assert timed.tree[f"/l/{name}"].data == b"10.0\nme"
@@ -114,7 +115,7 @@ async def test_other_tasks_see_a_lease_as_ended_as_soon_as_its_body_has_ended(ti
         assert lease.seconds_left() == 0
 
     async with trio.open_nursery() as nursery, zk.lease("/l", TERM) as lease:
-        assert zk._calls.loop.leases == {lease}  # so the end of the process finds it
+        assert zk._calls.loop.leases == {lease}  # so that the process's exit handler finds it
         nursery.start_soon(look, lease)
 
 
@@ -163,7 +164,7 @@ async def test_no_body_begins_when_its_term_is_over_by_then(timed, zk):
 
 
 async def test_a_renewal_that_comes_in_between_wins(timed, zk):
-    # The term looked over; it was renewed before the multi that replaces it.
+    # The term looks expired, but its holder renews it just before the multi that would replace it.
     timed.tree.put("/l", b"term-x")
     timed.tree.put("/l/term-x", b"10.0\n")
     await trio.sleep(TERM + 2)
@@ -182,7 +183,7 @@ async def test_a_term_that_was_taken_over_is_lost_and_its_guard_fails(timed, zk)
             await trio.sleep_forever()
     with pytest.raises(
         client.LockLost, match="deleted or taken over"
-    ):  # by kazoo, which goes by its own clock
+    ):  # kazoo goes by its own clock
         async with zk.lease("/l", TERM):
             timed.tree.delete("/l/lease_holder")
             timed.tree.put("/l/lease_holder", b'{"version": 1, "holder": "theirs", "end": ""}')
@@ -204,7 +205,7 @@ async def test_a_lease_is_taken_once_whatever_gets_lost(timed, zk, kind):
         assert terms(timed) == [], name
 
 
-@pytest.mark.parametrize("at", [1, 10.5])  # just before who waits looks again, too
+@pytest.mark.parametrize("at", [1, 10.5])  # 10.5 is just before the waiter reads again
 async def test_a_clock_that_jumps_ahead_does_not_shorten_a_waiters_wait(
     timed, zk, other, nursery, at
 ):

@@ -62,7 +62,8 @@ async def test_a_member_knows_when_it_is_not_registered_and_removes_its_own_rema
         fake.cut()
         await member.registered()
         assert fake.tree[PATH].owner == zk.session.id
-        # The server gives a new session without a word, so the old one has not ended there.
+        # The server silently answers the resume with a new session, so the old one still lives
+        # there.
         before = zk.session.id
         fake.greet_with_new_session = True
         fake.cut()
@@ -157,7 +158,7 @@ async def test_a_lost_reply_leaves_one_znode_with_the_latest_data(fake, zk, kind
 async def test_a_member_is_not_registered_once_its_session_has_ended(fake, zk):
     async with zk.member("/group") as me:
         fake.expire(zk.session.id)
-        zk.session.end("it has expired")  # the client has just heard of it
+        zk.session.end("it has expired")  # as if the client had just learned of the expiry
         assert not me.is_registered
 
 

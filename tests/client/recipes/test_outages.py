@@ -9,23 +9,29 @@ from coord.client import LockLost, testing
 from tests.support.pages import page
 
 TRUSTED = 1 - 0.06 - 1 / 3
-"""The share of the session timeout for which a proof is trusted."""
+"""The share of the session timeout for which a holder trusts a proof that its session lives."""
 SURVIVED = TRUSTED - 1 / 6
-"""The share that is left if the outage begins just before the next proof."""
+"""The share of the session timeout that an outage may last without costing a lock.
+
+This is the worst case, in which the outage begins just before the next proof of the session.
+"""
 SURVIVED_BY_PINGS = {"sync": TRUSTED - 1 / 12, "ping": 1 - 0.06 - 1 / 12}
-"""The same for a hold that is older than a sixth of the timeout, and whose pings are proofs."""
+"""By `prove=`: the share of the session timeout that an outage may last if pings are proofs.
+
+It applies to a hold that is older than a sixth of the timeout.
+"""
 RETRY_SECONDS = 1.0
-"""The longest pause of a client that all servers refuse."""
+"""The longest pause between a client's connection attempts while all servers refuse them."""
 NEARLY = 0.02
-"""The tests stay this share of the timeout away from each bound."""
+"""The margin that the tests keep from each bound, as a share of the session timeout."""
 PHASES = (0.01, 0.25, 0.5, 0.75, 0.99)
-"""When an outage begins, as shares of the time between two proofs."""
+"""The moments at which an outage begins, as shares of the time between two proofs of a session."""
 
 timeouts = pytest.mark.parametrize("timeout", [4, 10, 30])
 
 
 class Network:
-    """The ways in which one client loses all servers."""
+    """Cuts one client off from all servers, by silence or by refused connections."""
 
     def __init__(self, servers):
         self.servers = servers
@@ -49,7 +55,10 @@ class Network:
 
 
 async def phases_that_lose(outage, timeout, seconds, *, prove="sync", age=1 / 6):
-    """Return the phases in which an outage costs a lock that is `age` timeouts old."""
+    """Return those of `PHASES` at which an outage of `seconds` makes the client lose its lock.
+
+    The lock has been held for `age` session timeouts before the phase begins.
+    """
     lost = []
     async with testing.ensemble(replicas=1) as servers:
         network = Network(servers)
@@ -112,7 +121,7 @@ async def test_an_outage_that_outlasts_a_fresh_proof_always_costs_the_lock(autoj
 @pytest.mark.parametrize("prove", ["sync", "ping"])
 @pytest.mark.parametrize("phase", PHASES)
 async def test_a_holders_writes_never_shorten_the_bound(autojump_clock, timeout, prove, phase):
-    """A write is a proof too, and so puts off the next one. Taking the lock is such a write."""
+    """Any write, even taking the lock, proves the session alive and delays the next proof."""
     async with (
         testing.ensemble(replicas=1) as servers,
         servers.connect(session_timeout=timeout, prove=prove) as zk,
@@ -129,7 +138,7 @@ async def test_a_holders_writes_never_shorten_the_bound(autojump_clock, timeout,
 
 
 def hold_writes_back(servers, replica):
-    """Let the writes of a replica's clients wait for a minute."""
+    """Pause a replica's forwarding of its clients' writes for a minute."""
     process = servers._world.running[replica]
     process.replica.links.paused_until_ms = process.now_ms() + 60_000
 
@@ -138,7 +147,10 @@ def hold_writes_back(servers, replica):
 async def test_a_holder_whose_own_write_waits_keeps_its_lock_until_an_unlock(
     autojump_clock, timeout
 ):
-    """A free lock's holder watches only the parent, and its next read waits behind its write."""
+    """The holder must notice the forced unlock, although its reads queue behind its stuck write.
+
+    It took a free lock, so it watches only the parent, and needs a read to see what has changed.
+    """
     async with testing.ensemble() as servers:
         leader = await servers.elected()
         follower = leader % 3 + 1

@@ -1,4 +1,4 @@
-"""Recipes that queue stay in use when more callers come with `timeout=` than they can serve."""
+"""Recipes with a queue keep serving when callers with `timeout=` exceed their capacity."""
 
 import logging
 from contextlib import asynccontextmanager
@@ -14,7 +14,7 @@ from tests.client.recipes.crowds import Crowd, distant_clients
 from tests.client.support.waiting import enter, until_quiet
 
 BACKLOG = 16
-"""The entries that a queue has at all times."""
+"""The number of entries that the work queue has at all times in the tests of claims."""
 
 
 @asynccontextmanager
@@ -43,7 +43,7 @@ each_recipe = pytest.mark.parametrize("recipe", RECIPES)
 
 
 class Setting(NamedTuple):
-    """Seconds: of a round trip, of a timeout, and of a body."""
+    """The durations of a network round trip, a caller's timeout and a lock's body, in seconds."""
 
     trip: float
     timeout: float
@@ -76,7 +76,7 @@ async def with_supply(zk, recipe):
 
 
 def leftovers(fake):
-    """The znodes of waiters and holders."""
+    """Return the names of all znodes that waiters and holders have left at the tests' paths."""
     folders = ("/x", "/y", "/x/door", "/x/permits", "/x/taken")
     names = [name for each in folders if each in fake.tree for name in fake.tree.names(each)]
     return [name for name in names if len(name) > 32]
@@ -94,7 +94,8 @@ async def test_a_recipe_stays_in_use_at_any_load_and_a_backlog_of_retries_drains
     async with distant_clients(fake, clients, trip) as callers:
         crowd = Crowd(callers, await with_supply(zk, recipe), hold)
         capacity = await crowd.capacity(callers=6, entries=12)
-        is_in_test_turns = recipe in ("lock", "election") and clients > 1  # both are one queue
+        # Test_turns.py covers these, which share one kind of queue.
+        is_in_test_turns = recipe in ("lock", "election") and clients > 1
         for load in () if is_in_test_turns else (0.5, 2, 10):
             possible = min(load, 1) * capacity
             served = await crowd.goodput(timeout, load * capacity, 8 / possible)
@@ -122,7 +123,7 @@ async def test_a_waiter_enters_if_the_holder_leaves_while_it_withdraws(fake, zk,
             await trio.sleep(seconds)
 
     async with distant_clients(fake, 1, 0.1) as [far]:
-        if recipe == "semaphore":  # its waiters queue at the door
+        if recipe == "semaphore":  # its waiters queue at an inner lock
             nursery.start_soon(hold, 1.05)
             await until_quiet()
         nursery.start_soon(hold, 0 if recipe == "semaphore" else 1.05)
@@ -191,7 +192,7 @@ async def test_lock_all_releases_many_locks_together_at_its_timeout(fake, zk):
 async def test_a_call_ends_within_a_second_of_its_timeout_wherever_the_server_falls_silent(
     fake, zk, recipe
 ):
-    """The link stalls for 3 s at each request in turn. The janitor deletes the rest afterwards."""
+    """The link stalls for 3 s at each request in turn. Leftover znodes are deleted afterwards."""
 
     async def is_entered(far):
         began = trio.current_time()

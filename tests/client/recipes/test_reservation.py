@@ -1,4 +1,4 @@
-"""Reservations, from the client down to three replicas in memory."""
+"""Tests of reservations (locks with a TTL), with a real client and three replicas in memory."""
 
 import itertools
 import pickle
@@ -591,7 +591,7 @@ async def test_lock_at_least_prints_no_waiting_message_once_it_holds_the_lock(zk
 async def test_a_write_of_a_block_whose_ticket_was_entered_again_raises_lock_lost(zk, other):
     ticket = await zk.reserve("/x", 600)
     async with zk.reservation("/x", ticket.id) as held:
-        await other.set(held.guard().path, b"")  # a block that enters raises this version
+        await other.set(held.guard().path, b"")  # as another block does when it enters
         with pytest.raises(client.LockLost, match="nothing was written"):
             await held.client.create("/late")
     assert await zk.exists("/late") is None

@@ -51,7 +51,7 @@ async def test_a_free_permit_is_taken_in_three_trips(near, layout):
 
 
 async def passes(connect, takes, body_seconds, wait_seconds=1):
-    """Queue a client for each of `takes`; return the trips from each body to the next."""
+    """Queue one client for each of `takes`; return the round trips that each handover took."""
     ended, gaps, go = [], [], trio.Event()
 
     async def contend(take, task_status):
@@ -194,7 +194,7 @@ async def test_many_holds_of_one_client_cost_requests_and_names_in_proportion(
     assert fake.requests.total() < 20 * count
     assert len(names) < 20 * count
     lists_the_door = recipe in ("permits", "members of a round")
-    lists_first = (recipe, pause) == ("tries", 0)  # an empty queue
+    lists_first = (recipe, pause) == ("tries", 0)  # each try lists the queue before it joins
     assert fake.requests[OpCode.GET_CHILDREN2] < 30 + (lists_the_door + lists_first) * (count + 10)
 
 

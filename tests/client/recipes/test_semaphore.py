@@ -82,7 +82,7 @@ async def test_a_semaphore_admits_as_many_holders_as_its_limit(fake, zk, other, 
 
 
 async def test_any_permit_that_comes_back_is_taken_at_once(zk, nursery):
-    # Not only that of the one that came a limit's number of places before.
+    # Any released permit counts, not only that of the holder `limit` places ahead.
     room = Occupancy()
     for name, seconds in (("a", 100), ("b", 1), ("c", 1)):
         nursery.start_soon(room.stay, name, zk.semaphore("/s", 2), seconds)
@@ -115,13 +115,15 @@ async def test_the_stored_limit_overrides_the_argument(fake, zk):
     async with zk.semaphore("/s", 1):
         assert await is_taken(zk.semaphore("/s", 5, wait=False))
     assert (await zk.get("/s")).data == b"1"
-    fake.before(OpCode.MULTI, lambda: fake.tree.put("/s", b"0"))  # after its look at the limit
+    # After the client has read the limit.
+    fake.before(OpCode.MULTI, lambda: fake.tree.put("/s", b"0"))
     assert await is_waited_for(zk.semaphore("/s"))
     assert ephemerals(fake) == []
 
 
 async def test_a_contender_that_has_lost_its_place_at_the_door_takes_no_permit(fake, zk):
-    # Its znode in the door is deleted between its look at the permits and its own permit.
+    # Its znode in the semaphore's inner lock is deleted after it has listed the permits, and before
+    # it creates its own.
     async with zk.semaphore("/s", 1):
         pass
     deleted: list[str] = []

@@ -18,7 +18,7 @@ from tests.support.pages import page
 
 
 class Crew:
-    """Workers at /w, which record what they own, and fail if a shard has two owners."""
+    """Starts shard workers at /w, records each shard's owner, and fails if a shard has two."""
 
     def __init__(self, nursery):
         self.nursery = nursery
@@ -27,7 +27,7 @@ class Crew:
         self.starts: Counter[str] = Counter()
         self.stops: dict[str, trio.Event] = {}
         self.expired: set[int] = set()
-        """Sessions that a test has ended before their time, which their holders cannot foresee."""
+        """Sessions that the test has expired early. Their holders may overlap with the next."""
         self.ended: dict[str, Exception | None] = {}
 
     def start(self, who, zk, shards=8, body=client.Shard.wait_stopping, **options):
@@ -197,7 +197,7 @@ async def test_a_worker_joins_again_after_a_lost_session(fake, zk, other):
 
 
 async def queued(zk, shards=8):
-    """How many holders and waiters each worker has in the shards' locks."""
+    """Count, for each worker, the shards' locks that it holds or waits for."""
     locks = [await zk.describe_lock(f"/w/locks/{number}") for number in range(shards)]
     return Counter(each.data.decode() for lock in locks for each in (*lock.holders, *lock.waiting))
 

@@ -1,4 +1,7 @@
-"""`Taken` says that the servers have shown another holder or waiter ahead. Doubt is no `Taken`."""
+"""A call raises `Taken` only if the servers have shown another holder or waiter ahead of it.
+
+If the client cannot tell, as in an outage, the call raises a plain timeout.
+"""
 
 import copy
 import pickle
@@ -67,7 +70,7 @@ CONFLICTS = {
     "lease behind a lock": (EXCLUSIVE["lock"], EXCLUSIVE["lease"]),
     "member": (block("member", "/a", name="one"),) * 2,
 }
-"""The block of a holder, and the block that it keeps out."""
+"""Pairs of blocks that conflict: the holder's, and the one that must wait for it."""
 
 exclusive = pytest.mark.parametrize("take", EXCLUSIVE.values(), ids=EXCLUSIVE)
 conflicts = pytest.mark.parametrize(("hold", "take"), CONFLICTS.values(), ids=CONFLICTS)
@@ -81,7 +84,10 @@ async def refusal_of(entry):
 
 
 async def refusals_of(count, take, zk, timeout):
-    """Let tasks of one client ask at once. One that gets in stays beyond the others' timeout."""
+    """Let `count` tasks of one client enter at once, and return the `TimedOut` errors.
+
+    A task that gets in stays until the other tasks have timed out.
+    """
     errors = []
 
     async def ask():
@@ -116,7 +122,7 @@ outages = pytest.mark.parametrize("outage", [stop_all, pause_all])
 
 @asynccontextmanager
 async def in_background(entry):
-    """Let a task enter a block or wait for it, whatever becomes of it."""
+    """Keep a background task inside `entry`, or waiting for it, during a block. Ignore LockLost."""
 
     async def stay():
         with suppress(client.LockLost):
@@ -216,7 +222,7 @@ async def test_an_outage_that_begins_during_the_wait_is_not_taken(
         nursery.start_soon(fail_soon)
         began = trio.current_time()
         assert taken([await refusal_of(take(zk, timeout=2))]) == [False]
-        if take is not upgraded:  # which also releases its read lock
+        if take is not upgraded:  # an upgrade also has to release its read lock
             assert trio.current_time() - began <= 3
 
 
@@ -240,7 +246,7 @@ async def test_a_task_of_the_same_client_that_waits_for_a_server_proves_nothing(
 
 
 def connect_slowly(servers, seconds, **options):
-    """Return the block of a client that needs so long for each new connection."""
+    """Return the `connect` block of a client whose every new connection takes `seconds`."""
 
     async def dial(host, port):
         await trio.sleep(seconds)
@@ -355,7 +361,7 @@ async def test_a_holder_of_the_same_client_is_proof_without_a_request(fake, zk):
 
 
 async def test_a_holder_of_the_same_client_is_proof_at_the_moment_of_the_refusal(zk):
-    """A thread's inquiry begins a step later, and would find a line that the holder has left."""
+    """`Taken` comes at once: a thread's later check could find that the holder has left."""
     async with zk.lock("/a"):
         (line,) = zk._lines._lines
         with pytest.raises(client.Taken):

@@ -1,4 +1,4 @@
-"""A busy ZooKeeper answers ThrottledOp to requests that it has not run. That ends no recipe."""
+"""Recipes survive ThrottledOp, a busy ZooKeeper's reply to a request that it has not run."""
 
 import pytest
 import trio

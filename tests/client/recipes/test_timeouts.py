@@ -1,4 +1,4 @@
-"""Every recipe that waits takes `timeout=`, with one meaning."""
+"""Every recipe that waits takes `timeout=`, and it means the same in all of them."""
 
 import math
 import pickle
@@ -41,7 +41,7 @@ async def until_registered(zk):
 
 
 def block(name, /, *arguments, **options):
-    """Return what keeps a recipe waiting, and what enters it: the same block."""
+    """Return two functions for the recipe `name`: one gives a holder's block, one enters it too."""
     return (
         lambda zk: getattr(zk, name)(*arguments, **options),
         lambda zk, **limit: enter(getattr(zk, name)(*arguments, **options, **limit)),

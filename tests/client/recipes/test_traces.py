@@ -1,4 +1,4 @@
-"""What recipes leave on the servers, and how to remove it, as the reference says."""
+"""Which znodes recipes leave on the servers, and how to remove them, as the reference states."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""Every process gets the turns that an ideal lock would give it, however unequal the processes."""
+"""A lock serves each process as often as an ideal FIFO lock would, despite unequal demands."""
 
 from contextlib import asynccontextmanager
 
@@ -30,7 +30,7 @@ def beside_workers(web, first_hold=4):
 
 
 def flood(rate, neighbours, their_rate, counted, **limits):
-    """One busy process and some quiet ones, at a lock that can serve 12.5 calls a second."""
+    """Return a demand of one busy and some quiet processes, on a lock that serves 12.5 calls/s."""
     busy = Processes(1, FAR, rate=rate, **limits)
     quiet = Processes(neighbours, FAR, rate=their_rate, **limits)
     return Demand([busy, quiet], 1.5, counted, write=FAR)

@@ -1,4 +1,4 @@
-"""The queue of work: no entry is lost or put twice, each has one worker at a time, and one end."""
+"""The work queue: no entry is lost or duplicated, has two workers at once, or finishes twice."""
 
 import random
 from functools import partial
@@ -14,7 +14,7 @@ from tests.client.support import fault_injection
 from tests.client.support.waiting import is_taken, is_waited_for, leave, until_quiet
 
 ASKED = (OpCode.MULTI, OpCode.SYNC, OpCode.GET_DATA)
-"""What puts, claims and ends of entries rest on."""
+"""The requests that putting, claiming and finishing an entry depend on."""
 
 STRANGER = 77
 """The owner of znodes that another client has created."""
@@ -28,19 +28,19 @@ def queue(zk):
 
 
 def names(fake):
-    """The entries, each with its bucket."""
+    """Return the queue's entries, each as BUCKET/NAME."""
     buckets = fake.tree.names("/q/entries")
     return [f"{each}/{name}" for each in buckets for name in fake.tree.names(f"/q/entries/{each}")]
 
 
 def taken(fake):
-    """The claims, without what stands there for the buckets."""
+    """Return the names of the claims' znodes, without the znodes that stand for buckets."""
     return [name for name in fake.tree.names("/q/taken") if "-" in name]
 
 
 @pytest.fixture
 def suspensions():
-    """The seconds for which the process was suspended: its clock ran on, and Trio's did not."""
+    """A list of seconds for which the process was suspended. Only `sleeper` counts them."""
     return []
 
 
@@ -52,7 +52,7 @@ async def sleeper(fake, suspensions):
 
 @pytest.fixture
 async def queue_of_one(zk):
-    """It has one entry."""
+    """A queue with one entry, which may be claimed twice."""
     queue_of_one = zk.queue("/q", attempts=2)
     await queue_of_one.put(b"first")
     return queue_of_one
@@ -67,7 +67,7 @@ async def test_entries_are_worked_on_in_the_order_they_were_put(fake, zk, queue)
             if number == 4:
                 before = fake.requests[OpCode.MULTI]
                 assert await is_taken(queue.claim(wait=False))
-                assert fake.requests[OpCode.MULTI] == before  # who looks in vain writes nothing
+                assert fake.requests[OpCode.MULTI] == before  # a failed try writes nothing
     assert await queue.size() == 0
     await zk.sync()
     assert names(fake) == taken(fake) == fake.tree.names("/q/marks") == []
@@ -137,7 +137,8 @@ async def test_marks_of_dead_producers_are_swept_and_hinder_no_put(fake, zk, que
         await zk.queue("/q").put(data)
         await zk.sync()
         fake.tree.pass_time(3601)
-    assert len(fake.tree.names("/q/marks")) <= 1  # that whose reply was lost goes with its session
+    # The mark whose reply was lost is deleted with its session.
+    assert len(fake.tree.names("/q/marks")) <= 1
     assert await queue.size() == 5
 
 
@@ -193,7 +194,7 @@ async def test_a_claim_and_its_end_are_right_whatever_gets_lost(fake, zk, queue,
         assert names(fake) == taken(fake) == [], name
 
 
-# The end of an entry: with its effect, once, and by who has claimed it.
+# Finishing an entry: atomically with its effect, once, and only by the worker that claimed it.
 async def finish_one(zk):
     async with zk.queue("/q").claim() as claim, claim.finish() as both:
         both.create("/result", b"one")
@@ -248,13 +249,15 @@ async def test_an_entry_whose_end_cannot_be_marked_stays(fake, zk, queue):
 
 
 async def test_a_worker_that_has_lost_its_claim_cannot_finish_the_entry(fake, zk, other, queue):
-    # The process stood still: its session is over and another has the entry, but it runs on.
+    # As if the process had stalled: its claim is gone and another worker has the entry, but it runs
+    # on.
     await queue.put(b"1")
     with pytest.raises(client.LockLost):
         async with queue.claim() as claim:
             await until_quiet()
             for each in fake.connections:
-                fake.tree.machine.watches.drop(each.attached)  # nobody is told
+                # So that no client gets a watch event.
+                fake.tree.machine.watches.drop(each.attached)
             fake.tree.delete(f"/q/taken/{taken(fake)[0]}")
             async with other.queue("/q").claim() as theirs:
                 assert theirs.token > claim.token
@@ -302,7 +305,7 @@ async def test_a_claim_is_watched_again_when_its_finish_has_failed(fake, queue, 
             if not is_heard:
                 fake.cut()
             fake.tree.delete(path := f"/q/taken/{taken(fake)[0]}")
-            fake.tree.put(path, b"another's", owner=99)  # who is not taken for us
+            fake.tree.put(path, b"another's", owner=99)  # must not be mistaken for our claim
             await trio.sleep_forever()
 
 

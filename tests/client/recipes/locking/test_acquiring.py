@@ -28,7 +28,7 @@ async def stay(hold, name, came, seconds):
         await trio.sleep(seconds)
 
 
-# A waiter enters without a read only if it knows enough.
+# A waiter may enter without reading the queue again only if it knows that no blocker is left.
 
 
 async def test_a_waiter_goes_on_waiting_when_the_one_ahead_gives_up(fake, zk, other, nursery):
@@ -108,7 +108,7 @@ async def test_a_waiter_whose_reply_is_lost_takes_no_alias_for_its_znode(fake, z
         assert (len(contenders(fake, "/x")), len(fake.tree.names("/x"))) == (1, 3)
 
 
-# A refusal means that somebody held or stood ahead.
+# A try is refused only if another client really held the lock, or was ahead in the queue.
 
 
 @pytest.fixture
@@ -177,7 +177,7 @@ async def test_a_slow_network_is_no_reason_to_refuse_a_permit(autojump_clock):
         assert not await is_taken(zk.semaphore("/s", 1, timeout=0))
 
 
-# All at once.
+# Random contention under faults.
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -266,7 +266,7 @@ async def test_a_contender_goes_on_if_its_session_is_refused_amid_a_pipeline(
 
 
 async def test_a_contender_takes_exact_twins_behind_a_writer_of_curators(fake, zk, nursery):
-    """That writer would take our usual twin for the first of the queue, and wait for us."""
+    """Curator's writer would misread our usual twin znode as the queue's head, and wait for us."""
     fake.tree.put("/x", b"")
     fake.tree.put(f"/x/{KAZOOS.format(0)}", b"", owner=STRANGER)
     fake.tree.put(f"/x/_c_{UUID(int=1)}-__WRIT__{1:010d}", b"", owner=STRANGER)
@@ -315,7 +315,8 @@ async def test_writers_behind_two_of_their_client_join_without_a_listing(fake, z
     async with trio.open_nursery() as nursery, other.lock("/x", layout="kazoo"):
         names = await room.line_up(nursery, [zk.lock("/x", layout=layout) for _ in range(30)])
         assert len(contenders(fake, "/x")) == 1 + 30
-        assert fake.requests[OpCode.GET_CHILDREN2] < 15  # with those of the patrol
+        # Including the periodic listings for strays.
+        assert fake.requests[OpCode.GET_CHILDREN2] < 15
     assert room.came == names
 
 
@@ -349,7 +350,7 @@ async def test_a_resting_writer_rejoins_when_its_znode_is_deleted(fake, zk, othe
 
 
 async def test_no_writer_rests_for_ever_while_curator_takes_it_for_the_first(fake, zk, other):
-    """Curator's read/write lock misreads the twin of `lock`, but not that of `write_lock`."""
+    """Curator's read/write lock misreads the twin znode of `lock`, but not of `write_lock`."""
     name = "_c_12345678-1234-4234-8234-123456789012-__WRIT__"
     room = Occupancy()
     async with trio.open_nursery() as nursery:

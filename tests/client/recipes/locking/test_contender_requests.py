@@ -1,4 +1,4 @@
-"""A contender's requests have the same bytes as the records that they stand for."""
+"""A contender's pre-encoded requests have the same bytes as the Jute records they stand for."""
 
 import pytest
 

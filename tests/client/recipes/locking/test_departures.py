@@ -59,7 +59,7 @@ class Take:
 
 @attrs.define
 class Traffic:
-    """Callers that stay connected and ask once. Whoever gets the lock releases it at once."""
+    """Simulated HTTP callers that each ask once for a lock, and release it at once if granted."""
 
     gateways: list
     rng: random.Random
@@ -101,7 +101,7 @@ class Traffic:
             take.ended = min(take.ended, trio.current_time())
 
     def longest_jam(self):
-        """Return for how long the lock was free, after a release and a caller had come."""
+        """Return the longest time for which the lock stayed free although a caller was waiting."""
         jams = []
         for freed in self.freed:
             waiting = [each for each in self.takes if each.wait and each.ended > freed]
@@ -112,7 +112,7 @@ class Traffic:
         return max(jams)
 
     def overtaken(self, write_s):
-        """Return the takes that were still open when a later one asked for its grant."""
+        """Return the calls that still waited when a later call sent its winning request."""
         return [
             earlier
             for later in self.takes
@@ -130,7 +130,8 @@ async def test_steady_callers_get_a_free_lock_within_two_seconds_in_order_and_in
 ):
     rng = random.Random(f"{random.random()} {count} {write_s}")
     write_s *= rng.choice((1, rng.uniform(0.5, 1)))
-    waits = (1, 1.5, 3) if rng.random() < 0.2 else (rng.choice((1, 2)),)  # equal ones jam most
+    # Equal waits cause the worst jams.
+    waits = (1, 1.5, 3) if rng.random() < 0.2 else (rng.choice((1, 2)),)
     ttl = rng.choice((10, 15, 60) if write_s > 0.04 else (5, 15, 60))
     network = {"are_reads_slow": rng.random() < 0.7, "jitter": rng.choice((0, 0.5))}
     async with slow_gateways(count, write_s, **network) as gateways:
@@ -139,7 +140,8 @@ async def test_steady_callers_get_a_free_lock_within_two_seconds_in_order_and_in
     assert traffic.longest_jam() < 2
     assert not traffic.overtaken(write_s)
     for take in traffic.takes:
-        # The released Go and Node clients wait so much longer. A try sends up to six requests.
+        # The released Go and Node clients wait `allowed` seconds beyond the requested wait. A try
+        # without a wait sends up to six requests.
         allowed = min(3, ttl / 5) if take.wait else 6 * write_s + 0.01
         assert take.ended - take.began < take.wait + allowed
 

@@ -1,7 +1,7 @@
-"""What all holds share: when a body may begin, how a loss is reported, and what ends with it.
+"""Behaviour of all holds: when a body may begin, how a loss is reported, and what a release ends.
 
-A task may outlive the block of a hold, and the next holder may be inside by then: so a hold whose
-block has ended says so, whoever asks.
+A task may outlive the block of a hold, and the next holder may have entered by then. So once its
+block has ended, a hold reports that to every caller.
 """
 
 import copy
@@ -40,7 +40,7 @@ holds = pytest.mark.parametrize(
 
 @pytest.fixture
 def suspensions():
-    """The seconds for which the process was suspended: its clock ran on, and Trio's did not."""
+    """A list of seconds for which the process was suspended. Only `sleeper` counts them."""
     return []
 
 
@@ -89,8 +89,9 @@ async def test_holds_of_a_killed_program_are_released_when_its_session_is_resume
         async with successor.lock("/new"):
             assert trio.current_time() < resumed_at + 1
         await trio.sleep_until(resumed_at + exported.timeout - 1)
-        assert take is KINDS["lease"] or await successor.get_ephemerals() != [mine]  # cut off?
-        await trio.sleep(2 * exported.timeout)  # a connection is lost: it may have taken it back
+        # The earlier client may only be cut off, so its holds stay for a timeout.
+        assert take is KINDS["lease"] or await successor.get_ephemerals() != [mine]
+        await trio.sleep(2 * exported.timeout)  # a lost connection restarts that delay
         assert await successor.get_ephemerals() == [mine]
 
 
@@ -157,8 +158,10 @@ async def test_a_sleep_of_the_machine_ends_the_hold_within_seconds(fake, zk, nam
 async def test_no_body_begins_on_a_proof_from_before_a_standstill(fake, name, last):
     asleep: list[int] = []
     async with fake.connect(clock=lambda: trio.current_time() + sum(asleep)) as sleeper:
-        fake.before(last, lambda: asleep.append(4))  # so that it asks for a proof
-        fake.before(OpCode.SYNC, lambda: asleep.append(60))  # and the answer waits until it goes on
+        # So that the client needs a new proof that its session lives.
+        fake.before(last, lambda: asleep.append(4))
+        # The process is suspended again before it reads the reply.
+        fake.before(OpCode.SYNC, lambda: asleep.append(60))
         async with KINDS[name](sleeper) as held:
             held.check()
     assert asleep == [4, 60]
@@ -182,7 +185,7 @@ async def test_a_closing_client_acquires_nothing(fake, nursery):
     assert acquired == ["/y"]
 
 
-# Given back.
+# After the release.
 @kinds
 @pytest.mark.parametrize("is_cancelled", [False, True], ids=["ends", "is cancelled"])
 async def test_a_hold_reports_its_end_as_soon_as_its_release_begins(fake, zk, take, is_cancelled):
@@ -225,7 +228,7 @@ async def test_a_hold_reports_its_end_as_soon_as_its_release_begins(fake, zk, ta
 
 @all_kinds
 async def test_a_guard_fails_after_the_release_of_its_hold(zk, other, take):
-    """The guard fails even if the next holder's znode has the same name."""
+    """A guard from a released hold fails, even if the next holder's znode has the same name."""
     guards: list[client.Guard] = []
 
     def keep(held):
@@ -546,7 +549,11 @@ UNUSED = {
     "lease": (lambda zk: zk.lease("/x", 60, timeout=0.1), CALL_ENDS),
     "claim": (lambda zk: zk.queue("/jobs").claim(timeout=0.1), CALL_ENDS),
 }
-"""A call, and until when it waits for its delete if it fails after 0.5 s, with no server left."""
+"""For each recipe: a call with `timeout=0.1`, and the seconds after which it must return.
+
+In these tests the call acquires the hold but fails after 0.5 s, and no server is left to delete its
+znode.
+"""
 
 
 async def seconds_until_exit(fake, block):

@@ -94,7 +94,7 @@ async def test_a_release_that_is_repeated_spares_the_next_hold_of_the_same_sessi
         held.check()
         assert len(contenders(fake, "/x")) == 1
         fake.refuse_next(OpCode.MULTI, client.ThrottledOp.code)
-    assert fake.tree.names("/x") == []  # who is too busy to delete it is asked again
+    assert fake.tree.names("/x") == []  # a throttled delete is retried
 
 
 async def test_a_release_is_waited_for_again_after_an_outage(fake, zk):

@@ -19,7 +19,7 @@ DAY_MS = 86_400_000
 
 @pytest.fixture
 def timed(fake):
-    """The fake ensemble with a clock of its own, an hour ahead of the clients'."""
+    """The fake ensemble, with a clock that runs with Trio's but an hour ahead of it."""
     fake.tree.now_ms = lambda: round((trio.current_time() + 3600) * 1000)
     return fake
 

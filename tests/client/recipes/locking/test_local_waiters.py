@@ -1,4 +1,4 @@
-"""Tasks of one client line up for a lock, and the log names those that wait for each other."""
+"""Tasks of one client queue locally for a lock, and the log warns if they wait for each other."""
 
 from contextlib import asynccontextmanager, suppress
 

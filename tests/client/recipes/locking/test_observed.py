@@ -1,4 +1,4 @@
-"""An instrument changes neither what a lock sends, nor when."""
+"""An `Instrument` on the client changes neither which requests a lock sends, nor when."""
 
 import pytest
 import trio

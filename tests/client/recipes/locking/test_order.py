@@ -1,4 +1,4 @@
-"""Read/write locks: readers share, writers are alone, in order of arrival; and upgrades."""
+"""Read/write locks: readers share, writers exclude, both in order of arrival; and upgrades."""
 
 import pytest
 import trio
@@ -36,7 +36,7 @@ async def test_a_lock_waits_for_readers_in_every_layout(zk):
 
 
 async def test_a_reader_is_woken_by_nobody_but_the_writer_before_it(fake, zk, other):
-    # Neither by readers that leave nor by those that come behind.
+    # Neither readers that leave nor contenders that arrive later wake it.
     room = Occupancy()
     async with trio.open_nursery() as nursery:
         for name, lock, seconds in (

@@ -45,7 +45,7 @@ async def test_a_bound_client_writes_nothing_once_the_holds_znode_is_gone(fake, 
             with trio.CancelScope(shield=True), pytest.raises(client.LockLost, match="gone"):
                 await write(held)
             await trio.sleep_forever()
-    assert caught.value.__cause__ is None  # the body found what it expected
+    assert caught.value.__cause__ is None  # no exception left the body
     assert (await zk.get("/state")).data == b""
     assert await zk.exists("/b") is None
 
@@ -84,7 +84,7 @@ async def test_a_bound_client_sends_nothing_in_another_session(fake, zk):
     [("drop_reply", client.OutcomeUnknown, b"1"), ("drop_request", client.SessionChanged, b"")],
 )
 async def test_a_lost_reply_is_decided_though_the_session_ended(fake, zk, drop, outcome, data):
-    # Whether it was done is found out in the new session; done again it is not.
+    # The client finds out in the new session whether the write was applied, and never repeats it.
     with pytest.raises(client.LockLost) as caught:
         async with zk.lock("/x") as held:
             getattr(fake, drop)(OpCode.MULTI, lambda number=zk.session.id: fake.expire(number))

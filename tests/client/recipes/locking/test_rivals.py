@@ -29,7 +29,10 @@ async def outcome(hold):
 
 
 def may_share(first, later):
-    """Readers share a lock, and holders a semaphore. kazoo's counts our permits, and more."""
+    """Return whether the recipe `later` may hold a path together with the recipe `first`.
+
+    Readers share a lock, and holders share a semaphore. kazoo's semaphore counts our permits too.
+    """
     if first.startswith("read_lock") and later.startswith("read_lock"):
         return True
     return first.startswith("semaphore") and later in (first, f"{first} kazoo")

@@ -1,4 +1,7 @@
-"""How many further writers a client has over all its paths, and how its lines share them."""
+"""A client's budget for extra writer znodes over all its locks, and how the locks share it.
+
+A *line* is the client's callers at one lock. Its *further* writers are those beyond the first.
+"""
 
 import trio
 
@@ -11,11 +14,11 @@ from coord.client.recipes._locking.writer_budget import (
 from tests.client.support.waiting import contenders, enter, until_quiet
 
 LONG = "/" + "x" * 2000
-"""Ten writers at such a path fill the budget."""
+"""A path so long that ten writers at it use up the client's budget for paths' bytes."""
 
 
 def fill(budget, path, *, is_moving=False):
-    """Add writers to a new line while the budget allows it; return their number."""
+    """Add writers at a new lock `path` while the budget has room, and return their number."""
     further = 0
     while budget.has_room(path, is_moving=is_moving):
         further += 1

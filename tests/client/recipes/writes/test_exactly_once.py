@@ -1,4 +1,4 @@
-"""A change of a counter or a value is applied exactly once, whatever becomes of its reply."""
+"""A change of a counter or a value is applied exactly once, even if its reply is lost."""
 
 import os
 from functools import partial
@@ -58,7 +58,8 @@ async def test_a_lost_reply_never_counts_twice(fake, zk, counter, kind, disturbe
         mishap(fake)
         if expires:
             fake.before(OpCode.SYNC, lambda: fake.expire(zk.session.id))
-        if disturbed:  # another client adds one in between: to the same bytes as ours, one later
+        # Another client increments in between, and so writes the same bytes as we would.
+        if disturbed:
             fake.before(OpCode.SYNC, add_by_another_hand)
         await counter.add()
         fake.forget_mishaps()
@@ -68,7 +69,7 @@ async def test_a_lost_reply_never_counts_twice(fake, zk, counter, kind, disturbe
 
 
 async def test_a_mark_distinguishes_this_clients_change_from_anothers(fake, zk, counter):
-    # Without it, both would see the version they expect with the bytes they wrote.
+    # Without the mark znode, both clients would find the version and the bytes that they expect.
     await zk.create("/c", b"1")
     fake.drop_request(OpCode.MULTI, then=lambda: fake.tree.put("/c", b"2"))
     assert await counter.add() == 3
@@ -91,7 +92,7 @@ async def test_deleting_the_counter_meanwhile_makes_the_outcome_unknown(fake, zk
 
 
 async def test_an_outcome_that_was_in_doubt_for_too_long_is_unknown(fake):
-    # Others sweep marks that are old: then a mark that is missing says nothing.
+    # Other clients delete old mark znodes, so after that long a missing mark proves nothing.
     asleep: list[float] = []
 
     def fall_asleep():
@@ -107,7 +108,7 @@ async def test_an_outcome_that_was_in_doubt_for_too_long_is_unknown(fake):
 
 @pytest.fixture
 async def littered(fake, counter):
-    """A counter with the marks of clients that are dead, and something else."""
+    """A counter with many mark znodes that dead clients have left, and one unrelated child."""
     await counter.add()
     for number in range(exactly_once.MARKS_MAX):
         fake.tree.put(f"/c/op-{number}", b"")
@@ -156,9 +157,10 @@ async def test_a_failed_sweep_of_marks_does_not_fail_the_change(fake, littered, 
 async def test_a_change_returns_the_value_of_the_attempt_that_was_applied(
     fake, zk, monkeypatch, add_one
 ):
-    """The first attempt arrives after the second has read another value."""
+    """The first attempt reaches the server late, after the retry has read a different value."""
     monkeypatch.setattr(os, "urandom", bytes)  # every marker is the same
-    monkeypatch.setattr("coord.client.typed.new_marker", lambda: "f" * 32)  # but for the pin's
+    # Except the marker of the typed znode's pin.
+    monkeypatch.setattr("coord.client.typed.new_marker", lambda: "f" * 32)
     marker = new_marker()
     await zk.create("/n", b"1")
     fake.drop_request(OpCode.MULTI, then=partial(fake.tree.put, "/n", b"10"))
