@@ -1,11 +1,11 @@
-"""What all tests of the commands in memory need."""
+"""A fixture for all tests of commands, which keeps them away from a real `coord dev`."""
 
 import pytest
 
 
 @pytest.fixture(autouse=True)
 def kit_counts_as_dev(monkeypatch):
-    """A command without --hosts must not ask whatever listens at this machine's port 2181."""
+    """Pretend that `coord dev` answers, so that no command probes this machine's port 2181."""
 
     async def dev_answers():
         return True

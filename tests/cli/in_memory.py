@@ -14,14 +14,20 @@ SUPER = [("digest", "super:secret")]
 
 
 class KitCommands:
-    """Each session of a command gets a new ensemble. Equal preparations make equal ensembles."""
+    """Runs commands against ensembles in memory, with a new ensemble for each session.
+
+    The ensembles are deterministic, so the same preparation always gives the same state.
+    """
 
     def __init__(self, monkeypatch, replicas=1, auth=()):
         self.replicas, self.auth = replicas, auth
         self.preparations = []
-        """Awaited with a client before each session: one for each, and the last for all others."""
+        """Async functions of a client that set up the ensemble before a command's session.
+
+        Each session uses the next one, and the last one is repeated.
+        """
         self.inspect = None
-        """Awaited with a client after each session; `found` is its last result."""
+        """An async function of a client, run after each session. `found` gets its result."""
         self.found = None
         for module in ("ensemble.reconfiguration", "znodes.reviewing"):
             monkeypatch.setattr(f"coord.cli.{module}.run_connected", self._run_connected)
@@ -58,7 +64,7 @@ class KitCommands:
 
 @pytest.fixture
 def kit(monkeypatch, with_super_user):
-    """Three voters. Replica 4 answers at its address, but never follows."""
+    """Runs commands against three voters. A fake replica 4 answers queries, but never joins."""
 
     async def asked(_place, _tls):
         return report({"coord_replica": "4"})

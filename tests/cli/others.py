@@ -10,7 +10,7 @@ def run(command, *words, typed=""):
 
 
 def others_say(monkeypatch, command, told):
-    """Return the list of the addresses that are asked."""
+    """Make the replicas that `command` queries report `told`; return a list of those queried."""
     asked = []
 
     def said_by(address, _tls):

@@ -1,4 +1,4 @@
-"""Scripted commands and guardians, for runs of `coord lock` and `watch` on a virtual clock."""
+"""Fake child processes and guardians, to test `coord lock` and `watch` on a virtual clock."""
 
 import signal
 import subprocess
@@ -19,7 +19,7 @@ GRACE_S = 2
 
 
 class NotedChild:
-    """Stands for a child of `coord lock`, or for a replica's process, and notes its signals."""
+    """A fake child of `coord lock`, or a fake replica process, which records its signals."""
 
     group = 7
 
@@ -44,7 +44,10 @@ class NotedChild:
 
 
 class ScriptedChild(nullcontext):
-    """Exits after `runs_s`, and leaves processes that run `rest_s` longer. Only SIGKILL ends it."""
+    """A fake child process that exits after `runs_s`, and ignores all signals but SIGKILL.
+
+    It leaves processes behind that run `rest_s` longer.
+    """
 
     group = 7
     spares = False
@@ -96,7 +99,7 @@ class ScriptedChild(nullcontext):
 
 
 class FrailChild(ScriptedChild):
-    """Its processes handle no signal, so each one ends them."""
+    """A fake child process that handles no signal, so any signal kills it and its leftovers."""
 
     def signal(self, _number):
         super().signal(signal.SIGKILL)
@@ -113,7 +116,7 @@ class ForeignChild(ScriptedChild):
 
 
 class ScriptedGuardian(nullcontext):
-    """Sends no signal. `loss` is what it reports at its end."""
+    """A fake guardian process that sends no signal. `finish` returns `loss`, a reason or None."""
 
     loss = None
     pid = 6
@@ -138,7 +141,11 @@ class ScriptedGuardian(nullcontext):
 
 @pytest.fixture
 async def stage(servers, monkeypatch, autojump_clock):
-    """Commands start `children` in turn, and get the signals given to `send`. `zk` is a rival."""
+    """Run `coord lock` and `coord watch` with fake children, on an ensemble in memory.
+
+    The commands start the fakes in `children` in turn, and receive the signals passed to `send`.
+    `zk` is a second client, which can compete for the lock.
+    """
     send, arriving = trio.open_memory_channel(9)
     children = []
     monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving))
@@ -166,7 +173,7 @@ def watching(*command, **flags):
 
 
 async def status_of(run, meanwhile=trio.lowlevel.checkpoint):
-    """Return the exit status of a run. `meanwhile` is awaited from its first second on."""
+    """Run a `Holding` or `Watching`, and return its exit status. Start `meanwhile` after 1 s."""
 
     async def later():
         await trio.sleep(1)

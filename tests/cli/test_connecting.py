@@ -1,4 +1,4 @@
-"""How commands reach the servers, and how they pass them on to a child command."""
+"""How commands connect to the servers, and how they pass the addresses to a child command."""
 
 from contextlib import nullcontext
 

@@ -1,4 +1,4 @@
-"""What all commands share: exit statuses, error lines and progress bars."""
+"""The output that all commands share: exit statuses, error lines and progress bars."""
 
 from contextlib import redirect_stderr
 

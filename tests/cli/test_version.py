@@ -1,4 +1,4 @@
-"""`coord --version` tells which code runs."""
+"""`coord --version` prints the version, the commit, and whether the code is compiled."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""A znode as JSON."""
+"""How the commands format a znode as JSON."""
 
 from coord.cli.znode_format import data_record, record
 

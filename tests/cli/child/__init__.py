@@ -1,0 +1,1 @@
+"""Tests of how commands such as `coord lock` start, signal and end a child process."""

@@ -1,4 +1,7 @@
-"""The guardian's rules, one by one, without processes and without a clock."""
+"""Tests the guardian, which ends the command of `coord lock` before the lock can be lost.
+
+Each rule is tested by itself, without processes and without a real clock.
+"""
 
 import signal
 from types import SimpleNamespace
@@ -10,7 +13,7 @@ from coord.cli.child.guardian import Guardian, clock
 
 @pytest.fixture
 def sent():
-    """Which signals would be sent, and to which groups."""
+    """A list that collects the (process group, signal) pairs that the guardian would send."""
     return []
 
 
@@ -69,7 +72,7 @@ KILL = signal.SIGKILL
     ],
 )
 def test_each_signal_is_sent_once_and_in_time(monkeypatch, inputs, signals, status):
-    """The grace period is 5 s. The group belongs to another user, as under sudo."""
+    """With a grace period of 5 s, and a process group that refuses signals, as under sudo."""
 
     def take(seconds):
         assert 0 < seconds <= 1, "a machine that wakes from sleep must be noticed"

@@ -1,4 +1,4 @@
-"""What `coord lock` concludes from the end of its guardian."""
+"""`coord lock` treats the lock as lost unless its guardian process ends when it is asked to."""
 
 import os
 

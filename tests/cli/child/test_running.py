@@ -1,4 +1,4 @@
-"""What `coord lock`, `elect` and `watch` share: signals, errors, and starting the command."""
+"""Behaviour that `coord lock`, `elect` and `watch` share: signals, errors, starting the command."""
 
 import signal
 from contextlib import nullcontext
@@ -36,7 +36,7 @@ async def test_a_signal_lets_the_command_finish(stage, make, number, is_forwarde
 
     stage.children.append(child := ScriptedChild(5, 3))
     run = make()
-    run._hangups = SimpleNamespace(take=lambda: False)  # SIGHUP is logrotate's
+    run._hangups = SimpleNamespace(take=lambda: False)  # as if logrotate had sent the SIGHUP
     assert (await status_of(run, send), child.signals) == (status, [number] * is_forwarded)
     assert trio.current_time() >= child.exits_at
 

@@ -16,7 +16,10 @@ from coord.cli.child.windows_jobs import JobChild
 
 @pytest.fixture
 def grouped(monkeypatch):
-    """A child without a process. `sent` lists the signals for its group, which is root's."""
+    """A `GroupChild` without a real process, whose group refuses signals as root's would.
+
+    Its attribute `sent` lists the signals that were sent to the group.
+    """
 
     def popen(_command, env, **_options):
         process = SimpleNamespace(pid=1 << 30, returncode=None, env=env)
@@ -54,7 +57,8 @@ def test_a_child_in_a_pipeline_gets_the_terminal_when_it_asks_for_it(monkeypatch
         assert not given
         child._stop(signal.SIGTTIN)
     assert given == [77, (77, signal.SIGCONT), os.getpgrp()]
-    with GroupChild(["cat"], {}, subprocess.DEVNULL) as child:  # one with its own input does not
+    # A child with its own input does not get it.
+    with GroupChild(["cat"], {}, subprocess.DEVNULL) as child:
         child._stop(signal.SIGTTIN)
     assert given[3:] == []
 
@@ -74,7 +78,7 @@ async def test_a_group_is_resumed_with_its_parent_and_may_outlive_the_child(grou
     send, arriving = trio.open_memory_channel(2)
     for number in (signal.SIGCONT, signal.SIGCHLD):
         send.send_nowait(number)
-    states = [(0, 0), (grouped.group, 3 << 8)]  # it exits between two looks
+    states = [(0, 0), (grouped.group, 3 << 8)]  # the child exits between two polls
     monkeypatch.setattr(os, "waitpid", lambda *_: states.pop(0))
     monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving))
     assert (await grouped.wait(), grouped.sent) == (3, [signal.SIGCONT])

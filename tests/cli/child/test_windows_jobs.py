@@ -7,7 +7,7 @@ from coord.cli.child import windows_jobs
 
 
 class NotedKernel:
-    """Stands for Windows' kernel32, and notes the names of the calls."""
+    """A stand-in for Windows' kernel32, which records the names of the functions called."""
 
     def __init__(self):
         self.calls = []

@@ -1,0 +1,1 @@
+"""Tests of the commands that move data: backup, restore, rescue, export and migrate."""

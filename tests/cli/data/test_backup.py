@@ -19,7 +19,7 @@ __all__ = ["kept"]
 
 
 def test_a_backup_that_cannot_be_read_or_is_damaged_is_named(tmp_path):
-    """Nor is a folder without one taken for a whole one."""
+    """`backup check` also fails for a folder that holds no backup at all."""
     file = tmp_path / "0000000001.backup"
     for change, said in (
         (lambda: None, f"{tmp_path} holds no backup: "),
@@ -33,7 +33,7 @@ def test_a_backup_that_cannot_be_read_or_is_damaged_is_named(tmp_path):
 
 
 def test_a_time_that_is_still_to_come_is_refused(tmp_path):
-    """Who leaves out the zone of a clock ahead of UTC would else get the state of today."""
+    """A user east of UTC who omits the time zone would otherwise restore the latest state."""
     ahead = datetime.now(UTC).astimezone(timezone(timedelta(hours=2)))
     local = ahead.replace(tzinfo=None).isoformat()
     for at in (local, ahead.isoformat()):

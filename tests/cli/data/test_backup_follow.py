@@ -30,7 +30,7 @@ __all__ = ["backup_writer", "guarded", "with_super_user"]
 
 
 class ScriptedFollowing(Following):
-    """Notes when it would take a backup, and for which damage."""
+    """A `coord backup --follow` that only records each backup it would take, and the damage."""
 
     def __init__(self, backup_writer):
         super().__init__(None, backup_writer, 1e9, 7, None)
@@ -188,7 +188,7 @@ async def test_the_hook_waits_for_the_first_backup_and_runs_at_most_once_a_minut
 async def test_the_replica_learns_how_long_the_hook_has_failed_or_hung(
     guarded, backup_writer, monkeypatch, autojump_clock, runs, each_minute
 ):
-    """Each run has its seconds and its status. The replica's figure is compared in minutes."""
+    """`runs` has the duration and exit status of each hook run. Reports are compared in minutes."""
 
     async def run_process(_command, **_options):
         seconds, status = next(coming)
@@ -241,7 +241,7 @@ async def test_a_replica_whose_log_lags_does_not_put_the_folder_ahead(
 async def test_a_follower_leaves_only_a_replica_that_does_not_keep_up(
     guarded, backup_writer, autojump_clock, capsys, fault
 ):
-    """The replicas in memory all offer the log of `guarded`."""
+    """Each replica in memory serves backups from the log of the fixture `guarded`."""
     await Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
     async with (
         ensemble() as servers,

@@ -1,4 +1,4 @@
-"""Which replica sends a backup. The ensemble is in memory, and each replica offers a real tree."""
+"""Which replica a backup is taken from, in an ensemble in memory with real stored trees."""
 
 import io
 from contextlib import ExitStack, closing
@@ -31,7 +31,7 @@ __all__ = ["guarded"]
 
 @pytest.fixture
 async def disks(servers, tmp_path):
-    """Each replica's tree, whose checkpoint hangs until the test flushes it."""
+    """A stored tree for each replica, whose checkpoint hangs until the test calls `flush`."""
     await servers.elected()
     with ExitStack() as stack:
         disks = {each: StoredReplica(tmp_path / str(each), SETTINGS) for each in servers.replicas}
@@ -43,7 +43,7 @@ async def disks(servers, tmp_path):
 
 
 async def sender_of_backup(zk, advance=lambda _done, _all: None):
-    """Take a backup, check it, and return the replica whose tree it has."""
+    """Take a backup, and return the id of the replica whose tree it contains."""
     await copy(zk, file := io.BytesIO(), advance)
     file.seek(0)
     [path] = [path for _, nodes, _ in read(file) for path, _ in nodes if b"from-" in path]
@@ -82,7 +82,7 @@ async def test_no_other_replica_is_asked_during_a_slow_copy(servers, disks):
 
 @pytest.fixture(params=["own", "visited"])
 def sender(request, disks):
-    """The disk that is to work, for a client whose session is at replica 1."""
+    """The disk that the test lets work: that of the client's own replica 1, or of replica 2."""
     return disks[1 if request.param == "own" else 2]
 
 

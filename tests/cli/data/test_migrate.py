@@ -1,4 +1,4 @@
-"""`coord migrate`: what it refuses, and what it tells its operator on the way."""
+"""`coord migrate`: what it refuses, and which progress and advice it prints."""
 
 import os
 from contextlib import nullcontext
@@ -33,14 +33,14 @@ __all__ = ["with_super_user"]
 @pytest.mark.parametrize("wrong", ["zks://a", "a/app", "_zookeeper._tcp.a"])
 @pytest.mark.parametrize("sides", [("--from", "--hosts"), ("--hosts", "--from")])
 def test_migrate_refuses_ensembles_with_tls_or_a_chroot(wrong, sides):
-    """The switch would leave all of them without servers, or without their znodes."""
+    """The switch would leave the clients of such an ensemble without servers or znodes."""
     done = CliRunner().invoke(migrate, [sides[0], wrong, sides[1], "b"])
     assert done.exit_code == 2
     assert ("without TLS" if "zks" in wrong else "their own chroots") in done.output
 
 
 def test_migrate_refuses_the_same_ensemble_as_source_and_target():
-    """Whoever is told to empty the new one would lose all."""
+    """An operator who followed the advice to empty the target would delete all data."""
     done = CliRunner().invoke(migrate, ["--from", "a,b", "--hosts", "b:2181"])
     assert done.exit_code == 2
     assert "name the same ensemble, b:2181" in done.output

@@ -160,7 +160,7 @@ async def test_a_leader_that_keeps_refusing_is_reported(
 
 
 class OneMember:
-    """An ensemble whose only member is NEW, with the roles that it has one after the other."""
+    """A fake `ReconfigClient` in which the member NEW takes the given roles, one per query."""
 
     tls = None
     is_dry_run = False
@@ -180,7 +180,7 @@ class OneMember:
 
 
 def answering(monkeypatch, *answers):
-    """Let NEW give these answers, and then repeat the last. Member 1 is of the ensemble 1f."""
+    """Make NEW report these statuses in turn, repeating the last. Others report ensemble 1f."""
     left = list(answers)
 
     async def asked(place, _tls):

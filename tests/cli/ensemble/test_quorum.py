@@ -1,4 +1,4 @@
-"""The commands about quorum systems: what they print, their JSON and their exit status."""
+"""The `coord quorum` commands: their text output, their JSON and their exit status."""
 
 import json
 
@@ -23,14 +23,14 @@ DELAYS = """\
 
 
 def run(*arguments, exit_code=0):
-    """What a command prints."""
+    """Run `coord quorum` with these arguments, check its exit status, and return its output."""
     done = CliRunner().invoke(quorum, arguments)
     assert done.exit_code == exit_code, done.output
     return done.output
 
 
 def told(*arguments, exit_code=0):
-    """What it tells a program."""
+    """Run `coord quorum` with these arguments and `--json`, and return the parsed output."""
     return json.loads(run(*arguments, "--json", exit_code=exit_code))
 
 
@@ -96,7 +96,8 @@ def test_a_check_says_when_it_would_pay_to_commit_without_the_leader(tmp_path):
     said = " ".join(said.split())
     assert "waits 90 ms through the leader, and would wait 50 ms" in said
     assert "such as {2,3,4,5}, committed without it: that pays" in said
-    # With three, a follower's disk and the leader's are a quorum, and the follower sees it.
+    # With three replicas, a follower's disk and the leader's form a quorum, and the follower knows
+    # that without another message.
     assert "does not pay" in run("check", "majority", "--delays", str(three))
     assert "without the leader, run" not in run("check", "majority", "--delays", str(three))
     found = told("check", "majority", "--delays", str(three))

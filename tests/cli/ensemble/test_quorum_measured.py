@@ -1,4 +1,4 @@
-"""The layout that the planner reads from the replicas' reports."""
+"""The sites and delays that the quorum planner derives from the replicas' status reports."""
 
 import click
 import pytest

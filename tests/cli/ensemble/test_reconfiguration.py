@@ -1,4 +1,4 @@
-"""Changes of the ensemble as the commands ask for them, on replicas in memory."""
+"""Changes of members and quorums through the commands' `ReconfigClient`, on replicas in memory."""
 
 import random
 

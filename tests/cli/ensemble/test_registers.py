@@ -1,4 +1,4 @@
-"""`coord quorum explain` reads a table of registers and prints what it decides."""
+"""`coord quorum explain` reads a table of Paxos registers, and prints which values are decided."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""`coord status` finds the replicas wherever a client would."""
+"""`coord status` finds the replicas of any connection string, and prints their roles and lag."""
 
 import json
 import socket
@@ -41,7 +41,10 @@ def test_the_replicas_of_a_connection_string_are_asked(port, hosts, asked):
 
 
 def test_an_address_is_shown_as_it_is(port):
-    """In brackets it looks like markup; with an interface that is not there, nobody is asked."""
+    """An IPv6 address in brackets must not be taken for markup.
+
+    The address names an interface that does not exist, so no connection is made.
+    """
     address = f"[fd00::1%nowhere]:{port}"
     assert address in CliRunner().invoke(status, ["--hosts", address]).stdout
 
@@ -67,7 +70,7 @@ def test_the_table_has_each_replicas_role_and_lag(monkeypatch):
 
 
 def test_the_table_calls_replicas_behind_by_their_own_word_or_their_leaders(monkeypatch):
-    """Replica 2 runs an older release, and replica 3 has only just learnt that it lags."""
+    """Replica 2 runs an older release, and replica 3 has only just learned that it lags."""
     members = {f"client_{number}": f"c{number}:2181" for number in (1, 3)}
     lags = {"peer_2_lag_ms": "12500", "peer_3_lag_ms": "61000", "far_behind": "2 3"}
     rows = [

@@ -1,4 +1,7 @@
-"""One name may stand for one replica with several addresses, or for several replicas."""
+"""How `coord status` queries replicas, and reports failed queries.
+
+One host name may resolve to several addresses of one replica, or to several replicas.
+"""
 
 import ssl
 

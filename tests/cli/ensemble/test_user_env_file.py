@@ -1,4 +1,4 @@
-"""`coord user add --env-file`: the files exist exactly if the user may."""
+"""`coord user add --env-file` keeps its files only if the user was, or may have been, added."""
 
 # ruff: noqa: ASYNC240  (the files are tiny)
 
@@ -23,7 +23,7 @@ ADD = "add shop --env-file team/shop.env"
 
 @pytest.fixture(autouse=True)
 def authority(tmp_path, monkeypatch):
-    """The super user's TLS settings. The working directory is an empty folder."""
+    """Set the super user's login and TLS variables, and change to an empty working directory."""
     made = Authority(tmp_path)
     certificate, key = made.sign("super")
     monkeypatch.setenv("COORD_HOSTS", "a,b")

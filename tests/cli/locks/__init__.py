@@ -1,0 +1,1 @@
+"""Tests of `coord lock`, `coord elect`, `coord locks` and `coord unlock`."""

@@ -34,14 +34,14 @@ ENDED = "coord: ended process 8 (tar), which job had left running. Check for unf
 
 @pytest.fixture
 def noted_holding(autojump_clock, monkeypatch):
-    """A run of `coord lock` whose deadlines are by Trio's clock, which starts at 0."""
+    """The `Holding` of a `coord lock` whose deadlines use Trio's clock, which starts at 0."""
     monkeypatch.setattr(guardian, "clock", trio.current_time)
     options = {"data": "", "layout": "coord", "wait": True, "session_timeout": None}
     return Holding(hosts="a:1", path="/jobs/lock", command=(), what="lock", **options)
 
 
 async def test_lock_keeps_nothing_of_a_command_that_has_ended():
-    """In real time: a clock that jumps would not wait for the command."""
+    """This test runs in real time, because an autojump clock would not wait for the command."""
     options = {"data": "me", "layout": "coord", "wait": True, "session_timeout": None}
     holding = Holding(**RUNNING, what="lock", **options)
     async with testing.ensemble(replicas=1) as servers, servers.connect(session_timeout=40) as zk:
@@ -174,7 +174,7 @@ async def test_a_signal_to_reload_does_not_reach_leftovers(stage, number):
         stage.send(number)
 
     run = holding()
-    run._hangups = SimpleNamespace(take=lambda: False)  # the SIGHUP is logrotate's
+    run._hangups = SimpleNamespace(take=lambda: False)  # as if logrotate had sent the SIGHUP
     stage.children.append(child := FrailChild(0, 0, rest_s=3))
     assert (await status_of(run, send), child.signals) == (0, [])
 
@@ -203,7 +203,7 @@ async def test_leftovers_that_the_guardian_has_ended_are_named(stage, monkeypatc
 
 async def test_leftovers_do_not_hide_that_the_command_has_obeyed_the_guardian(stage, monkeypatch):
     async def stand_still():
-        """The guardian's deadline passes, but the next one is far away again."""
+        """Simulate a stall: the guardian's deadline passes, but the next is far off again."""
         monkeypatch.setattr(guardian, "clock", lambda: trio.current_time() + TIMEOUT_S)
         monkeypatch.setattr(ScriptedGuardian, "loss", "no server confirmed it")
 

@@ -1,4 +1,4 @@
-"""What `coord unlock` asks and says, on an ensemble in memory."""
+"""The prompts and messages of `coord unlock`, on an ensemble in memory."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""`coord serve --check`."""
+"""`coord serve --check` validates a configuration and its data folder without starting."""
 
 import socket
 
@@ -17,7 +17,10 @@ TOML = 'id = 1\ndata_dir = "data"\nreplicas = [{id = 1, peer = "a:2888", client 
 
 @pytest.fixture
 def check(tmp_path, monkeypatch):
-    """Check a text, and see that no file changes and no name is resolved."""
+    """Return a function that runs `coord serve --check` on a text, and gives status and output.
+
+    It asserts that no file changes. Resolving a host name fails the test.
+    """
     monkeypatch.chdir(tmp_path)
     monkeypatch.delattr(socket, "getaddrinfo")
 

@@ -67,7 +67,7 @@ async def test_dev_forwards_signals_to_its_command_and_ends_with_its_status(monk
     forward, forwarded = trio.open_memory_channel(1)
 
     class SignalledChild(nullcontext):
-        """Ends at its first signal."""
+        """A fake child process that exits at its first signal."""
 
         group = 7
         signal = forward.send_nowait

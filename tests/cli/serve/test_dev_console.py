@@ -1,4 +1,4 @@
-"""The relay from the console's usual port to the replica."""
+"""The relay of `coord dev` that forwards the console's usual port to a replica's console."""
 
 import socket
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""How the lines that `coord dev` prints name the command and the servers."""
+"""The example commands that `coord dev` prints must also work in another terminal."""
 
 import sys
 

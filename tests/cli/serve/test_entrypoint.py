@@ -1,4 +1,4 @@
-"""The image's health check, where coord takes ZooKeeper's place."""
+"""The health check of the container image that replaces a ZooKeeper image."""
 
 import logging
 import socket

@@ -1,4 +1,4 @@
-"""What `coord init --kubernetes` writes, and its renewal."""
+"""The files that `coord init --kubernetes` writes, and the renewal of their certificates."""
 
 import re
 import stat

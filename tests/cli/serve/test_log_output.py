@@ -1,4 +1,4 @@
-"""The log on standard error: its forms, and that a slow reader never blocks the replica."""
+"""A replica's log on stderr: its text and JSON formats, and that a slow reader never blocks it."""
 
 import json
 import logging
@@ -69,7 +69,7 @@ def test_no_message_can_break_out_of_its_line(said, shown):
 
 
 PATIENT = "from coord.cli.serve import log_output; log_output.LAST_LINES_S = 60"
-"""A program that begins with this waits for its last lines also on a slow machine."""
+"""Python code that makes a program wait up to 60 s for its last log lines to be written."""
 
 PROGRAM = f"""
 import logging
@@ -106,7 +106,7 @@ def test_lines_that_were_lost_are_counted():
     program = PATIENT + PROGRAM.replace("flush=True)", "flush=True); input()")
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     with subprocess.Popen([sys.executable, "-c", program], text=True, **pipes) as process:
-        process.stdout.readline()  # all is said by now, and nobody has read it
+        process.stdout.readline()  # all lines are logged by now, and none has been read
         lines = process.communicate("\n", timeout=60)[1].splitlines()
     kept = len(lines) - 1
     assert LINES_MAX <= kept < 2 * LINES_MAX

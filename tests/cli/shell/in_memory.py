@@ -13,7 +13,7 @@ HOSTS = "one:1,two:2,three:3"
 @pytest.fixture
 async def shell(fake, monkeypatch):
     async def resolved(_addresses):
-        """The names of the servers in memory need no look-up."""
+        """Skip the DNS lookup, which the fake ensemble's host names do not need."""
 
     monkeypatch.setattr("coord.cli.shell.shell.connect", fake.connect)
     monkeypatch.setattr("coord.cli.shell.shell.await_names", resolved)
@@ -26,9 +26,9 @@ async def shell(fake, monkeypatch):
 
 
 async def outcome(shell, capfd, *lines):
-    """What these commands write: results and events, then faults."""
+    """Run these lines in the shell; return the lines of stdout, then those of stderr."""
     for line in lines:
         await shell.run_line(line)
-    await trio.testing.wait_all_tasks_blocked(0.01)  # so that events have come
+    await trio.testing.wait_all_tasks_blocked(0.01)  # so that watch events have arrived
     captured = capfd.readouterr()
     return [*captured.out.splitlines(), *captured.err.splitlines()]

@@ -29,7 +29,7 @@ async def test_the_stat_is_written_as_zkcli_writes_it(shell, capfd):
 
 
 async def test_with_json_each_result_event_and_error_is_one_line(shell, capfd):
-    """Data that is no text is in base64."""
+    """Data that is not text is encoded in base64."""
     shell.output.as_json = True
     await (await shell.zk()).create("/b", b"\xff\x00")
     typed = "create /a one", "get -w /a", "ls /", "set /a two", "get /b", "get /none", "frob"

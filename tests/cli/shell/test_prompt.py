@@ -28,7 +28,7 @@ __all__ = ["autojump_clock", "fake", "shell"]
 
 @pytest.fixture
 def asking(nursery):
-    """A prompt without a terminal. Use it in real time: a jumping clock skips its threads."""
+    """A shell prompt without a terminal. Use real time: an autojump clock outruns its threads."""
     shell = Shell(nursery, COMMANDS, "one:1", output.Output(as_json=False, colours=False))
     with create_app_session(DummyInput(), DummyOutput()):
         yield prompt.Prompt(shell, None)
@@ -56,7 +56,7 @@ async def test_a_signal_cancels_the_command_and_only_ctrl_c_spares_the_shell(
 
 
 async def completed(shell, line):
-    """What Tab offers at the end of a line, each put into its place."""
+    """Return the completions that Tab offers at the end of `line`, each as a whole line."""
     offered = prompt.ShellCompleter(shell).get_completions(Document(line), CompleteEvent())
     found = await trio.to_thread.run_sync(list, offered)
     return [line[: len(line) + each.start_position] + each.text for each in found]
@@ -108,7 +108,7 @@ def test_lines_with_passwords_are_not_written_to_the_file(tmp_path):
 
 
 def test_the_prompt_works_without_a_home_folder(monkeypatch):
-    """As in a container that runs under a number of its own: no HOME, no line in /etc/passwd."""
+    """A container that runs under an arbitrary uid has no HOME and no entry in /etc/passwd."""
 
     def nobody(number):
         raise KeyError(number)

@@ -158,7 +158,10 @@ connect | session 0x*
 ls / | p | zookeeper
 """,
 }
-"""Each line: what is typed, then what is written; * for anything."""
+"""Shell transcripts. A line has a command, then its output lines, all separated by ` | `.
+
+In the output, `*` matches anything.
+"""
 
 
 @pytest.mark.parametrize("session", SESSIONS.values(), ids=SESSIONS)

@@ -15,7 +15,7 @@ addWatch m: | addauth | close | config c w s | connect | create s e c t: | delet
 | removewatches c d p r a l | set s v: b | setAcl s v: R | setquota n: b: N: B: | stat w | sync
 | version | whoami
 """
-"""What zkCli.sh of ZooKeeper 3.8.0 lists when it is asked for help, and what 3.9 adds."""
+"""The commands and options in the help of ZooKeeper 3.8.0's zkCli.sh, and those that 3.9 adds."""
 
 
 @pytest.mark.parametrize(

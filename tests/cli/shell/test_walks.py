@@ -15,7 +15,7 @@ __all__ = ["autojump_clock", "fake", "shell"]
 
 
 async def bushy(shell):
-    """Make 1,201 znodes; return their paths, parents first and brothers by name."""
+    """Create a tree of 1,201 znodes; return their paths, parents first, siblings by name."""
     paths = ["/t", *(f"/t/{n}{end}" for n in range(300) for end in ("", "-", "/a", "/a/b"))]
     paths.sort(key=lambda path: path.split("/"))
     async with (await shell.zk()).batch() as batch:

@@ -78,7 +78,7 @@ async def test_a_persistent_watch_replaces_the_one_before(shell, capfd, old, bet
 
 
 class Forbidding:
-    """A client that may see one state of a znode and no other."""
+    """A fake client whose watch yields one state and then raises NoAuth."""
 
     async def watch(self, path):
         yield None

@@ -1,0 +1,1 @@
+"""Tests of the commands that read and write znodes: put, get, watch, config and history."""

@@ -48,7 +48,7 @@ async def change_meanwhile(zk):
 
 @pytest.fixture
 def kit(monkeypatch, tmp_path):
-    """The folder `app` changes one znode of /app, adds one, and lacks one."""
+    """Runs commands beside a folder `app` that changes one znode of /app, adds one, lacks one."""
 
     async def znodes(zk):
         return {name: (await zk.get(f"/app/{name}")).data for name in await zk.get_children("/app")}
@@ -151,7 +151,7 @@ def test_an_error_is_one_line_and_never_looks_like_a_difference(
 
 @pytest.fixture
 def one_by_one(monkeypatch):
-    """Each change takes a transaction of its own."""
+    """Make `coord config apply` write each change in a separate transaction."""
     monkeypatch.setattr(
         publication, "transactions_of", lambda edits, *_: ([each] for each in edits)
     )

@@ -1,4 +1,4 @@
-"""`coord history` on a follower's folder, and `revert` against a replica in memory."""
+"""`coord history` on a followed backup's folder, and `revert` against a replica in memory."""
 
 import pytest
 
@@ -15,7 +15,10 @@ __all__ = ["night"]
 
 @pytest.fixture
 def kit(monkeypatch, night):
-    """The folder knows /app with 0, a and b. The ensemble's /app is another one, with b."""
+    """Runs commands with a backup folder in which /app had the data 0, a and b.
+
+    The ensemble's /app is a different znode, with the data b.
+    """
 
     async def data(zk):
         return (await zk.get("/app")).data
