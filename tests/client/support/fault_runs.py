@@ -1,6 +1,6 @@
 """Runs clients under random faults, then heals the faults and checks the result. A seed is one run.
 
-python -m tests.client.support.fault_runs locks --rounds 100 --seed 0
+    python -m tests.client.support.fault_runs locks --rounds 100 --seed 0
 
 Connections break, requests and replies get lost, servers fall silent, are cut off from their leader
 or serve read-only, and sessions expire. Each kind of run has its own checks:

@@ -1,6 +1,6 @@
 """A run of watchers under random writes, broken connections, expiries and silent servers.
 
-python -m tests.client.support.fault_runs watchers --rounds 100
+    python -m tests.client.support.fault_runs watchers --rounds 100
 
 Every state of a subtree that a watcher yields must be one that the servers had. Every event must be
 delivered, in order, unless the client reports a gap. At the end every watcher must have the final
