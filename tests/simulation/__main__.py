@@ -1,16 +1,21 @@
 """Run seeds: `python -m tests.simulation --seeds A:B` runs A to B - 1, one line for each run.
 
-A seed has six runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
-members, and clients that check every reply. `library` is short: real storage on simulated devices,
-under the real client library and its recipes. `reservations` is like it, and longer.
-`shards` has the faults of `reservations`, and workers of `run_shards` that come and go.
-`timeouts` is like `library`, with callers that time out and are cancelled at any step.
+Each seed has six kinds of run.
+
+- `protocol` is long: up to eight replicas on a model of the disk, changes of members, and clients
+  that check every reply.
+- `library` is short: real storage on simulated devices, under the real client library and its
+  recipes.
+- `reservations` is like `library`, but longer, and its clients also take reservations.
+- `shards` has the faults of `reservations`, and workers of `run_shards` that start and stop.
+- `timeouts` is like `library`, with callers that time out and are cancelled at any step.
+- `liveness` has faults that coord must survive, on simulated TCP: no living holder may lose its
+  lock, and no dead holder may keep it.
+
 From seed 100 on, `library`, `shards` and `timeouts` often have the faults of lockouts.py too.
 These and `reservations` also draw five voters, observers, lost messages and changes of members:
-see combinations.py. In the table, "seeds:" counts the runs that have drawn a combination, and
-"excuse:" the checks that have passed only by an exception to their rule.
-`liveness` has faults that coord must survive, on links like TCP: no living holder may lose
-its lock, and no dead holder may keep it.
+see combinations.py. In the final table, "seeds:" counts the runs that have drawn a combination, and
+"excuse:" counts the checks that have passed only by an exception to their rule.
 """
 
 import argparse
@@ -99,7 +104,7 @@ PARTS = {
     "liveness": LivenessRun,
 }
 ON_SLOW_LINKS = {"Piece", "Padding", "PaddingReply", "TrialRequest", "TrialReply"}
-"""Messages that only links with a bandwidth provoke; the protocol's seeds have none."""
+"""Messages that are sent only on links of limited bandwidth, which `protocol` runs lack."""
 EXPECTED = {
     "protocol": (
         *(f"fault {name}" for name in FAULTS),

@@ -48,7 +48,7 @@ NOBODY: Login = ("", 0)
 def change_of(action: UserAction, name: str, serial: int = 0, **paths: str) -> ChangeUserRequest:
     """Build a request to change a user.
 
-    The salt is `serial`, so the model can tell the password.
+    `serial` numbers the password. It is also the salt, so the model can identify the password.
     """
     hashed = salted(proof_of(credential_of(name, serial)), serial.to_bytes(16)) if serial else b""
     return ChangeUserRequest(action, name, hashed, paths.get(READ, ""), paths.get(WRITE, ""))
@@ -75,7 +75,7 @@ class Rules:
     mode: str = "open"
     passwords: frozenset[Login] = frozenset()
     grants: frozenset[tuple[str, str, str]] = frozenset()
-    """Grantee, path, and READ or WRITE."""
+    """Each grant as (grantee, path, READ or WRITE)."""
 
     def passwords_of(self, name: str) -> list[Login]:
         return sorted(each for each in self.passwords if each[0] == name)

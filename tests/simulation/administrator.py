@@ -1,8 +1,9 @@
-"""Who changes the ensemble while it serves: members, disks, quorums, by the requests of a client.
+"""A simulated administrator that changes members, disks and quorums while the ensemble serves.
 
-It does what a careful one does. It starts a machine before it lets it join, and stops one that was
-removed and does not know. It asks for nothing that could not be had: whatever may come into force,
-the disks that are whole can elect and replicate.
+It sends `reconfig` requests as a client, and is as careful as a good operator. It starts a machine
+before adding it, and stops a removed replica that has not learned of its removal. It never asks for
+a change that would stop the ensemble: in every configuration that may result, the voters with
+intact disks form an election quorum and a replication quorum.
 """
 
 import random
@@ -32,21 +33,21 @@ ANSWERS = {0, *(e.code for e in (BadArguments, BadVersion, NewConfigNoQuorum, Re
 
 
 class Administrator(SimulatedClient):
-    """A client that may change the ensemble."""
+    """A simulated client that signs in as the super user and sends random `reconfig` requests."""
 
     def __init__(self, world) -> None:
         self._asked: list[tuple[int, Configuration]] = []
-        """What may come into force, and at which version it was asked for."""
+        """Each configuration that a request may bring about, after the version that it named."""
         self._outsiders: set[int] = set()
         super().__init__(world, 0, (CREDENTIAL,))
         self._look_after_machines()
 
-    # ------------------------------------------------------------------------ what may be lost
+    # ----------------------------------------------------------------- which disks may be lost
 
     def may_lose(self, number: int) -> bool:
-        """Whether a replica's disk may be lost or damaged, whichever configuration comes to count.
+        """Whether every configuration that may take effect survives the loss of `number`'s disk.
 
-        All logs are looked at, so all replicas have to run.
+        The check reads all replicas' logs, so it returns False while any replica is down.
         """
         world = self._world
         whole = self._whole_disks() - {(number, world.hosts[number].disk.disk_id)}
@@ -56,7 +57,7 @@ class Administrator(SimulatedClient):
                 return False
             configurations += host.life.node._journal.configurations.in_force
         if not world.invariants.sequence:
-            # The first entry, perhaps in no log yet, names the disks that promised.
+            # The first entry, which may be in no log yet, names the disks of the founding voters.
             founders = range(1, world.plan.voters + 1)
             roll = VoterDisks(
                 world.system, frozenset((n, world.hosts[n].disk.disk_id) for n in founders)
@@ -66,9 +67,10 @@ class Administrator(SimulatedClient):
         return all(self._outlasts(each, whole) for each in configurations)
 
     def _outlasts(self, configuration: Configuration, whole: set[MemberDisk]) -> bool:
-        """Whether a configuration needs no other disks than these.
+        """Whether `configuration` can elect and replicate with only the intact disks in `whole`.
 
-        Rot in real files can cost the whole disk later, when a learner has become a needed voter.
+        With real files, learners need intact disks too: bit rot can destroy the whole disk later,
+        when the learner has become a voter that the quorums need.
         """
         learners = {each.id for each in configuration.members if each.role == MemberRole.LEARNER}
         if self._world.plan.has_files and learners - {number for number, _disk_id in whole}:
@@ -80,19 +82,19 @@ class Administrator(SimulatedClient):
         return {(each.id, each.disk.disk_id) for each in hosts if not each.disk.is_damaged}
 
     def _outstanding_changes(self) -> list[tuple[int, Configuration]]:
-        """What was asked for and may still be done: it names the version that it is to follow."""
+        """Return the requested changes that may still apply: their version is not outdated."""
         version = self._world.history.configuration_zxid
         self._asked = [each for each in self._asked if each[0] >= version]
         return self._asked
 
-    # --------------------------------------------------------------------------------- wishes
+    # ------------------------------------------------------------------------------- requests
 
     @property
     def has_changed_members(self) -> bool:
         return any(self._world.counts[f"change: one {what}"] for what in ("joins", "leaves"))
 
     def _work(self) -> None:
-        """Ask for a change now and then, one at a time."""
+        """Request a random change unless one is in progress, and schedule the next call."""
         if self.is_dead:
             return
         world = self._world
@@ -107,11 +109,11 @@ class Administrator(SimulatedClient):
         disks = {each.id: each.disk.disk_id for each in self._world.hosts.values()}
         whole = self._whole_disks()
         outcomes = []
-        for known in (disks, {}):  # who has caught up votes at once, others later
+        for known in (disks, {}):  # a joiner that has caught up votes at once, others later
             try:
                 outcomes.append(next_configuration(now, wanted, known))
             except WrongChangeError:
-                continue  # refused, as it will be
+                continue  # the ensemble will refuse it too
         if all(self._outlasts(outcome, whole) for outcome in outcomes):
             self._asked += [(version, outcome) for outcome in outcomes]
             self._world.trace("asks for", wanted)
@@ -121,7 +123,7 @@ class Administrator(SimulatedClient):
         rng = self._world.random
         voters = now.voters()
         everybody = [member.id for member in now.members]
-        # A run on real files has time for few changes, so one joins or leaves first.
+        # A run on real files has time for few changes, so its first adds or removes a member.
         is_first = self._world.plan.has_files and not self.has_changed_members
         match rng.randrange(3 if is_first else 7):
             case 0 if len(self._world.hosts) < REPLICAS_MAX:
@@ -163,7 +165,10 @@ class Administrator(SimulatedClient):
         )
 
     def _quorums(self, voters: list[int]) -> str:
-        """Also with fast quorums, where the ensemble began with some."""
+        """Draw a quorum system for `voters`.
+
+        It may have fast quorums if the run began with some.
+        """
         text = draw_quorums(self._world.random, voters)
         return with_fast(random.Random(text), text, voters) if self._world.plan.is_fast else text
 
@@ -203,7 +208,7 @@ class Administrator(SimulatedClient):
     # ------------------------------------------------------------------------------- machines
 
     def _look_after_machines(self) -> None:
-        """Stop those that were removed, or never let in, and cannot end by themselves."""
+        """Stop replicas that were removed or never added, and that cannot exit by themselves."""
         world = self._world
         world.timeline.after(LOOK_MS * MS, self._look_after_machines)
         leader = world.leader
@@ -224,9 +229,10 @@ class Administrator(SimulatedClient):
         self._outsiders = outsiders
 
     def _why_it_stays(self, number: int, configuration: Configuration) -> str:
-        """Say why an outsider may not know that it is one. Without a cause, it has to exit.
+        """Return why a non-member may not know that it is one, or "" if it must exit by itself.
 
-        A replica exits when all members that it knows have refused it, if its log names it.
+        A replica exits only if its log names it as a member, and all members that it knows have
+        refused its links.
         """
         world = self._world
         life = world.hosts[number].life
@@ -238,16 +244,16 @@ class Administrator(SimulatedClient):
 
 
 def _ids(text: bytes) -> Iterator[int]:
-    """The servers that a text names."""
+    """Yield the id of each `server.ID` entry in the text of a configuration or a change."""
     for part in text.split(b"server.")[1:]:
         number, _, _ = part.partition(b"=")
         yield int(number.partition(b".")[0])
 
 
 def _can_go_on(configuration: Configuration, whole: set[MemberDisk]) -> bool:
-    """Whether these disks can elect and replicate."""
+    """Whether the intact disks in `whole` hold an election quorum and a replication quorum."""
     try:
         roll = VoterDisks.of(configuration)
     except QuorumError:
-        return True  # it is refused
+        return True  # the ensemble will refuse this configuration
     return roll.elects(whole) and roll.replicates(whole)

@@ -17,7 +17,10 @@ CHUNK_RECORDS = 8
 
 
 class SimulatedCheckpoints(Checkpoints):
-    """The driver's half of storage and of transfers. `FileCheckpoints` uses real files instead."""
+    """Does the driver's work for checkpoints and snapshot transfers, on the in-memory disk model.
+
+    `FileCheckpoints` does the same with real files.
+    """
 
     def __init__(self, life) -> None:
         self._life = life
@@ -27,10 +30,10 @@ class SimulatedCheckpoints(Checkpoints):
         self._stored = 0
         self._unflushed = 0
         self._unflushed_bytes = self._frozen_bytes = 0
-        """The entries that stand for the memtable, and the part that the present flush covers."""
+        """The bytes applied but not yet flushed, and the part that the running flush covers."""
         self._is_flushing = False
         self._waiting: tuple[int, TreeImage] | None = None
-        """A frozen tree, and the log write that must be durable before it is flushed."""
+        """The log write that must be durable first, and the tree image that is flushed after it."""
 
     def recovered(self) -> RecoveredState:
         disk = self._life.host.disk
@@ -50,7 +53,7 @@ class SimulatedCheckpoints(Checkpoints):
         )
 
     def recovered_hard(self, applied_index: int) -> HardState:
-        """The hard state to start from; what is applied already is committed."""
+        """Return the stored hard state, with a commit index of at least `applied_index`."""
         hard = self._life.host.disk.hard
         return attrs.evolve(hard, commit_index=max(hard.commit_index, applied_index))
 
@@ -73,7 +76,10 @@ class SimulatedCheckpoints(Checkpoints):
     def keep(
         self, now_ms: int, handed_out: int, applied: LogPosition, configuration: bytes
     ) -> bool:
-        """Begin a flush when one is due; `handed_out` is the newest log write, which covers it."""
+        """Start a checkpoint if one is due.
+
+        It waits until the log write `handed_out` is durable.
+        """
         life = self._life
         if life.host.disk.distrust:
             return False
@@ -101,10 +107,10 @@ class SimulatedCheckpoints(Checkpoints):
         self._life.host.world.counts[exercised(11)] += 1
 
     def install(self) -> tuple[LogPosition, Store]:
-        """Serve the tree that the log names; a waiting flush of the old one is dropped."""
+        """Switch to the tree that the log now names, and drop a waiting flush of the old tree."""
         disk = self._life.host.disk
         image = disk.check_fit()
-        made = list(disk.images)  # one that was received meanwhile is about to be named
+        made = list(disk.images)  # keep newer trees: the log is about to name a received one
         disk.images = {name: disk.images[name] for name in made[made.index(disk.tree) :]}
         self._waiting = None
         self._unflushed = 0
@@ -114,7 +120,7 @@ class SimulatedCheckpoints(Checkpoints):
         self._life.host.disk.name_tree(name)
 
     def trim_to(self, lowest_transfer: int | None = None) -> int:
-        """The log is not needed up to this entry."""
+        """Return the index up to which the log may be trimmed."""
         disk = self._life.host.disk
         plan = self._life.host.world.plan
         if disk.distrust:
@@ -163,7 +169,7 @@ class Export:
 
 
 class Import:
-    """A tree being received; it is durable once it is finished, and then waits for its name."""
+    """A snapshot that is being received. It is durable after `finish`; the log names it later."""
 
     def __init__(self, life, name: str) -> None:
         self.name = name

@@ -1,4 +1,4 @@
-"""A simulated client: a session over changing connections, by ZooKeeper's wire protocol."""
+"""A simulated client that speaks ZooKeeper's wire protocol, reconnects, and checks every reply."""
 
 from collections import deque
 
@@ -21,12 +21,12 @@ from tests.simulation.watches import CAUGHT_UP, ClientWatches
 
 WATCHING = {OpCode.GET_DATA: "data", OpCode.EXISTS: "data", OpCode.GET_CHILDREN2: "child"}
 HOLDING = frozenset({OpCode.PING, OpCode.SYNC})
-"""Besides writes: requests whose answers show that the session lives."""
+"""The requests, besides writes, whose successful replies prove that the session is alive."""
 STAT_BYTES = 68
 
 
 class SimulatedClient:
-    """One client; it works until it is told to rest, or dies."""
+    """A client that sends random requests and checks the replies, until it is stopped or dies."""
 
     def __init__(self, world, number: int, credentials: tuple[bytes, ...], team: str = "") -> None:
         self.number = number
@@ -34,12 +34,12 @@ class SimulatedClient:
         self._shown = NOBODY
         """The team user and password that this client authenticates with, after `_credentials`."""
         self._credentials = credentials
-        """What it shows on each connection, before it asks for anything."""
+        """The credentials that the client sends on each connection, before any request."""
         self._who = frozenset(Id("digest", digest_id(each)) for each in credentials)
         self.is_working = True
         self.is_dead = False
         self.answered = 0
-        """Requests answered, pings and setWatches aside."""
+        """The number of requests that were answered, not counting pings and setWatches."""
         self._world = world
         self._pipe: ClientPipe | None = None
         self._protocol = ClientConnection()
@@ -50,7 +50,7 @@ class SimulatedClient:
         self._xid = self._logins_left = 0
         self._heard_us = self._spoke_us = 0
         self.pace = world.random.choice((1, 1, 1, 30))
-        """Some think long: their sessions live by pings."""
+        """A factor on the pause between requests. Slow clients keep their sessions by pings."""
         self._away_until = self._patient_until = 0
         self.rests_until = 0
         """Until this simulated time, the client sends only pings."""
@@ -149,14 +149,14 @@ class SimulatedClient:
         self._outstanding.clear()
 
     def come_back_late(self) -> None:
-        """Hang up, and be back in the moment in which the session is about to end."""
+        """Disconnect, and reconnect just when the session is about to expire."""
         self._drop(is_silent=False)
         away_us = (self.timeout_ms + self._world.random.randint(-40, 20)) * MS
         self._away_until = self._world.timeline.now + 2 * away_us
         self._world.timeline.after(away_us, self._connect)
 
     def doze(self) -> None:
-        """Say nothing, and hear nothing, until `wake`."""
+        """Drop the connection without telling the replica, and do not reconnect until `wake`."""
         self._drop(is_silent=True)
         self._away_until = self._world.timeline.now + 1000 * self.timeout_ms * MS
 
@@ -164,7 +164,10 @@ class SimulatedClient:
         self._away_until = 0
 
     def be_patient_with(self, life, duration_us: int) -> None:
-        """If this process serves the client, only ping for a time, and bear any silence."""
+        """If connected to the replica process `life`, only ping for `duration_us`.
+
+        During that time the client keeps the connection even if no reply comes.
+        """
         if self._is_open and self._pipe.process is life:
             self._patient_until = self._world.timeline.now + duration_us
             self.rests_until = max(self.rests_until, self._patient_until)
@@ -173,7 +176,7 @@ class SimulatedClient:
         return self.session == session and self._world.timeline.now < self._patient_until
 
     def _timer(self) -> None:
-        """Connect, ping, give up a silent connection."""
+        """Connect, ping or drop a silent connection if that is due. Schedule the next call."""
         if self.is_dead:
             return
         now = self._world.timeline.now
@@ -235,7 +238,7 @@ class SimulatedClient:
             self._send(*world.workload.lock(), tag="lock")
 
     def sync_at(self, life) -> None:
-        """Ask for what is newest, if it is this process that serves us."""
+        """Send a sync, if this client is connected to the replica process `life`."""
         if self._is_open and self._pipe is not None and self._pipe.process is life:
             self._send(*self._world.workload._sync())
 
@@ -417,7 +420,7 @@ class SimulatedClient:
 
 
 def check_read(model: Model, request: Request, reply: Reply, who: frozenset[Id]) -> None:
-    """Compare the answer with the state right after the zxid that it bears (rule 23)."""
+    """Check a read's reply against the model's state at the reply's zxid (invariant 23)."""
     state = model.at(request.record.path, reply.zxid)
     if not state.exists:
         agrees = (reply.error, reply.body) == (NO_NODE, b"")

@@ -5,16 +5,16 @@ from coord.virtual.timeline import Timeline
 MS = 1000
 """Microseconds in a millisecond; all times of the simulated world are in microseconds."""
 DRIFT_PPM_MAX = 10_000
-"""No clock is further than this from the true rate."""
+"""The largest drift of a clock from the true rate, in parts per million."""
 
 
 class HostClock:
-    """What one machine takes for the time."""
+    """The monotonic clock and the wall clock of one simulated machine."""
 
     def __init__(self, timeline: Timeline, offset_ms: int, drift_ppm: int) -> None:
         self._timeline = timeline
         self.offset_ms = offset_ms
-        """Begins anew with every start of the machine."""
+        """The monotonic clock's value at simulated time 0. Each start of the replica redraws it."""
         self._rate = 1_000_000 + drift_ppm
         self.wall_offset_ms = 1_700_000_000_000
 
@@ -25,5 +25,5 @@ class HostClock:
         return self.wall_offset_ms + self._timeline.now // MS
 
     def true_us(self, now_ms: int) -> int:
-        """The true time at which the monotonic clock began to show this."""
+        """Return the simulated time at which the monotonic clock first shows `now_ms`."""
         return (now_ms - self.offset_ms) * 1_000_000_000 // self._rate

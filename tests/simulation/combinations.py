@@ -1,7 +1,7 @@
-"""What a seed adds to the plan of a run with the real client and real files.
+"""Optional features that a seed adds to a run with the real client library and real files.
 
-Each feature is drawn by itself, so that some seeds have several: five voters, observers, messages
-that are lost between replicas, and changes of members.
+The features are five voters, observers, lost messages between replicas, and changes of members.
+Each is drawn independently, so some seeds combine several.
 """
 
 import random
@@ -11,7 +11,7 @@ import attrs
 from tests.simulation.plan import Plan, draw_quorums, with_fast
 
 PINNED = frozenset((*range(21), 32, 48, 71, 102, 103, 140, 148, 265, 300, 514, 892, 710070))
-"""Tests and the bank rely on what happens in these seeds without any addition."""
+"""Seeds that get no added feature, because tests and known bugs rely on their exact runs."""
 
 COMBINATIONS = {
     "real client, five voters": lambda plan: plan.voters == 5,

@@ -1,6 +1,6 @@
-"""Holders with `release_on_crash` that die, or whose connections end in every other way.
+"""A workload whose lock holders use `release_on_crash`, and then die or lose their connections.
 
-The rules of `programs` hold, above all 50: a lock has one holder. Besides:
+The invariants of `programs` apply, above all 50: a lock has one holder. In addition:
 
 70. An exported session outlives its process for as long as its client could rely on it.
 71. After the faults have ended, the lock of a dead process passes within 0.3 s.
@@ -26,15 +26,19 @@ MISHAPS = (
     "deafness",
 )
 FATES = DEATHS + MISHAPS
-"""What happens to a holder. After a mishap it cannot reconnect at once, which would hide a bug."""
+"""The faults that can hit a holder.
+
+After one of `MISHAPS` the holder cannot reconnect at once, because a quick reconnect would hide a
+bug.
+"""
 FOR_EVER = 1e6
 SOON_SECONDS = 0.3
 ATTEMPTS = 5
-"""A replica may still find old damage, and stop."""
+"""The audit's tries at a fast failover. One can be slow if a replica finds old damage and stops."""
 
 
 class Crashing(Locking):
-    """Each step is the life of one process, which takes the lock once."""
+    """A workload in which each step starts a client process that locks once, and meets a fault."""
 
     outlasts_refusals = False
 
@@ -42,7 +46,10 @@ class Crashing(Locking):
         super().__init__(rng, counts)
         self._exported_until = 0.0
         self._auditor = None
-        """A user of Trio, in whose task the audit runs."""
+        """A user that runs in Trio.
+
+        The audit, which runs in Trio too, starts its clients from it.
+        """
 
     @asynccontextmanager
     async def _process(self, user, *, has_proxy: bool = False):
@@ -99,7 +106,8 @@ class Crashing(Locking):
         for pipe in line.bar(seconds):
             if fate == "proxy closes":
                 pipe.end_in_order()
-            elif fate == "deafness":  # the client gives the connection up, and the replica hears it
+            # The client gets no replies, and visibly closes the connection.
+            elif fate == "deafness":
                 hold_until(pipe.down, now + 2 * SECOND)
             elif fate != "reset at the client":
                 pipe.drop(is_silent=False)
@@ -131,7 +139,7 @@ class Crashing(Locking):
 
 
 def _kill(line, zk: client.Client, *, has_read_all: bool) -> None:
-    """The kernel closes the connections. The client's tasks then end without any effect."""
+    """Kill a client's process: close its connections as the kernel would, and halt its tasks."""
     for pipe in line.bar(FOR_EVER):
         pipe.stream.ends_in_order &= has_read_all
         if pipe.stream.ends_in_order:

@@ -1,9 +1,10 @@
-"""A simulated storage device under real files: it knows which bytes a power cut would take.
+"""A simulated storage device under real files, which tracks the bytes that a power cut can lose.
 
-The files lie in tmpfs, which plays the page cache. `Devices` intercepts every flush, those of LMDB
-included, and the device then copies the flushed file or folder: that copy is durable. A power cut
-replaces the files by what the seed lets survive. Each page written since the last flush is kept,
-lost or torn between two sectors; each name that a folder has gained or lost since is there or not.
+The files are in tmpfs, which stands for the page cache. `Devices` intercepts every flush, those of
+LMDB included, and the device then copies the flushed file or folder: that copy is durable. A power
+cut replaces the files by a random state that could have survived. Each page written since the last
+flush is kept, lost, or torn between two sectors. Each change of a folder's entries since then is
+kept or lost.
 """
 
 import os
@@ -29,7 +30,7 @@ MEMORY = Path("/dev/shm")
 PAGE = 4096
 SECTOR = 512
 META_BYTES = 2 * PAGE
-"""An LMDB file begins with two pages that name its states."""
+"""The size of the two meta pages at the start of an LMDB file, which point to committed states."""
 
 needs_device = pytest.mark.skipif(
     not MEMORY.is_dir() or LIKE in os.environ, reason="the simulated device needs Linux"
@@ -47,21 +48,24 @@ class Device:
     def __init__(
         self, path: Path, rng: random.Random, counts: Counter[str], cuts: Callable[[], bool]
     ) -> None:
-        """`cuts` says at each flush whether the power fails, or raises OSError: a full disk."""
+        """Each flush calls `cuts`.
+
+        It returns True to cut the power, or raises OSError for a full disk.
+        """
         path.mkdir()
         self.path = path
         self.environments: list[lmdb.Environment] = []
-        """Those that the process has opened; they end with it."""
+        """The LMDB environments that the process has opened. They are closed when it dies."""
         self._rng = rng
         self._counts = counts
         self._cuts = cuts
         self._durable: Inodes = {}
         self._left: Inodes | None = None
-        """What the next start will find, once the process has died."""
+        """The files that the next start will find; None while the process is alive."""
 
     @property
     def is_dead(self) -> bool:
-        """The process has died, and the files are not remounted yet."""
+        """Whether the process has died, and the files are not remounted yet."""
         return self._left is not None
 
     def flush(self, descriptor: int) -> None:
@@ -104,7 +108,10 @@ class Device:
     # -------------------------------------------------------------------------- how a process ends
 
     def die(self, *, loses_power: bool) -> None:
-        """The process dies now: nothing that it does to its files from here on has any effect."""
+        """Record the process's death.
+
+        Whatever it does to its files after this call is discarded.
+        """
         if self.is_dead:
             return
         if loses_power:
@@ -152,7 +159,7 @@ class Device:
         }
 
     def _cached(self) -> Inodes:
-        """All files and folders as the process sees them."""
+        """Return all files and folders as the process sees them, unflushed changes included."""
         found: Inodes = {}
         folders = [(self.path, self.path.stat().st_ino)]
         for folder, inode in folders:
@@ -161,7 +168,7 @@ class Device:
             for entry in entries:
                 if entry.is_dir():
                     folders.append((Path(entry), entry.inode()))
-                elif entry.name != "lock.mdb":  # LMDB makes it anew; it holds process ids
+                elif entry.name != "lock.mdb":  # LMDB recreates this file; it holds process ids
                     found[entry.inode()] = Path(entry).read_bytes()
         return found
 
@@ -259,7 +266,10 @@ class WatchedEnvironment:
         return WatchedTransaction(transaction, self) if is_watched else transaction
 
     def committed(self) -> None:
-        """A transaction that has changed nothing does not flush."""
+        """Report a synchronous commit to the device.
+
+        A commit that changed nothing does not flush.
+        """
         before = self._newest
         self._newest = self._real.info()["last_txnid"]
         if self._is_synchronous and self._newest != before:
@@ -268,7 +278,7 @@ class WatchedEnvironment:
 
 
 class WatchedTransaction:
-    """A write transaction whose commit flushes."""
+    """An LMDB write transaction that reports its commit to the simulated device as a flush."""
 
     def __init__(self, real: lmdb.Transaction, environment: WatchedEnvironment) -> None:
         self._real = real
@@ -283,7 +293,7 @@ class WatchedTransaction:
 
 
 class Devices:
-    """The devices of one run, and the calls that lead to them."""
+    """The simulated devices of one run. Routes `fsync`, `fdatasync` and LMDB's flushes to them."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -293,13 +303,16 @@ class Devices:
     @classmethod
     @contextmanager
     def mounted(cls, replace: Callable[[object, str, object], None]) -> Iterator["Devices"]:
-        """Provide devices while a block runs; `replace` sets a module's attribute for that time."""
+        """Provide devices during a block.
+
+        `replace` must patch a module's attribute for that time.
+        """
         with tempfile.TemporaryDirectory(prefix="coord-simulation-", dir=MEMORY) as folder:
             devices = cls(Path(folder).resolve())
             replace(os, "fsync", devices._flush)
             replace(os, "fdatasync", devices._flush)
             replace(lmdb, "open", devices._watch)
-            # No seed decides the real inodes, and `remount` changes them.
+            # Use fixed inode numbers: real ones do not follow the seed, and `remount` changes them.
             for module in (lmdb_environment, recovery):
                 replace(module, "inodes_of", lambda _folder: b"1 2")
             try:

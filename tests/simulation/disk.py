@@ -1,7 +1,7 @@
-"""A replica's disk: the log with its hard state, and trees; what lies there can rot.
+"""A model of a replica's disk: the log, its hard state, and trees. Stored data can rot.
 
-A write is under way until it is durable, and is seen once that was told. Of those under way a crash
-keeps the first few, all, or none.
+A write is *under way* until it is durable and the replica has been notified of that. Only then can
+it be read. A crash keeps a prefix of the writes under way: none, some or all.
 """
 
 import random
@@ -17,34 +17,34 @@ from tests.simulation.tree_image import TreeImage
 
 
 class Crash(Exception):  # noqa: N818 - named for what happens
-    """The process stops here and now."""
+    """Raised to make the simulated replica's process die at this very point."""
 
 
 class SimulatedDisk(MemoryDisk):
-    """A disk that checks what is written, and on which writes take time."""
+    """An in-memory disk whose writes take time, and are checked against the log's invariants."""
 
     def __init__(self, disk_id: int) -> None:
         super().__init__(disk_id)
         self.highest = 0
         """The greatest last index that this disk ever had."""
         self.is_damaged = False
-        """Something on it cannot be read, or could not."""
+        """Whether any data on this disk has ever rotted."""
         self.under_way: deque[Persist] = deque()
-        """Transactions that are not durable yet, or not seen."""
+        """The transactions that are not yet durable, or not yet reported as durable."""
 
     @property
     def appended_index(self) -> int:
-        """Where the log ends, without the votes behind it."""
+        """The index of the log's last entry, not counting the fast path's votes stored after it."""
         return min(self.last_index, self.hard.votes.behind.index or self.last_index)
 
     @property
     def last(self) -> LogPosition:
-        """Where the log ends, or the votes behind it."""
+        """The position of the last stored entry, which may be a vote of the fast path."""
         return position_after(self.entries[-1]) if self.entries else self.base
 
     @property
     def owes(self) -> bool:
-        """Entries that were stored are neither there nor replaced."""
+        """Whether the disk has lost stored entries and not replaced them. This class loses none."""
         return False
 
     def write(self, persist: Persist) -> None:
@@ -55,7 +55,7 @@ class SimulatedDisk(MemoryDisk):
             self.store(self.under_way.popleft())
 
     def lose(self, survivors: int) -> None:
-        """The process stops; of what is under way only the first few transactions survive."""
+        """Simulate a crash that keeps only the first `survivors` transactions under way."""
         for _ in range(min(survivors, len(self.under_way))):
             self.store(self.under_way.popleft())
         self.under_way.clear()
@@ -88,7 +88,7 @@ class SimulatedDisk(MemoryDisk):
 
     @property
     def floor(self) -> int:
-        """Nothing is truncated up to here."""
+        """The index up to which entries are committed, and so must never be truncated."""
         return self.hard.commit_index
 
     def _check(self) -> None:
@@ -100,7 +100,7 @@ class SimulatedDisk(MemoryDisk):
 
 
 class HostDisk(SimulatedDisk):
-    """The disk of a whole replica: it takes several writes at once, and its entries can rot."""
+    """A replica's disk that can have several writes under way, and whose entries can rot."""
 
     def __init__(self, disk_id: int) -> None:
         super().__init__(disk_id)
@@ -108,16 +108,16 @@ class HostDisk(SimulatedDisk):
         """The current epoch and the end of the log as stored, even if entries have rotted since."""
         self.is_full = False
         self.is_suspected = False
-        """A damaged entry was found: the next start reads the whole log."""
+        """Whether a damaged entry was found, so that the next start must read the whole log."""
         self.hidden: list[LogEntry] = []
-        """The log from a damaged entry on, out of sight since the last start."""
+        """The entries from the first damaged one on, which the last start hid from the replica."""
         self.new_chains: list[int] = []
-        """Entries that became durable and were not yet reported."""
+        """The chains of the entries that became durable, until `Invariants` is notified of them."""
         self.unreadable: set[int] = set()
         self._writes: deque[int] = deque()
         """The writes under way, each by the number of its last transaction."""
         self._durable: set[int] = set()
-        """Those of them that are durable."""
+        """The numbers of the writes under way that are already durable."""
 
     @property
     def writes_under_way(self) -> int:
@@ -130,7 +130,7 @@ class HostDisk(SimulatedDisk):
         return self._writes[-1]
 
     def finish(self) -> int:
-        """Show what was committed, in order; return the number of the last write."""
+        """Make the oldest durable writes readable, in order. Return the last one's number, or 0."""
         number = 0
         while self._writes and self._writes[0] in self._durable:
             number = self._writes.popleft()
@@ -171,17 +171,18 @@ class ReplicaDisk(HostDisk):
         self.tree = "tree.1"
         self.images: dict[str, TreeImage] = {"tree.1": TreeImage()}
         self.distrust = False
-        """The named tree must not be used: another one has to come from the leader."""
+        """Whether the current tree is damaged, so that the leader must send a snapshot instead."""
         self.configuration = b""
-        """A configuration in force at the base or later; b"" when none had to be kept."""
+        """The encoded configuration at the log's base or later; b"" if none had to be saved."""
         self._trees_made = 1
 
-    # ------------------------------------------------------------------- one life of a process
+    # --------------------------------------------------------------------- from start to crash
 
     def open(self) -> str:
-        """A process starts: read the log above the tree, and show it up to what is damaged.
+        """Open the disk at a process's start, and hide the log from its first damaged entry on.
 
-        What is damaged at or below the tree is dropped with all before it. Say what was done.
+        Only damage above the tree's index hides entries. If an entry at or below that index is
+        found damaged, the log is trimmed up to the tree instead. Return what was done, or "".
         """
         if self.is_full:
             raise DiskFull("no room for the number of this start")
@@ -207,15 +208,15 @@ class ReplicaDisk(HostDisk):
         return f"tree.{self._trees_made}"
 
     def commit(self, number: int) -> None:
-        """A write becomes durable."""
+        """Make the write `number` durable, or raise DiskFull."""
         if self.is_full:
             raise DiskFull("no room")
         self._durable.add(number)
 
     def crash(self, rng: random.Random) -> str:
-        """The process stops: each write under way survives as a whole, or not at all.
+        """Simulate a crash: a random prefix of the writes under way survives, each write whole.
 
-        None survives without those before it. Say what came of the first.
+        Return a description of what happened to the oldest of them, or "" if there was none.
         """
         if not self._writes:
             return ""
@@ -250,7 +251,7 @@ class ReplicaDisk(HostDisk):
             self.configuration = self.images[self.tree].configuration or self.configuration
 
     def name_tree(self, name: str) -> None:
-        """Another tree counts, and is to be trusted."""
+        """Make the tree `name` the current one, and trust it."""
         self.tree = name
         self.distrust = False
 
@@ -260,18 +261,24 @@ class ReplicaDisk(HostDisk):
 
     @property
     def may_lack_tree(self) -> bool:
-        """Whether the log is whole without it."""
+        """Whether the replica can start without its tree.
+
+        It can if the log is untrimmed, or a configuration was saved with it.
+        """
         return self.base.index == 0 or bool(self.configuration)
 
     def flush(self, name: str, image: TreeImage) -> None:
-        """A tree is flushed: of what is committed, and durable in this log."""
+        """Store a checkpoint of the tree `name`.
+
+        Its index must be in the durable log (invariant 11).
+        """
         if name == self.tree:
             known = self.base.index <= image.point.index <= self.last_index
             require(known, "11: a tree is flushed that is beside the log")
             self.images[name] = image
 
     def check_fit(self) -> TreeImage:
-        """The tree, which meets the log, as at every start."""
+        """Return the current tree, after checking that it fits the log (invariant 10)."""
         image = self.images[self.tree]
         point = image.point
         require(self.base.index <= point.index <= self.last_index, "10: the tree is beside the log")
@@ -297,7 +304,7 @@ class ReplicaDisk(HostDisk):
             return True
         if not self.entries:
             return False
-        # Mostly among the newest, for the old ones are seldom read again.
+        # Mostly damage one of the newest entries, because old ones are seldom read again.
         newest = len(self.entries) if rng.random() < 0.4 else min(3, len(self.entries))
         self.damage(self.last_index - rng.randrange(newest))
         return True

@@ -1,4 +1,4 @@
-"""An ensemble in the simulated world in which nothing happens but what a test does."""
+"""A simulated ensemble without random faults or clients, which a test drives step by step."""
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -35,20 +35,26 @@ QUIET = Plan(
     faults=Faults(delay_us=1000, disk_us=2000),
 )
 NOBODY = 255
-"""The origin of writes that no replica carries out, since one before them is missing."""
+"""The origin of the tests' writes.
+
+Replicas skip these, because the origin's first write is missing.
+"""
 
 
 class SimulatedEnsemble(World):
-    """So many voters that run; `plan` says what else is to be other than in a quiet world."""
+    """`voters` running replicas.
+
+    Keyword arguments override fields of the fault-free plan `QUIET`.
+    """
 
     def __init__(self, voters: int, quorums: str = "majority", **plan: Any) -> None:
         self.applied: dict[bytes, int] = {}
-        """What was applied anywhere: the index of each payload."""
+        """Maps the payload of each entry that any replica has applied to the entry's index."""
         super().__init__(attrs.evolve(QUIET, voters=voters, quorums=quorums, **plan))
 
     @classmethod
     def agreed(cls, *arguments: Any, entries: int = 1, **plan: Any) -> "SimulatedEnsemble":
-        """One whose replicas have all applied so many entries."""
+        """Return an ensemble in which all replicas have applied `entries` writes."""
         ensemble = cls(*arguments, **plan)
         for _ in range(entries):
             ensemble.commit()
@@ -56,7 +62,10 @@ class SimulatedEnsemble(World):
         return ensemble
 
     def applied_first(self, entry: LogEntry) -> None:
-        """Writes are those of a test, of which the history knows nothing."""
+        """Record an applied entry.
+
+        Only configurations go to the history: no client sent the writes.
+        """
         self.applied[entry.payload] = entry.index
         if entry.kind == EntryKind.CONFIGURATION:
             super().applied_first(entry)
@@ -100,7 +109,7 @@ class SimulatedEnsemble(World):
             self.hosts[number].stop()
 
     def pause(self, *numbers: int) -> None:
-        """These processes stand still, with their connections open, until `resume`."""
+        """Freeze these replicas' processes, with their connections open, until `resume`."""
         for number in numbers:
             self.hosts[number].pause(1 << 62)
 
@@ -113,7 +122,7 @@ class SimulatedEnsemble(World):
 
     @contextmanager
     def stuck_disk(self, number: int) -> Iterator[None]:
-        """A scope in which the disk of a replica begins with nothing."""
+        """Hold back the log writes and disk jobs that a replica starts until the block ends."""
         host = self.hosts[number]
         waiting: list[Callable[[], None]] = []
 
@@ -143,7 +152,10 @@ class SimulatedEnsemble(World):
         return payload
 
     def commit(self, size: int = 0, limit_ms: int = 5000) -> bytes:
-        """Propose at the leader, and at each new one, until it is applied; return what was."""
+        """Commit one write, and return its payload.
+
+        Each new leader proposes a write, until one of them is applied.
+        """
         tried: dict[int, bytes | None] = {}
 
         def is_applied() -> bool:
@@ -156,7 +168,10 @@ class SimulatedEnsemble(World):
         return next(payload for payload in tried.values() if payload in self.applied)
 
     def demand_progress(self) -> None:
-        """Mend everything; then somebody must lead, commit, and bring everybody level."""
+        """End all faults and start all replicas.
+
+        Require three commits, and that all replicas catch up.
+        """
         self.calm()
         self.start(*self.replicas)
         for _ in range(3):
@@ -168,7 +183,10 @@ class SimulatedEnsemble(World):
     def configuration(
         self, voters: Iterable[int], quorums: str = "", learners: Iterable[int] = ()
     ) -> Configuration:
-        """The leader's configuration with other members, each new one with its present disk."""
+        """Return the leader's configuration with these members.
+
+        New ones get their current disks.
+        """
         now = self.node(self.await_leader()).configuration
         roles = dict.fromkeys(learners, MemberRole.LEARNER)
         roles |= dict.fromkeys(voters, MemberRole.VOTER)
@@ -180,7 +198,7 @@ class SimulatedEnsemble(World):
         return attrs.evolve(now.alone, members=members, quorums=quorums or now.quorums)
 
     def change(self, voters: Iterable[int], learners: Iterable[int] = ()) -> None:
-        """Let the leader change who counts, as soon as it may, and wait until that is over."""
+        """Change the members as soon as the leader can, and wait until that is complete."""
 
         def is_over() -> bool:
             leader = self.leader

@@ -1,4 +1,4 @@
-"""What goes wrong, when: one kind of fault a method, each at intervals drawn around its mean."""
+"""Injects the faults of a run. Each kind has a method, which is called at random intervals."""
 
 from collections.abc import Callable
 
@@ -9,14 +9,14 @@ from tests.simulation.world import World
 
 
 class Nemesis:
-    """The faults of one run, until they are called off."""
+    """Injects the faults of one run at random times, until `is_on` is cleared."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.random = world.random
         self.is_on = True
         self._spare = self._draw_spare()
-        """Voters whose disks may be lost or damaged: without them both quorums can be had."""
+        """The replicas whose disks may be lost or damaged: both quorums exist without them."""
         faults = world.faults
         self._every(faults.crash, self._crash)
         self._every(faults.bounce, self._bounce)
@@ -137,7 +137,10 @@ class Nemesis:
         self.world.network.isolate(inside)
 
     def _mutiny(self) -> None:
-        """A leader that lives is left by all the others, who vote; soon it is back."""
+        """Cut the leader off and break its links, so that the others start an election.
+
+        Mend it soon.
+        """
         leader = self.world.leader
         if leader is None or self.world.network.cut:
             return
@@ -150,7 +153,7 @@ class Nemesis:
         self.world.ask_when_deposed(self.world.hosts[leader])
 
     def _clog(self) -> None:
-        """One after the other, ways are held up, and let go in another order."""
+        """Hold back the messages on about a fifth of the links, each for a random time."""
         self._count("clog")
         numbers = self.world.replicas
         for here in numbers:
@@ -179,7 +182,10 @@ class Nemesis:
             self.world.network.break_link(one, other)
 
     def _dial_too(self) -> None:
-        """Two replicas have two links for a moment, of which both keep the one greeted last."""
+        """Open a second link between two replicas.
+
+        Both must keep the link that was greeted last.
+        """
         one = self._leader_or_any().id
         other = self._any().id
         if one != other and self.world.network.dial_too(one, other):
@@ -283,7 +289,7 @@ class Nemesis:
         host.start()
 
     def _victim(self) -> Host | None:
-        """A replica whose disk may be lost, once the ensemble is founded."""
+        """Pick a replica whose disk may be lost. Return None if no loss is safe at present."""
         administrator = self.world.administrator
         if administrator is not None:
             victim = self._any()
@@ -303,7 +309,8 @@ class Nemesis:
         if victim is not None and victim.disk.rot(self.random):
             is_vote = max(victim.disk.unreadable, default=0) > victim.disk.appended_index
             self._count("bit rot among votes" if is_vote else "bit rot")
-            if self.random.random() < 0.6:  # what is on a disk is read, mostly, after a restart
+            # Mostly restart, because only then is most of the disk read.
+            if self.random.random() < 0.6:
                 victim.stop()
                 victim.start()
 

@@ -58,7 +58,7 @@ class TimelineClock(trio.abc.Clock):
         self.wake()
 
     def run_sync_soon(self, function: Callable[..., object], *arguments: object) -> None:
-        """Stand in for a `TrioToken`."""
+        """Schedule a call on the timeline. This replaces `TrioToken.run_sync_soon`."""
         self.timeline.after(0, self._call, function, arguments)
 
     def _call(self, function: Callable[..., object], arguments: tuple[object, ...]) -> None:
@@ -110,7 +110,7 @@ class TimelineLoop(asyncio.AbstractEventLoop):
 
 
 class SameThread(TrioThread):
-    """The thread of the clients, which here is also the thread of the loop. Nobody blocks on it."""
+    """A `TrioThread` without a thread: Trio and asyncio share one here, and no caller blocks it."""
 
     def check_caller(self) -> None:
         pass
@@ -131,13 +131,13 @@ class TrioFlavour:
                 tasks.start_soon(call)
 
     async def is_cancelled_after(self, seconds: float, call: Callable[[], Awaitable[None]]) -> bool:
-        """Cancel a call after so long; return whether it had not ended by then."""
+        """Run `call` in Trio, and cancel it after `seconds`. Return whether it was cancelled."""
         with trio.move_on_after(seconds) as limit:
             await call()
         return limit.cancelled_caught
 
     async def stand_still(self, seconds: float) -> None:
-        """Wait without heeding a cancellation."""
+        """Sleep for `seconds`, ignoring any cancellation."""
         with trio.CancelScope(shield=True):
             await trio.sleep(seconds)
 
@@ -168,14 +168,14 @@ class AsyncioFlavour:
         await asyncio.gather(*(asyncio.Task(call(), loop=self._loop) for _ in range(count)))
 
     async def is_cancelled_after(self, seconds: float, call: Callable[[], Awaitable[None]]) -> bool:
-        """Cancel a call after so long; return whether it had not ended by then."""
+        """Run `call` in asyncio, and cancel it after `seconds`. Return whether it was cancelled."""
         task = asyncio.Task(call(), loop=self._loop)
         self._loop.call_later(seconds, task.cancel)
         await asyncio.wait([task])
         return task.cancelled() or bool(task.result())
 
     async def stand_still(self, seconds: float) -> None:
-        """Wait without heeding a cancellation."""
+        """Sleep for `seconds`, ignoring any cancellation."""
         until = self._loop.time() + seconds
         while (left := until - self._loop.time()) > 0:
             with suppress(asyncio.CancelledError):

@@ -1,33 +1,36 @@
-"""What clients saw, checked against the log as it was applied first anywhere.
+"""Checks what clients see against a model, which applies each entry when the first replica does.
 
 20. The writes of one attachment are applied as its connection sent them: each once, in order, none
-    left out, none that nobody sent; and none under an attachment that was overtaken.
-21. The reply to a write tells what it did: its zxid, its error, its result.
-22. Real time: a write sent after anybody saw zxid Z gets one above it; a sync answers with Z or
-    more, and so does every later reply of that session.
-23. A reply with zxid Z tells the state right after operation Z, no other one.
+    left out, and none that was not sent. None takes effect after a newer attachment.
+21. The reply to a write reports what the write did: its zxid, its error, its result.
+22. Real time: a write sent after any client saw zxid Z gets a greater zxid. A sync sent then
+    answers with Z or more, and so does every later reply of that session.
+23. A reply with zxid Z shows the state right after operation Z, and no other state.
 24. No session sees zxids go back, whichever replica serves it.
 25. Watches, ordered: an event comes before any reply that shows its change, or a later state.
-26. Watches, reliable: what is watched and changes is told, and told as what it was.
-27. Watches, unique: a one-shot watch tells once, and only who watches is told. If an ACL hid its
-    event, it may tell late what setWatches would, to a client that may read there by then.
-28. Watches, resumable: setWatches tells what has changed since the zxid that it names.
+26. Watches, reliable: each change of a watched znode sends an event of the right type.
+27. Watches, unique: a one-shot watch fires once, and only for the client that set it. If an ACL hid
+    its event, the watch may fire late with the event that setWatches would send, provided that the
+    client may read the znode by then.
+28. Watches, resumable: setWatches reports what has changed since the zxid that it names.
 29. If a handshake, ping, sync or write that was sent at t succeeds, the session does not time out
-    before t + T, less 1% for the drift of clocks. T is the timeout that the client was last told.
-    A local session is exempt once a handshake at another replica has ended it: it owns nothing.
-    Every kind of run checks this: see `session_promises`.
+    before t + T, less 1% for the drift of clocks. T is the timeout that the client was last
+    granted. A local session is exempt once a handshake at another replica has ended it: it owns
+    nothing. Every kind of run checks this: see `session_promises`.
 30. Replies come in the order of requests.
 31. At no time do two clients have reason to believe that they hold the lock.
 32. In the end every replica holds the model's tree, and no session of a client that is gone.
-33. A leader that stood still ends no session that was not due before, until its client had a
-    timeout to come back, or as long as the pause was, if that was shorter.
-34. A change of the ensemble that was answered is in force: who joined is told of, who left is not.
-35. No member takes itself for one that was removed.
+33. After a pause, a leader expires no session that was not due before the pause, until the client
+    has had time to reconnect: one session timeout, or the length of the pause if that is shorter.
+34. An acknowledged change of the ensemble is in force: its reply lists the members that joined, and
+    not those that left.
+35. No member believes that it was removed.
 36. The reply to closeSession shows a state without the session's ephemeral nodes.
-37. A replica's recent changes are the model's, as far as the reader may read them then and last.
-38. The end of a session is one moment. Once it has lost one ephemeral node by its end, no reply
-    shows, lists or counts another, and no write meets one. Nobody hears "expired" before that,
-    but the client of a barred session.
+37. A replica's recent changes are the model's, restricted to those that the reader was allowed to
+    read at the time of the change, and may still read.
+38. A session ends at one moment. Once its end has deleted one of its ephemeral nodes, no reply
+    shows, lists or counts another, and no write meets one. No client gets "expired" before that,
+    except the client of a barred session.
 
 Users and grants have the numbers 42 to 45: see `access`.
 """
@@ -69,7 +72,7 @@ def promised_until_us(sent_us: int, timeout_ms: int) -> int:
 
 @attrs.define(eq=False)
 class Request:
-    """One request of a client, and what became of it."""
+    """One request of a simulated client, with its outcome according to the model."""
 
     xid: int
     opcode: OpCode
@@ -78,17 +81,17 @@ class Request:
     body: bytes
     sent_us: int
     floor: int
-    """The greatest zxid that any client had seen when it was sent."""
+    """The greatest zxid that any client had seen when the request was sent."""
     tag: str = ""
-    """What it is for its client: "lock", "unlock", ..."""
+    """The request's purpose for its client, such as "lock"."""
     zxid: int = 0
-    """Writes: the zxid under which it was applied; 0 while it was not."""
+    """For a write: the zxid at which it was applied; 0 until then."""
     error: int = 0
-    """Writes: the outcome, as the model has it."""
+    """For a write: the error code that the model expects, or 0."""
     result: bytes = b""
-    """Writes: the body of the reply, as the model has it."""
+    """For a write: the body of the reply that the model expects."""
     closes: int = 0
-    """closeSession: the session that it was applied for."""
+    """For closeSession: the id of the session that it closed."""
 
     @property
     def is_write(self) -> bool:
@@ -97,11 +100,11 @@ class Request:
 
 @attrs.define(eq=False)
 class Sent:
-    """The writes of one connection, in order; so many of them were applied."""
+    """The writes that one connection has sent, in order, and how many of them were applied."""
 
     client: int
     who: frozenset[Id]
-    """Who the client has shown to be."""
+    """The identities with which the client has authenticated."""
     writes: list[Request] = attrs.field(factory=list)
     applied: int = 0
     caller: Any = None
@@ -118,7 +121,7 @@ class Sent:
 
 
 class ObservedHistory:
-    """The log as operations, the model that follows it, and the sessions."""
+    """Applies each log entry to the model, tracks the sessions, and checks replies against both."""
 
     def __init__(self, world) -> None:
         self.model = Model()
@@ -131,26 +134,26 @@ class ObservedHistory:
         self._logins: dict[int, Login] = {}
         """The login of each session, as recorded in the log."""
         self.configuration: Configuration | None = None
-        """The newest one that was applied anywhere, wherever it stands."""
+        """The newest configuration that any replica has applied, without its predecessor."""
         self.configuration_zxid = 0
         self.seen_zxid = 0
         """The greatest zxid that any client has seen."""
         self.sessions: dict[int, tuple[int, int]] = {}
-        """Those that live: (attachment, timeout in ms)."""
+        """Maps each live session to (attachment, timeout in ms)."""
         self.ended_us: dict[int, int] = {}
-        """Those that expired: when that was applied first anywhere."""
+        """Maps each expired session to the time at which a replica first applied its expiry."""
         self.held_until_us: dict[int, int] = {}
-        """By session: until when it may not expire, by what its client was told."""
+        """For each session, the time before which it must not expire, given its renewals."""
         self.ending: dict[int, bool] = {}
-        """Those that are over and have ephemeral nodes left: whether some were deleted."""
+        """Maps each ended session that still has ephemeral nodes to whether some were deleted."""
         self._announced: set[int] = set()
-        """Those among them that were found too large for one step."""
+        """The ended sessions that were found to have too many ephemeral nodes for one step."""
         self._begun_zxids: dict[int, int] = {}
-        """When a large one lost its first ephemeral node."""
+        """For each session that ends in several steps: the zxid that deleted its first nodes."""
         self._swept_zxids: dict[int, int] = {}
-        """When the last one was deleted, for those that were among them."""
+        """For each session that was in `ending`: the zxid that deleted its last ephemeral node."""
         self._deleted = 0
-        """Ephemeral nodes that this entry has deleted."""
+        """The number of ephemeral nodes that the current entry has deleted."""
         self._world = world
         self._origins: dict[int, tuple[int, int]] = {}
         self._last_session = 0
@@ -165,7 +168,7 @@ class ObservedHistory:
     # --------------------------------------------------------------------------- the log
 
     def apply(self, entry: LogEntry) -> None:
-        """An entry was applied for the first time."""
+        """Apply an entry to the model. Called when the first replica has applied it."""
         if entry.kind == EntryKind.CONFIGURATION:
             self._configure(Configuration.decode(entry.payload).alone)
             return
@@ -189,7 +192,10 @@ class ObservedHistory:
                 n += 1
 
     def _configure(self, configuration: Configuration) -> None:
-        """The first one founds the tree; others change a znode, unless they say nothing new."""
+        """Apply a configuration.
+
+        The first creates the tree; a later one takes a zxid if it differs.
+        """
         if self.configuration is None:
             self.model.found()
         elif configuration != self.configuration:
@@ -295,9 +301,9 @@ class ObservedHistory:
             self._world.counts["session barred"] += 1
 
     def _upgrade(self, request: UpgradeRequest) -> None:
-        """The connection of a session that one replica knew goes on as its first attachment."""
+        """Make a local session global. Its current connection becomes its attachment 1."""
         session = request.session_id
-        self.sessions.setdefault(session, (1, request.timeout_ms))  # unless it is barred
+        self.sessions.setdefault(session, (1, request.timeout_ms))  # a barred session stays barred
         if self.lives(session):
             self._banned.discard(session)
         self._writers[session, 1] = self._writers[session, 0]
@@ -346,12 +352,18 @@ class ObservedHistory:
         self._sweep(session)
 
     def give_up(self, session: int) -> None:
-        """A real client closes its session, or dies with `release_on_crash`: no promise is left."""
+        """Exempt a session from invariant 29.
+
+        Its real client has closed it, or has died with `release_on_crash`.
+        """
         self._given_up.add(session)
         self.held_until_us.pop(session, None)
 
     def ended(self, session: int) -> None:
-        """A session has ended. Unless its client has given it up, it has timed out."""
+        """Record a session's end.
+
+        Unless its client gave it up, check that it did not expire early.
+        """
         if session not in self._given_up:
             self._world.counts["session expired"] += 1
             self._world.trace("expired", session)
@@ -359,7 +371,7 @@ class ObservedHistory:
             self._check_expiry(session)
 
     def _sweep(self, session: int) -> None:
-        """Delete as many ephemeral nodes of a session that is over as the budget allows."""
+        """Delete as many ephemeral nodes of an ended session as the budget of one step allows."""
         budget = self._world.plan.budget
         paths = self.model.ephemerals(session)
         room = budget.entry if session in self._announced else budget.session
@@ -399,21 +411,24 @@ class ObservedHistory:
             self._met(44)
 
     def expiring(self, session: int, timeout_ms: int, *, back_for_ms: int, away_ms: int) -> None:
-        """A leader, back for so long after its last pause, is about to end a session."""
+        """Check invariant 33 when a leader proposes to expire a session.
+
+        The leader's last pause took `away_ms`, and ended `back_for_ms` ago.
+        """
         paused_us = self._world.timeline.now - (back_for_ms + away_ms) * MS
-        # A session that no client was ever told of is nobody's.
+        # A session whose id no client has received may expire at any time.
         was_due = self.held_until_us.get(session, 0) < paused_us
         is_fair = was_due or back_for_ms >= min(timeout_ms, away_ms)
         require(is_fair, "33: a session's client could not be back")
         self._met(33)
 
-    # ------------------------------------------------------------------- what clients are told
+    # ----------------------------------------------------------------------- checks of replies
 
     def seen(self, zxid: int) -> None:
         self.seen_zxid = max(self.seen_zxid, zxid)
 
     def answered(self, session: int, sent_us: int, timeout_ms: int) -> None:
-        """What holds a session was answered: it does so from its sending on."""
+        """Record a successful renewal: the session must last for `timeout_ms` from `sent_us` on."""
         until_us = promised_until_us(sent_us, timeout_ms)
         if until_us > self.held_until_us.get(session, 0) and session not in self._given_up:
             self.held_until_us[session] = until_us
@@ -433,12 +448,12 @@ class ObservedHistory:
             self._world.counts["access: ping at a replica without the bar"] += barred_us < sent_us
 
     def check_expired(self, session: int) -> None:
-        """A client has heard that its session has expired."""
+        """Check that a session reported as expired has no ephemeral nodes left, or was barred."""
         is_gone = not self.model.ephemerals(session) or session in self.bars
         require(is_gone, f"38: session {session} is said to have expired, and has znodes")
 
     def check_shown(self, path: str, zxid: int) -> None:
-        """A reply has shown a znode's Stat in the state `zxid`."""
+        """Check that a Stat shown at `zxid` reveals no znode of an ended session (invariant 38)."""
         state = self.model.at(path, zxid)
         children = [self.model.at(f"{path.rstrip('/')}/{name}", zxid) for name in state.children]
         for owner in {each.owner for each in (state, *children)}:
@@ -449,7 +464,7 @@ class ObservedHistory:
 
     def check_write(self, request: Request, zxid: int, error: int, body: bytes) -> None:
         if request.opcode == OpCode.CLOSE_SESSION and self._world.plan.has_local_sessions:
-            return  # it may have ended without a write
+            return  # a local session may have ended without a write
         require(request.zxid > 0, "21: a write is answered that was never applied")
         if request.opcode == OpCode.CHANGE_USER and not error:
             body = b"refused" if body != bytes(4) else b"accepted"

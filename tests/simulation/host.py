@@ -1,4 +1,4 @@
-"""A machine that runs one replica: its disk, its clock, and the lives of the process."""
+"""A simulated machine for one replica: its disk, its clock, and the process that it restarts."""
 
 from collections.abc import Callable
 from typing import Any
@@ -12,7 +12,10 @@ from tests.simulation.real_storage import FileDisk
 from tests.simulation.replica_process import ReplicaProcess
 
 ROUND_US = 200
-"""How long a round of the loop takes: what comes meanwhile is handled together in the next."""
+"""The duration of one round of a replica's loop.
+
+Input that arrives meanwhile waits for the next.
+"""
 
 
 class Host:
@@ -21,7 +24,7 @@ class Host:
         self.id = number
         self.disk = self._new_disk()
         self.file = world.file(number)
-        """Members and quorums, as its file has them."""
+        """The members and the quorums in this replica's configuration file."""
         self.port = 1
         self.clock = self._new_clock()
         self.life: ReplicaProcess | None = None
@@ -32,12 +35,12 @@ class Host:
         self._is_due = False
         self._busy_until = 0
         self._alarm: tuple[ReplicaProcess, int] | None = None
-        """Who sleeps, and until when by its clock."""
+        """The process that sleeps, and the time on its own clock at which it must wake."""
 
     def _new_disk(self) -> ReplicaDisk | FileDisk:
         if self.world.plan.has_files:
             return FileDisk(self.world, self.id)
-        # The first start of a disk bears a time: that of a disk which replaces it is greater.
+        # A disk numbers its first start by the time, so that a replacement has a greater number.
         return ReplicaDisk(self.world.random.randrange(1, 1 << 62), self.world.timeline.now // MS)
 
     def _new_clock(self) -> HostClock:
@@ -45,7 +48,7 @@ class Host:
         drift_ppm = draw(-DRIFT_PPM_MAX, DRIFT_PPM_MAX)
         return HostClock(self.world.timeline, draw(0, 1_000_000), drift_ppm)
 
-    # ------------------------------------------------------------------------------- lives
+    # -------------------------------------------------------------------- starts and stops
 
     def start(self) -> None:
         if self.life is not None:
@@ -77,7 +80,10 @@ class Host:
                 world.network.keep_dialing(max(peer, self.id), min(peer, self.id))
 
     def _note_failure(self, error: StorageError) -> None:
-        """The disk has ended a life: a damaged one is replaced by its operator, as one must."""
+        """Handle a storage error that has stopped the replica, as the server or its operator would.
+
+        A damaged disk that the replica cannot repair is replaced by an empty one.
+        """
         self.world.trace("disk fails", self.id, repr(error))
         require(self.disk.is_damaged or self.disk.is_full, f"41: a sound disk fails: {error!r}")
         self.world.counts[f"found {type(error).__name__}"] += 1
@@ -91,7 +97,10 @@ class Host:
             self.wipe()
 
     def stop(self, *, is_silent: bool = False) -> None:
-        """The process ends, whatever it is at; `is_silent`: its peers do not see it at once."""
+        """Kill the replica's process.
+
+        With `is_silent`, its peers notice that only after a delay.
+        """
         life = self.life
         self.life = None
         if life is None:
@@ -126,7 +135,7 @@ class Host:
     def input(
         self, life: ReplicaProcess, handler: Callable[..., None], arguments: tuple[Any, ...]
     ) -> None:
-        """Something has come for a life: it is handled in the next round."""
+        """Queue a call of `handler` for the next round of the process `life`, if that runs."""
         if self.life is life:
             self._inbox.append((handler, arguments))
             if not self._is_due:
@@ -187,7 +196,10 @@ class Host:
         self._busy_until = self.world.timeline.now + ROUND_US
 
     def _crash_in_effects(self, life: ReplicaProcess) -> None:
-        """What was handed to the system before the crash goes out, as far as it got."""
+        """Kill the process in the middle of a round.
+
+        Each link may or may not send its queued frames.
+        """
         self.world.counts["fault crash between effects"] += 1
         for pipe in life.connections.values():
             pipe.note_attachment()
@@ -210,7 +222,7 @@ class Host:
         return stalled_us + 20 + int(self.world.random.expovariate(1 / mean_us))
 
     def commit_later(self, commit: Callable[[], None], done: Callable[[None], None]) -> None:
-        """The disk begins with what was staged."""
+        """Flush a staged log write after a delay, then pass `done` to the replica's loop."""
         self.world.timeline.after(self.disk_us(), self._commit, self.life, commit, done)
 
     def _commit(
@@ -229,5 +241,8 @@ class Host:
             life.input(done, None)
 
     def disk_job(self, done: Callable[..., None], *arguments: Any) -> None:
-        """Something else is done on the disk, beside the log; then the loop is told."""
+        """Simulate a disk job other than a log write.
+
+        After a delay, the replica's loop calls `done`.
+        """
         self.world.timeline.after(self.disk_us(), self.input, self.life, done, arguments)

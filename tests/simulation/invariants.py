@@ -1,28 +1,30 @@
-"""What must hold of the whole ensemble after every step, by number.
+"""The invariants of consensus and storage, which are checked across the ensemble at every step.
 
- 1. Log matching: (epoch, index) names one entry, with one chain behind it, unless voters append
-    without the leader: then only the chain names it.
- 2. An epoch is led by its owner, in one life of it.
+ 1. Log matching: (epoch, index) names one entry, and one chain of entries before it. If voters
+    append without the leader, only the chain names the entry.
+ 2. Only an epoch's owner leads it, and not again after a restart.
  3. Agreement: what replicas apply is one sequence, each entry once and in order.
- 4. A newly established leader's log holds all that was ever applied anywhere.
- 5. An entry is applied only after a replication quorum has stored it, or a fast quorum: of the
-    configuration that it follows, and where it changes who counts, of the one before, too.
- 6. What a replica says of its promise, its epoch and its entries is durable on its disk.
+ 4. A newly established leader's log holds every entry that any replica has applied.
+ 5. An entry is applied only after a replication quorum or a fast quorum of the current
+    configuration has stored it. An entry that changes the configuration needs quorums of the old
+    and the new one.
+ 6. The promise, the epoch and the entries that a replica reports are durable on its disk.
  7. Replicas have the same state after the same entry, by its digest.
- 8. While a leader is certain that it was alone at some time, nobody else had begun to lead.
- 9. promised, current epoch, commit index and applied index never fall in a life, nor the first
-    three on a disk; and current <= promised, applied <= commit <= last.
-10. Log and tree of a disk meet: base <= tree <= last, and they agree where both know an entry.
-11. What is flushed to a tree is committed, and durable in the log beside it.
-12. A snapshot, installed or opened at a start, is the state that everybody had at that entry.
-13. The current epoch and its history are of one transaction: a last entry that is not committed is
+ 8. If a leader is certain that it was the only one at some time, no later leader had begun by then.
+ 9. The promised epoch, current epoch, commit index and applied index never fall within a process,
+    nor the first three on a disk. Also current <= promised, and applied <= commit <= last.
+10. A disk's log and tree fit together: base <= tree <= last, and they agree on the tree's entry.
+11. A tree is flushed only with entries that are committed, and durable in the same disk's log.
+12. A snapshot, installed or opened at a start, is the state that all replicas had at that entry.
+13. The current epoch is stored in one transaction with its history: so an uncommitted last entry is
     of the current epoch.
-14. After a restart a disk holds all that was stored on it; where it cannot be read, the replica
-    stands in no election, until it was mended or has another history.
-15. No link is refused, but to a process that has ended meanwhile, to a stranger, or for once where
-    a Hello was overtaken: what a replica shows of its disk is not less than it had said by then.
-16. A read barrier covers all that was applied anywhere when its request left, and no leader of a
-    later epoch had begun by then.
+14. After a restart a disk holds all that was stored on it. If entries cannot be read, the replica
+    is no candidate until they are repaired, or it has adopted another history.
+15. A replica refuses a link only to a process that has ended meanwhile, to a non-member, to a
+    second process with the same id, or once after a Hello was overtaken. Otherwise a Hello shows no
+    less progress of a disk than its replica has reported before.
+16. A read barrier covers every entry that any replica had applied when its request was sent, and no
+    leader of a later epoch had begun by then.
 
 `invariant_table` lists the invariants of all modules.
 """
@@ -46,14 +48,14 @@ _PREPARE = Struct(">qqq")  # ensemble, epoch, disk_id
 _PROMISE = Struct(">qqqqq")  # epoch, round, disk_id, current_epoch, last_index
 _HEARTBEAT = Struct(">8xq33xqq")  # ensemble, epoch, five more fields, disk_id, stored
 SAID = frozenset({Promise.TAG, Prepare.TAG, Ack.TAG, HeartbeatReply.TAG, Heartbeat.TAG})
-"""Tags of the messages that a disk must bear out."""
+"""The tags of the messages that report durable state, which is checked on the sender's disk."""
 BARRIERS = frozenset({BarrierRequest.TAG, BarrierReply.TAG})
 SLACK_US = 3000
-"""Clocks show whole milliseconds."""
+"""The tolerance of comparisons of time, because the replicas' clocks show whole milliseconds."""
 
 
 class Violation(Exception):  # noqa: N818 - named for what happened
-    """A rule was broken."""
+    """An invariant was violated, or the ensemble made no progress."""
 
 
 def require(condition: bool, rule: str) -> None:
@@ -66,20 +68,23 @@ class Invariants:
         self.entries: dict[int, LogEntry] = {}
         """Every entry ever handed to a disk, by its chain."""
         self.sequence: list[LogPosition] = []
-        """What was applied anywhere: `sequence[i]` is the place after entry i + 1."""
+        """The applied entries of the ensemble: `sequence[i]` is the position after entry i + 1."""
         self.digests: list[int] = []
         self._counts = counts
         self._named: dict[tuple[int, int], int] = {}
         self._holders: dict[int, set[MemberDisk]] = {}
         self._rolls: tuple[VoterDisks, ...] = ()
-        """Those whose quorums the entry needs that is applied next."""
+        """The voters of each configuration in which the next applied entry needs a quorum."""
         self._has_votes = False
         self._leaders: dict[int, object] = {}
         self._began_us: dict[int, int] = {}
         self._established: set[int] = set()
         self._seen: dict[object, tuple[int, int, int, int]] = {}
         self._requests: dict[tuple[int, int], tuple[int, int]] = {}
-        """By replica and token: the last applied index, and the newest epoch that had a leader."""
+        """The state when each read barrier was requested, by replica and token.
+
+        It is the last applied index, and the newest epoch that had a leader.
+        """
 
     def _met(self, number: int) -> None:
         self._counts[exercised(number)] += 1
@@ -102,7 +107,7 @@ class Invariants:
             self._holders.setdefault(chain, set()).add(member)
 
     def applied(self, point: LogPosition, digest: int) -> LogEntry | None:
-        """A replica has applied an entry; return it when it is the first one to do so."""
+        """Check an entry that a replica has applied. Return it if no replica applied it before."""
         index = point.index
         if index <= len(self.sequence):
             require(self.sequence[index - 1] == point, f"3: two entries were applied as {index}")
@@ -124,17 +129,17 @@ class Invariants:
         return entry
 
     def opened(self, point: LogPosition, digest: int) -> None:
-        """A tree is served that was read from a disk."""
+        """Check that a tree read from disk is the state that all had at `point` (invariant 12)."""
         if point.index:
             require(point.index <= len(self.sequence), "12: a tree knows what nobody applied")
             require(self.sequence[point.index - 1] == point, "12: a tree is of another history")
             require(self.digests[point.index - 1] == digest, "12: a tree is not that state")
             self._met(12)
 
-    # ---------------------------------------------------------------------------- what is said
+    # --------------------------------------------------------------------------- sent messages
 
     def said(self, disk, frame: bytes) -> None:
-        """A replica sends a consensus message, which its disk must bear out."""
+        """Check that the state that a consensus message reports is on its sender's disk."""
         tag = frame[0]
         if tag == Promise.TAG:
             epoch, _round, _birth, _current, last_index = _PROMISE.unpack_from(frame, 1)
@@ -162,7 +167,7 @@ class Invariants:
             self._met(6)
 
     def barrier(self, life, receiver: int, frame: bytes) -> None:
-        """A replica asks the leader for a read barrier, or the leader answers."""
+        """Record a request for a read barrier, or check the reply to one (invariant 16)."""
         message = decode(frame)
         if isinstance(message, BarrierRequest):
             now = len(self.sequence), max(self._leaders, default=0)
@@ -192,7 +197,7 @@ class Invariants:
             self._observe_leader(life, now_us)
 
     def ended(self, life) -> None:
-        """A life is over, or the run."""
+        """Add up a process's counts of fast-path windows, when the process or the run ends."""
         self._seen.pop(life, None)
         for name in ("committed", "by_votes", "collisions", "settled"):  # compiled: no vars()
             self._counts[f"windows: {name}"] += getattr(life.node.window_counts, name)
@@ -201,7 +206,7 @@ class Invariants:
         node = life.node
         epoch = node.epoch
         if self._leaders.get(epoch) is not life:
-            # An epoch without an owner is judged by what it leads to.
+            # Accept an epoch without an owner here: other invariants catch its consequences.
             require(owner_of(epoch) in (0, life.id), "2: an epoch is led by its owner")
             require(epoch not in self._leaders, "2: two lives lead in one epoch")
             self._leaders[epoch] = life

@@ -2,8 +2,7 @@
 
 A few clients run one of the `programs`, each in Trio or asyncio. Meanwhile replicas lose power, and
 connections break or fall silent. Then the faults end, and a new client checks what is stored.
-At last, two new workers try to take one job: see `single_tries`. Most runs with many replicas leave
-that out, to save time.
+Finally, two new workers try to take one job: see `single_tries`.
 """
 
 import logging
@@ -84,11 +83,14 @@ PROGRAMS = (
 )
 CHANGE_SECONDS = 5
 LAG_US = 150 * MS
-"""On a slow line: more than the share of a lease or a session that a client keeps in reserve."""
+"""How late replies come on a lagging line.
+
+It exceeds the client's safety margin for a lease or session.
+"""
 
 
 def draw_library_plan(seed: int) -> Plan:
-    """Small ensembles and short runs: real files and real clients are costly."""
+    """Draw the plan of a `library` run. It is small and short: real files and clients are slow."""
     rng = random.Random(f"library {seed}")
     voters = rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 4))
     ids = range(1, voters + 1)
@@ -159,7 +161,7 @@ class StreamPipe(ClientPipe):
             self.drop(is_silent=True)
 
     def end_in_order(self) -> None:
-        """Send FIN, behind all that was sent before."""
+        """Close the connection with a FIN, which arrives after all data that was sent before."""
         if self.is_open:
             self.is_open = False
             self._later_up(self.closed_in_order)
@@ -216,7 +218,7 @@ class ClientLine:
             hold_until(each.down, until)
 
     def bar(self, seconds: float) -> list[StreamPipe]:
-        """Hold back new connections; return those that are open."""
+        """Hold back new connections for `seconds`, and return the open ones."""
         self._barred_until = self.world.timeline.now + int(seconds * SECOND)
         return [each for each in self._pipes if each.is_open]
 
@@ -225,7 +227,7 @@ class ClientLine:
         self.lags_until = self.world.timeline.now + int(seconds * SECOND)
 
     def cut(self) -> None:
-        """One fault, for the `Nemesis`. A break in the midst of late replies loses them."""
+        """Inject a random network fault: silence, late replies, lost replies, or a disconnect."""
         rng = self.world.random
         match rng.randrange(4):
             case 0:
@@ -245,15 +247,15 @@ class ClientLine:
             self.disconnected(each)
 
     def sync_at(self, life) -> None:
-        """A real client decides by itself when it syncs."""
+        """Do nothing: a real client decides by itself when it syncs."""
 
     def be_patient_with(self, life, duration_us: int) -> None:
-        """A real client decides by itself when it leaves a silent replica."""
+        """Do nothing: a real client decides by itself when it leaves a silent replica."""
 
 
 @attrs.frozen(eq=False)
 class LibraryUser:
-    """One program that uses the library."""
+    """One simulated user of the client library: its number, its network, and Trio or asyncio."""
 
     number: int
     line: ClientLine
@@ -274,7 +276,11 @@ class LibraryUser:
         )
 
     def _known_replicas(self) -> Sequence[int]:
-        """One client knows only the observers, as in a site without voters."""
+        """Return the ids that this client connects to.
+
+        One client knows only the observers, if any. It stands for a client in a site without
+        voters.
+        """
         plan = self.line.world.plan
         if plan.observers and self.number == 1 + plan.seed % 3 % 2:
             return plan.replicas[plan.voters :]
@@ -307,8 +313,9 @@ class LibraryWorld(World):
     def host_at(self, name: str, port: int) -> Host | None:
         """Resolve "replica:ID" of a connection string, or "cID:PORT" of the configuration.
 
-        The operator points the former at another machine once its own is gone. Otherwise a client
-        that was away while all members were replaced could never come back.
+        Once a machine is gone, its "replica:ID" resolves to another one, as an operator would
+        arrange. Otherwise a client that was away while all members were replaced could never
+        reconnect.
         """
         if name == "replica":
             return self.hosts.get(port) or self.hosts[self.replicas[port % len(self.hosts)]]
@@ -324,7 +331,11 @@ class LibraryWorld(World):
             self.counts["reply from a member that has joined"] += 1
 
     def applied_first(self, entry: LogEntry) -> None:
-        """The programs check the writes; the history knows only those of simulated clients."""
+        """Pass a newly applied entry to the checkers.
+
+        The history gets only configurations, because it knows no writes of real clients. The
+        programs check those.
+        """
         self.refusals.apply(entry)
         if entry.kind == EntryKind.CONFIGURATION:
             super().applied_first(entry)
@@ -367,12 +378,13 @@ class LibraryRun(Run):
 
     @contextmanager
     def _isolated(self) -> Iterator[pytest.MonkeyPatch]:
-        """Give storage and client the seed's chance, the simulated time of day, and devices."""
+        """Make the run repeatable, with seeded randomness, simulated time and simulated devices."""
         world = self.world
         seed = self.plan.seed
         with pytest.MonkeyPatch.context() as patch, decided_by(seed):
             patch.setattr(os, "urandom", random.Random(f"urandom {seed}").randbytes)
-            # Seconds pass as milliseconds: a new disk numbers its first start by the time of day.
+            # Run 1,000 times too fast, because a new disk numbers its first start by the time of
+            # day.
             patch.setattr(time, "time", lambda: 1_700_000_000 + world.timeline.now / MS)
             patch.setattr(introduction, "this_process", lambda: IntroduceRequest("host", 1))
             patch.setattr(snapshots, "CHUNK_BYTES", 600)
@@ -445,7 +457,10 @@ class LibraryRun(Run):
         administrator.die()
 
     async def _add_user(self, operator: LibraryUser) -> None:
-        """Replicas may crash or be cut off already, and no nemesis ends that yet."""
+        """Create the user for the lockouts, and meanwhile restart replicas and mend partitions.
+
+        Replicas may already crash or be cut off, and no `Nemesis` repairs that yet.
+        """
 
         async def restart() -> None:
             while True:
@@ -469,7 +484,7 @@ class LibraryRun(Run):
                 users.start_soon(flavour.run, partial(self._report, skipping.work, user))
 
     def _cut_power(self) -> None:
-        """Every run has one power cut at least: of one host, or of all at once."""
+        """Cut the power of one host or of all, so that every run has at least one power cut."""
         world = self.world
         living = world.living
         for number in world.random.sample(living, min(len(living), world.random.choice((1, 1, 9)))):
@@ -496,7 +511,10 @@ class LibraryRun(Run):
             self.world.clock.fail(first_in(error))
 
     def _keep_starting(self) -> None:
-        """Damage may be found, and end a replica, long after the faults."""
+        """Restart stopped replicas every 200 ms.
+
+        A replica may find damage, and stop, long after the faults.
+        """
         self.world.start_all()
         self.world.timeline.after(200 * MS, self._keep_starting)
 

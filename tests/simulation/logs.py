@@ -11,7 +11,7 @@ from tests.simulation.invariant_table import exercised
 
 
 class SimulatedLog(WritableLog):
-    """Writes to the disk model. As in the real log, a truncation or snapshot is in flight alone."""
+    """The log on the disk model. As in the real log, a truncation or snapshot is written alone."""
 
     def __init__(self, life) -> None:
         self.writes_ahead = True
@@ -32,7 +32,11 @@ class SimulatedLog(WritableLog):
     def stage(
         self, persists: Sequence[Persist], trim_to: int | None = None, configuration: bytes = b""
     ) -> bool:
-        """`SimulatedCheckpoints` trims this log, whenever a write has become durable."""
+        """Begin a write, or return False if it must wait.
+
+        `trim_to` is ignored: `SimulatedCheckpoints` trims this log whenever a write has become
+        durable.
+        """
         cuts = any(each.snapshot or each.truncate_after is not None for each in persists)
         if self.under_way and (cuts or self._is_alone):
             return False
@@ -42,7 +46,7 @@ class SimulatedLog(WritableLog):
         return True
 
     def commit(self, taken: int) -> None:
-        """Flush the write that a writer has `taken`."""
+        """Flush the write with the number `taken`."""
         self._disk.commit(taken)
 
     def finish(self) -> None:
@@ -52,7 +56,7 @@ class SimulatedLog(WritableLog):
 
 
 class SimulatedLogWriter:
-    """A thread that flushes the newest write. A later write may be flushed before it."""
+    """Stands for a thread that flushes the newest log write. Writers may finish out of order."""
 
     def __init__(self, life) -> None:
         self._life = life

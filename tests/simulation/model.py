@@ -1,6 +1,7 @@
-"""The tree as one would write it in an afternoon: no digest, no indexes, and no past forgotten.
+"""A simple model of the znode tree, without digest or indexes, which keeps all its past states.
 
-Every answer of every replica is compared with it, and in `tests.operations` those of one alone.
+The simulation compares every reply of every replica with it. `tests.operations` compares it with
+the replies of a single server.
 """
 
 from collections.abc import Callable
@@ -33,7 +34,10 @@ FOUNDED = {
     "/zookeeper/quota": frozenset[str](),
     "/zookeeper/config": frozenset[str](),
 }
-"""What the first entry makes, with children that count as never created; none can be deleted."""
+"""The znodes that the first entry creates, with their children.
+
+They cannot be deleted, and do not count in their parents' `cversion`.
+"""
 
 ANYONE = Id("world", "anyone")
 OPEN = (Acl(Permission.ALL, ANYONE),)
@@ -46,7 +50,7 @@ def parent_of(path: str) -> str:
 
 
 def is_legal(path: str) -> bool:
-    """Whether a znode may have this path, if it begins as one."""
+    """Whether a znode may have this path. Only a trailing slash is checked."""
     return path == "/" or not path.endswith("/")
 
 
@@ -88,12 +92,12 @@ class ModelZnode:
 
 @attrs.frozen
 class ZnodeState:
-    """What a path was from some zxid on."""
+    """The state of one path from `zxid` on, until its next change."""
 
     zxid: int
     data: bytes
     stat: bytes
-    """68 bytes, as clients get it; b"": there is no such znode."""
+    """The Stat's 68 bytes, as clients get them; b"" if the znode does not exist."""
     children: frozenset[str]
     mzxid: int
     pzxid: int
@@ -113,12 +117,12 @@ NOTHING = ZnodeState(0, b"", b"", frozenset(), 0, 0, OPEN)
 
 @attrs.frozen
 class Trigger:
-    """What watches of a path hear."""
+    """One change of a znode that fires the watches on its path."""
 
     zxid: int
     event: int
     acl: tuple[Acl, ...]
-    """Whoever it lets read is told."""
+    """The znode's ACL at the change. Only watchers that it allows to read get the event."""
     data: bytes
 
 
@@ -131,7 +135,7 @@ class Model:
         self.nodes: dict[str, ModelZnode] = {}
         self.pasts: dict[str, list[ZnodeState]] = {}
         self.triggers: dict[str, list[Trigger]] = {}
-        """By path, in order."""
+        """The triggers of each path, oldest first."""
         self.changes: list[tuple[str, Trigger]] = []
         """The triggers of all paths, in order."""
         self._dirty: dict[str, None] = {}
@@ -165,7 +169,7 @@ class Model:
         return NOTHING
 
     def first_trigger(self, path: str, after: int, events: frozenset[int]) -> Trigger | None:
-        """The first one of such watches after a zxid, if there was one."""
+        """Return the first trigger of `path` after the zxid `after` whose type is in `events`."""
         found = None
         for trigger in reversed(self.triggers.get(path, ())):
             if trigger.zxid <= after:
@@ -184,7 +188,7 @@ class Model:
         who: frozenset[Id],
         guard: Guard = _unguarded,
     ) -> tuple[int, bytes]:
-        """Do one write under the next zxid; return (error, body of the reply)."""
+        """Apply one write at the current `zxid`. Return (error, body of the reply)."""
         self._session = session
         self._who = who
         self._guard = guard
@@ -212,13 +216,13 @@ class Model:
         return record.path in owned or parent_of(record.path) in above
 
     def end_session(self, session: int, only: list[str] | None = None) -> None:
-        """Delete its ephemeral nodes, or `only` some of them."""
+        """Delete all ephemeral nodes of a session, or `only` those listed."""
         for path in sorted(self.ephemerals(session) if only is None else only):
             self._remove(path)
         self._settle()
 
     def reap(self, path: str, mzxid: int, pzxid: int) -> None:
-        """Delete what outlived its use, if it is as it was seen then."""
+        """Delete an empty container or TTL znode, if it still has this `mzxid` and `pzxid`."""
         node = self.nodes.get(path)
         if node is None or not (node.is_container or node.ttl_ms) or node.children:
             return
@@ -228,7 +232,7 @@ class Model:
             self._settle()
 
     def _settle(self) -> None:
-        """What the operation changed becomes the past of later ones."""
+        """Add the states and triggers of the current operation to the model's past."""
         for path in self._dirty:
             self.pasts.setdefault(path, []).append(self._state(path))
         for path, trigger in self._events:
@@ -254,12 +258,12 @@ class Model:
         )  # fmt: skip
 
     def _trigger(self, path: str, event: EventType) -> None:
-        """Watches hear of what happened to a node that is there, or is about to go."""
+        """Note a watch event for a znode that exists, or is about to be deleted."""
         node = self.nodes[path]
         self._events.append((path, Trigger(self.zxid, event, node.acl, node.data)))
 
     def _require(self, path: str, permission: Permission) -> ModelZnode:
-        """A node that is there, and permits who writes to do this."""
+        """Return the znode at `path`. Raise ModelError if it is missing or denies `permission`."""
         node = self.nodes.get(path)
         if node is None:
             raise ModelError(NO_NODE if is_legal(path) else BAD_ARGUMENTS)

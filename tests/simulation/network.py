@@ -1,8 +1,8 @@
 """The network between replicas: links that break, messages that are lost, late, repeated, held.
 
-A link is a stream, as in life: what it carries arrives in order or not at all. Consensus, and the
-writes and questions that replicas forward, promise to bear more: their messages are lost one by
-one, come twice, are overtaken, and reach the receiver over a later link than they were sent on.
+A link is a stream, as with TCP: its messages arrive in order or not at all. Consensus, forwarded
+writes and read barriers promise to tolerate more. Their messages are also lost singly, duplicated,
+reordered, and delivered over a later link than they were sent on.
 
 On a congested link, entries, forwarded writes and snapshots wait while control messages pass.
 """
@@ -20,25 +20,28 @@ from tests.simulation.invariants import BARRIERS, SAID, require
 
 DIAL_AGAIN_US = 30_000
 RETRANSMIT_US = 20_000
-"""Shorter than TCP's timeout, as the replicas' timeouts are in most runs."""
+"""The delay of a retransmitted packet. It is below TCP's, as most runs shorten all timeouts."""
 NAMES = (
     {tag: cls.__name__ for tag, cls in MESSAGES.items()}
     | {tag: cls.__name__ for tag, cls in peer_messages._BY_TAG.items()}
     | {peer_messages.LinkRefusal.TAG: "Refusal of a link"}
 )
-"""Every kind of message, by its tag."""
+"""Maps the tag of each kind of message to its name."""
 STRANGER = b"is not a member"
-"""Why one is refused that joins, or was removed, where that is not known yet, or is."""
+"""Part of the refusal of a link to a replica that was removed, or not yet known to have joined."""
 OVERTAKEN = b"less progress than it has reported"
-"""Why one is refused, for once, that has gone on over another link before its Hello came."""
+"""Part of the refusal of a link whose Hello was overtaken by newer messages on another link."""
 RIVAL = b"two processes run with the same id"
-"""Why one is refused that has a new disk, while it is not seen yet that the old one is gone."""
+"""Part of the refusal of a link to a replica with a new disk, while its old process seems alive."""
 HARDY = frozenset(MESSAGES) | {130, 133, 134}
-"""Tags of messages that may come in any way: Forward, BarrierRequest and BarrierReply, too."""
+"""The tags of the messages that may be lost, duplicated or reordered.
+
+These are all messages of consensus, and Forward, BarrierRequest and BarrierReply.
+"""
 
 
 class QueuedEnd(LinkEnd):
-    """An end of a link whose frames leave when the life flushes them."""
+    """One end of a link, which queues frames until the replica's process flushes them."""
 
     def __init__(self, life, peer: int) -> None:
         super().__init__(life, peer)
@@ -73,7 +76,7 @@ class QueuedEnd(LinkEnd):
         require(is_right, f"15: a link is refused: {frame!r}")
 
     def close(self) -> None:
-        """Close after what is queued is sent."""
+        """Close the link after the queued frames are sent."""
         self.is_closing = True
         self.process.dirty.append(self)
 
@@ -82,11 +85,14 @@ class SimulatedNetwork:
     def __init__(self, world) -> None:
         self._world = world
         self._ends: defaultdict[tuple[int, int], list[QueuedEnd]] = defaultdict(list)
-        """By (here, there), the newest last: two replicas may have dialled each other."""
+        """The link ends by (own id, peer's id), newest last. Two replicas can have two links."""
         self.cut: set[tuple[int, int]] = set()
-        """(sender, receiver) pairs over which nothing comes."""
+        """The (sender, receiver) pairs between which a partition drops all messages."""
         self._spoilt: set[tuple[int, int]] = set()
-        """Those over which something was swallowed: their links break when the cut is mended."""
+        """The pairs that have lost messages to the partition.
+
+        Their links break when it is mended.
+        """
         self.held_until: dict[tuple[int, int], int] = {}
         self.congested_until: dict[tuple[int, int], int] = {}
         """By (sender, receiver): the time until which bulk messages wait."""
@@ -109,20 +115,23 @@ class SimulatedNetwork:
     # ----------------------------------------------------------------------------- links
 
     def keep_dialing(self, high: int, low: int) -> None:
-        """The replica with the higher id dials the other, again and again while it runs.
+        """Dial from the replica `high` to `low`, and retry until they have a link or `high` stops.
 
-        Where it does not know the other yet, that one does.
+        If `high` cannot dial, as when it does not know `low` yet, `low` dials instead.
         """
         hosts = self._world.hosts
         if not {high, low} <= hosts.keys():
             return  # one of them is gone for good
         if hosts[high].life is None or self._ends[high, low]:
-            return  # its next start, or the end of the link, begins it again
+            return  # dialing resumes when `high` starts, or when the link ends
         if not (self._dial(high, low) or self._dial(low, high)):
             self._world.timeline.after(DIAL_AGAIN_US, self.keep_dialing, high, low)
 
     def dial_too(self, one: int, other: int) -> bool:
-        """One of two that have a link dials as well, as it may that did not see the other come."""
+        """Open a second link from `one` to `other`, as when both dial at once.
+
+        Return whether it opened.
+        """
         return len(self._ends[one, other]) == 1 and self._dial(one, other)
 
     def _dial(self, one: int, other: int) -> bool:
@@ -150,7 +159,10 @@ class SimulatedNetwork:
             self._part(end)
 
     def hang_up(self, end: QueuedEnd) -> None:
-        """One side has closed its end; the other one sees that behind what was sent before."""
+        """Close one end of a link.
+
+        The other end closes after the frames already sent have arrived.
+        """
         if end.is_open:
             self._close(end)
             wait_us = max(0, end.channel.last_arrival - self._world.timeline.now) + 1
@@ -167,7 +179,7 @@ class SimulatedNetwork:
         self._forget(end)
 
     def _forget(self, end: QueuedEnd) -> None:
-        """The link counts no more; where there is no other, it is dialled again after a while."""
+        """Remove a closed link. If the two replicas have no other, schedule a new dial."""
         here = end.process.id
         there = end.peer
         ends = self._ends[here, there]
@@ -180,7 +192,7 @@ class SimulatedNetwork:
                 self._world.timeline.after(DIAL_AGAIN_US, self.keep_dialing, high, low)
 
     def process_ended(self, life, *, is_silent: bool) -> None:
-        """A process is gone; its peers see it soon, or after long when the machine died."""
+        """Close a dead process's links. Peers notice at once, or after 0.4 s with `is_silent`."""
         for peer in self._world.replicas:
             for end in self._ends.pop((life.id, peer), ()):
                 end.is_open = False
@@ -190,7 +202,7 @@ class SimulatedNetwork:
     # ---------------------------------------------------------------------------- messages
 
     def carry(self, end: QueuedEnd) -> None:
-        """Take what a life has put into its end of a link."""
+        """Check the frames queued at a link's end, and send them through the current faults."""
         frames = end.queue
         end.queue = []
         if not end.is_open:
@@ -256,7 +268,7 @@ class SimulatedNetwork:
         return (self._fixed_us(one, other) + self._fixed_us(other, one)) / 1000
 
     def _is_spared(self, here: int, there: int, frame: bytes) -> bool:
-        """Whether a message goes its usual way; else, or besides, do with it what is drawn."""
+        """Randomly lose, duplicate or delay a message. Return whether it is still sent normally."""
         world = self._world
         faults = self._world.faults
         tag = frame[0]
@@ -313,7 +325,7 @@ class SimulatedNetwork:
         self.partition({pair for a in inside for b in outside for pair in ((a, b), (b, a))})
 
     def mend(self) -> None:
-        """Let everything come again; links that lost something break."""
+        """End the partition, and break the links that have lost messages to it."""
         self.cut = set()
         spoilt = self._spoilt
         self._spoilt = set()
@@ -322,7 +334,10 @@ class SimulatedNetwork:
         self._world.trace("mend")
 
     def hold(self, here: int, there: int, duration_us: int) -> None:
-        """Let nothing come from one to the other for a while; then all of it comes."""
+        """Delay all messages from `here` to `there` until `duration_us` has passed.
+
+        None is lost.
+        """
         self.held_until[here, there] = self._world.timeline.now + duration_us
 
     # ------------------------------------------------------------------------- congestion
@@ -352,5 +367,5 @@ class SimulatedNetwork:
 
 
 def hold_until(channel, time):
-    """Let nothing that is sent from now on arrive before `time`."""
+    """Delay everything that is sent on `channel` from now on until at least `time`."""
     channel.last_arrival = max(channel.last_arrival, time)

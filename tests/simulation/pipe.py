@@ -1,4 +1,4 @@
-"""A client's connection: a stream of bytes both ways with random delays."""
+"""A simulated connection between a client and a replica: two byte streams with random delays."""
 
 from coord.virtual.process import ConnectionEnd
 from coord.virtual.timeline import OrderedChannel
@@ -10,9 +10,9 @@ class ClientPipe(ConnectionEnd):
         super().__init__(life, number, f"10.0.0.{number % 250}:1")
         self.client = client
         self.sent = sent
-        """What the client sends over it."""
+        """The record of the writes that the client has sent on this connection."""
         self.is_open = True
-        """The client's end."""
+        """Whether the client's end is open."""
         self._world = life.host.world
         self.up = OrderedChannel(self._world.timeline)
         self.down = OrderedChannel(self._world.timeline)
@@ -22,7 +22,7 @@ class ClientPipe(ConnectionEnd):
     # -------------------------------------------------------------------------- client's end
 
     def send(self, data: bytes) -> None:
-        """The client sends; now and then a frame comes in pieces."""
+        """Send bytes to the replica. Now and then they arrive in two pieces."""
         world = self._world
         if len(data) > 12 and world.chance(0.02):
             cut = world.random.randrange(1, len(data))
@@ -31,7 +31,7 @@ class ClientPipe(ConnectionEnd):
         self._later_up(self.receive, data)
 
     def drop(self, *, is_silent: bool) -> None:
-        """The client's end is gone; `is_silent`: the replica learns of it much later."""
+        """Close the client's end. With `is_silent`, the replica notices only after 0.3 s."""
         if self.is_open:
             self.is_open = False
             self._world.timeline.after(
@@ -45,7 +45,10 @@ class ClientPipe(ConnectionEnd):
     # -------------------------------------------------------------------------- server's end
 
     def replies(self, frames: list[bytes]) -> list[bytes]:
-        """What the client gets of the replica's output; the bank puts bugs here."""
+        """Return the frames that the client receives.
+
+        Known bugs override this to tamper with them.
+        """
         return frames
 
     def _send_down(self, frames: list[bytes]) -> None:
@@ -56,7 +59,7 @@ class ClientPipe(ConnectionEnd):
         super().flush()
 
     def note_attachment(self) -> None:
-        """Let the history know which attachment this connection has, before it writes."""
+        """Register this connection's session and attachment with the history, before it writes."""
         connection = self.connection
         if not self._is_noted and connection is not None and connection.session_id:
             self._is_noted = True

@@ -1,4 +1,4 @@
-"""What a seed makes of a run: the ensemble, the clients, and how bad the world is."""
+"""The plan of a run, drawn from its seed: the ensemble, the clients, and the rates of faults."""
 
 import random
 from collections.abc import Sequence
@@ -12,17 +12,17 @@ from coord.quorums import Counting, QuorumError, parse
 SMALL = Limits(
     message=1500, in_flight=4000, tail=2500, uncommitted=20_000, history=6000, apply=4000
 )
-"""So small that every bound is met in a run of seconds."""
+"""Limits of consensus that are so small that a run of a few seconds reaches each of them."""
 
 TINY = Budget(session=2, entry=1, counted=2)
-"""So small that the end of most sessions takes several entries."""
+"""A budget so small that the end of most sessions takes several entries."""
 
 TIMEOUT_TICKS = (2, 2, 3, 5)
 """The session timeouts that simulated clients ask for."""
 CONGESTION_TICKS_MAX = 20
 
 SIZES = (1, 2, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7)
-"""Voters; the common ones come often."""
+"""The numbers of voters to draw from. Common sizes are listed several times."""
 
 
 def _simple(rng: random.Random, voters: Sequence[int]) -> str:
@@ -60,7 +60,10 @@ def _explicit(_rng: random.Random, voters: Sequence[int]) -> str:
 
 
 KINDS = ("majority", _simple, _simple, "majority even", _weighted, _hierarchical, _grid, _explicit)
-"""Quorum systems as text, or who makes it; those that do not fit a size are drawn again."""
+"""The quorum systems to draw from, as text or as a function that returns the text.
+
+If one does not fit the number of voters, another is drawn.
+"""
 
 
 def draw_quorums(rng: random.Random, voters: Sequence[int]) -> str:
@@ -75,7 +78,7 @@ def draw_quorums(rng: random.Random, voters: Sequence[int]) -> str:
 
 
 def with_fast(rng: random.Random, text: str, voters: Sequence[int]) -> str:
-    """Let any replica commit with a fast quorum, in most of the systems that can have one."""
+    """Usually add a fast quorum to the quorum system `text`, if its kind can have one."""
     system = parse(text, voters)
     if rng.random() < 0.3 or len(voters) < 2:
         return text
@@ -90,16 +93,20 @@ def with_fast(rng: random.Random, text: str, voters: Sequence[int]) -> str:
 
 @attrs.frozen
 class Faults:
-    """How unkind the world is; shares are of 1, intervals are means in ms, and 0 means never."""
+    """The rates of a run's faults.
+
+    A float is a probability, and an int without a unit in its name is the mean interval in ms
+    between two such faults. 0 means never.
+    """
 
     loss: float = 0.0
     """Share of messages between replicas that are lost."""
     duplicates: float = 0.0
-    """Share that comes twice, the second time late."""
+    """Share of messages that arrive twice, the second time late."""
     stragglers: float = 0.0
-    """Share that is overtaken by those behind."""
+    """Share of messages that are delayed, so that later ones overtake them."""
     delay_us: int = 500
-    """Mean way of a message."""
+    """Mean delay of a message."""
     disk_us: int = 500
     """Mean time of a durable write."""
     crash_in_effects: float = 0.0
@@ -122,9 +129,9 @@ class Faults:
     client_cut: int = 0
     client_death: int = 0
     change: int = 0
-    """Another member, another disk, other quorums, another place."""
+    """The administrator changes a member, a disk or the quorums, or a replica's address changes."""
     second_link: int = 0
-    """One of two that have a link dials the other, too."""
+    """A replica dials a peer to which it already has a link."""
     access: int = 0
     """Mean milliseconds between changes of a user, password, grant or access mode; 0 for none."""
     slow_links: int = 0
@@ -136,7 +143,7 @@ class Faults:
     blackout: int = 0
     """A replica is paused and cut off, and its clients keep their connections."""
     late_expiry: float = 0.0
-    """Chance that a leader is deposed just when it ends the session of such a client."""
+    """Chance that a leader is deposed just as it expires the session of a client in a blackout."""
 
 
 @attrs.frozen
@@ -157,30 +164,33 @@ class Plan:
     operations: int
     """Answered client operations after which the faults end."""
     faulty_ms: int
-    """The faults last at least this long, and thrice that at most."""
+    """The faults last at least this long, and at most three times as long."""
     flush_every: int
     """Entries applied between two flushes of a tree."""
     log_kept: int
-    """Entries kept in a log below the newest, for those who are behind."""
+    """How many applied entries a log keeps when it is trimmed, for replicas that lag."""
     faults: Faults
     has_local_sessions: bool = False
-    """New sessions are those of one replica, until they create an ephemeral znode."""
+    """Whether a new session is known only to its replica, until it creates an ephemeral znode."""
     writes_at_once: int = 1
-    """Of the log, that may be under way."""
+    """The most log writes that may be under way at once."""
     memtable_bytes_max: int = 0
     """Above this size, the log waits for a running checkpoint; 0: a size that no run reaches."""
     checkpoints_in_slices: bool = False
-    """A round does the smallest possible step of a real checkpoint; else a whole transaction."""
+    """Whether a round does the smallest step of a real checkpoint, and not a whole transaction."""
     budget: Budget = BUDGET
     busy_ms: int = 10
-    """No time passes in a round: with 0 each applies one entry."""
+    """A round's time limit for applying.
+
+    No time passes in a round, so with 0 it applies one entry.
+    """
     deletions_kept: int = 0
     sleeps: bool = False
-    """A host sleeps until its replica is due, as the real loop does; else it wakes every tick."""
+    """Whether a host sleeps until its replica is due, like the real loop, or wakes every tick."""
     has_feeds: bool = False
-    """Every watcher counts as a crowd: events go out in slices, and entries wait for them."""
+    """Whether all watchers are served like a crowd: events go out in slices, and entries wait."""
     has_files: bool = False
-    """Replicas run the real `coord.storage` on simulated devices, not a model of it."""
+    """Whether replicas run the real `coord.storage` on simulated devices, not a model of it."""
     sites: str = ""
     """The site of each replica as one letter, in the order of their ids, such as "AAB"."""
     leader_sites: str = ""
@@ -190,7 +200,7 @@ class Plan:
 
     @property
     def is_fast(self) -> bool:
-        """Voters may commit without the leader."""
+        """Whether the system has a fast quorum, so that voters may commit without the leader."""
         return "F=" in self.quorums or "fast=" in self.quorums
 
     @property
@@ -200,12 +210,12 @@ class Plan:
 
 
 def sometimes(rng: random.Random, share: float, *means_ms: int) -> int:
-    """Draw an interval, or never."""
+    """Return one of `means_ms` with the probability `share`, and otherwise 0, which means never."""
     return rng.choice(means_ms) if rng.random() < share else 0
 
 
 def draw_faults(rng: random.Random) -> Faults:
-    """Draw a world; each kind of fault is quite absent in many."""
+    """Draw the fault rates of a run. Each kind of fault is absent from many runs."""
     return Faults(
         loss=rng.choice((0.0, 0.0, 0.01, 0.05, 0.2)),
         duplicates=rng.choice((0.0, 0.05, 0.3)),
@@ -255,7 +265,10 @@ def with_placement(plan: Plan) -> Plan:
 
 
 def with_disk_waits(plan: Plan) -> Plan:
-    """Let the log wait for checkpoints in many seeds."""
+    """Draw the memtable's limit and whether checkpoints are sliced.
+
+    In many seeds the log then has to wait for a checkpoint.
+    """
     rng = random.Random(f"disk waits {plan.seed}")
     return attrs.evolve(
         plan,
@@ -271,7 +284,7 @@ def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) ->
     placement.
     """
     rng = random.Random(f"plan {seed}")
-    # Apart: the other seeds are what they were.
+    # These features have their own generators, so that they do not change a seed's other draws.
     changing, linking, local, writing = (
         random.Random(f"{what} {seed}") for what in ("changes", "links", "local sessions", "writes")
     )
@@ -315,7 +328,7 @@ def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) ->
 
 
 def with_congestion(plan: Plan) -> Plan:
-    """Add congestion to the other faults of a third of the seeds, and let it last."""
+    """Add congestion for a third of the seeds, and let their faults last at least 10 ticks."""
     if plan.seed % 9 not in (3, 6, 8) or len(plan.replicas) == 1:
         return plan
     rng = random.Random(f"congestion {plan.seed}")

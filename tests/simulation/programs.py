@@ -1,14 +1,14 @@
-"""What the clients of a seed do with the real client library, and what must hold of it, by number.
+"""The programs that clients run on the real client library, and their numbered invariants.
 
-50. A lock, an election or a lease has one holder: when a body begins, no other body runs that
-    heeds its cancellation, and no other hold says that it has time left. No client can stop a body
-    that ignores its cancellation: 52 protects the data from that one.
+50. A lock, an election or a lease has one holder: when a body begins, no other body runs that obeys
+    its cancellation, and no other hold reports that it has time left. No client can stop a body
+    that ignores its cancellation: 52 protects the data from such a body.
 51. Each holder's token is greater than that of every holder before.
 52. A former holder's write, under its guard or through a fence, is refused once a later holder has
     written. Such writes are applied in the order of their tokens.
-53. A lock counts from no later than the replica's last reply; a lease from no later than the moment
-    when its last renewal was applied.
-54. Nothing that was acknowledged is lost, and nothing that was refused is there.
+53. A client counts a lock's remaining time from no later than the replica's last reply, and a
+    lease's from no later than the moment when its last renewal was applied.
+54. No acknowledged write is lost, and no refused write is stored.
 55. Each entry of a queue is finished exactly once.
 56. A counter counts each addition exactly once.
 57. A cache never goes back. After `sync` it has every write that was acknowledged before.
@@ -35,18 +35,18 @@ CONVERGENCE_SECONDS = 10
 
 
 class Program:
-    """The work of all clients of one seed. Each repeats `step`; in the end one runs `audit`."""
+    """The workload of one run. Each client repeats `step`; in the end a new client runs `audit`."""
 
     outlasts_refusals = True
     """Whether a seed may add the faults of `lockouts`."""
     refusals: tuple[type[Exception], ...] = ()
-    """The errors that these faults cause, in a run that has them."""
+    """The errors that the faults of `lockouts` cause; empty in a run without those faults."""
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         self.rng = rng
         self.steps = 0
         self.is_over = False
-        """The faults have ended."""
+        """Whether the faults have ended."""
         self._counts = counts
         self._names = 0
 
@@ -59,7 +59,7 @@ class Program:
         return f"{self._names:04}"
 
     def padding(self) -> bytes:
-        """Data for a znode: none, several pages, or too much for the write-ahead file."""
+        """Draw a znode's data: none, one or more pages, or too much for the write-ahead file."""
         return b"x" * self.rng.choices((0, 3000, 9000, 70_000), (12, 3, 3, 1))[0]
 
     async def work(self, user, zk: client.Client) -> None:
@@ -101,7 +101,10 @@ class Program:
 
 
 class Locking(Program):
-    """Each holder writes to a ledger under its guard; some stand still first, and lose the lock."""
+    """Clients take one lock, and write znodes (the ledger) under its guard.
+
+    Some holders stall and lose the lock, and their late writes must be refused.
+    """
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
@@ -110,7 +113,7 @@ class Locking(Program):
         self._heeding: set[int] = set()
         """Tokens of the bodies that run and can be cancelled."""
         self._late: list[client.Held | client.Lease] = []
-        """Holds whose bodies ignore their cancellation."""
+        """The holds whose bodies are running and ignore their cancellation."""
         self._written: dict[str, bool] = {}
         """Whether each write to the ledger was acknowledged or refused, where that is known."""
 
@@ -171,7 +174,10 @@ class Locking(Program):
                 await user.flavour.sleep(0.3)
 
     async def _outstay(self, user, held, duration: float) -> None:
-        """Lose the network and ignore the loss. The next holder sends the write that was left."""
+        """Cut the holder off until its hold has expired, and ignore the cancellation.
+
+        The next holder sends a write under this hold's guard, which must be refused.
+        """
         self._late.append(held)
         user.line.silence(duration + 1.2)
         try:
@@ -225,7 +231,11 @@ class Leasing(Locking):
 
 
 class Electing(Locking):
-    """A leader often hands over to the last contender, which deletes the znodes in between."""
+    """Clients take turns to lead.
+
+    A leader often resigns in favour of the last contender. That deletes the znodes of the
+    contenders in between.
+    """
 
     @asynccontextmanager
     async def take(self, zk: client.Client):
@@ -233,19 +243,22 @@ class Electing(Locking):
             yield term
             waiting = (await zk.describe_lock("/election")).waiting
             if len(waiting) > 1 and not self.is_over:
-                with suppress(LookupError):  # it has left meanwhile
+                with suppress(LookupError):  # that contender has left meanwhile
                     await term.resign_to(waiting[-1].data)
 
 
 class Fencing(Locking):
-    """Writes go through a fence, which knows tokens and nothing of the lock."""
+    """Like `Locking`, but `zk.fence` protects the writes by their tokens, instead of a guard."""
 
     async def protect(self, zk: client.Client, held, transaction) -> None:
         await zk.fence("/fence").admit(held.token, transaction)
 
 
 class Queueing(Program):
-    """Each client puts an entry, and finishes one together with a write that names it."""
+    """Each client puts an entry into a queue, then claims one and finishes it.
+
+    The finishing transaction creates a znode named after the entry, which reveals a second finish.
+    """
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
@@ -363,7 +376,7 @@ class Tailing(Program):
         self._streams: dict[object, client.ChangeStream] = {}
         self._since: dict[object, int] = {}
         self._read: list[tuple[int, client.ChangeSet]] = []
-        """Each write that a reader got, with the zxid after which it had to be the next."""
+        """Each write that a reader got, paired with the zxid after which it must be the next."""
 
     async def step(self, user, zk: client.Client) -> None:
         await zk.ensure_path("/tail")
@@ -402,7 +415,10 @@ class Tailing(Program):
 
 
 def _includes(newer: dict[str, bytes], older: dict[str, bytes]) -> bool:
-    """Flags are empty, so their coming and going does not count here."""
+    """Whether no number in `newer` is below that in `older`.
+
+    Flags are empty, so they may vanish.
+    """
     return all(newer.get(name, b"") >= number for name, number in older.items())
 
 
@@ -413,7 +429,10 @@ class Released:
 
 
 class Releasing(Program):
-    """The first client publishes releases of a subtree, some invalid. All take a lock inside it."""
+    """The first client publishes releases of a configuration subtree, some of them invalid.
+
+    All clients read it with `zk.config`, and the other clients take a lock inside the subtree.
+    """
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
@@ -465,7 +484,10 @@ class Releasing(Program):
             serial, files = await self._publish(zk, serial, files)
 
     async def _publish(self, zk: client.Client, serial: int | None, before: dict[str, int]):
-        """Only delete a file, or set, add and delete some. A negative serial is invalid."""
+        """Publish a release that deletes a file, or also sets and adds some, in one transaction.
+
+        A release with a negative serial is invalid.
+        """
         number = int(self.new_name())
         files = dict(before)
         async with zk.transaction() as release:

@@ -3,8 +3,8 @@
 The disk model of `disk.py` runs beside the real log and records every write that was reported
 durable. The invariants read that model, and each start compares the real log with it:
 
-40. A start finds every write that was reported durable. Of the writes under way it finds the first
-    few, each one whole. After rot it may show fewer entries, but never other ones.
+40. A start finds every write that was reported durable. Of the writes under way it finds a prefix,
+    each write whole. After bit rot it may find fewer entries, but never different ones.
 41. Storage reports damage only where a page has rotted: a power cut alone damages nothing.
 """
 
@@ -32,11 +32,14 @@ from tests.simulation.logs import SimulatedLog
 from tests.storage.samples import write_without_flush
 
 JOURNALED = CheckpointLimits(pages=2, records=4, piece_bytes=300, turn=2)
-"""So small that a flush of the tree writes a journal, and takes several transactions."""
+"""Checkpoint limits so small that a checkpoint writes a journal, and takes several transactions."""
 FIRST_STAMPED_SEED = 1000
 PINNED = (710070, 820003, 820229)
-"""Tests and the bank rely on rare events in these seeds, and in those below FIRST_STAMPED_SEED.
-Their logs skip the transaction with the stamp, whose pages would change what a power cut draws."""
+"""Tests and known bugs rely on rare events in these seeds, and in those below FIRST_STAMPED_SEED.
+
+In these runs the log skips the transaction that writes its stamp, because the additional pages
+would change the random draws of a power cut.
+"""
 
 
 class FileDisk(HostDisk):
@@ -55,7 +58,7 @@ class FileDisk(HostDisk):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return self._world.chance(self._world.faults.cut_in_flush)
 
-    # ------------------------------------------------------------------- one life of a process
+    # --------------------------------------------------------------------- from start to crash
 
     def open(self) -> str:
         world = self._world
@@ -101,7 +104,7 @@ class FileDisk(HostDisk):
         return end in (known if self.is_damaged else known[-1:])
 
     def commit(self, number: int) -> None:
-        """The log flushes its oldest unflushed write, whichever one's time has come."""
+        """Flush the oldest unflushed write, whatever `number` is: the real log flushes in order."""
         oldest = next((each for each in self._writes if each not in self._durable), None)
         if oldest is not None:
             self.storage.log.commit()
@@ -116,9 +119,10 @@ class FileDisk(HostDisk):
         return super().finish()
 
     def crash(self, rng: random.Random) -> str:
-        """The process is killed, or the power fails; the next start finds out what has survived.
+        """Kill the process or cut the power. The next start finds out what has survived.
 
-        Rot comes after an orderly stop. Together with a power cut it can look like a torn write.
+        Bit rot is applied only after an orderly stop, because together with a power cut it can look
+        like a torn write.
         """
         storage = self.storage
         self.storage = None
@@ -171,7 +175,10 @@ class SimulatedWriter:
 
 
 class FileLog(SimulatedLog):
-    """The real log decides, and the disk model records what it does."""
+    """The real log.
+
+    Each write that it accepts is also recorded in the disk model, for the checks.
+    """
 
     def __init__(self, life) -> None:
         super().__init__(life)
@@ -201,7 +208,7 @@ class FileLog(SimulatedLog):
 
 
 class FileCheckpoints(Checkpoints):
-    """The real log and `Checkpointer` of one life, with limits that a short run reaches."""
+    """The real log and `Checkpointer` of a process, with limits that a short run reaches."""
 
     def __init__(self, life) -> None:
         self._life = life

@@ -32,7 +32,7 @@ def _told(machine: StateMachine, caller: Caller) -> list[tuple]:
 
 
 def _deleted(model) -> dict[str, list[tuple]]:
-    """Path -> zxid of the create, zxid of the delete, and last ACL of each znode that is gone."""
+    """Map each path to (zxid of create, zxid of delete, last ACL) of each deleted znode there."""
     created = {}
     gone = defaultdict(list)
     for path, each in model.changes:
@@ -44,7 +44,10 @@ def _deleted(model) -> dict[str, list[tuple]]:
 
 
 def check_changes(world, machine: StateMachine) -> None:
-    """Read as the super user, and as nobody. The replica has applied all that the model has."""
+    """Check a replica's recent changes, as the super user and as an anonymous client read them.
+
+    The replica must have applied everything that the model has.
+    """
     model = world.history.model
     nobody = frozenset()
     every = []

@@ -1,4 +1,4 @@
-"""A replica's process until it ends: the real replica and `Rounds`, wired as in the server."""
+"""A replica's process from start to end: the real replica and `Rounds`, wired as in the server."""
 
 from coord import jute
 from coord.consensus.effects import Persist
@@ -20,7 +20,7 @@ from tests.simulation.network import QueuedEnd
 from tests.simulation.real_storage import FileCheckpoints
 
 GATHER_US = 1000
-"""While writes are gathered, the loop comes again after this time."""
+"""The delay until the next round, while the replica gathers writes or has work left."""
 HAND_OVERS = {
     "is preferred": "hand-over for a site",
     "links are slow": "hand-over for links",
@@ -40,7 +40,7 @@ class ReplicaProcess(VirtualProcess):
         clock = host.clock
         plan = world.plan
         self.dirty: list[QueuedEnd] = []
-        """Ends of links with something to send or to close, in that order."""
+        """The link ends that have frames to send or must be closed, in the order of their use."""
         self._checked_persist = self._checked_operation = 0
         """The number of the last Persist, and of the next operation, at the last output."""
         self._last_round_ms = self._back_ms = clock.now_ms()
@@ -104,7 +104,7 @@ class ReplicaProcess(VirtualProcess):
             quorums=quorums,
             heartbeat_ms=plan.heartbeat_ms,
             election_ms=plan.election_ms,
-            pause_ms=2 * plan.heartbeat_ms,  # else there is one window a run
+            pause_ms=2 * plan.heartbeat_ms,  # with the default, a run has only one window
             genesis=world.genesis,
             limits=plan.limits,
         )
@@ -156,7 +156,7 @@ class ReplicaProcess(VirtualProcess):
     # --------------------------------------------------------------------------- the loop
 
     def boundary(self) -> None:
-        """Two effects meet here; the process may end between them."""
+        """Mark a point between two effects, at which the process may randomly crash."""
         if self._crash_share and self.host.world.chance(self._crash_share):
             raise Crash
 
@@ -179,7 +179,7 @@ class ReplicaProcess(VirtualProcess):
             host.wake_after(GATHER_US)
 
     def flush_all(self) -> None:
-        """Check what the replica has asked for since its last output, then send."""
+        """Check the log writes and expiries issued since the replica's last output, then send."""
         unwritten = self.rounds.unwritten
         self._check_persists([each for each in unwritten if each.number > self._checked_persist])
         self._check_expiries(self.clients.origin.next_number - self._checked_operation)
@@ -198,7 +198,7 @@ class ReplicaProcess(VirtualProcess):
         self.boundary()
 
     def _check_expiries(self, count: int) -> None:
-        """This round proposed so many operations: see whose sessions they are to end (rule 33)."""
+        """Check each session expiry among the last `count` proposed operations (invariant 33)."""
         machine = self.clients.machine
         now_ms = self.host.clock.now_ms()
         for operation, _slot in list(self.clients.origin.pending)[-count:] if count else ():

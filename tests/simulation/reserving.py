@@ -1,13 +1,14 @@
-"""Reservations and `zk.lock` on one path, while the replicas' clocks jump and the replicas pause.
+"""A run that mixes reservations and `zk.lock` on one path, while clocks jump and replicas pause.
 
 The invariants in programs.py apply: a lock has one holder (50), and fencing tokens rise (51). Two
 `with` blocks that resume one ticket count as two holders, but share their token. In addition:
 
 80. A reservation is granted only at the head of the queue, and no other body begins while it holds.
-81. Unless it is released, it lasts for every TTL that it was granted, whatever the clocks say.
-82. It expires at most `LATE` after its TTL, plus the time in which no leader could work.
-83. No renewal succeeds after its end.
-84. One write creates all its znodes, and one deletes them all.
+81. Unless it is released, a reservation lasts for every TTL that it was granted, even if clocks
+    jump.
+82. A reservation expires at most `LATE` after its TTL, plus the time in which no leader could work.
+83. No renewal succeeds after a reservation's end.
+84. One write creates all znodes of a reservation, and one deletes them all.
 85. A client never assumes that its reservation is valid for longer than the servers granted.
 86. Withdrawing an abandoned request removes neither a holder nor a waiter that has since retried.
 """
@@ -181,7 +182,10 @@ class Witness(Audience):
         world.timeline.after(CHECK_INTERVAL, self._check_deadlines)
 
     def _trouble(self) -> str:
-        """Say why no expiry may commit now. An expiry is a write, so it needs a leader's quorum."""
+        """Return why no expiry can commit now, or "".
+
+        An expiry is a write: it needs a leader's quorum.
+        """
         world = self._world
         network = world.network
         now = world.timeline.now

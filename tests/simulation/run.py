@@ -1,4 +1,4 @@
-"""One seed, one run: a bad world for a while, then a good one, and everything must work again."""
+"""One run of the protocol: a phase with faults, then one without, in which all must recover."""
 
 from hashlib import sha256
 
@@ -12,7 +12,7 @@ from tests.simulation.recent_changes import check_changes
 from tests.simulation.world import World
 
 RECOVERY_MS = 30_000
-"""In a good world, everything works again within this time."""
+"""After the faults, each step of the recovery must succeed within this time."""
 
 
 class Run:
@@ -28,7 +28,7 @@ class Run:
         return cls(cls.draw_plan(seed), is_traced=is_traced)
 
     def to_the_end(self) -> None:
-        """Run; raises Violation, or whatever the code under test raised."""
+        """Execute the whole run. Raises Violation, or whatever the code under test has raised."""
         plan = self.plan
         world = self.world
         nemesis = Nemesis(world)
@@ -38,14 +38,14 @@ class Run:
         self._recover()
 
     def _recover(self) -> None:
-        """The liveness phase (rule 32 at its end)."""
+        """End the faults, require that the ensemble works again, and check invariant 32."""
         world = self.world
         world.trace("calm")
         world.calm()
         for each in filter(None, (world.administrator, world.warden)):
             each.die()
         for client in world.clients:
-            client.pace = 1  # whether all is answered is not to hang on how long they think
+            client.pace = 1  # slow clients must not delay the checks of progress
         self._demand("start every replica", self.world.start_all)
         self._demand("answer clients", lambda: world.answered >= self.plan.operations)
         for client in world.clients:
@@ -61,7 +61,7 @@ class Run:
             client.come_back_late()
         self._demand("take back clients at the last moment", self._all_idle)
         dozing = min(living, key=lambda client: client.timeout_ms)
-        dozing.probe()  # its session may be new, and known to one replica alone: nobody ends that
+        dozing.probe()  # a write makes a local session global, so that the leader expires it
         self._demand("take a write of a client that is back", self._all_idle)
         world.dozing = dozing
         dozing.doze()
@@ -88,7 +88,10 @@ class Run:
             raise Violation(f"no progress: the ensemble cannot {what}")
 
     def _all_applied(self) -> bool:
-        """That includes what a deposed leader has yet to send again, such as a late expiry."""
+        """Whether all replicas run and have applied everything, and none has a write left to send.
+
+        A deposed leader may still have to send a write again, such as a late expiry.
+        """
         lives = (host.life for host in self.world.hosts.values())
         is_level = self.world.start_all() and self.world.is_level()
         return is_level and not any(life.clients.origin.pending for life in lives)
@@ -101,7 +104,7 @@ class Run:
         return set(self.world.history.sessions) <= living and not self.world.history.ending
 
     def _is_settled(self) -> bool:
-        """Every member counts with the disk that it has, and nobody else is there."""
+        """Whether only members run, each with its configured disk, and no change is in progress."""
         world = self.world
         configuration = self.world.history.configuration
         members = {member.id: member for member in configuration.members}
@@ -117,7 +120,7 @@ class Run:
         )
 
     def _check_tree(self, number: int) -> None:
-        """A replica's whole tree is the model's."""
+        """Check that the whole tree of the replica `number` equals the model's (invariant 32)."""
         store = self.world.hosts[number].life.clients.machine.store
         model = self.world.history.model
         paths = [b"/"]
@@ -135,7 +138,7 @@ class Run:
 
     @property
     def mark(self) -> str:
-        """A few letters that differ when anything went another way."""
+        """A short hash of the run's time, state and counters, to show whether a replay differs."""
         world = self.world
         digest = world.invariants.digests[-1] if world.invariants.digests else 0
         text = f"{world.timeline.now} {digest} {sorted(world.counts.items())} {world.network.sent}"

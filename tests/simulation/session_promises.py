@@ -1,7 +1,7 @@
 """Checks that the real client's sessions last as long as promised (invariant 29 of `history`).
 
-The check trusts neither side. It reads the promises from the bytes of each connection, and the ends
-of sessions from the state after each entry.
+The check trusts neither client nor server. It reads the successful renewals from the bytes of each
+connection, and the ends of sessions from the state after each entry.
 """
 
 from collections import defaultdict, deque
@@ -17,21 +17,24 @@ PROMISING = {*WRITES, OpCode.PING, OpCode.SYNC}
 
 
 class SessionEnds:
-    """Tells the history of each session that leaves the state."""
+    """Notifies the history of each session that an applied entry has ended."""
 
     def __init__(self, world) -> None:
         self._history = world.history
         self._living: set[int] = set()
 
     def observe(self, machine: StateMachine) -> None:
-        """Look at the first replica that has applied an entry."""
+        """Record the sessions that have ended.
+
+        `machine` is of the first replica to apply an entry.
+        """
         for session in sorted(self._living.difference(machine.expirable)):
             self._history.ended(session)
         self._living = {each for each in machine.expirable if not is_banned(each, machine)}
 
 
 class ConnectionTap:
-    """Tells the history what one connection's client is promised."""
+    """Reads a real client's connection, and reports each session renewal to the history."""
 
     def __init__(self, world) -> None:
         self._world = world

@@ -1,7 +1,7 @@
-"""Workers of `run_shards` that come and go, under the faults of the run of reservations.
+"""A run of `run_shards` workers that start and stop, under the faults of a `reservations` run.
 
-87. No shard has two holders: when its work begins, no other work of it runs that heeds its
-    cancellation, no other hold of it has time left, and the same worker has no earlier work of it.
+87. No shard has two holders: when work on a shard begins, no other work on it runs that obeys its
+    cancellation, no other hold of it has time left, and the same worker is not still working on it.
 88. Each holder of a shard has a greater token than every holder before.
 89. Once the faults have ended and a worker is healthy, every shard gets an owner. Only one healthy
     worker of each name owns shards, and the shares of those workers differ by at most one.
@@ -31,12 +31,12 @@ SETTLED_WITHIN_SECONDS = 20
 
 @attrs.define(eq=False)
 class Running:
-    """One call of the work."""
+    """One running call of the work function that was passed to `run_shards`."""
 
     worker: int
     shard: client.Shard
     heeds: bool = True
-    """False while it ignores its cancellation."""
+    """False while the call ignores its cancellation."""
 
 
 class Sharding(Program):
@@ -62,7 +62,7 @@ class Sharding(Program):
         self._is_settled = False
 
     def _check(self, condition: bool, rule: str) -> None:
-        """End the run directly, because `run_shards` retries work that raises."""
+        """Check an invariant, and end the run if it fails: `run_shards` would retry an error."""
         try:
             self.require(condition, rule)
         except Violation as violation:

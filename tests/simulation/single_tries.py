@@ -1,10 +1,10 @@
 """Two new workers that try a lock once, and skip the job if it is taken. They run after the faults.
 
-Their callers begin before the first session, during reconnects, and behind an unsent release.
+Their calls begin before the first session, during reconnects, and while a release is still unsent.
 Invariant 60 of taken_checker.py applies. In addition:
 
-61. Without faults, simultaneous single tries at a free lock or lease let one caller in. While it
-    holds, all others get `Taken`.
+61. Without faults, exactly one of several simultaneous single tries at a free lock or lease
+    succeeds. While that caller holds it, all others get `Taken`.
 """
 
 import random
@@ -69,7 +69,10 @@ class Skipping:
         self._group = GROUPS[world.plan.seed % len(GROUPS)]
         self._exclusive = [each for each in self._group if each not in ("read_lock", "upgrade")]
         self._callers = 1 if "member" in self._group else self._rng.choice((1, 2, 3))
-        """The tasks of each worker. A client can be the same member only once."""
+        """The number of tasks of each worker.
+
+        A client can join a group only once under one name.
+        """
         self._arrivals: Counter[str] = Counter()
 
     async def work(self, user) -> None:
@@ -105,7 +108,10 @@ class Skipping:
         await self._meet(user, f"released {when}")
 
     async def _follow_own_release(self, user, zk: client.Client, timeout: float) -> None:
-        """End a job without a connection, for longer than a block waits for its release."""
+        """Release a lock during a disconnect, then try it again while the release is still unsent.
+
+        The disconnect lasts longer than a block waits for its release.
+        """
         await self._call(zk, self._rng.choice(self._exclusive), 5, partial(self._disconnect, user))
         user.line.lag(self._rng.choice((0, 1)))
         with suppress(client.WouldBlock):

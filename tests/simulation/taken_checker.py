@@ -2,12 +2,12 @@
 
 60. `Taken` is true: during the call, the servers had a znode of another client, or one of this
     client that had not been released or withdrawn. After a lockout, the znodes of the client's
-    ended session count too: the servers keep them until its timeout, so that its lock has no
-    second holder. So does a znode whose delete the servers have refused: it blocks every client
-    until its own client repeats the delete.
+    ended session count too: the servers keep them until its timeout, so that its lock has no second
+    holder. A znode whose delete the servers have refused also counts: it blocks every client until
+    its own client repeats the delete.
 
-A caller passes its label as the recipe's data, so the check needs no record of the client's znodes.
-A znode without a label, as those of `reserving` are, may be anybody's, and counts as another's.
+A caller passes a unique label as the recipe's data, so the check needs no record of the client's
+znodes. A znode without a label, such as those of `reserving`, counts as another client's.
 """
 
 import math
@@ -30,10 +30,10 @@ from tests.simulation.invariant_table import exercised
 from tests.simulation.invariants import require
 
 NAME_LETTERS = 32
-"""The names of waiters and holders are at least this long, and no others below a recipe's path."""
+"""Below a recipe's path, only the znodes of waiters and holders have names this long or longer."""
 
 NESTED = ("lock_all", "upgrade")
-"""These hold two locks. The outer one is still held while the inner one is being released."""
+"""The recipes that hold two locks. The outer one is still held while the inner one is released."""
 
 
 @attrs.define
@@ -41,7 +41,7 @@ class Call:
     zk: client.Client
     label: bytes
     released_at: float = math.inf
-    """When its release began, or when it gave up."""
+    """The moment at which the call began to release its hold, or gave up waiting."""
     session: Session | None = None
     """In a run with lockouts, the client's session when the call's znode was created."""
 
@@ -56,7 +56,7 @@ class Contender:
 
     path: str
     call: Call | None = None
-    """None without a label."""
+    """The call that created this znode; None if the znode's data has no label."""
     deleted_at: float = math.inf
     is_delete_refused: bool = False
 
@@ -84,7 +84,10 @@ class TakenChecker(Audience):
         self._counts = counts
         self._excuses = excuses
         self._moments = count()
-        """Orders the events. The clock cannot: a release and the next call may share its time."""
+        """A counter that orders events.
+
+        The clock cannot: a release and the next call may coincide.
+        """
         self.machine = StateMachine(DictStore())
         self._calls: dict[bytes, Call] = {}
         self._contenders: list[Contender] = []

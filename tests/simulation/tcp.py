@@ -34,7 +34,7 @@ from tests.simulation.flavours import SECOND, TimelineClock
 SEGMENT_BYTES = 1448
 BURST_SEGMENTS = 16
 INITIAL_WINDOW = 10
-"""In segments, as are all windows."""
+"""The initial congestion window. All windows are counted in segments."""
 RETRANSMIT_US = 200 * MS
 """Linux's retransmission timeout is the round trip plus this time."""
 QUEUE_US = 50 * MS
@@ -52,14 +52,14 @@ _TCP_INFO = struct.Struct("=16xI4xI40xI8xI16xI32xI4xII4xI40xQQ8x")
 
 @attrs.define(eq=False)
 class Line:
-    """One direction between two sites, or within one."""
+    """One direction of the network path between two sites, or within one site."""
 
     delay_us: int
     mbit: float
     loss: float = 0.0
     """The share of its packets that are lost."""
     free_at: int = 0
-    """When it has sent all that waits in its queue."""
+    """The time at which the line will have sent everything in its queue."""
 
 
 @attrs.define(eq=False)
@@ -67,9 +67,9 @@ class Machine:
     name: str
     site: str
     extra_us: int = 0
-    """A further delay of every packet that it sends or receives."""
+    """An extra delay of every packet that this machine sends or receives."""
     ports: dict[int, Callable[["Socket"], None]] = attrs.field(factory=dict)
-    """The functions that accept its connections."""
+    """Maps each listening port to the function that accepts its connections."""
     on_arrival: Callable[["Machine"], None] = lambda _sender: None
     offline_until: int = 0
 
@@ -90,9 +90,9 @@ class TcpNetwork:
         self.counts = counts
         self.cuts: set[tuple[Machine, Machine]] = set()
         self.small_mtus: set[tuple[Machine, Machine]] = set()
-        """The ways on which long packets vanish."""
+        """The (sender, receiver) pairs between which long packets vanish (rule 6)."""
         self.losses: dict[tuple[Machine, Machine], float] = {}
-        """The ways that lose another share of their packets than their line does."""
+        """Overrides the line's share of lost packets for some (sender, receiver) pairs."""
         self.sockets: dict[int, Socket] = {}
         """The open sockets, by descriptor."""
         self.descriptors = count(1)
@@ -111,7 +111,7 @@ class TcpNetwork:
         return (one, other) not in self.cuts and (other, one) not in self.cuts
 
     def cut(self, senders: Iterable[Machine], receivers: Iterable[Machine]) -> None:
-        """Drop every packet from these machines to those (rule 4)."""
+        """Drop every packet from `senders` to `receivers`, for the rest of the run (rule 4)."""
         self.cuts.update(product(senders, receivers))
         for each in self.sockets.values():
             limit_ms = each.options.get(TCP_USER_TIMEOUT)
@@ -126,7 +126,7 @@ class TcpNetwork:
                 each.other.end()
 
     def drop_long_packets(self, machine: Machine, others: Iterable[Machine]) -> None:
-        """Apply rule 6 between one machine and some others, in both directions."""
+        """Drop full-size packets between `machine` and `others`, in both directions (rule 6)."""
         for other in others:
             self.small_mtus |= {(machine, other), (other, machine)}
 
@@ -187,12 +187,12 @@ class TcpNetwork:
 
 
 class Cubic:
-    """A congestion window."""
+    """A TCP congestion window that grows and shrinks by CUBIC (RFC 9438)."""
 
     def __init__(self) -> None:
         self.window = float(INITIAL_WINDOW)
         self._before_loss = 0.0
-        """The window at the last loss; 0: there was none, and slow start goes on."""
+        """The window at the last loss; 0 if there was none, so that slow start continues."""
         self._threshold = float("inf")
         self._growing_s = 0.0
         """For how long since the last loss the window has limited the sender."""
@@ -229,16 +229,16 @@ class Sender:
         self.unsent = bytearray()
         self._cubic = Cubic()
         self._flight: deque[tuple[int, int, int, bool]] = deque()
-        """For each burst: the times of its acknowledgement and departure, its segments, a loss."""
+        """For each burst in flight: (time of acknowledgement, time sent, segments, has a loss)."""
         self._flying = 0
         self._limited_at = self._shrunk_at = self._last_arrival = 0
         self._stops_at: int | None = None
-        """When it stops for lack of acknowledgements (rule 4)."""
+        """The time at which this sender stops for lack of acknowledgements (rule 4)."""
         self._awaits_ack = self._is_finishing = False
         self._segments = self._bytes = self._lost = 0
 
     def finish(self) -> None:
-        """Send FIN behind the unsent bytes."""
+        """Send FIN after the bytes that are still unsent."""
         self._is_finishing = True
         self.go_on()
 

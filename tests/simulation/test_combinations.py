@@ -1,4 +1,4 @@
-"""Each combination that a seed draws for the real client and real files happens in its run."""
+"""Runs with the real client and real files draw each feature of `combinations`, and exercise it."""
 
 import pytest
 

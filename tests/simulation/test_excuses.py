@@ -1,7 +1,7 @@
-"""Each exception that a check makes has a seed that needs it.
+"""Each exception that an invariant's check allows (an *excuse*) is needed by at least one seed.
 
-If a seed no longer does, look for another: the table of `python -m tests.simulation` counts each
-excuse. If no seed needs an excuse, remove it from its check.
+If a seed no longer needs its excuse, look for another seed: the table of `python -m
+tests.simulation` counts each excuse. If no seed needs an excuse, remove it from its check.
 """
 
 import attrs

@@ -1,4 +1,7 @@
-"""A fixed number of seeds; `python -m tests.simulation --seeds A:B` runs more."""
+"""Runs each kind of simulation on fixed seeds.
+
+`python -m tests.simulation --seeds A:B` runs more.
+"""
 
 import attrs
 import pytest
@@ -71,7 +74,10 @@ def test_an_evicted_holder_gets_lock_lost_before_another_client_acquires_the_loc
 
 
 def test_a_seeds_trace_is_independent_of_the_hash_seed_and_of_compilation():
-    """This process runs the sources. The subprocess runs compiled modules if they are built."""
+    """This process runs the sources.
+
+    It is compared with one that runs compiled modules, if built.
+    """
     run = Run.of(55, is_traced=True)
     run.to_the_end()
     command = ("-m", "tests.simulation", "--only", "protocol", "--seeds", "55:56", "--trace")
@@ -225,7 +231,10 @@ def test_a_lossy_leader_hands_over_while_clients_work(kind, seed):
 
 
 def test_holders_in_the_farthest_site_outlast_large_writes_on_lossy_lines_with_pings():
-    """The manual names this limit and its remedy. About one such seed in 15 meets the limit."""
+    """The manual names the limit `Limit.FAR_HOLDER`, and `prove="ping"` as its remedy.
+
+    Without the remedy, about one such seed in 15 hits the limit.
+    """
     plan = draw_liveness_plan(327, Limit.FAR_HOLDER)
     assert plan.fault is Fault.LARGE_WRITES
     run = LivenessRun(attrs.evolve(plan, prove="ping"))

@@ -1,12 +1,13 @@
-"""The run `timeouts`: callers of every recipe that queues time out, or are cancelled at any step.
+"""The `timeouts` run: callers of every recipe that queues time out, or are cancelled at any step.
 
 Each client has several callers at once. The invariants 50, 51, 55 and 59 of programs.py apply,
 and so does 60 of taken_checker.py. In addition:
 
-75. A call enters its block or raises at most 1 s after its timeout, or a single try's 10 s.
-76. Once the faults have ended, no znode of a caller stays, although its session lives.
+75. A call enters its block or raises at most 1 s after its timeout. A single try has 10 s.
+76. Once the faults have ended, no caller has left a znode behind, although its session lives.
 77. Without faults and cancellations, no entry of a queue dies, even with a single attempt.
-78. No caller enters a lock while an exclusive block of its own client runs on, even after a loss.
+78. No caller enters a lock while an exclusive block of its own client is still running, even if
+    that block has lost its hold.
 """
 
 import random
@@ -44,13 +45,16 @@ GROUPS = (
 FOLDERS = ("/a", "/b", "/permit/door", "/permit/permits", "/lease", "/queue/taken")
 CALLS_A_STEP = 6
 PATIENT_SECONDS = 6
-"""The timeout of some callers, who so outlast a fault or their session."""
+"""The long timeout of some callers, which lets them outlast a fault or their session."""
 CALLERS = 3
 """The tasks among which a client divides the calls of a step."""
 
 
 class Impatient(Queueing):
-    """Most timeouts and cancellations come after 0.1 ms to 0.3 s, and hit each step of a call."""
+    """The workload of the `timeouts` run: several tasks of each client contend, and often give up.
+
+    Most timeouts and cancellations come after 0.1 ms to 0.3 s, so they hit every step of a call.
+    """
 
     attempts = 1000
     cancels = True
@@ -168,7 +172,10 @@ class Impatient(Queueing):
                 world.refusals.note_release(call)
 
     async def _release_ticket(self, zk: client.Client, caller: object) -> None:
-        """A block that is lost, or cancelled before it begins, leaves the release to its caller."""
+        """Release the caller's reservation, if it has one.
+
+        A block that is lost, or cancelled before it begins, does not release it.
+        """
         while caller in self._tickets:
             try:
                 async with zk.reservation("/a", self._tickets[caller], timeout=None, takeover=1):
@@ -202,7 +209,10 @@ class Impatient(Queueing):
             self._tokens["exclusive"] = token
 
     async def _outstay(self, user, session_seconds: float) -> None:
-        """Lose the session, and run on like a thread while the client's other callers rejoin."""
+        """Lose the session but keep the body running, as a thread would.
+
+        Meanwhile the client's other callers queue for the lock again.
+        """
         self._counts["a block runs on after its loss"] += 1
         user.line.silence(2 * session_seconds)
         self._outstaying[user] += 1
@@ -216,7 +226,11 @@ class Impatient(Queueing):
 
 
 class ImpatientRun(LibraryRun):
-    """Every tenth seed has claims with one attempt, and neither faults nor cancellations."""
+    """The `timeouts` run.
+
+    Every tenth seed only claims queue entries, with one attempt each, and has no faults or
+    cancellations.
+    """
 
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
         super().__init__(plan, is_traced=is_traced)
@@ -228,7 +242,10 @@ class ImpatientRun(LibraryRun):
 
     @staticmethod
     def draw_plan(seed: int) -> Plan:
-        """Take the faults of a library plan that the group does not decide."""
+        """Return the seed's library plan with four clients, and without changes of access.
+
+        Every tenth seed gets no faults.
+        """
         plan = combined(draw_library_plan(seed))
         faults = Faults() if _is_calm(seed) else attrs.evolve(plan.faults, access=Faults().access)
         return attrs.evolve(plan, clients=4, faults=faults)

@@ -22,12 +22,12 @@ _POINT = Struct(">qqQ")
 
 @attrs.define
 class TreeImage:
-    """A flushed tree; records and rows bear checksums of their own."""
+    """A checkpoint of the tree on the disk model. Each record and row has its own checksum."""
 
     point: LogPosition = ORIGIN
     configuration: bytes = b""
     nodes: dict[bytes, bytes] = attrs.field(factory=dict)
-    """Parents stand before their children."""
+    """Maps each path to its record. Parents come before their children."""
     rows: dict[tuple[int, bytes], bytes] = attrs.field(factory=dict)
 
     @classmethod
@@ -53,7 +53,7 @@ class TreeImage:
                 raise DamagedTree(f"a row of table {table} is damaged")
 
     def store(self) -> DictStore:
-        """A store that holds this; raises DamagedTree."""
+        """Return a new in-memory store with this image's content. Raises DamagedTree."""
         self.check()
         store = DictStore()
         for (table, key), value in self.rows.items():
@@ -63,7 +63,7 @@ class TreeImage:
         return store
 
     def rot(self, rng: random.Random) -> None:
-        """A bit flips in some record; in a copy of this image's dictionary."""
+        """Flip a random bit of one record. `nodes` is replaced by a copy, not changed in place."""
         path = rng.choice(list(self.nodes))
         record = bytearray(self.nodes[path])
         record[rng.randrange(len(record))] ^= 1 << rng.randrange(8)
@@ -78,7 +78,7 @@ class TreeImage:
         return [_chunk(number, piece) for number, piece in enumerate(pieces)]
 
     def take(self, chunk: bytes, number: int) -> bool:
-        """Add a chunk that came; tell whether it was the one that was due, and whole."""
+        """Add a received chunk. Return False if it is damaged, or is not the chunk `number`."""
         if len(chunk) < _HEAD.size:
             return False
         checksum, its_number = _HEAD.unpack_from(chunk)

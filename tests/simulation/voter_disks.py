@@ -9,25 +9,25 @@ from coord.quorums import QuorumSystem, parse
 from coord.quorums.expression import mask_of
 
 MemberDisk = tuple[int, int]
-"""A replica's id, and the number that its disk was born with."""
+"""A replica's id, and the id that its disk got when it was created."""
 
 
 @attrs.frozen
 class VoterDisks:
-    """It knows nothing of how the code under test counts."""
+    """Decides whether a set of disks is a quorum, independently of consensus's own counting."""
 
     system: QuorumSystem
     disks: frozenset[MemberDisk]
 
     @classmethod
     def of(cls, configuration: Configuration) -> "VoterDisks":
-        """That of a configuration; raises QuorumError."""
+        """Return the voters' disks and the quorum system of a configuration. Raises QuorumError."""
         voters = [m for m in configuration.members if m.role == MemberRole.VOTER]
         system = parse(configuration.quorums, [m.id for m in voters])
         return cls(system, frozenset((m.id, m.disk_id) for m in voters))
 
     def commits(self, disks: Set[MemberDisk]) -> bool:
-        """Whether a replication quorum is among these, or a fast one."""
+        """Whether `disks` contain a replication quorum or a fast quorum."""
         voters, fast = {number for number, _ in self.disks & disks}, self.system.replicates_fast
         return self.replicates(disks) or (fast is not None and fast.holds(mask_of(voters)))
 

@@ -1,4 +1,4 @@
-"""The one-shot watches of one client, and what it is told of them (rules 25 to 28 of `history`)."""
+"""Checks the events of one client's one-shot watches (invariants 25 to 28 of `history`)."""
 
 from collections import Counter
 
@@ -18,28 +18,31 @@ HEARD = {
     "exist": frozenset({CREATED, DELETED, CHANGED}),
     "child": frozenset({DELETED, CHILDREN}),
 }
-"""Which events a watch hears; "exist" is a data watch on what did not exist."""
+"""The events that fire each kind of watch. "exist" is a data watch on a znode that was missing."""
 CAUGHT_UP = -1
 
 
 class ClientWatches:
-    """What one client waits to be told."""
+    """Tracks the watches that one client has set, and checks its events against the model."""
 
     def __init__(self, model: Model, who: frozenset[Id], counts: Counter[str]) -> None:
         self._model = model
         self._who = who
         self._counts = counts
         self.set: dict[tuple[str, str], int] = {}
-        """By kind and path: the state from which on a change is due to be told."""
+        """Maps each watch, as (kind, path), to the zxid after which a change must fire it."""
         self._caught_up: list[tuple[str, int]] = []
         self._is_restoring = False
         self._used_up: set[tuple[str, str]] = set()
-        """The watches that hidden events have used up on this connection. Each may fire late."""
+        """The watches whose events an ACL has hidden on this connection.
+
+        Each may still fire late.
+        """
         self.may_be_silent = False
         """True while the session closes: a watch that has lost its grant may then drop events."""
 
     def add(self, kind: str, path: str, zxid: int) -> None:
-        """A read with a watch was answered: it holds from that state on."""
+        """Record a watch that a read has set. It must fire for the first change after `zxid`."""
         if kind == "exist" and ("data", path) in self.set:
             kind = "data"  # one table entry at the replica: both are data watches
         if kind == "data":
@@ -72,13 +75,16 @@ class ClientWatches:
             self._counts[exercised(27)] += 1
 
     def _told_late(self, path: str, event: int, seen_zxid: int) -> None:
-        """The replica has sent this in some state from `seen_zxid` on."""
+        """Check the late event of a watch whose original event an ACL hid (invariant 27).
+
+        The replica sent it in some state from `seen_zxid` on.
+        """
         zxids = range(seen_zxid, self._model.zxid + 1)
         states = [self._model.at(path, zxid) for zxid in zxids if self._may_look(path, zxid)]
         kinds = [kind for kind in HEARD if any(_missed(kind, each, -1) == event for each in states)]
         require(bool(kinds), f"27: {path} was told late ({event}), but is unreadable or otherwise")
         if not any((kind, path) in self._used_up for kind in kinds):
-            # No reply may have come since the hidden event.
+            # The hidden event is not in `_used_up` yet if no reply has come since.
             hidden = [kind for kind in kinds if self._is_hidden(kind, path)]
             require(bool(hidden), f"27: {path} was told late ({event}), but no watch was used up")
             del self.set[hidden[0], path]
@@ -86,7 +92,7 @@ class ClientWatches:
         self._counts["watch fired late"] += 1
 
     def _may_look(self, path: str, zxid: int) -> bool:
-        """Whether the client may read a znode, or else its nearest ancestor."""
+        """Whether the client may read `path` at `zxid`, or, if missing, its nearest ancestor."""
         while not self._model.at(path, zxid).exists and path != "/":
             path = parent_of(path)
         return self._may_know(self._model.at(path, zxid).acl)
@@ -100,7 +106,10 @@ class ClientWatches:
         self._used_up -= {(kind, path) for kind in HEARD if event in HEARD[kind]}
 
     def check_told(self, zxid: int) -> None:
-        """What happened up to `zxid` was told to whoever may read it; else the watch is gone."""
+        """Check that the client got the event of each watched change up to `zxid` (invariant 25).
+
+        If it may not read the znode, the watch ends without an event instead.
+        """
         for (kind, path), since in list(self.set.items()):
             due = self._model.first_trigger(path, since, HEARD[kind])
             if due is None:
@@ -117,7 +126,7 @@ class ClientWatches:
     def _may_know(self, acl: tuple[Acl, ...]) -> bool:
         return permits(acl, self._who, Permission.READ)
 
-    # ------------------------------------------------------------------- another connection
+    # --------------------------------------------------------------------------- reconnects
 
     def to_set_again(self) -> dict[str, tuple[str, ...]]:
         """The paths of each kind, for setWatches on a new connection."""
@@ -125,13 +134,13 @@ class ClientWatches:
         return {kind: tuple(path for each, path in self.set if each == kind) for kind in HEARD}
 
     def lost(self) -> None:
-        """The connection is gone: what was caught up on it is over."""
+        """Forget the setWatches events and the hidden events of a connection that has ended."""
         self._caught_up.clear()
         self._used_up.clear()
         self.may_be_silent = False
 
     def set_again(self, since: int, zxid: int) -> None:
-        """setWatches, which named `since`, was answered in the state `zxid`."""
+        """Check the events of a setWatches that named `since` and was answered at `zxid`."""
         told = self._caught_up
         self._caught_up = []
         self._is_restoring = False
@@ -151,12 +160,12 @@ class ClientWatches:
         require(sorted(told) == sorted(due), f"28: setWatches told {told}, not {due}")
 
     def check_nothing_caught_up(self) -> None:
-        """No other reply comes between the events of a setWatches and its own."""
+        """Check that no other reply comes between the events of a setWatches and its own reply."""
         require(not self._caught_up, f"27: nobody asked for {self._caught_up}")
 
 
 def _missed(kind: str, state: ZnodeState, since: int) -> int:
-    """What setWatches tells of a watch, by ZooKeeper's rules; 0 for nothing."""
+    """Return the event that setWatches must send for a watch, by ZooKeeper's rules; 0 for none."""
     if kind == "exist":
         return CREATED if state.exists else 0
     if not state.exists:

@@ -1,4 +1,4 @@
-"""What clients ask for: small trees, many collisions."""
+"""The random requests of simulated clients. They use few paths, so that they often collide."""
 
 import random
 from typing import Any
@@ -11,10 +11,10 @@ from coord.wire.records import Acl, Id
 from tests.simulation.model import ANYONE, OPEN
 
 USERS = (b"ann:1", b"bob:2")
-"""Credentials; a client shows none, one or all of them."""
+"""Digest credentials. A client authenticates with none, one or both of them."""
 ANN, BOB = (Id("digest", digest_id(user)) for user in USERS)
 FAMILY = Permission.CREATE | Permission.DELETE
-"""Everybody may have children everywhere, so that writes go on to collide."""
+"""Every ACL lets anyone create and delete children, so that writes keep colliding."""
 ACLS = (
     OPEN,
     OPEN,
@@ -41,7 +41,7 @@ Draw = tuple[OpCode, Any]
 
 class Workload:
     def __init__(self, rng: random.Random, *, syncs: int, lock: str = LOCK) -> None:
-        """`syncs`: how many there are among a hundred requests; each ends a window."""
+        """`syncs` is the number of syncs for 100 other requests. Each closes a fast-path window."""
         self._random = rng
         self._lock = lock
         self._written = 0

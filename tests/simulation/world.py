@@ -1,4 +1,4 @@
-"""The whole simulated world of one seed: replicas, network, clients, and what is known of them."""
+"""The simulated world of one run: replicas, network, clients, and the checkers of invariants."""
 
 import random
 from collections import Counter
@@ -30,20 +30,20 @@ from tests.simulation.session_promises import SessionEnds
 from tests.simulation.workload import LOCK, USERS, Workload
 
 SYNCS_MAX = 40
-"""So often at the most a leader that may be deposed is looked at, every 10 ms."""
+"""How often `ask_when_deposed` checks, at intervals of 10 ms, whether a leader has been deposed."""
 
 
 def newcomer(number: int, role: MemberRole = MemberRole.VOTER) -> EnsembleMember:
-    """A member whose disk nobody knows yet."""
+    """Return the configuration's entry for a new member, whose disk id is not known yet."""
     return EnsembleMember(number, 0, role, f"p{number}:1", f"c{number}:1")
 
 
 class World:
     settings = Settings(FORMAT_LEVEL, bytes(32), bytes(16), digest_id(CREDENTIAL), False)
-    """What the ensemble is founded with."""
+    """The settings with which the ensemble is founded."""
     devices: Devices
     session_ends: SessionEnds | None = None
-    """Set where clients are real, so that `history` does not follow the log."""
+    """Reports ended sessions in runs with real clients, where `history` applies no writes."""
     life_class = ReplicaProcess
     network_class = SimulatedNetwork
 
@@ -75,7 +75,7 @@ class World:
         self.pipes_made = 0
         self.hosts = {number: Host(self, number) for number in plan.replicas}
         self._ids_used = len(self.hosts)
-        if not plan.has_files:  # else they start when `devices` are there
+        if not plan.has_files:  # replicas with real files start once `devices` is set
             self.start_all()
         self.clients: list[SimulatedClient] = []
         self.dozing: SimulatedClient | None = None
@@ -106,13 +106,13 @@ class World:
         return all(host.life is not None for host in self.hosts.values())
 
     def is_level(self, *numbers: int) -> bool:
-        """Whether replicas, by default all that run, have applied all there is."""
+        """Whether the given replicas, by default all running ones, have applied every entry."""
         lives = [self.hosts[number].life for number in numbers or self.living]
         count = len(self.invariants.sequence)
         return all(life is not None and life.replica.applied.index == count for life in lives)
 
     def file(self, number: int) -> tuple[tuple[EnsembleMember, ...], str]:
-        """What the file of a replica says that starts for the first time: members and quorums."""
+        """Return the members and quorums in the configuration file of a replica that is new."""
         configuration = self.history.configuration
         if configuration is None or not self.plan.faults.change:
             return self.founders, self.plan.quorums
@@ -121,7 +121,7 @@ class World:
         return tuple(known[each] for each in sorted(known)), "majority"
 
     def add_process(self) -> Host:
-        """Start one more machine, under an id that nobody had."""
+        """Start one more replica on a new machine, under an id that was never used."""
         self._ids_used += 1
         host = self.hosts[self._ids_used] = Host(self, self._ids_used)
         host.start()
@@ -143,14 +143,14 @@ class World:
         return self.random.random() < share
 
     def draw(self, low: int, high: int) -> int:
-        """Chance as replicas know it: how patient they are."""
+        """Return a random integer. Replicas use this to randomize their timeouts."""
         return self.random.randint(low, high)
 
     def expiring(self, leader: int, session: int) -> None:
-        """A leader is about to end a session: for one that dozes, all goes wrong.
+        """Inject faults when a leader proposes to expire a session, above all the dozing client's.
 
-        The leader is cut off before anybody hears of it, its successor lets the client resume the
-        session, and what the first one had to say comes late.
+        The leader is cut off before its proposal reaches another replica. Its successor lets the
+        client resume the session, and the old leader's expiry arrives late.
         """
         if self.faults.late_expiry:
             self._depose_at_expiry(leader, session)
@@ -164,7 +164,7 @@ class World:
         self.dozing = None
 
     def _depose_at_expiry(self, leader: int, session: int) -> None:
-        """Cut off a leader that ends a patient client's session, and delay what it forwards."""
+        """Cut off a leader that expires a session during a blackout, and delay its writes."""
         is_patient = any(each.is_patient_in(session) for each in self.clients)
         if not is_patient or self.network.cut or not self.chance(self.faults.late_expiry):
             return
@@ -177,7 +177,7 @@ class World:
                 self.network.congest(leader, other, duration_us)
 
     def changing(self, leader: int) -> None:
-        """A leader writes a configuration: often it is cut off just then, alone or with some."""
+        """Often crash a leader that writes a configuration, or cut it off, alone or with others."""
         draw = self.random.random
         if not self.faults.change or draw() < 0.6:
             return
@@ -189,7 +189,7 @@ class World:
         self.ask_when_deposed(self.hosts[leader])
 
     def ask_when_deposed(self, old: Host, times: int = SYNCS_MAX) -> None:
-        """Let clients sync at a leader that does not know yet that another one leads."""
+        """Make clients sync at the leader `old` once it is deposed, while it does not know that."""
         is_over = self.faults is not self.plan.faults
         if not times or is_over or old.life is None or not old.life.node.established:
             return
@@ -200,7 +200,8 @@ class World:
         self.timeline.after(10 * MS, self.ask_when_deposed, old, times - 1)
 
     def _interrupt(self, leader: int) -> None:
-        if self.faults.change and leader in self.hosts:  # else it is over, or has left meanwhile
+        # Else the faults have ended, or it was removed.
+        if self.faults.change and leader in self.hosts:
             self.hosts[leader].stop()
 
     def client_delay_us(self) -> int:

@@ -1,1 +1,4 @@
-"""Known bugs, each put back in by a small patch, for the ordinary checkers to find."""
+"""The bank of known bugs. Each is a small patch of the real code, which the simulation must find.
+
+Each public function of a topic's module puts one bug in. `hunt` runs seeds until a check fails.
+"""

@@ -1,4 +1,4 @@
-"""Hunt every bug of the bank: `python -m tests.simulation.bank [--bugs NAME ...] [--write]`."""
+"""Find each known bug: `python -m tests.simulation.bank [--bugs NAME ...] [--write]`."""
 
 import argparse
 import sys

@@ -1,4 +1,4 @@
-"""Deliberate bugs in access control, which the simulation must detect."""
+"""Known bugs in access control, which the simulation must detect."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from tests.simulation.bank.sessions import a_late_handshake_silences_a_lagging_r
 from tests.simulation.replica_process import ReplicaProcess
 
 LAX = 2
-"""The id of the replica that the planted bugs make skip its permission checks."""
+"""The id of the replica that skips its permission checks under the first two bugs."""
 
 
 def one_replica_skips_the_check_of_writes(patch: pytest.MonkeyPatch) -> None:
@@ -36,7 +36,7 @@ def a_watch_outlives_its_grant(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
-    """Expire a removed user's session at once, instead of blocking it until its timeout."""
+    """Bug: a removed user's session expires at once, instead of being barred until its timeout."""
     kept = ReplicaProcess.__init__
 
     def initialise(life: ReplicaProcess, host: object) -> None:
@@ -55,10 +55,13 @@ def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_removal_passes_a_lock_on_at_once(patch: pytest.MonkeyPatch) -> None:
-    """Expire a removed user's session at once, in runs where the real client holds locks."""
+    """Bug: a removed user's session expires at once.
+
+    Tried in runs whose real clients hold locks.
+    """
     a_removal_ends_sessions_at_once(patch)
 
 
 def pings_at_a_lagging_replica_do_not_count(patch: pytest.MonkeyPatch) -> None:
-    """Make the leader ignore a session's pings at a replica that has not applied its eviction."""
+    """Bug: the leader ignores a session's pings at a replica that has not applied its eviction."""
     a_late_handshake_silences_a_lagging_replica(patch)

@@ -1,4 +1,4 @@
-"""Bugs of changing members, quorums and disks."""
+"""Known bugs in changes of members, quorums and disks, which the simulation must detect."""
 
 import pytest
 
@@ -8,12 +8,15 @@ from coord.consensus.membership import Electorate, Membership
 
 
 def no_joint_phase(patch: pytest.MonkeyPatch) -> None:
-    """The newest configuration is in force as soon as it is in the log."""
+    """Bug: the newest configuration alone is in force as soon as it is in the log."""
     patch.setattr(configuration_log, "in_force", lambda newest, is_committed: (newest,))
 
 
 def elections_by_the_new_quorums(patch: pytest.MonkeyPatch) -> None:
-    """Not hunted here: what it takes is staged in `tests.consensus.test_reconfiguration`."""
+    """Bug: during a change, an election needs a quorum of only the new configuration.
+
+    No seeds are searched for it: `tests.consensus.test_reconfiguration` scripts what it needs.
+    """
     _judge_by_the_newest(patch, "promise_suffices")
 
 
@@ -26,7 +29,10 @@ def reads_confirmed_by_the_new_quorums(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_candidate_judges_by_its_own_log(patch: pytest.MonkeyPatch) -> None:
-    """Not by the best history, which may name others."""
+    """Bug: a candidate counts promises by the configuration in its own log.
+
+    It must use that of the best history among the promises, which may name other voters.
+    """
     patch.setattr(ConfigurationLog, "in_force_after", lambda known, *_: known.in_force)
 
 
@@ -35,18 +41,18 @@ def a_new_disk_counts_as_the_old_one(patch: pytest.MonkeyPatch) -> None:
 
 
 def changes_that_overlap(patch: pytest.MonkeyPatch) -> None:
-    """The next change is proposed before the last one is committed."""
+    """Bug: the next change of configuration is proposed before the last one is committed."""
     patch.setattr(ConfigurationLog, "may_change", property(lambda _log: True))
     patch.setattr(configuration_log, "require", lambda _condition, _rule: None)
 
 
 def who_joins_takes_itself_for_removed(patch: pytest.MonkeyPatch) -> None:
-    """It reads of a time when it was no member."""
+    """Bug: a joining replica believes that it was removed, on reading an older configuration."""
     patch.setattr(ConfigurationLog, "has_named", lambda _log, _replica: True)
 
 
 def _judge_by_the_newest(patch: pytest.MonkeyPatch, check: str) -> None:
-    """Let a check look at the newest configuration alone."""
+    """Patch the quorum check `check` so that it considers only the newest configuration."""
     kept = getattr(checks, check)
     patch.setattr(checks, check, lambda membership, told: kept(_newest_of(membership), told))
 

@@ -1,4 +1,4 @@
-"""Bugs of the client library and its recipes."""
+"""Known bugs of the client library and its recipes, which the simulation must detect."""
 
 import math
 from itertools import count
@@ -61,12 +61,15 @@ def an_export_leaves_the_lifeline_armed(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_guard_guards_nothing(patch: pytest.MonkeyPatch) -> None:
-    """The proxies for asyncio keep the public methods that they saw first."""
+    """Bug: a hold's guard checks only that "/" exists, so a former holder can still write.
+
+    This patches the private `_guard`, because the proxies for asyncio cache public methods.
+    """
     patch.setattr(client.Held, "_guard", lambda _held: client.Guard("/"))
 
 
 def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
-    """It enters when its blockers have gone, although `resign_to` has deleted its znode."""
+    """Bug: a waiter enters when its predecessors are gone, though `resign_to` deleted its znode."""
     kept = acquiring._Wait.for_all
 
     def for_all(wait, blockers, until: float):
@@ -104,7 +107,7 @@ def a_fence_forgets_its_token(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_cache_misses_a_gap(patch: pytest.MonkeyPatch) -> None:
-    """After a new connection it follows the events again, but does not read what it has missed."""
+    """Bug: after a reconnect, a cache watches again but does not read the changes it missed."""
     kept = Mirror.begin
 
     def begin(mirror: Mirror) -> None:
@@ -117,7 +120,7 @@ def a_cache_misses_a_gap(patch: pytest.MonkeyPatch) -> None:
 
 
 def changes_go_on_from_the_reconnect(patch: pytest.MonkeyPatch) -> None:
-    """A reader takes a lost connection's last zxid for its place, although its bell had rung."""
+    """Bug: a `changes` reader resumes at its lost connection's last zxid, and skips changes."""
     kept = ChangeReader.drop
 
     def drop(reader: ChangeReader, since: float) -> None:
@@ -142,7 +145,7 @@ def a_restarted_replica_claims_all_changes(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_write_whose_reply_is_lost_is_repeated(patch: pytest.MonkeyPatch) -> None:
-    """Each attempt makes a mark of its own, so nothing shows that one before has succeeded."""
+    """Bug: after a lost reply a write is applied twice, as each retry has a new idempotency key."""
     marks = count()
     mark = property(lambda operation: f"{operation.folder}/op-{next(marks)}")
     patch.setattr(exactly_once.Operation, "mark", mark)
@@ -156,7 +159,7 @@ def a_put_whose_reply_is_lost_counts_as_done(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_mirror_publishes_each_pass(patch: pytest.MonkeyPatch) -> None:
-    """What it has read counts as one moment, although znodes have changed meanwhile."""
+    """Bug: a mirror publishes what it has read as one state, although znodes changed meanwhile."""
     kept = Mirror._answered
 
     def answered(mirror: Mirror, read, zxid: int) -> None:
@@ -169,6 +172,6 @@ def a_mirror_publishes_each_pass(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_mirror_omits_the_files_of_a_release(patch: pytest.MonkeyPatch) -> None:
-    """It treats them like the contenders of a lock, and without patience."""
+    """Bug: a mirror takes a release's files for a lock's contenders, and publishes without them."""
     patch.setattr("coord.client._mirror.mirror.PATIENCE", 0)
     patch.setattr("coord.client.releases.is_sequential", lambda _path: True)

@@ -1,4 +1,4 @@
-"""Bugs of durability: what is forgotten, said too early, or stored in the wrong order."""
+"""Known bugs of durability: state that is lost, reported too early, or stored out of order."""
 
 import random
 from collections.abc import Callable
@@ -61,7 +61,7 @@ def ack_before_the_sync(patch: pytest.MonkeyPatch) -> None:
 
 
 def writes_are_reported_durable_while_in_flight(patch: pytest.MonkeyPatch) -> None:
-    """The end of one flush counts for all writes."""
+    """Bug: when one flush ends, all writes in flight are reported as durable."""
 
     def report_durable(rounds: Rounds) -> None:
         rounds._log.finish()
@@ -72,7 +72,7 @@ def writes_are_reported_durable_while_in_flight(patch: pytest.MonkeyPatch) -> No
 
 
 def current_epoch_before_the_history(patch: pytest.MonkeyPatch) -> None:
-    """Two transactions: of a write under way, a crash may keep the hard state alone."""
+    """Bug: the hard state is stored apart from its entries, so a crash may keep it without them."""
     kept = ReplicaDisk.crash
 
     def crash(disk: ReplicaDisk, rng: random.Random) -> str:
@@ -100,7 +100,7 @@ def uncommitted_tail_applied_at_restart(patch: pytest.MonkeyPatch) -> None:
 
 
 def damaged_entries_taken_for_missing(patch: pytest.MonkeyPatch) -> None:
-    """A log that ends where the first entry cannot be read takes that for its end."""
+    """Bug: a replica takes its first unreadable entry for the end of its log."""
     patch.setattr(Journal, "owed", property(lambda _journal: None))
     kept = SimulatedCheckpoints.recovered_hard
 
@@ -114,7 +114,10 @@ def damaged_entries_taken_for_missing(patch: pytest.MonkeyPatch) -> None:
 
 
 def histories_compared_by_the_last_entry(patch: pytest.MonkeyPatch) -> None:
-    """The first entry of every leader makes this rule right by chance: it is left out, too."""
+    """Bug: an election ranks logs by their last entry's epoch, not by the epoch they have adopted.
+
+    Each leader's empty first entry would hide this bug, so the patch leaves that entry out too.
+    """
     kept = Journal.append_new
 
     def rank(journal: Journal) -> tuple[int, int]:
@@ -128,7 +131,7 @@ def histories_compared_by_the_last_entry(patch: pytest.MonkeyPatch) -> None:
 
 
 def promises_tell_of_uncommitted_entries_only(patch: pytest.MonkeyPatch) -> None:
-    """What is known to be committed is left out of the promise."""
+    """Bug: an election ranks a log by the number of its uncommitted entries, not by its length."""
 
     def rank(journal: Journal) -> tuple[int, int]:
         return (journal.current_epoch, journal.log.last.index - journal.commit_index)

@@ -1,4 +1,4 @@
-"""The seed at which the search for each bug starts, so that it ends quickly; by default 0.
+"""The first seed to try for each known bug, so that the search ends quickly. The default is 0.
 
 After a change to the protocol or its timing, run `python -m tests.simulation.bank --write`.
 """

@@ -1,4 +1,4 @@
-"""Put a bug in and run seeds until the checkers find it."""
+"""Puts a known bug into the code, and runs seeds until a check of the simulation fails."""
 
 import time
 from collections.abc import Callable
@@ -43,7 +43,7 @@ Bug = Callable[[pytest.MonkeyPatch], None]
 
 
 def _bugs_of(module: ModuleType) -> tuple[Bug, ...]:
-    """Whatever is public there puts a bug in; one is staged elsewhere, as it says."""
+    """Return a module's known bugs: its public functions, except one that has a scripted test."""
     own = [f for f in vars(module).values() if isfunction(f) and f.__module__ == module.__name__]
     public = [f for f in own if not f.__name__.startswith("_")]
     return tuple(f for f in public if f is not changes.elections_by_the_new_quorums)
@@ -74,14 +74,17 @@ def _three_run_for_election(plan: Plan) -> bool:
 
 
 def _one_who_is_cut_off_elects_itself(plan: Plan) -> bool:
-    """A majority may go on answering the leader meanwhile."""
+    """Whether the plan has partitions, and one of three or more voters can elect itself alone.
+
+    A majority may then keep answering the old leader.
+    """
     voters = range(1, plan.voters + 1)
     elects = parse(plan.quorums, voters).is_election_quorum
     return bool(plan.faults.cut) and len(voters) > 2 and any(elects({each}) for each in voters)
 
 
 def _changes_often(plan: Plan) -> bool:
-    """Clients that think long keep such a run short."""
+    """Whether the plan changes members often, and has slow clients, which keep the run cheap."""
     return plan.faults.change == 150 and plan.think_us >= 40_000
 
 
@@ -103,7 +106,7 @@ def _election_quorums_may_miss_each_other(plan: Plan) -> bool:
 
 
 def _a_successor_is_elected_at_once(plan: Plan) -> bool:
-    """A client can resume its session then, while the old leader's expiry is held up."""
+    """Whether elections are quick enough for a client to resume before a delayed expiry arrives."""
     is_plain = plan.voters == 3 and plan.quorums == "majority" and not plan.faults.change
     return is_plain and plan.election_ms == 200 and not plan.has_local_sessions
 
@@ -167,20 +170,23 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     liveness.each_new_link_repeats_the_unechoed_sessions: _has(Fault.LONG_PACKETS),
     liveness.a_lost_quorum_restarts_all_timeouts: _has(Fault.FOLLOWER_STALLS),
 }
-"""What a seed must bring along for a bug to show, or to show often; other seeds are passed over."""
+"""For some bugs, a test of whether a plan can show the bug, or often does.
+
+Other seeds are skipped.
+"""
 
 
 FOUND = (Violation, BrokenInvariant, OvertakenError, AssertionError)
-"""A rule of the checkers, of consensus, or of other modules is broken; nothing else is a find."""
+"""The exceptions that count as finding a bug: broken invariants of the simulation or of coord."""
 
 
 @attrs.frozen
 class Catch:
     seed: int
     what: str
-    """The rule that was broken, or what the code under test raised."""
+    """The type and the message of the exception that revealed the bug."""
     seconds: float
-    """CPU time that it took."""
+    """The CPU time that the search took."""
 
 
 def _run_of(bug: Bug) -> type[Run]:
@@ -196,8 +202,8 @@ def _run_of(bug: Bug) -> type[Run]:
 def _plan_of(seed: int, bug: Bug) -> Plan:
     """Return the simulation plan with which to search for a bug.
 
-    A bug of `Rounds`, of liveness or of late handshakes meets the seed's ordinary plan. The others
-    need no waits for the disk.
+    Most bugs of liveness, of `Rounds` or of late handshakes run with the seed's ordinary plan. The
+    other bugs do not need the log to wait for checkpoints, so their plans turn that off.
     """
     if bug is disks.writes_are_reported_durable_while_in_flight:
         return draw_plan(seed)
@@ -240,14 +246,17 @@ def _focused_plan(seed: int, bug: Bug) -> Plan:
 
 
 def _ignore_disk_speed(patch: pytest.MonkeyPatch) -> None:
-    """Turn off two tunings that no bug needs. Each change to them would move the rare seeds."""
+    """Turn off two optimizations that no bug needs, so that tuning them changes no first seed."""
     patch.setattr(rounds, "QUICK_MS", -1)
     never = property(lambda _progress: False, lambda _progress, _is_late: None)
     patch.setattr(Progress, "is_disk_late", never, raising=False)
 
 
 def hunt(bug: Bug, seeds: range, seconds_max: float) -> Catch | None:
-    """Run seeds with a bug until something is broken; None when nothing is, or time is up."""
+    """Run `seeds` with a known bug until a check fails.
+
+    Return None if seeds or CPU time run out.
+    """
     begun = time.process_time()
     with pytest.MonkeyPatch.context() as patch:
         bug(patch)

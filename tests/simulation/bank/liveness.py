@@ -1,4 +1,4 @@
-"""Bugs that harm no safety: they cost a healthy program its lock, or keep it waiting."""
+"""Known bugs of liveness: they cost a healthy program its lock, or keep it waiting."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Bugs of counting: too small quorums, the wrong quorum, the wrong votes."""
+"""Known bugs in counting quorums: a quorum that is too small or of the wrong kind, or bad votes."""
 
 from collections.abc import Mapping
 
@@ -25,7 +25,7 @@ def election_quorum_one_short(patch: pytest.MonkeyPatch) -> None:
 
 
 def _one_short(membership: Membership, stored: Mapping[Disk, int]) -> int:
-    """As if one more voter had stored everything."""
+    """Return the index that would be committed if one more voter had stored every entry."""
     top = max(stored.values(), default=-1)
     known = membership.electorates[-1].positions(stored)
     reach = membership.system.highest_replicated
@@ -40,7 +40,7 @@ def replication_quorum_one_short(patch: pytest.MonkeyPatch) -> None:
 
 
 def election_quorums_replicate(patch: pytest.MonkeyPatch) -> None:
-    """The sides of a quorum system are swapped, as rows and columns of a grid may be."""
+    """Bug: commits need an election quorum, as if a grid's rows and columns were swapped."""
 
     def reaches(membership: Membership, stored: Mapping[Disk, int]) -> int:
         known = membership.electorates[-1].positions(stored)
@@ -55,7 +55,7 @@ def election_quorums_replicate(patch: pytest.MonkeyPatch) -> None:
 
 
 def replication_quorum_of_those_in_contact(patch: pytest.MonkeyPatch) -> None:
-    """A leader that lost its replication quorum makes do with those that are left."""
+    """Bug: a leader without a replication quorum commits with the replicas it still reaches."""
 
     def advance(leader: LeaderRole) -> None:
         now_ms = leader._node.now_ms
@@ -70,7 +70,7 @@ def replication_quorum_of_those_in_contact(patch: pytest.MonkeyPatch) -> None:
 
 
 def old_entries_committed_by_counting(patch: pytest.MonkeyPatch) -> None:
-    """The leader takes a promiser's old entries for acknowledgements in its own epoch."""
+    """Bug: a new leader counts the old entries in a promise as acknowledged in its own epoch."""
     kept = LeaderRole._take_promise
 
     def take_promise(leader: LeaderRole, progress: Progress, promise: Promise) -> None:
@@ -85,7 +85,7 @@ def old_entries_committed_by_counting(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_follower_counts_what_it_has_not_stored(patch: pytest.MonkeyPatch) -> None:
-    """It commits as soon as the leader's disk has an entry."""
+    """Bug: a follower counts its own unflushed entries, so it commits once the leader has them."""
 
     def count(follower: FollowerRole) -> None:
         journal = follower._journal
@@ -97,7 +97,7 @@ def a_follower_counts_what_it_has_not_stored(patch: pytest.MonkeyPatch) -> None:
 
 
 def reads_confirmed_without_asking_anybody(patch: pytest.MonkeyPatch) -> None:
-    """A leader trusts that nobody took over since the last heartbeat."""
+    """Bug: a leader confirms a read without a new heartbeat, so it may miss that it was deposed."""
     kept = LeaderRole._heartbeat
 
     def heartbeat(leader: LeaderRole) -> None:
@@ -109,7 +109,7 @@ def reads_confirmed_without_asking_anybody(patch: pytest.MonkeyPatch) -> None:
 
 
 def reads_confirmed_by_a_majority(patch: pytest.MonkeyPatch) -> None:
-    """Wrong where fewer than a majority elect."""
+    """Bug: any majority confirms a read. That is wrong if fewer than a majority can elect."""
 
     def reaches(membership: Membership, answered: Mapping[Disk, int]) -> int:
         known = membership.electorates[-1].positions(answered)
@@ -120,7 +120,10 @@ def reads_confirmed_by_a_majority(patch: pytest.MonkeyPatch) -> None:
 
 
 def epochs_that_nobody_owns(patch: pytest.MonkeyPatch) -> None:
-    """A plain number: wrong where two election quorums miss each other, as in a grid."""
+    """Bug: epochs do not include their replica's id, so two leaders can share one.
+
+    That happens if two election quorums need not intersect, as in a grid.
+    """
     patch.setattr(node_module, "epoch_above", lambda seen, _replica: ((seen >> 16) + 1) << 16)
     patch.setattr(checks, "owns_epoch", lambda _replica, _epoch: True)
 

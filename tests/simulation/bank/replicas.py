@@ -1,8 +1,7 @@
-"""Bugs of sessions, watches and exactly-once, put in at the seams around the real replica.
+"""Known bugs of sessions, watches and exactly-once writes, patched in around the real replica.
 
-Most of the replica's own modules may be compiled, so nothing in those is replaced: what comes in,
-what goes out, or what consensus hands over is changed instead, to what the bug would have made of
-it.
+Most modules of the replica may be compiled, and so cannot be patched. These bugs instead change the
+replica's input, its output, or the effects of consensus to what the bug would have produced.
 """
 
 from collections.abc import Callable, Iterator
@@ -36,7 +35,7 @@ _ATTACHMENT = Struct(">I")
 def _change_effects(
     patch: pytest.MonkeyPatch, change: Callable[[ReplicaProcess, Effects], Effects]
 ) -> None:
-    """Let something else reach a replica than what its consensus hands over."""
+    """Pass all effects of consensus through `change` before the replica carries them out."""
     kept = ReplicaProcess.__init__
 
     def initialise(life: ReplicaProcess, host: object) -> None:
@@ -48,10 +47,10 @@ def _change_effects(
 
 
 def _rewrite_entries(patch: pytest.MonkeyPatch, rewrite) -> None:  # type: ignore[no-untyped-def]
-    """Let replicas apply something else than what was committed, all of them alike."""
+    """Make every replica apply `rewrite(machine, payload)` instead of each committed payload."""
 
     def change(life: ReplicaProcess, effects: Effects) -> Effects:
-        # One at a time: what an entry is rewritten to depends on the state before it.
+        # Each entry's rewrite depends on the state of the machine before it.
         entries = tuple(
             attrs.evolve(entry, payload=rewrite(life.clients.machine, entry.payload))
             if entry.kind == EntryKind.OPERATIONS
@@ -66,7 +65,7 @@ def _rewrite_entries(patch: pytest.MonkeyPatch, rewrite) -> None:  # type: ignor
 
 
 def a_batch_is_applied_twice(patch: pytest.MonkeyPatch) -> None:
-    """Writes that come again are not recognised: they get the next numbers."""
+    """Bug: a resent bundle of writes is not recognized as a duplicate, and is applied again."""
 
     def rewrite(machine: StateMachine, payload: bytes) -> bytes:
         changed = bytearray(payload)
@@ -119,7 +118,7 @@ def an_expiry_ends_whatever_attachment_there_is(patch: pytest.MonkeyPatch) -> No
 
 
 def who_comes_back_gets_no_new_time(patch: pytest.MonkeyPatch) -> None:
-    """A session that is resumed ends when it would have ended, unless it is reported before."""
+    """Bug: resuming a session does not restart its timeout. Only a later report of it does."""
     kept = SessionExpiry.attached
 
     def attached(
@@ -132,12 +131,15 @@ def who_comes_back_gets_no_new_time(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_leader_takes_its_own_pause_for_silence(patch: pytest.MonkeyPatch) -> None:
-    """Back from a pause, it ends the sessions of all who could do nothing meanwhile."""
+    """Bug: after its own pause, a leader expires the sessions that it could not renew meanwhile."""
     patch.setattr(SessionExpiry, "was_away", lambda *_arguments, **_named: None)
 
 
 def a_deposed_leader_gives_leases(patch: pytest.MonkeyPatch) -> None:
-    """A leader that hears nobody answers reports, so pings, while another ends sessions."""
+    """Bug: a deposed leader keeps renewing leases.
+
+    Its followers then answer pings for sessions that the new leader has expired.
+    """
     patch.setattr(Node, "contact_ms", property(lambda node: node._state.now_ms))
 
 
@@ -160,7 +162,7 @@ def a_watch_event_is_dropped(patch: pytest.MonkeyPatch) -> None:
 
 
 def watches_set_again_from_now_on(patch: pytest.MonkeyPatch) -> None:
-    """setWatches compares with the replica's own zxid, not with the one that the client names."""
+    """Bug: setWatches compares with the replica's own zxid, not with the one in the request."""
 
     kept = ClientPipe.receive
 
@@ -173,7 +175,7 @@ def watches_set_again_from_now_on(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_snapshot_installed_under_live_watches(patch: pytest.MonkeyPatch) -> None:
-    """Connections are not closed when the tree is replaced: they are out of sight at that time."""
+    """Bug: a replica keeps its clients' connections and watches when it installs a snapshot."""
     install = ReplicaProcess.install
 
     def hide(life: ReplicaProcess, effects: Effects) -> Effects:
@@ -183,7 +185,7 @@ def a_snapshot_installed_under_live_watches(patch: pytest.MonkeyPatch) -> None:
         return effects
 
     def install_blind(life: ReplicaProcess) -> StateMachine:
-        # A replica that reloads its state has none to hide.
+        # A replica that only reloads its own state has hidden no connections.
         life.clients.connections = life.__dict__.pop("hidden", life.clients.connections)
         return install(life)
 
@@ -196,7 +198,7 @@ def watch_events_for_who_may_not_read(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_childs_acl_says_who_hears_of_its_parent(patch: pytest.MonkeyPatch) -> None:
-    """Both events of a create or delete are judged by the ACL of the znode that came or went."""
+    """Bug: the child's ACL, not the parent's, decides who gets the parent's "children changed"."""
     kept = Replies.changed
     acls: dict[Replies, bytes] = {}
 
@@ -214,18 +216,18 @@ def who_may_write_may_change_the_acl(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_hello_counts_that_was_overtaken(patch: pytest.MonkeyPatch) -> None:
-    """Who has gone on over another link is taken for an older copy of its disk, and told to end."""
+    """Bug: a replica whose Hello was overtaken on another link is refused as a rolled-back disk."""
     patch.setattr(RollbackDetector, "doubt", lambda *_args: False)
 
 
 def the_end_of_a_session_is_seen_in_slices(patch: pytest.MonkeyPatch) -> None:
-    """No read waits for a sweep, as in the release a1749474."""
+    """Bug of release a1749474: reads see an ended session's ephemeral znodes partly deleted."""
     patch.setattr(Endings, "touches", lambda *_args: False)
     patch.setattr(Endings, "is_watching", lambda *_args: False)
 
 
 def expired_is_said_before_the_sweep(patch: pytest.MonkeyPatch) -> None:
-    """As in the release a1749474."""
+    """Bug of release a1749474: a client gets "expired" before its ephemeral znodes are deleted."""
     hold = Endings.hold
 
     def answer(endings: Endings, session: int, request: InFlightRequest, error: int) -> None:
@@ -238,6 +240,6 @@ def expired_is_said_before_the_sweep(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_write_meets_what_a_sweep_has_left(patch: pytest.MonkeyPatch) -> None:
-    """As in the release a1749474."""
+    """Bug of release a1749474: a write sees the remaining ephemeral znodes of an ended session."""
     patch.setattr(Endings, "must_wait", lambda *_args: False)
     patch.setattr(sessions, "write_touches", lambda *_args: False)

@@ -1,4 +1,7 @@
-"""Bugs of confirming a read by its replica's request, without a heartbeat (L10 in `leader`)."""
+"""Known bugs in confirming a read by a member's request, without a heartbeat.
+
+See rule L10 of `coord.consensus.leader`.
+"""
 
 from functools import partial
 
@@ -65,4 +68,4 @@ PLANS = {
         _plan, "simple L=3 R=2 F=2", _SLOW, syncs=6
     ),
 }
-"""For each bug, what makes the plan of a seed."""
+"""For each bug, the function that returns the plan for a seed."""

@@ -1,4 +1,4 @@
-"""Deliberate bugs in reservations (locks with a TTL), which the simulation must detect."""
+"""Known bugs in reservations (locks with a TTL), which the simulation must detect."""
 
 from collections.abc import Callable
 
@@ -20,7 +20,7 @@ def _applied_by(patch: pytest.MonkeyPatch, opcode: int, apply: Callable[..., byt
 
 
 def a_renewal_revives(patch: pytest.MonkeyPatch) -> None:
-    """Let the renewal of an expired reservation reacquire the lock, instead of failing."""
+    """Bug: the renewal of an expired reservation takes the lock again, instead of failing."""
 
     def change(context, needs, fields) -> bytes:
         reply = reservations.change(context, needs, fields)

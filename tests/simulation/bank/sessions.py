@@ -1,4 +1,4 @@
-"""Ways in which release 0.7 ended a session before the time that its client was promised."""
+"""Known bugs by which release 0.7 ended a session before the time promised to its client."""
 
 from functools import partial
 
@@ -11,7 +11,7 @@ from tests.simulation.plan import Faults, Plan, idle_crowd_plan
 
 
 def a_late_handshake_silences_a_lagging_replica(patch: pytest.MonkeyPatch) -> None:
-    """The leader ignores a replica's pings of a session until it has applied the newest ATTACH.
+    """Bug: the leader ignores pings at a replica that lacks the session's newest ATTACH.
 
     The client may have abandoned that handshake, and still be connected to the lagging replica.
     """
@@ -26,7 +26,11 @@ def a_late_handshake_silences_a_lagging_replica(patch: pytest.MonkeyPatch) -> No
 
 
 def connections_outlive_a_pause_without_a_lease(patch: pytest.MonkeyPatch) -> None:
-    """A replica counts its time without a lease from its waking. Echoes overtake the EXPIRE."""
+    """Bug: after a pause, a replica measures its time without a lease only from when it woke.
+
+    So it keeps its connections. The leader's lease renewals then overtake a session's EXPIRE, and
+    the replica answers pings of the expired session.
+    """
     kept = Clients.take_time
 
     def take_time(clients: Clients, now_ms: int) -> None:
@@ -39,9 +43,10 @@ def connections_outlive_a_pause_without_a_lease(patch: pytest.MonkeyPatch) -> No
 
 
 def a_deposed_leaders_expiry_ends_a_living_session(patch: pytest.MonkeyPatch) -> None:
-    """Such a connection lives on under a new leader, until the old leader forwards its EXPIRE.
+    """Bug: a connection outlives its replica's pause, and then a deposed leader's EXPIRE arrives.
 
-    No replica lags in the plans for this bug.
+    The patch is that of `connections_outlive_a_pause_without_a_lease`. Here the session lives on
+    under a new leader until the old one forwards its EXPIRE, and no replica lags.
     """
     connections_outlive_a_pause_without_a_lease(patch)
 
@@ -58,5 +63,7 @@ PLANS = {
         _plan, Faults(blackout=1500, late_expiry=1.0)
     ),
 }
-"""For each bug that needs blackouts, what makes the plan of a seed. The first bug meets the seed's
-ordinary plan."""
+"""For each bug that needs blackouts, the function that returns the plan for a seed.
+
+The module's first bug runs with the seed's ordinary plan.
+"""

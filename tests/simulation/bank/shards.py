@@ -1,4 +1,4 @@
-"""Deliberate bugs in `run_shards`, which the simulation must detect."""
+"""Known bugs in `run_shards`, which the simulation must detect."""
 
 import math
 

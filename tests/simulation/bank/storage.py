@@ -1,4 +1,4 @@
-"""Bugs of the real storage: a flush that is left out, or comes too late."""
+"""Known bugs of the real storage: a flush that is left out, or comes too late."""
 
 import pytest
 
@@ -14,7 +14,7 @@ def small_writes_are_not_flushed(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_transaction_is_acknowledged_before_its_flush(patch: pytest.MonkeyPatch) -> None:
-    """The flush comes when the log begins its next write."""
+    """Bug: the log acknowledges a transaction, and flushes it only when the next write begins."""
     flush, commit, stage = Environment.flush, DurableLog.commit, DurableLog.stage
 
     def commit_alone(log: DurableLog) -> None:

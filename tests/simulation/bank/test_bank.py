@@ -1,4 +1,4 @@
-"""The bugs of the bank are found; `python -m tests.simulation.bank` tells where and how."""
+"""The simulation finds every known bug. `python -m tests.simulation.bank` prints where and how."""
 
 import pytest
 
@@ -16,7 +16,7 @@ CASES = [pytest.param(bug, marks=needs_device if bug in OF_LIBRARY_RUNS else ())
 
 @pytest.mark.parametrize("bug", CASES, ids=lambda bug: bug.__name__)
 def test_a_known_bug_is_found(bug):
-    """A rule broken in the real code is seen by what watches the simulation."""
+    """With the bug patched into the real code, some seed violates an invariant."""
     found = hunt(bug, seeds_for(bug.__name__), seconds_max=120.0)
     print(found)
     assert found is not None

@@ -1,4 +1,4 @@
-"""The run that checks liveness: faults that coord must survive, which never heal.
+"""The `liveness` run: locks must last, and pass on, under lasting faults that coord must survive.
 
-`plan` states the class of faults, and `run` what must hold under them.
+`plan` describes the faults, and `run` states the invariants that must hold under them.
 """

@@ -33,7 +33,7 @@ class TcpStream(ClientStream):
         self.up = self
         self.tap = ConnectionTap(world)
         self.is_dead = False
-        """Whether its process has died, so that nothing more leaves or arrives."""
+        """Whether the client's process has died, so that it sends and receives nothing more."""
         self._network = world.tcp
         self._socket = sock
         sock.on_ready = self._read
@@ -71,7 +71,7 @@ class ClientMachine:
         self.machine = Machine(name, site)
         self.servers = tuple(servers)
         self.unreachable: set[int] = set()
-        """The replicas to which it can open no new connection."""
+        """The replicas to which this program cannot open a new connection."""
         self.streams: list[TcpStream] = []
         self._world = world
 
@@ -118,7 +118,10 @@ class ClientMachine:
 
 
 async def add_users(world) -> None:
-    """Add a user for the programs of each site, who is named after it."""
+    """Add one user for each site, named after the site.
+
+    The site's programs sign in as that user.
+    """
     operator = ClientMachine(world, "the operator", "A", world.replicas)
     async with operator.connect(auth=SUPER_USER) as zk:
         for site in "ABC":

@@ -17,15 +17,18 @@ from tests.simulation.liveness.world import LivenessWorld
 
 RECIPES = ("lock", "election", "shards", "reservation", "release_on_crash")
 SHARDS = 2
-"""The holder and the waiter share these. The waiter has entered when it owns all."""
+"""The number of shards. The waiter counts as having entered when it owns all of them."""
 DEFAULT_SESSION_S = 10
 STEP_S = 6
-"""A holder moves within this time after the fault's start, and dies within as long again."""
+"""A doomed holder may be forced to reconnect within this time after the fault begins.
+
+It dies within the same time after that.
+"""
 
 
 @attrs.define
 class Succession:
-    """One lock, its doomed holder and its waiter."""
+    """One lock, with the holder that the run will kill (the *doomed* holder) and its waiter."""
 
     recipe: str
     program: ClientMachine
@@ -34,7 +37,7 @@ class Succession:
     life: trio.CancelScope = attrs.field(factory=trio.CancelScope)
     died_at: float = math.inf
     trusted_until: float = 0.0
-    """Until when the dead holder would have relied on its lock."""
+    """The time until which the dead holder would have relied on its lock."""
     has_lost_host: bool = False
     """Whether the holder's host has died with it, so that its connection stays open."""
     has_moved: bool = False
@@ -49,17 +52,19 @@ class DyingHolders:
         self._random = random.Random(f"deaths {world.plan.seed}")
         self._successions: list[Succession] = []
         self.bounded_from = 0.0
-        """The bounds count from this time at the earliest. It is infinite while none applies."""
+        """The earliest time from which invariants 95 and 96 count a wait; `inf` suspends them."""
         self.stalls_ended_at: list[float] = []
         self.longest_s = 0.0
-        """The longest wait of a waiter that a bound has applied to."""
+        """The longest time that the waiter has waited, as invariants 95 and 96 count it."""
 
     @property
     def have_all_passed(self) -> bool:
         return all(each.has_passed for each in self._successions)
 
     async def start(self, nursery: trio.Nursery, has_fault: trio.Event, faulty: set[int]) -> None:
-        """Return when all holders have their locks.
+        """Start a doomed holder for each recipe, and the waiter.
+
+        Return when all holders have locks.
 
         Most holders begin at the replicas in `faulty`, if any are known. The waiters avoid those.
         """
@@ -98,7 +103,7 @@ class DyingHolders:
         )
         with succession.life, suppress(client.ClientClosed):
             async with connecting as zk:
-                with suppress(client.LockLost):  # `_take` has judged the loss
+                with suppress(client.LockLost):  # `_take` has already checked the loss
                     await self._take(zk, succession, entered)
                 await trio.sleep_forever()
 
@@ -110,7 +115,10 @@ class DyingHolders:
             self._world.clock.fail(Violation(f"90: {name} has lost its lock before its death"))
 
     def _cause_of_loss(self, succession: Succession) -> str | None:
-        """Return why the manual's promise to living holders does not cover a doomed one."""
+        """Return the excuse for a doomed holder's losing its lock before its death, or None.
+
+        Each excuse is a case that the manual's promise to living holders does not cover.
+        """
         plan = self._plan
         if plan.fault is Fault.NONE:
             return None
@@ -198,7 +206,7 @@ class DyingHolders:
             succession.has_moved = True
             program.unreachable = home
             program.reset_connections()
-        # `release_on_crash` needs a connection, so without a fault the move ends first.
+        # `release_on_crash` needs a connection, so without a fault let the reconnect finish first.
         await trio.sleep(rng.uniform(2 if self._plan.fault is Fault.NONE else 0, STEP_S))
         is_silent = succession.has_lost_host = rng.random() < 0.5
         world.trace(program.machine.name, "loses its host" if is_silent else "is killed")

@@ -1,4 +1,4 @@
-"""Watches for an election without need (invariant 93)."""
+"""Checks that no election begins while the leader still reaches a quorum (invariant 93)."""
 
 from functools import partial
 
@@ -9,20 +9,20 @@ from tests.simulation.invariants import require
 from tests.simulation.tcp import Machine
 
 STEADY_US = 3000 * MS
-"""An election may follow a silence by this much: the timeout, its random part, and the pre-vote."""
+"""How long after a silence an election may begin: the timeout, its jitter, and the pre-vote."""
 
 
 class Elections:
-    """Knows between which replicas data keep arriving, and who begins a new epoch."""
+    """Records when data arrive between replicas, and checks each new candidate against that."""
 
     def __init__(self, world) -> None:
         self._world = world
         self._silence_us = world.plan.election_ms * MS * 9 // 10
         self._arrivals: dict[tuple[Machine, int], tuple[int, int]] = {}
-        """By sender and receiver: the last arrival, and the first after the last silence."""
+        """By sender and receiver: when data last arrived, and first did after the last silence."""
         self._epoch = 0
         self._leader = None
-        """The life that leads the newest epoch; None while that has no established leader."""
+        """The process that is the established leader of the newest epoch, or None."""
         self._excused_until = 0
         self.led_at = 0.0
         """When the newest leader was established, in seconds."""
@@ -36,11 +36,11 @@ class Elections:
         self._arrivals[sender, receiver] = now, since if now - last < self._silence_us else now
 
     def excuse(self, duration_us: float = STEADY_US) -> None:
-        """Allow elections for a while. A closed link causes one without any silence."""
+        """Allow elections for `duration_us`: a closed link causes one without any silence."""
         self._excused_until = self._world.timeline.now + duration_us
 
     def observe(self, life) -> None:
-        """Look at a replica after its round."""
+        """After a replica's round, check whether it has begun an election, leads, or resigns."""
         node = life.node
         promised = node._journal.promised
         if promised > self._epoch and owner_of(promised) == life.id:
@@ -64,9 +64,9 @@ class Elections:
         if leader is None or leader.host.life is not leader:
             return
         if world.timeline.now - self._resigned_at < STEADY_US:
-            world.counts["hand-over"] += 1  # invariant 100 has judged it
+            world.counts["hand-over"] += 1  # invariant 100 has checked its cause
             return
-        # A leader rightly stops serving if its data arrive, but the answers do not (L4).
+        # Data must flow both ways: a leader that gets no answers rightly stops serving (rule L4).
         hearing = {
             number
             for number in world.living

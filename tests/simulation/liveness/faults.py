@@ -1,4 +1,4 @@
-"""Injects the fault of a liveness run, and makes its planned stop."""
+"""Injects the fault of a liveness run, and restarts one replica gracefully (the *planned stop*)."""
 
 import random
 
@@ -20,7 +20,7 @@ from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.tcp import Machine
 
 RESTART_S = (0.3, 1.0)
-"""From the end of a stopped process until the next one listens."""
+"""The range of the time from a stopped process's end until its successor listens."""
 SETTLE_S = 2
 """No large write begins for this long after a restart."""
 APART_S = 6
@@ -36,7 +36,7 @@ class FaultInjector:
         self._hanging: set[int] = set()
 
     async def inject(self, nursery: trio.Nursery) -> None:
-        """Return when the fault has lasted as long as the plan says."""
+        """Inject the fault and make the planned stop. Return after the time that the plan gives."""
         rng = self._random
         await trio.sleep(rng.uniform(0, 4))
         if self.plan.meets in (Limit.RESTART_AS_A_FAULT_BEGINS, Limit.RESTART_DURING_A_LARGE_WRITE):
@@ -111,7 +111,7 @@ class FaultInjector:
             await trio.sleep(STALL_EVERY_S)
 
     async def _restart_one(self, nursery: trio.Nursery) -> None:
-        """Make the planned stop, between two large writes: to resume a session is a write too."""
+        """Make the planned stop between two large writes, which would delay resuming a session."""
         async with self._programs.lines_in_use:
             await self._stop_and_start(nursery)
             await trio.sleep(SETTLE_S)
@@ -142,9 +142,11 @@ class FaultInjector:
         world.start(number, nursery)
 
     def _can_spare(self, number: int) -> bool:
-        """Whether the leader, or else every successor, keeps both quorums and serves everybody.
+        """Whether the replica `number` can stop while both quorums and all programs stay connected.
 
-        A replica that has the fault is never stopped: that would do the ensemble's work for it.
+        That is checked for the leader or, if `number` leads, for every possible successor.
+
+        The faulty replica is never stopped, because the ensemble must cope with it by itself.
         """
         world = self.world
         if number in self._hanging or world.machines[number].extra_us or world.leader is None:

@@ -1,4 +1,4 @@
-"""Finds the cause of each hand-over, and checks that the run has given it (invariant 100)."""
+"""Checks that each hand-over of the leadership has a true cause in the run (invariant 100)."""
 
 import math
 import re
@@ -14,7 +14,7 @@ REASONS = {
     "times as fast": "narrow links",
     "a client asked": "a request",
 }
-"""By a phrase of the announcement."""
+"""Maps a phrase of the log line that announces a hand-over to the hand-over's reason."""
 
 
 class HandOvers:
@@ -24,7 +24,7 @@ class HandOvers:
         """By epoch: the last reason that a replica has logged for replacing its leader."""
 
     def logged(self, life, line: str) -> None:
-        """Judge a replica's log line, if it announces a hand-over."""
+        """If a replica's log line announces a hand-over, check that its reason is true."""
         if (found := ANNOUNCEMENT.search(line)) is None:
             return
         reason = next(reason for phrase, reason in REASONS.items() if phrase in line)
@@ -36,7 +36,7 @@ class HandOvers:
         )
 
     def resigns(self, leader) -> None:
-        """Judge a leader that has just begun to resign."""
+        """Check that a leader that has just begun to resign has a cause."""
         cause = self._cause(leader)
         require(cause is not None, f"100: leader {leader.id} resigns without a cause")
         self._world.counts[f"resignation for {cause}"] += 1
@@ -74,7 +74,7 @@ class HandOvers:
         return len({(line.mbit, line.loss) for line in lines}) <= 1
 
     def _quorum_us(self, number: int) -> float:
-        """Return the round trip from a voter to its nearest replication quorum that runs."""
+        """Return the round trip from a voter to the nearest replication quorum that is running."""
         world = self._world
         round_trips = sorted(
             (world.tcp.round_trip_us(world.machines[number], world.machines[other]), other)

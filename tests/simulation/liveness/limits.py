@@ -1,4 +1,4 @@
-"""The combinations that a liveness run leaves out, because coord does not survive them.
+"""The combinations of faults that a liveness run leaves out, because coord does not survive them.
 
 A holder survives an outage of 4.4 to 5.2 s, and resuming its session is a write. Most limits follow
 from these two facts. The manual names each, and `test_excuses.py` has a run that fails at each.
@@ -12,24 +12,35 @@ class Limit(Enum):
     """Between continents, a holder needs up to 4.1 s to notice a cut and resume its session in the
     third site. TCP repeats a lost SYN only after 1 s."""
     RESTART_AS_A_FAULT_BEGINS = auto()
-    """The two outages add up."""
+    """A planned restart just after a fault begins: holders suffer both outages in a row."""
     RESTART_DURING_A_LARGE_WRITE = auto()
-    """A holder's resume waits for up to 10 s behind that write."""
+    """A restart during a large write: a holder's resume waits for up to 10 s behind that write."""
     WRITING_HOLDER = auto()
-    """A default holder needs a `sync` if its replica lags, and that waits behind its own write.
-    So writing holders use `prove="ping"` beside large writes, and none writes at a narrow line."""
+    """A holder that also writes.
+
+    By default it needs a `sync` if its replica lags, and the `sync` waits behind its own write. So
+    holders that write use `prove="ping"` during large writes, and no holder writes while a line is
+    narrow.
+    """
     FAR_HOLDER = auto()
-    """The replica in C may still lack one large write when the next begins. A default holder then
-    leaves it, and its resume waits behind the next write."""
+    """A holder in the farthest site, C.
+
+    The replica there may still lack one large write when the next begins. A default holder then
+    leaves that replica, and its resume waits behind the next write.
+    """
     LOSS_BESIDE_A_NARROW_LINE = auto()
-    """The other lines are then slow too, and so are all writes."""
+    """Packet loss while one line is narrow: the other lines, and so all writes, are slow too."""
     RESTART_WHILE_ANOTHER_LAGS = auto()
-    """Writes may then wait for the replica that lags."""
+    """A restart of one replica while another lags: writes may then wait for the one that lags."""
     CHANGE_AS_A_BURST_BEGINS = auto()
-    """The leader cannot foresee the lag, and lets a voter go that the quick quorums need."""
+    """A change of members just as a burst of writes begins.
+
+    The leader cannot foresee the lag, and removes a voter that it needs for a quorum without the
+    lagging replicas.
+    """
     STALL_DURING_A_HAND_OVER = auto()
-    """A replica whose disk stalls cannot store its promise to the new leader."""
+    """A disk stalls during a hand-over: its replica cannot store its promise to the new leader."""
     RESTART_WHILE_DISKS_STALL = auto()
-    """The replica's holders must reconnect, which may need the stalled disks."""
+    """A restart while disks stall: the replica's holders must reconnect, which may need a disk."""
     LOSSY_LEADER_ALONE_IN_ITS_SITE = auto()
-    """The only voter of the preferred site keeps the lead."""
+    """A leader with lossy links stays the leader if it is the only voter of the preferred site."""

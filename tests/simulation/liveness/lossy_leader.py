@@ -1,4 +1,4 @@
-"""Lets the leader's links to the other replicas lose packets for good, and checks invariant 99."""
+"""Makes the leader's links to the other replicas lose packets for good, and checks invariant 99."""
 
 import trio
 
@@ -8,7 +8,7 @@ from tests.simulation.liveness.faults import FaultInjector
 from tests.simulation.liveness.plan import LEADER_LOSS, LOSSY_LEADER_BOUND_S
 
 AFTERWARDS_S = 30
-"""Long enough for another hand-over."""
+"""How long the run continues after the hand-over: long enough to notice a second one."""
 
 
 class LossyLeader(FaultInjector):

@@ -19,13 +19,16 @@ from tests.simulation.liveness.faults import SETTLE_S, FaultInjector
 from tests.simulation.liveness.limits import Limit
 
 UNNOTICED_S = 2
-"""The operator waits this long: the leader cannot foresee the lag of a burst that just began."""
+"""The operator's least wait after a burst begins, because the leader cannot foresee the lag."""
 CATCH_UP_S = 120
 
 
 class NarrowLine(FaultInjector):
     async def inject(self, nursery: trio.Nursery) -> None:
-        """Return when the operator is done, and all replicas have caught up."""
+        """Narrow a line, write a burst, and restart or change members.
+
+        Return when all have caught up.
+        """
         world, rng, burst = self.world, self._random, self.plan.narrowing
         await trio.sleep(rng.uniform(0, 4))
         await self._until(lambda: world.leader, "no replica leads")
@@ -72,7 +75,7 @@ class NarrowLine(FaultInjector):
             world.tcp.lines[way].mbit = self.plan.narrowing.narrow_mbit
 
     async def _write(self, site: str, values) -> None:
-        """Write at the leader, as long as the iterator that all writers share has values."""
+        """Write at the leader once for each item of `values`, an iterator shared by all writers."""
         program = ClientMachine(self.world, "a writer", site, [self.world.leader])
         async with program.connect() as zk:
             for _ in values:

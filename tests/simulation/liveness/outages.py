@@ -2,9 +2,10 @@
 
     python -m tests.simulation.liveness.outages [--record]
 
-A *cell* is one kind of holder in one outage. It has a holder for each starting moment. No cell may
-lose more locks, or leave more outcomes unknown, than `outages.txt` records for release 0.12.
-`--record` prints that file's rows for the client in use.
+A *cell* is one kind of holder in one outage. Each cell has several holders, which the outage hits
+at different moments of their cycle of pings. No cell may lose more locks, or leave more outcomes
+unknown, than `outages.txt` records for release 0.12. `--record` prints that file's lines for the
+client in use.
 """
 
 import argparse
@@ -26,7 +27,7 @@ from tests.simulation.liveness.story import Story
 
 TIMEOUT_S = 10
 MOMENTS = 7
-"""A prime, so that the holders spread evenly over the time between any two pings or writes."""
+"""The holders in a cell. A prime spreads them evenly over the time between two pings or writes."""
 WRITE_EVERY_S = TIMEOUT_S / 18
 
 KINDS = ("all-pause", "one-pauses", "dropped", "refused")
@@ -54,14 +55,14 @@ class Harm:
 
 
 class _LongestPauses(random.Random):
-    """Takes the chance out of a client's backoff, so that two versions can be compared."""
+    """Makes a client's random backoff always its longest, so that two versions can be compared."""
 
     def uniform(self, _least: float, most: float) -> float:
         return most
 
 
 class _OrderedMachine(ClientMachine):
-    """Tries its servers in the given order."""
+    """A client's machine that tries its servers in the given order, not the nearest first."""
 
     def server_list(self, config: client.ClientConfig) -> server_choice.ServerList:
         if len(self.servers) == 1:
@@ -70,7 +71,7 @@ class _OrderedMachine(ClientMachine):
 
 
 class Outage:
-    """One outage, which meets all kinds of holders at a follower."""
+    """One simulated outage of a given kind and length, which hits holders of every kind at once."""
 
     def __init__(self, kind: str, seconds: float) -> None:
         self.kind = kind
@@ -85,7 +86,7 @@ class Outage:
         return self
 
     def regressions(self) -> list[str]:
-        """Describe each cell that is worse than its record."""
+        """Describe each kind of holder that has fared worse than `outages.txt` records."""
         rows = [line.split() for line in RECORD.read_text().splitlines()]
         (row,) = (each[2:] for each in rows if each[:2] == [self.kind, f"{self.seconds:g}"])
         recorded = [Harm(*map(int, cell.split("/"))) for cell in row]

@@ -14,10 +14,12 @@ only programs are a writer, the doomed holders and their waiter.
 Seeds 50 to 59 and 90 to 99 of each hundred have a `DiskStall` instead, with all programs.
 
 The LOSSY_SEEDS of each hundred have a lossy leader instead, and no restart. TCP can stall for any
-time at such loss, so the manual promises nothing to holders, and none of them dies here. Most seeds
-give them the default session all the same, and the others one of LOSSY_SESSION_S.
+time at such loss, so the manual promises nothing to holders, and no holder dies in these runs. Most
+of these seeds give the holders the default session timeout anyway, the rest LOSSY_SESSION_S.
 
-Each fault also meets other quorums, observers and users: see `_combined`. The PINNED seeds do not.
+Except in the PINNED seeds, each fault is also combined with other quorums, observers and users: see
+`_combined`.
+
 `limits` lists the combinations that are left out.
 """
 
@@ -36,20 +38,20 @@ DELAYS_MS = {
     "regions": {"AB": 20, "AC": 40, "BC": 50},
     "continents": {"AB": 40, "AC": 110, "BC": 85},
 }
-"""One way, between the sites."""
+"""The one-way delay between each two sites, for each kind of distance."""
 LOSS_MAX = 0.01
 LARGE_BYTES = 900_000
 LARGE_EVERY_S = 10
 STALL_S = 7
 STALL_EVERY_S = 20
 SLOW_LINKS_MS = 100
-"""The further delay of every packet to or from a machine whose links are slow."""
+"""The extra delay of every packet to or from a machine whose links are slow."""
 LOSSY_SEEDS = (7, 9, 47, 67, 69)
 LEADER_LOSS = 0.15
 LOSSY_SESSION_S = 40
 LOSSY_LEADER_BOUND_S = 180
 SILENT_SERVER_BOUND_S = 10
-"""The longest write at a server that falls silent. The client leaves it after 6.7 s."""
+"""The longest that a write may take if its server falls silent. The client leaves after 6.7 s."""
 WATCH_BOUND_S = 20
 """The longest that a client of a replica that lags may wait for an event, or for a write."""
 ANY_TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
@@ -59,10 +61,10 @@ QUORUMS = {
     "simple L=3 R=3 F=4": "AABBC",
     "simple L=2 R=2 F=3": "ABC",
 }
-"""The further quorum systems, each with the sites of its voters."""
+"""The additional quorum systems that a seed may draw, each with the sites of its voters."""
 COMBINATIONS = ("L=4 R=2", "a grid", "the fast path", "observers", "users", "lossy leader at 10 s")
 PINNED = frozenset({*range(100), 108, 194, 327, 815, 500068})
-"""Tests and the bank rely on what happens in these seeds."""
+"""Seeds that get no added combination, because tests and known bugs rely on their exact runs."""
 _DEFAULTS = attrs.fields(Config)
 
 
@@ -78,9 +80,9 @@ class Fault(Enum):
     STALLS = "stalls"
     """A replica hangs for STALL_S in every STALL_EVERY_S."""
     SLOW_LINKS = "slow links"
-    """The leader's machine gets SLOW_LINKS_MS."""
+    """Every packet to or from the leader's machine is delayed by SLOW_LINKS_MS."""
     ONE_SERVER = "programs with one server"
-    """Some programs know only the replica that is stopped."""
+    """Some programs know only the address of the replica that the planned stop restarts."""
     NARROW_LINE = "narrow line"
     """A line of the leader's site narrows as a `Burst` begins, so that replicas fall far behind."""
     FOLLOWER_STALLS = "a follower keeps stalling"
@@ -100,7 +102,7 @@ RECURRING_FAULTS = (
     *(Fault.FOLLOWER_STALLS, Fault.LEADER_STALLS, Fault.LONG_PACKETS) * 2,
     *(Fault.FOLLOWER_STALLS, Fault.BREAKING_LINK, Fault.CRASH_LOOP, Fault.NONE),
 )
-"""The last digit of a seed picks one of either list."""
+"""A seed's last digit picks a fault from this list if its tens digit is odd, else from FAULTS."""
 STALLED = ("a follower's", "the leader's", "a quorum's", "all", "all")
 RELINK_S = 2
 """Two replicas that have lost their link commit again within this time."""
@@ -110,7 +112,7 @@ DURATIONS_MS = {
     Fault.SLOW_LINKS: 45_000,
     Fault.ONE_SERVER: 0,
 }
-"""How long a run goes on after these faults have begun; after the others, 14 s."""
+"""How long a run continues after each of these faults has begun. For other faults it is 14 s."""
 
 
 @attrs.frozen(kw_only=True)
@@ -138,13 +140,16 @@ class DiskStall:
     disks: str
     """One of `STALLED`."""
     lasts_s: float
-    """Up to three session timeouts of the living holders."""
+    """How long each disk stalls: up to three session timeouts of the living holders."""
     stagger_s: float
     """Each disk stalls up to this long after the one before."""
     times: int
     pause_s: float
     busy_holders: int = 0
-    """All are in site A, so that at least two share the write queue of one replica."""
+    """The number of holders that also take many short locks.
+
+    All are in site A, so that at least two share the write queue of one replica.
+    """
 
     @property
     def stops_writes(self) -> bool:
@@ -160,26 +165,26 @@ class LivenessPlan(Plan):
     loss: float
     has_tls: bool
     crowd: int
-    """The further connections of a replica that is stopped: they decide how long it drains."""
+    """The number of extra connections at a replica that is stopped. They lengthen its drain."""
     timeout_s: int
     """The session timeout of the holders that die, and the time to live of their reservation."""
     holder_sites: str = "AB"
     """The site of each group of living holders. All other programs run in A and B."""
     prove: str | None = None
-    """The holders' setting, unless their fault needs another. None is the default."""
+    """The holders' `prove` option, unless the fault needs another value. None is the default."""
     narrowing: Burst | None = None
     recurrence: Recurrence | None = None
     disk_stall: DiskStall | None = None
     meets: Limit | None = None
-    """The one limit that this run does not avoid."""
+    """The one known limit of coord that this run provokes on purpose; None if it avoids all."""
     has_users: bool = False
     """Whether access is closed, and each program logs in."""
     session_s: int | None = None
-    """The session timeout of the programs that live. None is the default."""
+    """The session timeout of the programs that are not killed. None is the client's default."""
 
     @property
     def combinations(self) -> list[str]:
-        """Those of COMBINATIONS that the plan has."""
+        """The names in COMBINATIONS of the features that this plan has."""
         drawn = (
             "L=4 R=2" in self.quorums,
             self.quorums.startswith("grid"),
@@ -192,7 +197,7 @@ class LivenessPlan(Plan):
 
     @property
     def passing_s(self) -> float:
-        """The longest that a dead holder keeps its lock while a minor fault lasts."""
+        """The longest that a dead holder may keep its lock under a minor fault (invariant 95)."""
         return 3 * self.timeout_s + 2 * self.tick_ms / 1000
 
     @property
@@ -220,7 +225,7 @@ def draw_liveness_plan(seed: int, meets: Limit | None = None) -> LivenessPlan:
 
 
 def _combined(plan: LivenessPlan) -> LivenessPlan:
-    """Add what users combine, each independently of the fault and of the others."""
+    """Randomly add other quorums, observers and users, each independently of the fault."""
     rng = random.Random(f"combinations {plan.seed}")
     if rng.random() < 0.6:
         (quorums,) = rng.choices(list(QUORUMS), weights=(4, 3, 3, 1))
@@ -344,7 +349,7 @@ def _with_recurrence(plan: LivenessPlan, rng: random.Random) -> LivenessPlan:
             lasts_s = 0
         case Fault.CRASH_LOOP if is_one_down:
             every_s *= (lasts_s + RELINK_S) / lasts_s
-        case Fault.LONG_PACKETS:  # a TLS handshake has long packets, so it would make no link
+        case Fault.LONG_PACKETS:  # a TLS handshake has long packets, so with TLS no link would open
             plan = attrs.evolve(plan, has_tls=rng.random() < 0.2)
         case Fault.NONE:
             plan = attrs.evolve(plan, distance="zones", loss=0.0, leader_sites="")

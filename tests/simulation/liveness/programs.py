@@ -34,9 +34,9 @@ from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.tcp import Machine
 
 HOLDERS = 3
-"""In each group."""
+"""The number of holders for each letter of the plan's `holder_sites`."""
 HOLDERS_WRITE_EVERY_S = (8, math.inf, math.inf)
-"""Each holder draws one of these intervals."""
+"""The intervals between a holder's writes. Each holder draws one; `inf` means only at the end."""
 WRITE_EVERY_S = 0.7
 BUSY_LOCK_EVERY_S = 0.1
 LARGE_BOUND_S = 30
@@ -52,14 +52,14 @@ class Programs:
         self.plan = plan = world.plan
         self._random = rng
         self.only_server = rng.choice([n for n in plan.replicas if plan.sites[n - 1] != "C"])
-        """The replica in A or B that some programs know alone, with `Fault.ONE_SERVER`."""
+        """With `Fault.ONE_SERVER`, the only replica that some programs know. It is in A or B."""
         self.has_fault = trio.Event()
         self.is_busy_time = False
         """Whether the busy holders start locks. Doing so all the time would make the runs slow."""
         self.silent_until: dict[Machine, float] = {}
-        """For each machine whose connection a cut has hit: when it must have found that out."""
+        """For each machine whose connection was cut: the time by which it must have noticed."""
         self.lines_in_use = trio.Lock()
-        """Held by a large write until all replicas have it, and by the planned stop."""
+        """A large write holds this lock until all replicas have it. So does the planned stop."""
         self.longest_s = 0.0
         """The longest that a small write has taken."""
         self.is_over = trio.Event()
@@ -67,7 +67,10 @@ class Programs:
         self._working = 0
 
     async def start(self, nursery: trio.Nursery) -> None:
-        """Return when all programs have their sessions and holds."""
+        """Start the programs that the plan asks for.
+
+        Return when all have their sessions and holds.
+        """
         world = self.world
         self._nursery = nursery
         everybody = world.replicas
@@ -129,7 +132,8 @@ class Programs:
         if self.plan.fault is Fault.NARROW_LINE:
             if is_at_risk:
                 pause_s = math.inf
-            # A late sync makes its client leave. A client that only pings has to be sent away.
+            # A client leaves a lagging replica when its sync is late. If it only pings, the replica
+            # must send it away.
             prove = self._random.choice((None, "ping"))
             self._nursery.start_soon(self.watched.watch, name, zk)
         async with zk.lead(f"/leaders/{name}", b"", prove=prove) as term:

@@ -1,4 +1,7 @@
-"""Injects a fault that keeps coming back at one replica, the *victim*. Another may be down."""
+"""Injects a recurring fault at one replica, the *victim*.
+
+A second replica may be down throughout.
+"""
 
 import math
 import random
@@ -17,7 +20,10 @@ OUTAGE_SHARE_MAX = 1 / 5
 
 class RecurringFault:
     def __init__(self, world: LivenessWorld, deaths: DyingHolders) -> None:
-        """Choose the victim, and stop the replica that is to be down. Some replica must lead."""
+        """Choose the victim, and stop another replica if the plan says so.
+
+        Needs a current leader.
+        """
         self._world = world
         self._plan = plan = world.plan
         self._deaths = deaths
@@ -30,7 +36,7 @@ class RecurringFault:
         self._is_spare = world.system.is_replication_quorum(set(world.living) - {self._victim})
 
     async def inject(self, nursery: trio.Nursery) -> None:
-        """Return when the dead holders' locks have passed on, or else when the fault has ended."""
+        """Repeat the fault until the dead holders' locks have passed on, or its time is up."""
         world, plan, deaths = self._world, self._plan, self._deaths
         has_fault = trio.Event()
         await nursery.start(self._write, has_fault)
@@ -55,7 +61,7 @@ class RecurringFault:
         deaths.bounded_from = min(deaths.bounded_from, trio.current_time())
 
     def _is_minor(self) -> bool:
-        """Whether writes commit, and stalls or outages take at most a fifth of the time."""
+        """Whether the fault is *minor*: writes commit, and outages take at most 20% of the time."""
         fault, recurrence = self._plan.fault, self._plan.recurrence
         if fault in (Fault.FOLLOWER_STALLS, Fault.LEADER_STALLS):
             outage_s = recurrence.lasts_s
@@ -88,7 +94,10 @@ class RecurringFault:
                 world.tcp.drop_long_packets(machine, world.machines.values())
 
     async def _write(self, has_fault: trio.Event, task_status: trio.TaskStatus) -> None:
-        """Write long values from the fault's start on. Few writes let the replicas fall idle."""
+        """Write values of two TCP segments once the fault begins.
+
+        Some seeds seldom write, to stay idle.
+        """
         world = self._world
         program = ClientMachine(world, "a writer", "A", sorted(set(world.living) - {self._victim}))
         PROGRAM.set(program.machine.name)

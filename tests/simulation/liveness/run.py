@@ -15,8 +15,9 @@ Under the recurring faults too, with T as the dead holder's session timeout (see
     no fault. The time counts from the death or the last election. It counts from the fault's end
     if that fault stops the writes, or takes over a fifth of the time. If the holder's host has died
     too, each recurring stall adds twice its length. Without a fault, `release_on_crash` takes 1 s.
-96. Behind a reservation, it enters within the time to live and 1 s, plus the delay of two writes.
-97. It does not enter while the dead holder would have trusted its lock.
+96. The waiter behind a dead holder's reservation enters within the time to live and 1 s, plus the
+    delay of two writes.
+97. No waiter enters while the dead holder would have trusted its lock.
 
 While disks stall:
 
@@ -29,7 +30,7 @@ While the leader's links lose packets:
 
 Always:
 
-100. Each hand-over has a cause that the run has given. If all lines are equal, no leader is
+100. Each hand-over has a cause that exists in the run. If all lines are equal, no leader is
      replaced for narrow, slow or lossy links: see `hand_overs`.
 
 The invariants of the replicas, 1 to 5 and 7 to 14, and of sessions, 29 and 33, are checked as well.
@@ -66,7 +67,7 @@ INJECTORS = {Fault.NARROW_LINE: NarrowLine, Fault.LOSSY_LEADER: LossyLeader}
 
 
 class LivenessRun(Run):
-    """A test may override `_start_programs` and `_inject` to stage a story of its own."""
+    """The `liveness` run of one seed. A story overrides `_start_programs` and `_inject`."""
 
     world_class = LivenessWorld
     draw_plan = staticmethod(draw_liveness_plan)

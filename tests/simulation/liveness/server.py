@@ -137,12 +137,12 @@ class TcpConnection(ConnectionEnd):
 
 
 class ServerLife(ReplicaProcess):
-    """One process of a replica. It listens and dials while `serve` runs."""
+    """A replica's process on simulated TCP. It listens and dials while `serve` runs."""
 
     def __init__(self, host) -> None:
         self.machine = host.world.machines[host.id]
         self.poller = Poller()
-        self.poller.close()  # the kernel's epoll
+        self.poller.close()  # closes the real epoll, which a simulated one replaces
         self.poller._readiness = SimulatedEpoll(host.world.tcp, self._poll_soon)
         self._is_poll_due = False
         self.is_stopping = False

@@ -1,4 +1,4 @@
-"""Stalls quick disks without warning, once or again and again."""
+"""Stalls the disks of one, several or all replicas without warning, once or repeatedly."""
 
 import math
 import random
@@ -15,7 +15,7 @@ from tests.simulation.liveness.programs import Programs
 from tests.simulation.liveness.world import LivenessWorld
 
 AFTER_ELECTION_S = 3
-"""No stall begins this soon after a hand-over, which needs the disks."""
+"""No stall begins this soon after an election, because a change of leader needs the disks."""
 
 
 class StalledDisks(FaultInjector):
@@ -25,7 +25,7 @@ class StalledDisks(FaultInjector):
         self._deaths = deaths
 
     async def inject(self, nursery: trio.Nursery) -> None:
-        """Return when the last stall has ended."""
+        """Stall the plan's disks as often as it says. Return when the last stall has ended."""
         world = self.world
         await trio.sleep(self._random.uniform(0, 12))
         world.counts[f"fault {world.plan.fault.value}"] += 1

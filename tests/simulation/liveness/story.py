@@ -9,7 +9,7 @@ from tests.simulation.liveness.run import LivenessRun
 
 
 class Story(LivenessRun):
-    """An ensemble without programs or faults, until `story` adds them."""
+    """A liveness run with a script: the async function `story` adds all programs and faults."""
 
     def __init__(self, story, sites="ABC", preferred="", distance="zones", **more):
         plan = attrs.evolve(
@@ -54,7 +54,7 @@ class Story(LivenessRun):
         return False
 
     def change_lines(self, site, *, both_ways=True, **fields):
-        """Change the lines from a site to the other sites, and back."""
+        """Set `fields` on the lines from `site` to other sites, and with `both_ways` back too."""
         for (sender, receiver), line in self.world.tcp.lines.items():
             if sender != receiver and (sender == site or (both_ways and receiver == site)):
                 for name, value in fields.items():

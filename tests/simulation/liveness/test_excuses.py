@@ -1,4 +1,4 @@
-"""What the liveness run excuses or leaves out, each with its cause and a run that shows it."""
+"""Each excuse and each known limit of the liveness run has a seed or a story that shows it."""
 
 import attrs
 import pytest
@@ -26,14 +26,14 @@ from tests.simulation.liveness.story import Story
 
 
 def known(cause, seed, invariant, **changes):
-    """Return the case of a seed that breaks an invariant, with these changes to its plan."""
+    """Return a case that must fail: `seed`, with `changes` to its plan, violates `invariant`."""
     plan = draw_liveness_plan(seed, cause if isinstance(cause, Limit) else None)
     mark = pytest.mark.xfail(reason=str(cause), raises=Violation, strict=True)
     return pytest.param(attrs.evolve(plan, **changes), invariant, marks=mark, id=str(seed))
 
 
 MANY = 3 * "AB"
-"""More holders make a rare loss likelier."""
+"""The sites of three times as many holders as usual, which makes a rare loss of a lock likelier."""
 KNOWN_FAILURES = [
     known(Limit.RESTART_AS_A_FAULT_BEGINS, 5989, 90, holder_sites=MANY),
     known(Limit.WRITING_HOLDER, 6948, 90, holder_sites=MANY),
@@ -113,7 +113,7 @@ STAGED_FAILURES = {
     Limit.FAR_HOLDER: (90, holders_beside_large_writes),
     Limit.STALL_DURING_A_HAND_OVER: (98, stall_beside_a_hand_over),
 }
-"""For the limits that seeds meet too seldom: the invariant that breaks, and the story."""
+"""For each limit that seeds hit too seldom: the invariant that it violates, and its story."""
 
 
 def test_each_limit_has_a_seed_or_a_story():
@@ -129,7 +129,10 @@ def test_a_story_fails_only_if_it_meets_its_limit(limit):
 
 
 def test_far_holders_outlast_the_same_large_writes_with_pings(monkeypatch):
-    """The manual names this remedy. It bounds no write's time under such load."""
+    """The manual names `prove="ping"` as the remedy.
+
+    It promises no bound on writes under this load.
+    """
     monkeypatch.setattr(LivenessPlan, "bound_s", 120)
     run = holders_beside_large_writes(Limit.FAR_HOLDER, prove="ping")
     run.to_the_end()
@@ -162,7 +165,7 @@ def test_a_seed_needs_its_excuses(seed, excuses):
 
 
 def excuses_of(story, **more):
-    """Stage what seeds draw too seldom, and return the excuses that it needs."""
+    """Run a story that seeds would draw too seldom, and return the excuses that it needed."""
     run = Story(story, **more)
     run.to_the_end()
     return set(+run.world.excuses)

@@ -1,4 +1,4 @@
-"""A part of the sweep of short outages; `python -m tests.simulation.liveness.outages` runs all."""
+"""A sample of the short outages. `python -m tests.simulation.liveness.outages` runs them all."""
 
 import pytest
 

@@ -19,7 +19,7 @@ class WatchedZnode:
         self._seen: dict[str, int] = {}
         """By program: how many changes it has seen."""
         self.longest_s = 0.0
-        """The longest that a program has not seen a change."""
+        """The longest time that any program has taken to see a change."""
 
     async def keep_changing(self, zk: client.Client) -> None:
         while True:

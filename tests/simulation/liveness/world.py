@@ -22,7 +22,10 @@ LOCAL_MBIT = 10_000
 
 
 class Kernels:
-    """Takes the place of `SimulatedNetwork`, with little to do: these replicas dial."""
+    """Replaces `SimulatedNetwork` on simulated TCP, where replicas dial by themselves.
+
+    It only closes the sockets of a process that has ended.
+    """
 
     def __init__(self, world: "LivenessWorld") -> None:
         self._world = world
@@ -60,7 +63,7 @@ class LivenessWorld(World):
         self.machines = {n: Machine(f"replica {n}", site) for n, site in enumerate(plan.sites, 1)}
         self.programs: list[ClientMachine] = []
         self.sessions: dict[int, str] = {}
-        """The program of each session."""
+        """Maps each session's id to the name of its program."""
         self.elections = Elections(self)
         self.hand_overs = HandOvers(self)
         self.session_ends = SessionEnds(self)
@@ -82,12 +85,15 @@ class LivenessWorld(World):
         return [each for each in self.all_machines if each.site == site]
 
     def applied_first(self, entry: LogEntry) -> None:
-        """The history knows only the writes of simulated clients."""
+        """Pass only configurations to the history, which knows no writes of real clients."""
         if entry.kind == EntryKind.CONFIGURATION:
             super().applied_first(entry)
 
     def expiring(self, leader: int, session: int) -> None:
-        """A session may expire if it is nobody's, as when the reply that began it was lost."""
+        """Check that a leader expires no program's session (invariant 91).
+
+        A session that no program has, as after a lost reply to a handshake, may expire.
+        """
         name = self.sessions.get(session)
         require(name is None, f"91: leader {leader} expires the session of {name}")
 
