@@ -9,15 +9,15 @@ DELAY_MS = 25
 
 
 class Clockwork(Walk):
-    """Replicas with disks that take no time, and messages that all take as long."""
+    """An ensemble whose disks take no time, and whose messages all take exactly DELAY_MS."""
 
     def __init__(self, voters: int, quorums: str) -> None:
         super().__init__(0, system=(voters, quorums), counts=False, pulse=100)
         self.now_ms = 0
         self.under_way: deque[tuple[int, int, int, Message]] = deque()
-        """When it arrives, from whom, at whom, and what it is."""
+        """The messages in flight, each as (time of arrival, sender, receiver, message)."""
         self.deaf: WalkingReplica | None = None
-        """Who hears nothing, and so says nothing."""
+        """A replica to which no message is delivered, and which therefore answers none."""
         self.pass_time(2500)
 
     def pass_time(self, duration_ms: int) -> None:
@@ -34,7 +34,7 @@ class Clockwork(Walk):
         self.settle()
 
     def settle(self) -> None:
-        """What was written is durable, and what was said is on its way."""
+        """Make all pending writes durable, and put all messages that were sent in flight."""
         for replica in self.replicas:
             replica.drain()
         self.under_way.extend((self.now_ms + DELAY_MS, *letter) for letter in self.letters)
@@ -49,7 +49,7 @@ class Clockwork(Walk):
         return [replica for replica in self.replicas if replica is not self.leader]
 
     def delays_until(self, replica: WalkingReplica, applied: int) -> float:
-        """So many message delays pass until a replica has applied so much."""
+        """Run until `replica` has applied `applied` entries. Return the time in message delays."""
         begun_ms = self.now_ms
         while replica.applied < applied:
             self.pass_time(1)

@@ -4,7 +4,7 @@ from tests.simulation.ensemble import SimulatedEnsemble
 
 
 def damage(ensemble: SimulatedEnsemble, number: int, *, lost: int) -> None:
-    """Stop a replica, and let the last entries of its log be unreadable."""
+    """Stop the replica `number`, and damage its log so that it loses its last `lost` entries."""
     ensemble.stop(number)
     disk = ensemble.hosts[number].disk
     disk.damage(disk.last_index - lost + 1)

@@ -1,4 +1,4 @@
-"""A journal on a disk in memory, and entries for it."""
+"""A real `Journal` on a disk in memory, and helpers that make entries for it."""
 
 import attrs
 
@@ -24,11 +24,11 @@ def chained(after: LogPosition, epoch: int, count: int, tag: bytes = b"") -> lis
 
 
 class Bench:
-    """A journal and its disk; what is handed over waits until it is stored."""
+    """A `Journal` on a simulated disk. Its writes are durable only once the test calls `store`."""
 
     def __init__(self, tail_bytes_max: int = 600) -> None:
         self.disk = SimulatedDisk(disk_id=1)
-        self.disk.is_damaged = True  # nothing is said of the epochs of its entries
+        self.disk.is_damaged = True  # so the disk does not check the epochs of entries
         self.journal = Journal(Recovered(), self.disk, tail_bytes_max)
 
     def collect(self) -> None:
@@ -37,7 +37,10 @@ class Bench:
             self.disk.write(persist)
 
     def store(self, number: int | None = None) -> None:
-        """Store what was handed over up to a number; without one, all that there is."""
+        """Make the writes up to `number` durable.
+
+        By default, collect and store all pending changes.
+        """
         if number is None:
             self.collect()
             number = self.journal.number
@@ -45,7 +48,7 @@ class Bench:
         self.journal.stored(number)
 
     def recovered(self) -> Journal:
-        """The journal after a restart."""
+        """Return a new journal that is recovered from the disk, as after a restart."""
         return Journal(Recovered(self.disk.hard), self.disk, 600)
 
     def lead(self, epoch: int, entries: int = 0) -> list[LogEntry]:
@@ -57,7 +60,7 @@ class Bench:
 
 
 def with_new_disk(bench: Bench) -> None:
-    """Entry 2 is an uncommitted configuration that gives replica 3 disk 33."""
+    """Give the journal two entries. The second, uncommitted, gives replica 3 the new disk 33."""
     bench.lead(1 << 16, 1)
     bench.journal.commit(1)
     members = (*MEMBERS[:2], attrs.evolve(MEMBERS[2], disk_id=33))

@@ -13,7 +13,10 @@ def disks(replicas):
 
 
 def ruled_by(quorums, disk_id=101, replica=1):
-    """The membership of five voters and an observer; not founded yet without a quorum system."""
+    """Return the membership of five voters and an observer.
+
+    If `quorums` is None, the ensemble is not founded yet.
+    """
     settings = NodeSettings(id=replica, disk_id=disk_id, members=MEMBERS, quorums="majority")
     if quorums is None:
         return Membership((), settings)
@@ -21,7 +24,7 @@ def ruled_by(quorums, disk_id=101, replica=1):
 
 
 SHAPES = [
-    "replication=1*3+2*4",  # a grid beside which replica 5 only listens
+    "replication=1*3+2*4",  # a grid that does not use replica 5
     "grid [[1,2,3,4,5]]",
     "weighted 1=3 2=1 3=1 4=1 5=0 R=3",
     "hierarchical [1,2,3] [4,5]",

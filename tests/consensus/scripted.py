@@ -1,4 +1,4 @@
-"""One real node. The test plays its peers, its clock and its disk."""
+"""One real consensus `Node`, for which the test plays the peers, the clock and the disk."""
 
 import random
 from collections.abc import Container
@@ -31,7 +31,10 @@ def entries_after(entry: LogEntry, epoch: int, *payloads: bytes) -> tuple[LogEnt
 
 
 class ScriptedNode:
-    """Replica 1, whose log holds the committed first entry. Each disk id is the replica's id."""
+    """Replica 1, driven one input at a time.
+
+    Its log starts with the committed first entry. Each replica's disk id equals the replica's id.
+    """
 
     def __init__(self, count: int = 3, quorums: str = "majority", **settings: Any) -> None:
         self.peers = range(2, count + 1)
@@ -65,7 +68,10 @@ class ScriptedNode:
         return log.entries(log.last.index, log.last.index, 1)[0]
 
     def run(self) -> None:
-        """Carry out all effects."""
+        """Carry out the node's effects until none is left.
+
+        Writes wait while `disk_works` is False.
+        """
         while True:
             if self.disk_works and self.disk.under_way:
                 number = self.disk.under_way[-1].number
@@ -114,11 +120,11 @@ class ScriptedNode:
                 self.hear(peer, reply)
 
     def heartbeat(self, *, is_quorate: bool = True) -> None:
-        """Hear from the leader of the first epoch."""
+        """Deliver a heartbeat from replica 2, the leader of the epoch FIRST."""
         self.hear(2, m.Heartbeat(ENSEMBLE, FIRST, 1, 0, 1, 1, is_quorate, 2, 1))
 
     def pre_vote(self) -> m.PreVote:
-        """Wait for the next pre-vote."""
+        """Let time pass until the node sends its next pre-vote, and return that message."""
         self.take(m.PreVote)
         for _ in range(300):
             self.wait(10)
@@ -132,7 +138,7 @@ class ScriptedNode:
             self.hear(peer, m.PreVoteReply(nonce, peer, granted=True, promised=FIRST))
 
     def lead(self) -> "ScriptedNode":
-        """Become the established leader; all peers are in step."""
+        """Make the node the established leader, with all peers caught up."""
         self.stand()
         for peer in self.peers:
             self.hear(peer, m.Promise(self.node.epoch, 0, peer, FIRST, 1, (prefix(self.first),), 0))

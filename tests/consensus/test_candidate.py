@@ -1,4 +1,4 @@
-"""Which promises a candidate counts, and which history it begins with."""
+"""Which promises a candidate counts, and which log (*history*) it starts its epoch with."""
 
 import random
 
@@ -32,7 +32,10 @@ HELD = make_epoch(3, 2)
 
 
 def standing(*, is_founded=True):
-    """A candidate in epoch OWN, that holds ten entries in epoch HELD, its promise durable."""
+    """Return a candidate in epoch OWN, and its state.
+
+    Its promise is durable. If `is_founded`, its log has ten entries of the epoch HELD.
+    """
     disk = SimulatedDisk(101)
     recovered = Recovered()
     if is_founded:
@@ -65,15 +68,15 @@ OLDER = make_epoch(2, 5)
 @pytest.mark.parametrize(
     ("promises", "fetched_from"),
     [
-        ([(2, HELD, 9), (3, OLDER, 50)], []),  # nobody has a better one
+        ([(2, HELD, 9), (3, OLDER, 50)], []),  # no voter has a better history
         ([(2, HELD, 50), (3, NEWER, 8)], [3]),  # the newer epoch wins
-        ([(2, HELD, 12), (3, HELD, 11)], [2]),  # of one epoch, the longer history
-        # Heard twice, of a lost disk, or of a stranger, a promise does not count.
+        ([(2, HELD, 12), (3, HELD, 11)], [2]),  # within one epoch, the longer history wins
+        # A promise does not count if it is a duplicate, from a lost disk, or from a non-member.
         ([(2, HELD, 9), (2, HELD, 9), (3, HELD, 9, 999), (9, HELD, 9), (4, HELD, 9)], []),
-        # One that owes what may be committed is no witness: the lost end may be on it and on the
-        # two that are silent. When there are three others, they never had it.
+        # Voter 3 has lost entries that may be committed, so its promise does not count: they may be
+        # on the two silent voters too. Three other promises show that no quorum had them.
         ([(2, HELD, 10), (3, HELD, 8, 103, 12), (4, HELD, 10)], []),
-        ([(2, HELD, 10), (3, HELD, 8, 103, 10)], []),  # the others have all that it owes
+        ([(2, HELD, 10), (3, HELD, 8, 103, 10)], []),  # other voters have all that 3 has lost
     ],
 )
 def test_a_candidate_leads_with_the_best_history_of_a_quorum(promises, fetched_from):
@@ -89,8 +92,8 @@ def test_a_candidate_leads_with_the_best_history_of_a_quorum(promises, fetched_f
     ("last", "outcome"),
     [
         (promise(5, 0, 0), Lead),
-        (promise(5, HELD, 1), Follow),  # it is no new one
-        (promise(5, 0, 0, owed=3), Follow),  # it has lost everything
+        (promise(5, HELD, 1), Follow),  # the ensemble exists already
+        (promise(5, 0, 0, owed=3), Follow),  # voter 5 has lost its whole log
     ],
 )
 def test_a_candidate_founds_only_if_all_voters_promise_and_are_empty(last, outcome):
@@ -110,7 +113,7 @@ def test_a_candidate_yields_to_the_best_voter_if_that_has_trimmed_the_missing_en
 
 
 def test_a_candidate_skips_a_voter_that_did_not_run_for_election_when_asked():
-    """It may be unable to: only an uncommitted configuration names it, or its tree is damaged."""
+    """The voter may be unable to: only an uncommitted change names it, or its tree is damaged."""
     candidate, core = standing()
     trimmed = History(OWN, LogPrefix(40, 5), 50, ())
     for _ in range(2):
@@ -173,7 +176,7 @@ def test_a_candidate_asks_the_best_voter_again_once_all_have_failed_to_stand():
 
 
 def fetching(last_index):
-    """A candidate that has asked replica 2 for its history."""
+    """Return a candidate that has asked replica 2 for its longer history, and the node's state."""
     candidate, core = standing()
     candidate.receive(2, promise(2, HELD, last_index))
     candidate.receive(3, promise(3, HELD, 9))

@@ -1,4 +1,4 @@
-"""Which replica leads, from the founding on."""
+"""Elections in a simulated ensemble: its founding, lost leaders, partitions and hand-overs."""
 
 import pytest
 
@@ -26,7 +26,7 @@ def test_an_observer_drops_the_first_entry_of_a_failed_founding():
     for voter in voters:
         voter.slow_until = 1 << 62
     ensemble.until(lambda: ensemble.hosts[4].disk.last_index == 1)
-    assert ensemble.node(4).ensemble == 0  # so it is let in wherever it goes
+    assert ensemble.node(4).ensemble == 0  # so any ensemble accepts it
     for voter in voters:
         voter.disk.under_way.clear()
         voter.stop()
@@ -36,7 +36,7 @@ def test_an_observer_drops_the_first_entry_of_a_failed_founding():
 @pytest.mark.rule("C5")
 @pytest.mark.parametrize("leader", [None, 2])
 def test_a_single_voter_with_a_new_disk_founds_nothing_beside_a_member_with_the_data(leader):
-    """As its file has it: the others may have gone on without it."""
+    """Its file names it as the only voter, but the membership may have changed since."""
     ensemble = SimulatedEnsemble(1, observers=1)
     ensemble.commit()
     if leader:
@@ -49,7 +49,7 @@ def test_a_single_voter_with_a_new_disk_founds_nothing_beside_a_member_with_the_
 
 
 def test_an_ensemble_is_relied_on_after_it_has_served_for_a_minute_and_while_it_serves():
-    """One that waits for its quorum, be it for long, gives way to the one that took its place."""
+    """An ensemble without a quorum is not relied on, however old, so a replacement prevails."""
     ensemble = SimulatedEnsemble(3, heartbeat_ms=1000, election_ms=5000)
     for running, is_relied_on in (3, False), (3, True), (1, False):
         ensemble.stop(*range(1, 4 - running))
@@ -71,7 +71,7 @@ def test_a_replica_that_was_cut_off_neither_raises_the_epoch_nor_deposes_the_lea
 
 
 def test_a_replica_without_an_election_quorum_does_not_raise_the_epoch():
-    """So a leader that two can follow goes on when one of them comes back."""
+    """So with R=2 the old leader serves again, without an election, once one follower returns."""
     ensemble = SimulatedEnsemble.agreed(5, FEW_REPLICATE)
     leader = ensemble.await_leader()
     epoch = ensemble.node(leader).epoch
@@ -83,7 +83,7 @@ def test_a_replica_without_an_election_quorum_does_not_raise_the_epoch():
         ensemble.node(leader).propose(b"to nobody")
     ensemble.start(others[0])
     assert ensemble.await_leader() == leader
-    ensemble.run(500)  # no vote is on its way any more
+    ensemble.run(500)  # lets the pre-votes in flight end
     ensemble.stop(leader)
     ensemble.start(*others[1:3])
     assert ensemble.stays_without_leader()
@@ -116,7 +116,7 @@ def test_a_member_that_promised_a_later_epoch_is_taken_back_by_a_new_epoch_of_th
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_new_leader_is_elected_soon_after_the_old_one_closes_its_connections(seed):
-    """With heartbeats of 100 ms and elections of 1 s, on loopback and with a disk of 1 ms."""
+    """It takes under 80 ms, with an election timeout of 1 s, a loopback network and a 1 ms disk."""
     faults = Faults(delay_us=100, disk_us=1000)
     ensemble = SimulatedEnsemble(5, seed=seed, faults=faults, heartbeat_ms=100, election_ms=1000)
     ensemble.commit()
@@ -128,7 +128,7 @@ def test_a_new_leader_is_elected_soon_after_the_old_one_closes_its_connections(s
 
 @pytest.mark.parametrize("delay_us", [100, 80_000])
 def test_a_hand_over_passes_the_leadership_on_without_a_timeout(delay_us):
-    """Also where others answer only after the next heartbeat."""
+    """This also holds on links so slow that voters answer only after the next heartbeat."""
     faults = Faults(delay_us=delay_us, disk_us=1000)
     ensemble = SimulatedEnsemble.agreed(5, faults=faults, heartbeat_ms=100, election_ms=1000)
     old = ensemble.await_leader()

@@ -50,7 +50,7 @@ def leaves_nothing(
 
 
 class EpisodeStage(SimulatedEnsemble):
-    """Three voters, and a leader to which every episode returns."""
+    """Three simulated voters. Each episode must end with the replica `first` as leader again."""
 
     def __init__(self, **plan):
         super().__init__(3, **plan)

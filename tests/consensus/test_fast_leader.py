@@ -13,7 +13,10 @@ LATER = make_epoch(5, 3)
 
 
 def leader() -> ScriptedNode:
-    """It has opened a window. To close it with a vote of its own, it needs both other words."""
+    """Return a leader with an open window.
+
+    If it has voted, closing needs both peers' `FinalWord`.
+    """
     one = ScriptedNode(3, "simple L=3 R=2 F=2").lead()
     one.node.allow_windows()
     one.run()
@@ -130,7 +133,7 @@ def test_a_window_that_decides_many_entries_resets_the_pause():
     one = leader()
 
     def offer(*payloads: bytes) -> None:
-        """The leader offers b"own", and its peers vote for these payloads."""
+        """Let the leader offer b"own", and each of its peers vote for one of `payloads`."""
         before, window = one.last, one.node.window
         one.node.offer(b"own")
         one.run()
@@ -148,7 +151,7 @@ def test_a_window_that_decides_many_entries_resets_the_pause():
 
 @pytest.mark.rule("L6", "F8")
 def test_a_sync_just_after_a_collision_waits_for_what_a_follower_has_committed():
-    """Nodes 2 and 3 commit a write that the leader has heard no acknowledgement of."""
+    """Nodes 2 and 3 commit a write for which the leader has received no acknowledgement."""
     ensemble = Ensemble()
     ensemble.create(voters="1,2,3,4,5", quorums="simple L=3 R=3 F=4")
     for step in ensemble.timeout, ensemble.timeout, ensemble.allow_windows:

@@ -1,4 +1,4 @@
-"""Committing without the leader: what must not be lost. `test_hops` counts the messages."""
+"""The fast path, which commits without the leader, loses no write. `test_hops` counts messages."""
 
 import sys
 from collections.abc import Callable
@@ -27,7 +27,7 @@ def test_without_fast_quorums_there_is_no_window() -> None:
 @pytest.mark.rule("W3")
 @pytest.mark.parametrize("writers", [2, 3])
 def test_colliding_writes_wait_no_longer_than_through_the_leader(writers: int) -> None:
-    """Two are decided by votes, one after the other; three end the window."""
+    """Two colliding writes are decided by votes, one after the other. Three close the window."""
     ensemble = Clockwork(5, "simple L=3 R=3 F=4")
     meeting = ensemble.followers[:writers]
     applied = ensemble.leader.applied + writers
@@ -78,7 +78,7 @@ def test_more_final_words_are_needed_while_two_entries_may_be_decided() -> None:
 
 
 class OpenedWindow(Clockwork):
-    """A window is open, and a message comes at the wrong time."""
+    """Three replicas with an open fast-path window, to which a test delivers untimely messages."""
 
     def __init__(self) -> None:
         super().__init__(3, "simple L=3 R=1 F=2")
@@ -89,7 +89,7 @@ class OpenedWindow(Clockwork):
         self.voter, self.other = self.followers
 
     def tell(self, message: Message, sender: int = 0) -> None:
-        """The leader says something to the voter, unless it is another one."""
+        """Deliver a message from `sender`, by default the leader, to `voter`. Flush its writes."""
         self.voter.hear(sender or self.leader.id, message)
         self.voter.drain()
 
@@ -110,7 +110,7 @@ def nobody_joins_a_window_behind_its_end(scene: OpenedWindow) -> None:
 
 
 def an_earlier_window_takes_no_vote_back(scene: OpenedWindow) -> None:
-    """Who missed its end may still hear that it is open."""
+    """A voter keeps its votes in a window when an earlier window's `OpenWindow` arrives late."""
     later = attrs.evolve(scene.opened, window=scene.opened.window + 1)
     scene.referee.hear(scene.leader, later)
     scene.tell(later)
@@ -134,7 +134,7 @@ def test_a_vote_that_becomes_durable_late_counts_in_its_own_window_only() -> Non
 
 @pytest.mark.rule("W4")
 def test_a_voter_that_joins_again_votes_for_the_offers_that_it_missed() -> None:
-    """And what was offered twice may be decided twice."""
+    """A payload that was offered twice also gets two votes, and may be decided twice."""
     scene = OpenedWindow()
     opened = scene.opened
     journal = scene.voter.node._journal
@@ -234,7 +234,10 @@ def test_a_late_message_of_a_closed_window_changes_nothing(
 
 
 def is_committed_by_an_ack(epochs_earlier: int) -> bool:
-    """The follower's own disk and the leader's have an entry, and another follower says so, too."""
+    """Whether a follower commits an entry that all three replicas have stored.
+
+    The other follower's `Ack` is from `epochs_earlier` epochs ago.
+    """
     ensemble = Clockwork(3, "simple L=1 R=3 F=3")
     leader = ensemble.leader
     (voter, other) = ensemble.followers
@@ -257,7 +260,11 @@ def test_a_follower_counts_only_acknowledgements_of_its_own_epoch() -> None:
 
 
 def test_a_damaged_entry_is_repaired_from_a_vote() -> None:
-    """It was decided; one of those who are left has lost it, the other never heard of it."""
+    """An entry was decided, and the leader is gone.
+
+    One survivor has lost the entry to damage. The other has only its vote for it, and never learned
+    of the decision.
+    """
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
     gone = ensemble.leader
     (writer, other) = ensemble.followers
@@ -283,7 +290,11 @@ def test_a_damaged_entry_is_repaired_from_a_vote() -> None:
 
 
 def test_a_voter_that_has_lost_a_vote_tells_the_others() -> None:
-    """Two writes meet, and the power goes. It can still read its vote for the place in question."""
+    """Two writes collide, and all replicas crash.
+
+    The old leader loses the second of its two votes. It can still read its vote for the contested
+    index, so the ensemble recovers.
+    """
     ensemble = Clockwork(3, "simple L=3 R=1 F=2")
     ensemble.pass_time(200)
     broken = ensemble.leader
@@ -304,7 +315,7 @@ def test_a_voter_that_has_lost_a_vote_tells_the_others() -> None:
 
 
 def test_a_leader_that_heard_no_votes_asks_for_them() -> None:
-    """Its links broke with each of them on the way."""
+    """Every offer and vote to the leader is lost, as if its links broke each time."""
     ensemble = Clockwork(3, "simple L=3 R=1 F=2")
     ensemble.pass_time(130)
     leader = ensemble.leader
@@ -322,7 +333,7 @@ def test_a_leader_that_heard_no_votes_asks_for_them() -> None:
 
 
 def fast_path_calls(quorums: str) -> set[str]:
-    """The modules `fast_*` that run while an ensemble writes, reads, hands over and restarts."""
+    """Return the `fast_*` modules that run in writes, reads, hand-overs and restarts."""
     called: set[str] = set()
     tracer = sys.getprofile()
     sys.setprofile(lambda frame, _event, _argument: called.add(frame.f_code.co_filename))

@@ -1,4 +1,4 @@
-"""A follower and its node, one input at a time."""
+"""A follower's response to single messages, timeouts and disk events, on a `ScriptedNode`."""
 
 import pytest
 

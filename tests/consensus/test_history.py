@@ -1,4 +1,4 @@
-"""A history on its way: whatever the order of its pieces, one unbroken run."""
+"""`PartialHistory` joins pieces of a log into a gapless sequence, in whatever order they come."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""The journal: ahead of the disk, and never wrong about it."""
+"""The `Journal` runs ahead of its disk, and always knows correctly what is durable."""
 
 import random
 
@@ -32,7 +32,7 @@ def test_one_batch_of_changes_is_one_transaction_and_a_commit_alone_goes_with_th
     assert [entry.index for entry in persist.entries] == [1, 2, 3]
     assert persist.hard == HardState(1 << 16, 1 << 16, 0, 1, bench.journal.log.last)
     assert bench.journal.collect() is None
-    bench.journal.commit(9)  # the log has three
+    bench.journal.commit(9)  # the log has only three entries
     assert bench.journal.commit_index == 3
     assert bench.journal.collect() is None
     bench.journal.append(chained(bench.journal.log.last, 1 << 16, 1))
@@ -55,7 +55,7 @@ def test_history_and_epoch_are_adopted_in_one_transaction(bench):
 
 @pytest.mark.rule("J2", "J3", "J4", "log 3")
 def test_only_the_promised_epoch_is_adopted_and_committed_entries_are_never_dropped(bench):
-    """And nothing is appended until then, nor is the same promised again."""
+    """Also, no entry is appended before the adoption, and no epoch is promised twice."""
     made = bench.lead(1 << 16, 3)
     bench.journal.commit(3)
     bench.journal.promise(2 << 16)
@@ -104,7 +104,7 @@ def test_marks_lead_from_the_end_to_the_commit_index(bench):
 
 
 class RandomLife(Bench):
-    """A random life of a journal beside a model that is a list."""
+    """Applies random operations to a journal, and to a plain list that models its entries."""
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__(tail_bytes_max=rng.choice((0, 400, 2000)))
@@ -128,7 +128,7 @@ class RandomLife(Bench):
             self.model += made
 
     def turn(self) -> None:
-        """Take another history, or committed entries, under a new epoch."""
+        """In a new epoch, replace the log's uncommitted end by a history or committed entries."""
         journal, model = self.journal, self.model
         if journal.current_epoch == journal.promised:
             journal.promise(journal.promised + (1 << 16))
@@ -162,7 +162,7 @@ class RandomLife(Bench):
 @pytest.mark.rule("J5")
 @pytest.mark.parametrize("seed", range(30))
 def test_the_journal_reads_the_same_whatever_its_disk_has_stored_so_far(seed):
-    """The disk lags, and little is kept in memory."""
+    """The disk lags behind the journal at random, and the journal keeps few entries in memory."""
     print(f"seed {seed}")
     life = RandomLife(random.Random(seed))
     for _ in range(200):
@@ -174,7 +174,10 @@ def test_the_journal_reads_the_same_whatever_its_disk_has_stored_so_far(seed):
 
 
 def test_a_log_is_whole_without_votes_that_its_disk_has_lost(bench):
-    """Nobody else may have them, and what they were is not known until others stand there."""
+    """Lost votes need no repair, because no peer may have them.
+
+    The journal only notes that votes are missing, until entries fill their places.
+    """
     bench.lead(1 << 16, 3)
     for payload in b"one", b"other":
         bench.journal.begin_voting().cast(1 << 16, payload)

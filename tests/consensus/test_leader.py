@@ -1,4 +1,4 @@
-"""A leader, one input at a time."""
+"""A leader's response to single messages, timeouts and disk events, on a `ScriptedNode`."""
 
 import attrs
 import pytest
@@ -371,7 +371,7 @@ def test_a_late_answer_to_a_heartbeat_does_not_move_the_last_contact_back():
 
 
 def elected() -> ScriptedNode:
-    """A leader whose epoch no follower has adopted yet."""
+    """Return a new leader whose disk hangs, and whose epoch no follower has adopted yet."""
     one = ScriptedNode()
     one.stand()
     one.disk_works = False
@@ -411,7 +411,7 @@ def test_the_leaders_disk_counts_only_after_its_flush_and_need_not_be_in_the_quo
 
 @pytest.mark.rule("L4")
 def test_a_leader_serves_exactly_while_a_replication_quorum_answers():
-    """Two replicas commit here, and an election would need all three."""
+    """Two replicas suffice to commit here, while an election would need all three."""
     one = ScriptedNode(3, "simple L=3 R=2").lead()
     epoch = one.node.epoch
     for answering in [2], [], [2]:

@@ -40,7 +40,7 @@ def test_a_voter_counts_only_with_the_disk_it_was_admitted_with():
 
 @pytest.mark.rule("G3")
 def test_before_the_founding_voters_count_with_any_disk_and_any_ensemble_is_known():
-    """Later another ensemble's messages are told apart."""
+    """After the founding, messages of another ensemble are rejected."""
     membership = ruled_by(None, disk_id=55)
     assert membership.is_voter
     assert membership.counts(2, 999)
@@ -53,7 +53,10 @@ def test_before_the_founding_voters_count_with_any_disk_and_any_ensemble_is_know
 
 @pytest.mark.rule("F6")
 def test_a_replaced_disk_may_not_stand_for_election():
-    """Both would use the same epochs; who is only removed may stand until the change is over."""
+    """Its old and new disk would use the same epochs.
+
+    A voter that is only being removed may still be a candidate until the change is complete.
+    """
     before = Configuration(7, b"", "majority", MEMBERS)
     replaced = attrs.evolve(MEMBERS[0], disk_id=99)
     for members, may_stand in (((replaced, *MEMBERS[1:]), False), (MEMBERS[1:], True)):

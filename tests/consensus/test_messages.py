@@ -1,4 +1,4 @@
-"""Messages between replicas as bytes."""
+"""The encoding and decoding of the consensus messages between replicas."""
 
 import pytest
 from hypothesis import assume, given
@@ -25,7 +25,7 @@ def test_every_message_has_a_tag_of_its_own():
 def test_a_message_that_is_cut_or_followed_by_bytes_is_refused(message, data):
     whole = messages.encode(message)
     cut = data.draw(st.integers(0, len(whole) - 1))
-    # Without its last field it is one of the first release.
+    # Without its last field, such a message is a valid one of the first release.
     assume(cut != len(whole) - 8 or not getattr(message, "configuration", 0))
     with pytest.raises(jute.DecodeError):
         messages.decode(whole[:cut])

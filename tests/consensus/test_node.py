@@ -125,7 +125,7 @@ def test_a_snapshots_last_entry_counts_as_stored_once_it_is_committed_and_durabl
 
 @pytest.mark.parametrize(("leaders_commit", "has_left"), [(3, True), (4, False)])
 def test_a_removal_ends_a_replica_only_when_it_has_caught_up(leaders_commit, has_left):
-    """A later entry may add it again."""
+    """The replica must not exit earlier, because a later entry may add it again."""
     one = ScriptedNode()
     one.heartbeat()
     without = attrs.evolve(one.configuration, members=one.configuration.members[1:])

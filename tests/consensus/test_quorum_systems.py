@@ -1,4 +1,4 @@
-"""Consensus over quorum systems of every shape: what goes on, and what has to wait."""
+"""Consensus with quorum systems of every shape: what still works, and what has to wait."""
 
 import random
 
@@ -13,12 +13,15 @@ from tests.simulation.ensemble import SimulatedEnsemble
 from tests.simulation.plan import Faults, draw_quorums
 
 PATIENCE_MS = 1000
-"""More than six times the silence after which a replica stands."""
+"""How long a test waits for progress: more than six election timeouts."""
 
 
 @pytest.mark.parametrize("first", range(0, 30, 10))
 def test_with_replicas_down_the_ensemble_behaves_as_the_planner_predicts(first):
-    """Whichever they are: `coord quorums` and `/metrics` tell it beforehand."""
+    """For random quorums and failures, commits, elections and reads work as `look_ahead` predicts.
+
+    `coord quorums` and `/metrics` show that prediction.
+    """
     for seed in range(first, first + 10):
         chance = random.Random(seed)
         count = chance.randint(1, 6)
@@ -47,7 +50,7 @@ def commits(ensemble):
 
 
 def reads(ensemble):
-    """Whether a read barrier is confirmed by a leader, if there is one."""
+    """Whether the ensemble has a leader that confirms a read barrier within PATIENCE_MS."""
     if ensemble.leader is None:
         return False
     node = ensemble.node(ensemble.leader)
@@ -65,7 +68,10 @@ def reads(ensemble):
 
 
 def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():
-    """All that is committed by two goes to the others at once, but no more than a window."""
+    """Two replicas commit.
+
+    The slow ones get each entry at once, up to the limit of bytes in flight.
+    """
     faults = Faults(delay_us=500, disk_us=500)
     ensemble = SimulatedEnsemble.agreed(5, "simple L=4 R=2", faults=faults)
     leader = ensemble.await_leader()
@@ -86,7 +92,7 @@ def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():
 
 
 def test_proposals_are_refused_beyond_the_limits_of_uncommitted_and_unflushed_entries():
-    """The others commit without it, but what it has not stored stays in its memory."""
+    """Followers commit without a leader's slow disk, but unflushed entries stay in its memory."""
     ensemble = SimulatedEnsemble(3, limits=Limits(uncommitted=3000))
     leader = ensemble.await_leader()
     ensemble.network.isolate({leader})
@@ -107,7 +113,7 @@ def test_proposals_are_refused_beyond_the_limits_of_uncommitted_and_unflushed_en
 
 
 def test_a_follower_applies_nothing_that_the_leaders_disk_lacks():
-    """A read at the leader would miss it, though the follower's disk alone is a quorum."""
+    """A read at the leader would miss the entry, although the follower's disk alone is a quorum."""
     ensemble = SimulatedEnsemble.agreed(3, "weighted 1=1 2=2 3=1 R=2")
     leader = ensemble.await_leader()
     assert leader != 2

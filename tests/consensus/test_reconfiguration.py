@@ -1,4 +1,4 @@
-"""An ensemble that changes: members, quorums and disks, while it serves."""
+"""Changes of members, quorums and disks in a simulated ensemble, while it serves."""
 
 from contextlib import nullcontext
 
@@ -58,10 +58,10 @@ def test_a_change_is_refused_whose_voters_cannot_replicate():
 def test_an_uncommitted_configuration_does_not_elect_the_only_replica_that_has_it(
     monkeypatch, is_broken
 ):
-    """A leader and a learner are cut off; it appends that the learner takes the place of a voter.
+    """A leader and a learner are cut off, and the leader appends that the learner replaces a voter.
 
-    The two others go on without them, and go away; then the first leader begins anew. An election
-    by the new quorums alone would miss what was committed, and others do not follow such a leader.
+    The two other voters commit without them, and then stop. The old leader restarts. An election by
+    the new quorums alone would choose it, although it lacks what those two have committed.
     """
     if is_broken:
         elections_by_the_new_quorums(monkeypatch)
@@ -87,7 +87,7 @@ def test_an_uncommitted_configuration_does_not_elect_the_only_replica_that_has_i
 
 
 def test_a_voter_that_knows_none_of_the_current_members_is_found_again():
-    """While it was away, all the others were replaced."""
+    """While the voter was down, both other members were replaced."""
     ensemble = SimulatedEnsemble(3)
     ensemble.await_leader()
     ensemble.stop(3)

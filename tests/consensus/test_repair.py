@@ -1,4 +1,4 @@
-"""Stored entries that cannot be read any more are repaired, and never taken for absent."""
+"""Stored entries that have become unreadable are repaired, and never treated as if never stored."""
 
 import random
 
@@ -32,7 +32,7 @@ def test_a_peer_sends_lost_entries_even_without_a_leader():
 
 @pytest.mark.rule("C4", "M4")
 def test_a_committed_entry_that_cannot_be_read_is_not_voted_away():
-    """The third never had it: these two are a quorum, and must not lead without it."""
+    """The damaged voter and one that never had the entry are a quorum, but must elect no leader."""
     ensemble = SimulatedEnsemble.agreed(3)
     leader = ensemble.await_leader()
     damaged, late = ensemble.followers
@@ -40,7 +40,7 @@ def test_a_committed_entry_that_cannot_be_read_is_not_voted_away():
     ensemble.commit()
     ensemble.until(ensemble.is_level)
     ensemble.stop(leader)
-    for _ in range(2):  # what is owed is known after the next start, too
+    for _ in range(2):  # the loss is also remembered after a second restart
         damage(ensemble, damaged, lost=1)
         ensemble.start(damaged, late)
         assert ensemble.stays_without_leader(1500)
@@ -69,7 +69,10 @@ def test_a_damaged_entry_that_no_peer_has_gives_way_to_the_next_leaders_history(
 @pytest.mark.rule("C4", "M4")
 @pytest.mark.parametrize("count", [2, 4])
 def test_a_damaged_entry_that_cannot_have_been_committed_blocks_no_election(count):
-    """Half of them never had it: no majority can have stored it, and none is without the owing."""
+    """Half of the voters never had the entry, so no majority can have stored it.
+
+    The running voters are a majority only together with the damaged one.
+    """
     ensemble = SimulatedEnsemble.agreed(count)
     first = ensemble.await_leader()
     others = ensemble.followers
@@ -84,7 +87,7 @@ def test_a_damaged_entry_that_cannot_have_been_committed_blocks_no_election(coun
 
 @pytest.mark.rule("M3")
 def test_lost_entries_are_not_appended_to_another_history():
-    """It was asked for; before it came, a later leader's history replaced the entry before it."""
+    """The lost entries arrive after a later leader's history has replaced the entry before them."""
     bench = Bench()
     entries = bench.lead(1 << 16, 5)
     bench.store()

@@ -1,4 +1,4 @@
-"""How the leader sends its log to one member, and sends again what was lost."""
+"""How the leader sends its log to one member, and resends entries that were lost."""
 
 import pytest
 

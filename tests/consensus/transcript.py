@@ -57,7 +57,7 @@ SHOWN = {
 
 
 def epoch_text(epoch: int) -> str:
-    """Its number and its owner: 2.3 is the second epoch, led by node 3."""
+    """Format an epoch as its number and its owner: 2.3 is the second epoch, led by node 3."""
     return f"{epoch >> 16}.{owner_of(epoch)}"
 
 
@@ -100,7 +100,7 @@ def message_text(message: m.Message) -> str:
 
 
 def members_of(voters: Iterable[int], learners: Iterable[int] = ()) -> tuple[EnsembleMember, ...]:
-    """Each disk has the id of its node."""
+    """Return the members of a configuration. Each member's disk id equals its node's id."""
     roles = dict.fromkeys(voters, MemberRole.VOTER) | dict.fromkeys(learners, MemberRole.LEARNER)
     return tuple(EnsembleMember(n, n, roles[n], "", "") for n in sorted(roles))
 
@@ -170,7 +170,7 @@ class Replica(NodeDriver):
 
 
 class Ensemble:
-    """The commands of a transcript."""
+    """Real nodes and the messages between them. Each public method is a command of a transcript."""
 
     def __init__(self) -> None:
         self.replicas: dict[int, Replica] = {}
@@ -191,7 +191,7 @@ class Ensemble:
         self.replicas[int(node)] = Replica(self, settings)
 
     def timeout(self, node: str) -> None:
-        """Move one node's clock on until the node sends something."""
+        """Advance one node's clock until the node sends a message, for at most 10 s."""
         replica, sent = self.replicas[int(node)], len(self.in_flight)
         for _ in range(10_000):
             replica.now_ms += 1
@@ -238,12 +238,12 @@ class Ensemble:
         replica.run()
 
     def propose(self, node: str, payload: str) -> None:
-        """Give the leader a write."""
+        """Propose a write at the leader `node`."""
         self.replicas[int(node)].node.propose(payload.encode())
         self.replicas[int(node)].run()
 
     def change(self, node: str, *, voters: str, learners: str = "") -> None:
-        """Give the leader other members."""
+        """Ask the leader `node` to change the members to these voters and learners."""
         leader = self.replicas[int(node)]
         members = members_of(ids_in(voters), ids_in(learners))
         leader.node.change(attrs.evolve(leader.node.configuration.alone, members=members))
@@ -255,7 +255,7 @@ class Ensemble:
         self.replicas[int(node)].run()
 
     def offer(self, node: str, payload: str) -> None:
-        """Give any replica a write while a window is open."""
+        """Offer a write to all voters from any `node`, while a fast-path window is open."""
         self.replicas[int(node)].node.offer(payload.encode())
         self.replicas[int(node)].run()
 
