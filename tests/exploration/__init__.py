@@ -1,0 +1,1 @@
+"""Explores real consensus nodes: a search of all states within bounds, and random walks."""

@@ -1,9 +1,9 @@
-"""Reach all states of a small ensemble, or as many as there is time for.
+"""Visit all states of a small ensemble of real consensus nodes, or as many as time allows.
 
-`python -m tests.exploration --quorums "simple L=2 R=2" --replicas 3 --seconds 600`; without
-`--quorums`, four systems one after the other, each for so long. `--variant NAME` puts a known bug
-in, and what is printed is the shortest way to what it breaks. The exit status is 1 when a rule is
-broken.
+Example: `python -m tests.exploration --quorums "simple L=2 R=2" --replicas 3 --seconds 600`.
+Without `--quorums`, four quorum systems are searched in turn, each for that time. `--variant NAME`
+puts a known bug in, and the search prints the shortest path to the rule that it breaks. The exit
+status is 1 if a rule is broken.
 """
 
 import argparse

@@ -1,12 +1,15 @@
-"""How far a search goes: what makes the number of states finite.
+"""The bounds that keep the number of states in a search finite.
 
-Bounded: elections, proposals, crashes and reads, counted over all replicas together. After the
-last crash a write is durable at once: a slow disk does then no more than a slow link. Left out: the
-pre-vote and refusals, which serve progress only (see `Replica.stand`); heartbeats, but for those
-that confirm reads; snapshots and a log that is trimmed; hand-overs; lost disks.
+Elections, proposals, crashes and reads are bounded, counted over all replicas together. After the
+last allowed crash every write is durable at once, because a slow disk then has no other effect than
+a slow link.
 
-Not bounded: what was sent stays in the network for ever, and may arrive at any time, in any order,
-any number of times, or never.
+The search leaves out the pre-vote and refusals, which serve only progress (see
+`ExploredReplica.stand`). It also leaves out heartbeats that confirm no read, snapshots, trimming of
+the log, hand-overs and lost disks.
+
+The network is not bounded: a message stays in it for ever, and may arrive at any time, in any
+order, any number of times, or never.
 """
 
 import attrs
@@ -14,12 +17,12 @@ import attrs
 
 @attrs.frozen(kw_only=True)
 class Bounds:
-    """How often each thing may happen; or has happened at one replica so far."""
+    """How often each event may happen in a search. Also counts the events at one replica so far."""
 
     elections: int = 2
-    """A replica stands. The election of the founder is not counted."""
+    """A replica becomes a candidate. The election that founds the ensemble is not counted."""
     proposals: int = 1
-    """A leader takes a batch of operations."""
+    """A leader proposes a batch of operations."""
     crashes: int = 1
     """A replica stops, loses what was not durable, and starts again."""
     reads: int = 0
@@ -29,7 +32,7 @@ class Bounds:
         return ", ".join(f"{count} {name}" for name, count in attrs.asdict(self).items() if count)
 
     def packed(self) -> int:
-        """Return one integer; the sum of several is the integer of the sums."""
+        """Pack the counts into one integer, a byte each. Adding such integers adds the counts."""
         number = 0
         for count in attrs.astuple(self):
             number = number << 8 | count
@@ -40,7 +43,7 @@ NOTHING = Bounds(elections=0, proposals=0, crashes=0)
 
 
 def remaining(bounds: Bounds, spent: int) -> list[bool]:
-    """Tell for each thing whether it may happen once more."""
+    """Return, for each field of `bounds`, whether the packed counts `spent` are still below it."""
     limits = attrs.astuple(bounds)
     shifts = range(8 * len(limits) - 8, -1, -8)
     return [spent >> shift & 0xFF < limit for shift, limit in zip(shifts, limits, strict=True)]

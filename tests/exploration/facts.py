@@ -1,15 +1,15 @@
-"""What one replica lets be seen, and the rules over what all of them let be seen.
+"""The safety rules that the search checks in each state, and the facts of a replica that they need.
 
-1. Log matching: what two logs hold at one index in one epoch is one entry, after one history.
-2. Epoch ownership: one life of one replica leads in an epoch, and it is the epoch's owner.
+1. Log matching: if two logs have an entry of one epoch at one index, they are equal up to there.
+2. Epoch ownership: only an epoch's owner leads it, and not again after a restart.
 3. Agreement: one entry is committed at an index; it never changes, not even across a restart.
-4. Leader completeness: whoever leads has all that was known as committed in an earlier epoch.
-5. Replication: what is committed is durable at a replication quorum, and stays there.
-6. What is said is durable: promises, `Prepare`s and acknowledgements rest on the sender's disk.
+4. Leader completeness: a leader has every entry that was known as committed in an earlier epoch.
+5. Replication: a committed entry is durable at a replication quorum, and stays there.
+6. Durability: a promise, `Prepare` or acknowledgement reports only what is on the sender's disk.
 7. Reads: a confirmed barrier covers all that was committed anywhere when it was asked for.
 
-Rules 2, 6 and 7, and that what a disk remembers never goes back, are checked where the replica
-acts, as are the consensus modules' own invariants.
+`ExploredReplica` checks rules 2, 6 and 7 whenever it acts. It also checks that a disk's hard state
+never goes back, and runs with the consensus modules' own assertions.
 """
 
 from collections.abc import Sequence
@@ -23,22 +23,21 @@ from tests.exploration.replica import ExploredReplica
 
 @attrs.frozen(cache_hash=True)
 class Facts:
-    """One replica, as far as the rules look at it."""
+    """The parts of one replica's state that the safety rules compare between replicas."""
 
     broken: str = ""
-    """The rule that it broke by itself; "" for none."""
+    """The rule that the replica has broken by itself; "" for none."""
     log: tuple[tuple[int, int], ...] = ()
-    """Its log, durable or not: (epoch, chain) of each entry, from index 1."""
+    """The replica's log, durable or not: (epoch, chain) of each entry, from index 1."""
     durable: tuple[int, ...] = ()
-    """The chains on its disk, from index 1."""
+    """The chains of the entries on the replica's disk, from index 1."""
     decided: tuple[tuple[int, int], ...] = ()
-    """What it ever knew as committed: (chain, first epoch in which it knew), from index 1."""
+    """Each entry that the replica ever knew as committed: (chain, first epoch in which it knew)."""
     leads: int = 0
-    """The epoch in which it leads; 0 when it does not."""
+    """The epoch that the replica leads; 0 if it is not a leader."""
 
     @classmethod
     def of(cls, replica: ExploredReplica) -> "Facts":
-        """Look at a replica."""
         node = replica.node
         disk = replica.disk
         journal = node._journal
@@ -52,7 +51,7 @@ class Facts:
 
 
 def broken_rule(all_facts: Sequence[Facts], system: QuorumSystem) -> str:
-    """Return the rule that does not hold among the replicas 1, 2, ...; "" when all do."""
+    """Return a rule that the replicas break, or "". `all_facts` is in the order of their ids."""
     for one in all_facts:
         if one.broken:
             return one.broken

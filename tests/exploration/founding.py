@@ -1,4 +1,4 @@
-"""Where a search begins: empty disks, or an ensemble that was founded a moment ago."""
+"""The first state of a search: replicas with empty disks, or an ensemble that was just founded."""
 
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
@@ -6,7 +6,7 @@ from tests.exploration.replica import ExploredReplica
 
 
 def settings_of(quorums: str, count: int, **times: int) -> list[NodeSettings]:
-    """Return those of each voter; its disk has its number."""
+    """Return the settings of the voters 1 to `count`. Each voter's disk id equals its id."""
     ids = range(1, count + 1)
     members = tuple(EnsembleMember(n, 0, MemberRole.VOTER, "", "") for n in ids)
     return [NodeSettings(id=n, disk_id=n, members=members, quorums=quorums, **times) for n in ids]
@@ -18,7 +18,7 @@ def started(quorums: str, count: int) -> list[ExploredReplica]:
 
 
 def founded(quorums: str, count: int) -> list[ExploredReplica]:
-    """Return an ensemble that 1 has founded and leads; nothing is under way."""
+    """Return an ensemble that replica 1 has founded and leads, with nothing in flight."""
     replicas = started(quorums, count)
     replicas[0].stand(0)
     while any(replica.disk.under_way or replica.letters for replica in replicas):

@@ -1,9 +1,12 @@
-"""Moments: what one replica can come to be, and how it gets from one moment to the next.
+"""The states of one replica in a search (*moments*), and the cached transitions between them.
 
-A Node is deterministic, and knows of the others only what they tell it. So what a message or an
-action makes of a replica is found once for each moment of that replica, and holds in all states of
-the ensemble in which it is at that moment. What it has ever sent is a part of the moment: the
-ensemble's state is then one moment of each replica, and nothing else.
+A `Node` is deterministic, and knows of other replicas only through their messages. So the effect of
+a message or an action is computed once for each moment, and holds in every state of the ensemble in
+which the replica is at that moment. A moment includes all messages that the replica has ever sent.
+The ensemble's state is therefore just one moment of each replica.
+
+A *letter* is a pair of sender and message, and a *box* is the set of letters from one replica to
+another. `stencil.number_of` gives each a number.
 """
 
 from collections.abc import Callable, Iterable
@@ -25,61 +28,61 @@ Action = Callable[[ExploredReplica], None]
 
 @attrs.frozen
 class Means:
-    """What a replica may do by itself, given the state of the others."""
+    """The kinds of action that the bounds still allow a replica, and the global facts they need."""
 
     elections: bool
     proposals: bool
     crashes: bool
     reads: bool
     highest: int
-    """The highest epoch that anybody has promised."""
+    """The highest epoch that any replica has promised."""
     committed: int
-    """So much is known as committed by somebody."""
+    """The highest index that any replica knows as committed."""
 
     @property
     def is_prompt(self) -> bool:
-        """Writes are durable at once."""
+        """Whether writes are durable at once, which is so when no further crash is allowed."""
         return not self.crashes
 
 
 @attrs.frozen
 class Moment:
-    """One replica at one moment."""
+    """One state of one replica, together with all messages that it has sent so far."""
 
     data: bytes
-    """Its stencil; empty where a rule was broken: nothing follows then."""
+    """The pickled replica. Empty if it has broken a rule; the search then stops there."""
     boxes: tuple[int, ...]
-    """What it ever sent to each replica: the number of a set of letters."""
+    """For each receiver, the number of the set of all messages that this replica has sent to it."""
     spent: int
-    """What has happened at it, packed."""
+    """The elections, proposals, crashes and reads at this replica so far, as `Bounds.packed`."""
     promised: int
-    """The epoch it has promised, durable or not."""
+    """The epoch that the replica has promised, durably or not."""
     committed: int
-    """So much it knows as committed."""
+    """The highest index that the replica knows as committed."""
     facts: int
-    """The number of its Facts."""
+    """The number under which `stencil.record` finds this moment's `Facts`."""
 
 
 class Moments:
-    """The moments of one replica, numbered as they are met."""
+    """All states (*moments*) that one replica has reached in a search, numbered in that order."""
 
     def __init__(self, count: int) -> None:
         self._nobody = tuple([number_of(frozenset[int]())] * (count + 1))
         self._numbers: dict[tuple[bytes, tuple[int, ...]], int] = {}
         self._heard: dict[tuple[int, int, bool], int] = {}
-        """What a letter makes of a moment, by (moment, letter, writes are durable at once)."""
+        """Caches the moment after a message, by (moment, message, writes are durable at once)."""
         self._labels: dict[tuple[int, int], str | int] = {}
-        """What led from one moment to another: an action, or the number of a letter."""
+        """The cause of each step between two moments: an action's name, or a message's number."""
         self._refused: set[tuple[RoleName, int, int]] = set()
-        """(role, epoch, letter of another epoch) that changed nothing."""
+        """Each (role, epoch, message of another epoch) in which the message changed nothing."""
         self.all: list[Moment] = []
 
     def first(self, replica: ExploredReplica) -> int:
-        """Begin at this moment."""
+        """Register the replica's initial state, and return the number of that moment."""
         return self._met(replica, self._nobody)
 
     def hear(self, own: int, box: int, *, is_prompt: bool) -> tuple[int, ...]:
-        """Return the moments to which letters of a box lead, each of them any time."""
+        """Return the other moments that follow the moment `own` if one message of `box` arrives."""
         moment = self.all[own]
         replica: ExploredReplica | None = None
         reached: dict[int, None] = {}
@@ -89,14 +92,14 @@ class Moments:
                 replica = replica or restored(moment.data)
                 number = self._hear(own, replica, letter, is_prompt=is_prompt)
                 if number != own:
-                    replica = None  # it has gone on
+                    replica = None  # it has changed, so the next message needs a fresh copy
                 self._heard[own, letter, is_prompt] = number
             reached[number] = None
         reached.pop(own, None)
         return tuple(reached)
 
     def act(self, own: int, means: Means) -> tuple[int, ...]:
-        """Return the moments to which the replica comes by itself."""
+        """Return the moments that follow `own` by a flush, crash, election, proposal or read."""
         moment = self.all[own]
         reached: dict[int, None] = {}
         for label, action in _actions(restored(moment.data), means):
@@ -106,7 +109,7 @@ class Moments:
         return tuple(reached)
 
     def label(self, before: int, after: int) -> str:
-        """Say how the replica came from one moment to the next."""
+        """Describe the step that took the replica from the moment `before` to `after`."""
         label = self._labels[before, after]
         if isinstance(label, str):
             return label
@@ -114,10 +117,10 @@ class Moments:
         return f"hears from {sender}: {words(message)}"
 
     def _hear(self, own: int, replica: ExploredReplica, letter: int, *, is_prompt: bool) -> int:
-        """Hand a letter over.
+        """Deliver a message to the replica at the moment `own`. Return the next moment.
 
-        One of an epoch that is over, or that was not promised yet, is handed over the first time
-        that the replica is in this role and epoch; if that changes nothing it is not asked again.
+        A message of an old epoch, or of one not yet promised, is delivered once for each role and
+        epoch of the replica. If that changes nothing, it is not delivered there again.
         """
         sender, message = record(letter)
         if isinstance(message, Heartbeat) and message.beat == 1:
@@ -198,6 +201,9 @@ def _actions(replica: ExploredReplica, means: Means) -> Iterable[tuple[str, Acti
 
 
 def _epochs_seen(replica: ExploredReplica, highest: int) -> tuple[int, ...]:
-    """It stands above its own promise, or above all promises: what lies between is like one."""
+    """Return the epochs above which the replica may be a candidate: 0, and the highest promised.
+
+    With 0 it outbids only its own promise. Epochs between the two act like one of them.
+    """
     own = epoch_above(max(replica.node.epoch, replica.node._state.seen_epoch), replica.id)
     return (0,) if own > highest else (0, highest)

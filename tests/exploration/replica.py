@@ -1,7 +1,7 @@
-"""One replica: a real Node, a fake disk, and what the driver holds back until a write is durable.
+"""One replica of a search: a real `Node`, a disk in memory, and a driver that checks its effects.
 
-Time stands still, for nothing that is to be shown may rest on it: where something waits for a
-deadline, the deadline is moved to now. Chance always draws the lowest number.
+Time stands still, because safety must not depend on it: to trigger a timeout, its deadline is moved
+to now. Every random draw returns the lowest number.
 """
 
 from collections import Counter
@@ -22,20 +22,23 @@ from tests.simulation.disk import SimulatedDisk
 from tests.simulation.invariants import SAID, Invariants, require
 
 Letter = tuple[int, Message]
-"""(receiver, message)"""
+"""A message to send: (receiver, message)."""
 
 INVARIANTS = Invariants(Counter())
 UNHEARD = (PreVote, PreVoteReply, Refusal)
-"""What is said for the sake of progress: it binds nobody. See `ExploredReplica.stand`."""
+"""The messages that the search drops, as they serve only progress. See `ExploredReplica.stand`."""
 
 
 def lowest(low: int, high: int) -> int:
-    """Chance, of which safety is independent."""
+    """Replace a random draw by its lowest value: safety does not depend on chance."""
     return low
 
 
 class ExploredReplica(NodeDriver):
-    """One replica at one moment; a verb takes it to another."""
+    """A real `Node` with a disk in memory.
+
+    Each public method is one step that a search can take.
+    """
 
     draw = staticmethod(lowest)
 
@@ -46,12 +49,12 @@ class ExploredReplica(NodeDriver):
         self.life = 0
         self.letters: list[Letter] = []
         self.decided: dict[int, tuple[int, int]] = {}
-        """What it ever knew as committed: (chain, first epoch in which it knew) by index."""
+        """By index, each entry ever known as committed: (chain, first epoch of knowing that)."""
         self.led: dict[int, int] = {}
-        """The life in which it led, by epoch."""
+        """Maps each epoch that this replica has led to the number of the start in which it did."""
         self.applied = 0
         self.asked: dict[int, int] = {}
-        """Read barriers: what was committed anywhere when it was asked for, by token."""
+        """For each pending read barrier, by token: the highest committed index at its request."""
         self.cost = NOTHING
         self._start()
 
@@ -59,15 +62,15 @@ class ExploredReplica(NodeDriver):
     def id(self) -> int:
         return self.settings.id
 
-    # Verbs
+    # Steps
 
     def hear(self, sender: int, message: Message) -> None:
-        """A message arrives."""
+        """Deliver a message to the node, and carry out its effects."""
         self.node.receive(sender, message)
         self._perform()
 
     def sync(self) -> None:
-        """The oldest write that is under way becomes durable."""
+        """Make the oldest pending write durable, and send the messages that waited for it."""
         number = self.disk.under_way[0].number
         self.disk.sync(number)
         self.node.stored(number)
@@ -75,21 +78,21 @@ class ExploredReplica(NodeDriver):
         self._perform()
 
     def drain(self) -> None:
-        """All writes become durable."""
+        """Make all pending writes durable."""
         while self.disk.under_way:
             self.sync()
 
     def crash(self, survivors: int) -> None:
-        """Stop, and start with what was durable and the first few of the writes under way."""
+        """Crash and restart. Of the pending writes, only the first `survivors` reach the disk."""
         self.disk.lose(survivors)
         self.cost = attrs.evolve(self.cost, crashes=self.cost.crashes + 1)
         self._start()
 
     def stand(self, seen: int) -> None:
-        """Stand above an epoch that was heard of, whatever the others think of it.
+        """Make the node a candidate in an epoch above `seen`, by granting its pre-vote.
 
-        A pre-vote hinders elections that cannot succeed or are not needed, and nothing else may
-        rest on it: so it is won here whenever one likes, and what is said in it is not explored.
+        A pre-vote only prevents elections that cannot succeed or are not needed. Safety must not
+        depend on it, so here it always succeeds, and its messages are not explored.
         """
         node = self.node
         node._state.see(seen)
@@ -107,13 +110,13 @@ class ExploredReplica(NodeDriver):
         self._perform()
 
     def propose(self, payload: bytes) -> None:
-        """Take a batch of operations."""
+        """Propose `payload` as the leader, and count the proposal against the bounds."""
         self.cost = attrs.evolve(self.cost, proposals=self.cost.proposals + 1)
         self.node.propose(payload)
         self._perform()
 
     def read(self, committed: int) -> None:
-        """Ask for a read barrier; so much was committed anywhere by then."""
+        """Request a read barrier. It must cover `committed`, the highest index committed so far."""
         self.cost = attrs.evolve(self.cost, reads=self.cost.reads + 1)
         token = self.cost.reads
         self.asked[token] = committed
@@ -121,7 +124,7 @@ class ExploredReplica(NodeDriver):
         self._perform()
 
     def forget_cost(self) -> None:
-        """Begin to count."""
+        """Reset this replica's counts of events, so that the founding does not count as one."""
         self.cost = NOTHING
 
     def _start(self) -> None:
@@ -147,7 +150,7 @@ class ExploredReplica(NodeDriver):
     # The driver
 
     def _perform(self) -> None:
-        """Do what the node asks for, until it asks for nothing."""
+        """Carry out the node's effects and check them, until none is left."""
         self._observe()
         for effects in self.perform(self.node):
             for entry in effects.apply:

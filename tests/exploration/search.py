@@ -1,6 +1,6 @@
-"""The search: all states of an ensemble, those first which are reached in the fewest steps.
+"""A breadth-first search of all states of a small ensemble, which checks the rules in each.
 
-A state is one integer: the number of a moment for each replica, side by side.
+A state is one integer. It holds the number of each replica's own state (its *moment*) in BITS bits.
 """
 
 import time
@@ -16,35 +16,35 @@ from tests.exploration.moments import Means, Moment, Moments
 from tests.exploration.stencil import record
 
 BITS = 24
-"""Of a state, for each replica."""
+"""The bits of a state that hold the number of one replica's moment."""
 MASK = (1 << BITS) - 1
 
 Steps = tuple[tuple[int, ...], tuple[int, ...]]
-"""What to add to a state: steps that change no Facts, and those that do."""
+"""The differences to a state's successors: those that change no `Facts`, and those that do."""
 
 
 @attrs.frozen(kw_only=True)
 class Findings:
-    """What a search has found."""
+    """The result of a search: its size, and any broken rule with the steps that lead there."""
 
     states: int
-    """So many different ones were reached; all hold the rules unless `rule` names one."""
+    """The number of distinct states reached. All keep the rules, unless `rule` names one."""
     moments: int
-    """So many different ones single replicas were in."""
+    """The number of distinct states of single replicas."""
     epochs: int
-    """In so many somebody led, the founder's included."""
+    """The number of epochs that had a leader, the founder's included."""
     committed: int
-    """The longest log of which all is committed."""
+    """The highest index that was committed in any state."""
     depth: int
-    """All states up to so many steps were reached."""
+    """The number of steps up to which all states were reached."""
     is_complete: bool
-    """There are no others within the bounds."""
+    """Whether the search has reached every state within the bounds."""
     seconds: float
-    """CPU time."""
+    """The CPU time that the search took."""
     rule: str = ""
     """The rule that is broken; "" for none."""
     trace: tuple[str, ...] = ()
-    """The fewest steps to where it is."""
+    """The shortest sequence of steps that breaks `rule`."""
 
     def __str__(self) -> str:
         if self.rule:
@@ -60,7 +60,7 @@ class Findings:
 
 
 class Search:
-    """All states of one ensemble within bounds."""
+    """A breadth-first search of all states that one ensemble can reach within `Bounds`."""
 
     def __init__(self, text: str, count: int, bounds: Bounds, *, is_founded: bool = True) -> None:
         self.bounds = bounds
@@ -78,7 +78,7 @@ class Search:
         self._depth = 0
 
     def run(self, seconds: float, states_max: int = 20_000_000) -> Findings:
-        """Search for so much CPU time, or until so many states, of about 150 bytes, were found."""
+        """Search for `seconds` of CPU time, or up to `states_max` states of about 150 bytes."""
         begun = time.process_time()
         frontier = [self._first]
         is_over = False
@@ -98,7 +98,10 @@ class Search:
         return self._report(begun, is_complete=not frontier)
 
     def _expand(self, state: int, found: list[int]) -> int | None:
-        """Add the states that follow; return one where a rule is broken."""
+        """Add the unseen successors of `state` to `found`.
+
+        Return one that breaks a rule, or None.
+        """
         parents = self._parents
         for silent, loud in self._steps(state):
             for steps in (silent, loud):

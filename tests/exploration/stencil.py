@@ -1,8 +1,8 @@
-"""Stencils: a replica as bytes, to be restored from, and as a key that equal replicas share.
+"""Pickles a replica: as a copy to restore (a *stencil*), and as a key that equal replicas share.
 
-Pickle writes an object that is met again as a reference to the first; so what is equal, but not the
-same object everywhere, would have different bytes. The key is written without references.
-Records that never change are one object each here, and a number in the bytes.
+Pickle writes an object that it meets again as a reference to the first occurrence. Equal replicas
+that share objects differently would therefore have different bytes, so the key is written without
+references. Immutable records are interned here, and written as their numbers.
 """
 
 import copyreg
@@ -38,11 +38,11 @@ from tests.simulation.disk import SimulatedDisk
 _records: list[Any] = []
 _numbers: dict[Hashable, int] = {}
 _numbers_by_id: dict[int, int] = {}
-"""Of the records themselves, which are never dropped: found without a look at what they hold."""
+"""Finds an interned record's number by `id`, without hashing it. Records are never freed."""
 
 
 def number_of(record: Any, key: Hashable | None = None) -> int:
-    """Return the number of a record; equal ones have one."""
+    """Intern an immutable record, and return its number. Equal records get the same number."""
     number = _numbers.setdefault(record if key is None else key, len(_records))
     if number == len(_records):
         _records.append(record)
@@ -51,7 +51,7 @@ def number_of(record: Any, key: Hashable | None = None) -> int:
 
 
 def record(number: int) -> Any:
-    """Return the one record of this number."""
+    """Return the interned record that has this number."""
     return _records[number]
 
 
@@ -70,14 +70,17 @@ _RECORDS = (
     Configuration, NodeSettings, Limits, HardState, VoteState, LogEntry, LogPosition, LogPrefix,
     Persist, PendingPersist, Flow, Bounds, *MESSAGES.values(),
 )  # fmt: skip
-"""What never changes."""
+"""The immutable classes, whose instances are interned and pickled as numbers."""
 _HUBS = (Node, NodeState, Journal, EntryLog, Effects, SimulatedDisk, Replication)
-"""What a replica has one of, and many refer to; a Replication holds nothing but its Leader's."""
+"""The classes of which a replica has one instance with many references to it.
+
+A key omits those references. A `Replication` holds only objects of its leader.
+"""
 _PARTS = (
     FollowerRole, CandidateRole, LeaderRole,
     Progress, PartialHistory, ConfigurationLog, FastPath, VoteLog, Voting, WindowKeeper,
 )  # fmt: skip
-"""What a replica's role is made of."""
+"""The classes that make up a replica's role. A key has their class names and attribute values."""
 
 _TABLE: dict[type, Callable[[Any], Any]] = {
     **dict.fromkeys(_RECORDS, _written),
@@ -95,23 +98,23 @@ _TABLE_OF_KEYS: dict[type, Callable[[Any], Any]] = {
     **dict.fromkeys(_PARTS, _values),
 }
 
-copyreg.add_extension(__name__, "record", 0x7F000001)  # which makes references to it short
+copyreg.add_extension(__name__, "record", 0x7F000001)  # shortens the pickled references to it
 
 
 def stencil(replica: ExploredReplica) -> bytes:
-    """Return what `restored` makes an equal replica of."""
+    """Pickle a replica, so that `restored` can make an equal copy of it."""
     return _pickled(replica, _TABLE, fast=False)
 
 
 def key_of(replica: ExploredReplica) -> bytes:
-    """Return the same bytes for all equal replicas."""
+    """Return bytes that identify a replica's state: equal replicas have equal keys."""
     core = replica.node._state
     hubs = (replica, replica.node, core, core.journal, core.journal.log, core.effects, replica.disk)
     return _pickled([list(vars(hub).values()) for hub in hubs], _TABLE_OF_KEYS, fast=True)
 
 
 def restored(data: bytes) -> ExploredReplica:
-    """Return a replica that can be changed."""
+    """Return a new, independent replica from the bytes that `stencil` made."""
     replica: ExploredReplica = pickle.loads(data)
     return replica
 

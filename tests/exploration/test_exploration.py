@@ -1,4 +1,4 @@
-"""All states of small ensembles hold the rules, and a bug is found in the fewest steps."""
+"""All states of small ensembles keep the safety rules, and the search finds known bugs."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.exploration.search import Search
 from tests.exploration.variants import with_variant
 
 SECONDS = 600.0
-"""Far more than any of these takes: a search that ends by time fails."""
+"""The time limit, far above what any search here needs. A search that reaches it fails its test."""
 
 ELECTION = Bounds(elections=1, proposals=0, crashes=0)
 WORK = Bounds(elections=1, proposals=1, crashes=0)

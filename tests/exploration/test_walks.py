@@ -1,4 +1,4 @@
-"""Random walks hold the rules, meet what is rare, and find the faults that committing may have."""
+"""Random walks keep the safety rules, reach rare states, and find deliberate fast-path bugs."""
 
 from collections import Counter
 

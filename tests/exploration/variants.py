@@ -30,7 +30,10 @@ VARIANTS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
 
 @contextmanager
 def with_variant(name: str) -> Iterator[None]:
-    """Put a bug in, and leave it to the outcome: nothing said or stored is checked by itself."""
+    """Put a known bug in, and turn off the checks of single messages and writes.
+
+    The search must then find the bug by its consequences.
+    """
     with pytest.MonkeyPatch.context() as patch:
         VARIANTS[name](patch)
         patch.setattr(Invariants, "said", lambda invariants, disk, frame: None)

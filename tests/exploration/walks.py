@@ -35,55 +35,55 @@ SYSTEMS = (
     (5, "simple L=5 R=1 F=3"),
     (3, "majority"),
 )
-"""Voters, and their quorums."""
+"""The ensembles that a walk draws from, each as (number of voters, quorum system)."""
 OF_WINDOWS = (m.OpenWindow, m.Offer, m.Vote, m.CloseWindow, m.FinalWord)
 MOMENTS = (*OF_WINDOWS, m.Propose, m.Promise, m.VotersPromise, m.History)
-"""Kinds of messages to which, or after which, something happens."""
+"""The kinds of message that a walk may single out to delay, repeat, or follow by a fault."""
 WEATHER: dict[str, tuple[Any, ...]] = {
     "system": SYSTEMS,
-    "again": (1, 1, 4, 30),  # so often the same is written
+    "again": (1, 1, 4, 30),  # how many writes in a row have the same payload
     "writes": (0.02, 0.05, 0.15),
-    "reads": (0.05, 0.3),  # so many of these are reads, where they can be
+    "reads": (0.05, 0.3),  # share of the writes that become reads, at a leader
     "pulse": (50, 50, 100),  # ms between two heartbeats
     "disks": (0.03, 0.1, 0.3),  # share of steps in which something becomes durable
     "loss": (0.0, 0.02, 0.1),
-    "stir": (1, 4, 30),  # so many letters may overtake each other
-    "late": (NoneType, *MOMENTS),  # what mostly comes after others
-    "echo": MOMENTS,  # what comes again, or so late
-    "echoes": (0.0, 0.05, 0.2),  # share of letters that do
+    "stir": (1, 4, 30),  # how many messages may overtake each other
+    "late": (NoneType, *MOMENTS),  # the kind of message that is mostly delayed
+    "echo": MOMENTS,  # the kind of message that is repeated later
+    "echoes": (0.0, 0.05, 0.2),  # share of the deliveries that are such repeats
     "crashes": (0.0, 0.002, 0.01),
-    "rot": (0.0, 0.0, 0.5),  # chance that a crash costs what was stored last
-    "spite": (0.0, 0.1, 0.4),  # chance of harm to whatever was just decided
+    "rot": (0.0, 0.0, 0.5),  # chance that a crash also loses the last stored entries
+    "spite": (0.0, 0.1, 0.4),  # chance of a crash or cut just after an entry is decided
     "moment": MOMENTS,
-    "mischief": (0.0, 0.0, 0.1, 0.4),  # chance that somebody crashes or is cut off in that moment
-    "changes": (0.0, 0.0, 0.01),  # other voters, other quorums
+    "mischief": (0.0, 0.0, 0.1, 0.4),  # chance of a crash or cut after a `moment` message
+    "changes": (0.0, 0.0, 0.01),  # share of steps that change the voters and quorums
     "counts": (False, False, True),  # followers count the leader's disk and their own
 }
-"""How unkind a walk is."""
+"""The parameters of a walk and its faults, each with the values from which a seed draws one."""
 NO_PROGRESS = "after the faults, replicas do not come to the same"
 EARLIER = tuple([f"{kind.__name__} of an earlier window" for kind in OF_WINDOWS])
 RARE = ("crash while voting", "vote lost", "entry lost", "change", "collision", "settled", *EARLIER)
-"""What a series of walks has to meet."""
+"""The rare events that a series of walks must reach at least once."""
 
 
 class Referee:
-    """Knows what is decided, whether anybody has learned it or not.
+    """Tracks which entries are decided, even if no replica knows yet, and checks that they last.
 
-    It hears all votes, and all that leaders propose. An entry is decided from the moment when a
-    fast quorum has voted for it in one window, or when somebody applies it.
+    It sees all votes, and all proposals of leaders. An entry is decided once a fast quorum has
+    voted for it in one window, or once a replica applies it.
     """
 
     def __init__(self) -> None:
         self.decided: dict[int, tuple[int, int]] = {}
-        """The chain and the epoch, by index."""
+        """Maps each decided index to the entry's chain, and the earliest epoch that decided it."""
         self._fast: dict[tuple[int, int], Expression] = {}
         self._voted: Counter[tuple[int, int, int]] = Counter()
-        """Who has voted for a chain in a window of an epoch, as a mask."""
+        """Maps (epoch, window, chain) to the mask of the voters that have voted for that chain."""
         self._proposed: dict[int, dict[int, int]] = {}
-        """The chain at an index in an epoch."""
+        """By index and then by epoch: the chain of the entry that the leader has proposed."""
 
     def hear(self, replica: ExploredReplica, message: Message) -> None:
-        """A replica says something."""
+        """Record the window, the votes or the proposal in a message that `replica` sends."""
         match message:
             case m.OpenWindow(epoch, window):
                 self._fast[epoch, window] = replica.node.membership.system.replicates_fast
@@ -98,7 +98,7 @@ class Referee:
                     self._compare(entry.index)
 
     def decide(self, index: int, chain: int, epoch: int) -> None:
-        """An entry is decided."""
+        """Record that an entry is decided, and check that no other is decided at its index."""
         known, since = self.decided.get(index, (chain, epoch))
         require(known == chain, f"two entries are decided as {index}")
         self.decided[index] = known, min(since, epoch)
@@ -112,13 +112,16 @@ class Referee:
 
 
 class WalkingReplica(ExploredReplica):
-    """A replica to which time passes, and that hears all that it is told."""
+    """A replica of a random walk.
+
+    Unlike in the search, time passes and no kind of message is dropped.
+    """
 
     def __init__(self, settings: NodeSettings, walk: "Walk") -> None:
         self.walk = walk
         self.draw = walk.random.randint
         self.newest = (0, 0)
-        """Epoch and window that it has heard of."""
+        """The newest (epoch, window) of any fast-path message that this replica has received."""
         super().__init__(settings)
 
     def _start(self) -> None:
@@ -129,7 +132,7 @@ class WalkingReplica(ExploredReplica):
         self._perform()
 
     def lose_link(self, peer: int) -> None:
-        """The connection with a peer ends, and there is another."""
+        """Report to the node that its link to `peer` has ended, and that a new one is open."""
         if peer != self.id:
             self.node.disconnected(peer)
             self._perform()
@@ -138,7 +141,7 @@ class WalkingReplica(ExploredReplica):
 
     @property
     def is_ready(self) -> bool:
-        """It has applied all, and votes if anybody may."""
+        """Whether the replica has applied every entry and, as a fast-path voter, is in a window."""
         node = self.node
         is_fast = node.membership.system.replicates_fast is not None and node.membership.is_voter
         is_level = node.established and self.applied == len(self.walk.sequence)
@@ -155,7 +158,7 @@ class WalkingReplica(ExploredReplica):
         self._perform()
 
     def fail(self) -> None:
-        """Crash: some of what is under way is lost, and sometimes the end of what was stored."""
+        """Crash and restart, losing some pending writes, and sometimes the last stored entries."""
         walk = self.walk
         disk = self.disk
         node = self.node
@@ -181,7 +184,7 @@ class WalkingReplica(ExploredReplica):
 
 
 class Walk:
-    """One walk, drawn from a seed; `fixed`: weather that is not left to it."""
+    """One random walk, drawn from a seed. Keyword arguments fix parameters of `WEATHER`."""
 
     def __init__(self, seed: int, **fixed: Any) -> None:
         self.random = random.Random(seed)
@@ -191,19 +194,19 @@ class Walk:
         self.letters: list[tuple[int, int, Message]] = []
         self._past: deque[tuple[int, int, Message]] = deque(maxlen=60)
         self.sequence: list[bytes] = []
-        """What was applied anywhere."""
+        """The payloads that any replica has applied, in the order of their indexes."""
         self.referee = Referee()
         self.happened: Counter[str] = Counter()
         self._payloads = self._decided = 0
         self._cut = self._mend = 0
-        """Who is cut off, and the steps until it is mended."""
+        """The replica that is cut off, and the number of steps until it is reconnected."""
         pulse = self.weather.pulse
         times = {"heartbeat_ms": pulse, "election_ms": 5 * pulse, "pause_ms": 0}
         settings = settings_of(self.quorums, self.count, **times)
         self.replicas = [WalkingReplica(each, self) for each in settings]
 
     def applied(self, replica: WalkingReplica, entry: LogEntry) -> None:
-        """Agreement: what one replica applies at an index, all do."""
+        """Check agreement: all replicas apply the same entry at each index."""
         if entry.index > len(self.sequence):
             require(entry.index == len(self.sequence) + 1, "3: no entry is skipped")
             self.sequence.append(entry.payload)
@@ -211,7 +214,10 @@ class Walk:
         self.referee.decide(entry.index, entry.chain, replica.node.epoch)
 
     def run(self, storms: int) -> None:
-        """Go through storms; after each everybody comes to the same, and there is a window."""
+        """Run `storms` phases of 300 random steps.
+
+        Before and after each, all replicas must recover.
+        """
         for _ in range(storms):
             self._rest()
             for _ in range(300):
@@ -222,7 +228,10 @@ class Walk:
             self.happened["settled"] += replica.node.window_counts.settled
 
     def _rest(self) -> None:
-        """Let time pass without a fault."""
+        """Run without faults until all replicas have caught up.
+
+        Fail if they do not, unless data is lost.
+        """
         self._cut = 0
         for _ in range(500):
             letters = self.letters
@@ -236,7 +245,8 @@ class Walk:
                 return
         journals = [replica.node._journal for replica in self.replicas]
         is_lost = any(each.owed or (each.votes and not each.votes.are_all) for each in journals)
-        require(is_lost, NO_PROGRESS)  # what several have lost may be gone for good
+        # Entries that several replicas have lost may be gone for good.
+        require(is_lost, NO_PROGRESS)
 
     def _step(self) -> None:
         chance = self.random
@@ -286,7 +296,7 @@ class Walk:
             self._do_harm(chance.choice((sender, receiver)))
 
     def _do_harm(self, number: int) -> None:
-        """Crash a replica or cut it off, and lose some of what is under way."""
+        """Crash a replica or cut it off, and lose some of the messages in flight."""
         chance = self.random
         if chance.random() < 0.5:
             self.replicas[number - 1].fail()
@@ -311,7 +321,7 @@ class Walk:
             require(is_decided, "what is learned from votes is decided")
 
     def _change(self, replica: WalkingReplica) -> None:
-        """Let others vote, by other quorums."""
+        """If `replica` can change the configuration now, propose random voters and quorums."""
         node = replica.node
         now = replica.node.configuration
         if now is None or not node.may_change or not node.want_log():
@@ -336,7 +346,7 @@ class Walk:
             replica.read(max(self.referee.decided))
         elif node.can_offer:
             replica.offer(payload)
-        elif node.can_propose and self.random.random() < 0.2:  # else no window opens
+        elif node.can_propose and self.random.random() < 0.2:  # rarely, or no window would open
             replica.propose(payload)
 
 

@@ -1,7 +1,8 @@
-"""Known faults of committing without the leader, put into the real code: random walks find them.
+"""Deliberate bugs of the fast path, patched into the real code for random walks to find.
 
-Each is a line that says something else. Where it no longer stands in the code, a fault has to be
-written anew. Fast quorums that are too small are none of them: who leads would wait for more words.
+Each bug replaces a piece of a function's source. If that text is no longer in the code, the bug
+must be rewritten. Fast quorums that are too small are not among the bugs, because a leader would
+just wait for more final words.
 """
 
 from collections.abc import Iterator
@@ -43,17 +44,20 @@ ANSWERED = f"""{IS_OLD}
 
 
 class WindowFault:
-    """In words, and in edits: a function or property, what stands there, and what then does."""
+    """A deliberate bug: a description, and edits as (function or property, right, wrong text)."""
 
     def __init__(
         self, what: str, seed: int | None, *edits: tuple[Any, str, str], **weather: Any
     ) -> None:
         self.what = what
         self.seed = seed
-        """Where it shows soon; None: only where a scene is set for it, in `tests/consensus`."""
+        """A seed from which walks soon find the bug.
+
+        It is None if only a scripted test in `tests/consensus` finds the bug.
+        """
         self.edits = edits
         self.weather = weather
-        """What brings it out."""
+        """The values of `WEATHER` that make walks likely to find the bug."""
 
 
 FAULTS = {
@@ -181,7 +185,10 @@ FAULTS = {
 
 @contextmanager
 def with_fault(name: str) -> Iterator[None]:
-    """Put a fault in, and leave it to the outcome."""
+    """Patch in the bug `name`, and turn off the check of sent messages against the disk.
+
+    The bug must then be found by its consequences.
+    """
     with pytest.MonkeyPatch.context() as patch:
         for where, right, wrong in FAULTS[name].edits:
             function: FunctionType = where.fget if isinstance(where, property) else where
@@ -196,9 +203,9 @@ def with_fault(name: str) -> Iterator[None]:
 
 
 def first_find(name: str, seeds: range) -> str:
-    """Say in which walk a fault breaks a rule, and which; "": in none.
+    """Return the first seed whose walk finds the bug `name`, with the broken rule; or "".
 
-    That a walk gets nowhere is no find.
+    A walk that only fails to make progress does not count as finding the bug.
     """
     with with_fault(name):
         for seed in seeds:

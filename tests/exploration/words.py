@@ -1,4 +1,4 @@
-"""Words for a trace: a message in short, its epochs as ROUND.OWNER."""
+"""Formats messages briefly for the trace of a search, with epochs as ROUND.OWNER."""
 
 from typing import Any
 
@@ -9,11 +9,11 @@ from coord.consensus.log import LogEntry
 from coord.consensus.messages import LogPrefix, Message
 
 UNSAID = {"birth", "ensemble", "sent_ms", "is_quorate"}
-"""Always the same in a search."""
+"""The fields that a trace omits, because they never vary in a search."""
 
 
 def words(message: Message) -> str:
-    """Return the message in short."""
+    """Return a message's type and its fields in one short line."""
     fields = attrs.asdict(message, recurse=False).items()
     said = [f"{name}={_value(name, value)}" for name, value in fields if name not in UNSAID]
     return f"{type(message).__name__} {' '.join(said)}"

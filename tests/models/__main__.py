@@ -1,6 +1,6 @@
-"""Search the models at length: `python -m tests.models` prints a line for each search.
+"""Search the Promela models with spin: `python -m tests.models` prints a line for each search.
 
-With `--quick` only what the tests search as well.
+With `--quick`, the correct models are searched only in their small sizes.
 """
 
 import argparse

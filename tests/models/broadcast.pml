@@ -2,49 +2,55 @@
 
 What is modelled. N replicas, E epochs, logs of at most K entries, at most two changes of quorums in
 a history, any number of crashes. Every pair of replica and epoch is a process without a state of
-its own: the rows of `Pair` are all that can happen. A row is one step: what it makes durable, it
-has made durable before anybody hears of it.
+its own: the branches of `Pair` are all that can happen. A branch is one atomic step, so its writes
+are durable before any other replica learns of them.
 
-Quorums. A set of replicas is a mask, and a system a table with one bit for each mask: ELECTION_OLD,
-REPLICATION_OLD, BARRIER_OLD, and the same for NEW where CHANGE is defined. A change of members is a
-change of quorums too: the masks are over all who are a member before or after it. A member is a
-disk: one that is lost and replaced is two members, of which the first is silent since (REPLACED).
+Quorums. A set of replicas is a mask, and a quorum system is a table with one bit for each mask:
+ELECTION_OLD, REPLICATION_OLD, BARRIER_OLD, and the same for NEW if CHANGE is defined. A change of
+members is a change of quorums too: the masks cover every replica that is a member before or after
+it. A member is a disk. A replica whose disk is replaced is two members, and the first is silent
+from then on (REPLACED).
 
-Messages. They may be late, lost, doubled and out of order.
-  - What a candidate or leader asked for stays asked for, also when it has crashed: `stage`, `hist`.
-  - An answer is counted when it is given. Whoever counts may decide at any later time, so that this
-    is the same as an answer that comes late. A promise may be lost, for it changes what a candidate
-    knows; an acknowledgement that is lost is a decision that is never made.
-  - A crash of a replica between two steps loses a role with all that it counted, and nothing else.
+Messages. They may be late, lost, duplicated and out of order.
+  - The requests of a candidate or leader can still arrive after it has crashed: `stage`, `hist`.
+  - An answer is counted when it is given. The replica that counts may decide at any later time,
+    which is the same as an answer that comes late. A promise may be lost, because it changes what a
+    candidate knows. A lost acknowledgement is the same as a decision that is never made.
+  - A crash between two steps loses the replica's role and the answers that it had counted, and
+    nothing else.
 
 Rules.
-  R1  An epoch has one owner, who uses it once, also across restarts, and above all it promised.
-  R2  A promise is durable before it is given. Who promised takes nothing from older epochs.
+  R1  An epoch has one owner. The owner uses it once, also across restarts, and only if it is above
+      every epoch that the owner has promised.
+  R2  A promise is durable before it is sent. A replica then accepts nothing from older epochs.
   R3  A candidate leads with promises of an election quorum, and with the newest history among them:
       the greatest (current epoch, length).
-  R4  A replica stores a leader's initial history and its epoch in one step. It takes further
-      entries of an epoch, in order, only where this is both the promised and the current one.
+  R4  A replica stores a leader's initial history and its epoch in one step. It appends further
+      entries of an epoch, in order, only while that epoch is both its promised and its current one.
   R5  A leader is established, and its initial history committed, when a replication quorum stored
       it with the epoch. Before that it proposes, commits and confirms nothing.
   R6  An entry is committed when a replication quorum stored it in the leader's own epoch, and all
       before it are. The leader's own disk is one among others, and need not be in the quorum.
-  R7  A read notes the commit index. It is answered with that when a set that meets every election
-      quorum answered, after it was asked for, that the leader's epoch is the newest they promised.
-  R8  A change of quorums is an entry; an established leader proposes it, when the last one is
-      committed. It is under way in a history that holds it until it is known to be committed. Under
-      way: leading, and committing the change and what is established with it, need quorums of both
-      systems; entries before it the old system's only; a read needs a set that meets every election
-      quorum of the old system AND one that meets every one of the new. (Not: one that meets every
-      set that is a quorum of both. A replica that has not seen the change is elected without it.)
-  R9  Once it is known to be committed only the new system's quorums are needed. A replica learns
-      that from a leader that committed it, and tells with its promises: `knows`.
+  R7  A read notes the commit index. It is answered with that index once a set that intersects every
+      election quorum has replied, after the read was requested, that the leader's epoch is the
+      newest that they have promised.
+  R8  A change of quorums is an entry. An established leader proposes it once the last change is
+      committed. It is under way in a history that holds it until it is known to be committed. While
+      it is under way, an election, the commit of the change, and the commit of an initial history
+      that holds it need quorums of both systems. Entries before it need only the old system's. A
+      read needs a set that intersects every election quorum of the old system AND every one of the
+      new. (It is not enough to intersect every set that is a quorum of both: a replica that has not
+      seen the change is elected by the old system alone.)
+  R9  Once the change is known to be committed, only the new system's quorums are needed. A replica
+      learns that from a leader that has committed it, and reports it in its promises: `knows`.
 
 With REQUESTS, these two rules take the place of R7.
   R10 An established leader announces what its own disk stored. A follower commits that by itself
       if the two disks are a replication quorum.
-  R11 A replica's request names the newest epoch it promised, and covers the reads that it has by
-      then. That epoch's leader answers at once if the two are a set as in R7 and R8, by the quorums
-      in force when it answers. It answers with what it committed or announced, whichever is more.
+  R11 A replica's request names the newest epoch that it has promised, and covers the reads that it
+      has received by then. That epoch's leader answers at once if the two replicas are a set as in
+      R7 and R8, by the quorums in force when it answers. Its answer is its commit index or its
+      announced index, whichever is greater.
 
 Invariants, asserted where they could break.
   I1  A replica never promises, or stores for, an epoch below one which it promised.
@@ -54,17 +60,17 @@ Invariants, asserted where they could break.
   I5  A confirmed read shows that no later leader had begun when it was asked for. (Stronger than
       I4, which holds as well if the set meets every replication quorum. Leases need I5.)
 
-Reductions, none of which hides a fault.
-  - Reads change nothing, so one at a time is enough; and one asked for before a later leader began
-    can break neither I4 nor I5, so only the others are: none of them may be confirmed.
-  - A request is sent in the step in which its read arrives: an earlier read demands less. Only
-    those are sent for which the leader's commit index of that moment would be a wrong answer, or
-    a later leader has begun.
-  - What is left of a history that nobody can take any more is what its leader committed.
-  - Where replicas are alike (ALIKE), they own their first epochs in the order of their numbers.
+Reductions, none of which hides a bug.
+  - Reads change nothing, so one at a time is enough. A read that is requested before a later leader
+    began can break neither I4 nor I5, so only later reads are modelled. None may be confirmed.
+  - A request is sent in the step in which its read arrives, because an earlier read demands less.
+    It is sent only if the leader's commit index at that moment would be a wrong answer, or if a
+    later leader has begun.
+  - A history that no replica can adopt any more is cut down to what its leader has committed.
+  - If replicas are interchangeable (ALIKE), they own their first epochs in the order of their ids.
 
-Broken variants, each a macro, each found: see the rows. (Quorums that miss each other, and a
-barrier that an election quorum misses, are given as tables.)
+Each broken variant is a macro, marked "broken" below, and the search finds each. (Quorums that do
+not intersect, and a read barrier that misses an election quorum, are given as tables instead.)
 */
 
 #ifndef N
@@ -79,7 +85,7 @@ barrier that an election quorum misses, are given as tables.)
 
 /* Stages of an epoch. */
 #define UNUSED   0
-#define OVER     1  /* its owner never led, or nobody can take what it sent */
+#define OVER     1  /* its owner never led, or no replica can accept its messages any more */
 #define ASKING   2  /* its owner, a candidate, gathers promises */
 #define SYNCING  3  /* its owner leads and is not established */
 #define LEADING  4  /* its owner is established */
@@ -110,14 +116,14 @@ barrier that an election quorum misses, are given as tables.)
 #define RANK(r)        cur[r]
 #endif
 
-byte owner[E + 1];        /* of an epoch */
+byte owner[E + 1];        /* the replica that owns each epoch */
 
-/* Durable, of a replica. */
+/* The durable state of each replica. */
 byte prom[N];             /* the newest epoch promised */
 byte cur[N];              /* the epoch of the last leader whose history it stored */
 short log[N];
-bit knows[N];             /* that the change of quorums in its log is committed */
-byte said[N];             /* seen from outside: the newest epoch it ever said to have promised */
+bit knows[N];             /* whether it knows that the change in its log is committed */
+byte said[N];             /* for I1 only: the newest epoch that it ever claimed to have promised */
 #ifdef EPOCH_BEFORE_HISTORY
 bit half[N];
 #endif
@@ -126,11 +132,11 @@ bit half[N];
 bit lost;
 #endif
 
-/* Of an epoch: its leader's memory, and what that sent. */
+/* For each epoch: its leader's memory, and what that leader has sent. */
 byte stage[E + 1];
 short hist[E + 1];        /* the best history promised so far, then the leader's */
-byte com[E + 1];          /* how much of it its leader committed; kept when that is gone */
-byte mask[E + 1];         /* who promised */
+byte com[E + 1];          /* how many entries its leader committed; kept after the leader is gone */
+byte mask[E + 1];         /* the replicas that have promised */
 byte best[E + 1];         /* the rank of the best history promised */
 bit known[E + 1];         /* some promiser knows that the change is committed */
 byte acked[(E + 1) * N];  /* 1 + how many entries a replica stored in this epoch; 0 for none */
@@ -138,14 +144,14 @@ byte acked[(E + 1) * N];  /* 1 + how many entries a replica stored in this epoch
 byte i, j;                /* counters within a step, 0 between steps */
 
 byte reader;              /* the epoch whose leader was asked for a read */
-bit behind;               /* others had committed more than it noted */
-byte answers;             /* who confirmed that epoch since */
+bit behind;               /* another leader had committed more than the read noted */
+byte answers;             /* the replicas that have confirmed that epoch since the read */
 
 #ifdef REQUESTS
-byte announced[E + 1];    /* how much its leader said that its own disk stored */
-byte done;                /* seen from outside: the most that any leader or follower committed */
+byte announced[E + 1];    /* how many entries its leader has announced as stored on its own disk */
+byte done;                /* for the checks: the most entries that any replica has committed */
 byte begun;               /* ... and the newest epoch that had a leader */
-byte wanted, newest;      /* those two when the read arrived; `answers` is who sent the request */
+byte wanted, newest;      /* those two when the read arrived; `answers` is the request's sender */
 #endif
 
 #define LEADS(f, e)    ((f) > (e) && stage[f] >= SYNCING)
@@ -203,7 +209,7 @@ byte wanted, newest;      /* those two when the read arrived; `answers` is who s
 #else
 #define CONFIRMS(e, m) BY(e, K, m, BARRIER)
 #endif
-#ifdef NEW_ELECT          /* broken R8: who leads is judged by the new quorums alone */
+#ifdef NEW_ELECT          /* broken R8: an election needs only the new quorums */
 #define ELECTS(e, m)         BY_ONE(e, K, m, ELECTION_OLD, ELECTION_NEW)
 #elif defined(OWN_QUORUMS)   /* broken R8: by the candidate's own log, not by the best history */
 #define ELECTS(e, m) \
@@ -211,7 +217,7 @@ byte wanted, newest;      /* those two when the read arrived; `answers` is who s
 #else
 #define ELECTS(e, m)         BY(e, K, m, ELECTION)
 #endif
-#ifdef NEW_REPLICATE      /* broken R8: what is committed is judged by the new quorums alone */
+#ifdef NEW_REPLICATE      /* broken R8: a commit needs only the new quorums */
 #define REPLICATES(e, n, m)  BY_ONE(e, n, m, REPLICATION_OLD, REPLICATION_NEW)
 #else
 #define REPLICATES(e, n, m)  BY(e, n, m, REPLICATION)
@@ -228,7 +234,7 @@ byte wanted, newest;      /* those two when the read arrived; `answers` is who s
 #define ESTABLISHES(e, m)    REPLICATES(e, INITIAL(e), m)
 #endif
 
-#ifdef HOLDER_COUNTS      /* broken R6: an old entry counts for who holds it, whatever its epoch */
+#ifdef HOLDER_COUNTS      /* broken R6: any replica that holds an old entry counts for it */
 #define IS_NEWS(e, r)  (stage[e] == GONE || acked[(e) * N + r] == 0)
 #define FOLLOWS(e, r)  (LEN(log[r]) >= INITIAL(e) && PREFIX(hist[e], LEN(log[r])) == log[r])
 #else
@@ -240,7 +246,7 @@ byte wanted, newest;      /* those two when the read arrived; `answers` is who s
 #endif
 #endif
 
-#ifdef EARLY_ANSWERS      /* broken R7: answers count that were given before the read */
+#ifdef EARLY_ANSWERS      /* broken R7: answers count even if they were given before the read */
 #define MAY_ASK(e)     true
 #define NOTED_LESS(e)  BEHIND(e)
 #else
@@ -281,7 +287,7 @@ byte wanted, newest;      /* those two when the read arrived; `answers` is who s
 #endif
 
 #define KEEPS(n, holds)         assert((n) && (holds))  /* invariant n; the checker prints it */
-#ifdef OUTCOME_ONLY       /* not broken: without I1, which tells before anything is lost */
+#ifdef OUTCOME_ONLY       /* not broken: without I1, which fails before any entry is lost */
 #define KEEPS_PROMISES(holds)  skip
 #else
 #define KEEPS_PROMISES(holds)  KEEPS(1, holds)
@@ -313,7 +319,7 @@ inline leave(p) {
     fi
 }
 
-/* Promise e, which ends what the replica was before (R1, R2). */
+/* Promise the epoch e, which ends the replica's role as candidate or leader (R1, R2). */
 inline promise() {
     KEEPS_PROMISES(NUM(said[r]) < NUM(e));
     if
@@ -361,7 +367,7 @@ inline acknowledge(n) {
     fi
 }
 
-#ifdef REPLACED           /* the last replica has the place of the first, whose disk is lost by then */
+#ifdef REPLACED           /* the last replica replaces the first, whose disk is lost by then */
 #define LIVES provided (_pid > E || !prom[N - 1])
 #else
 #define LIVES
@@ -380,7 +386,7 @@ end:
         promise();
         mask[e] = mask[e] | (1 << r);
         known[e] = known[e] | knows[r];
-#ifndef OWN_HISTORY       /* broken R3: a candidate leads with what it has itself */
+#ifndef OWN_HISTORY       /* broken R3: a candidate leads with its own log */
         if
         :: NUM(RANK(r)) > NUM(best[e]) ||
            (NUM(RANK(r)) == NUM(best[e]) && LEN(log[r]) > LEN(hist[e])) ->
@@ -467,7 +473,7 @@ end:
         CONFIRMS(e, (answers | 1 << r)) ->
         printf("the request is confirmed in epoch %d\n", e);
         KEEPS(4, COVERS(e, wanted));
-#ifdef AS_CONTACT         /* broken R11: for leases, the leader takes itself to be alone by now */
+#ifdef AS_CONTACT         /* broken R11: for leases, the leader assumes that it is still alone */
         KEEPS(5, begun <= e);
 #endif
 #ifndef READS_ONLY
@@ -475,7 +481,7 @@ end:
 #endif
     }
 #else
-    /* Reads (R7), of which only those are asked for that may not be confirmed (I4, I5). */
+    /* Reads (R7). Only reads that must not be confirmed are requested (I4, I5). */
     :: d_step { owner[e] == r && stage[e] == LEADING && reader == 0 && MAY_ASK(e) ->
         reader = e; behind = BEHIND(e);
         printf("a read in epoch %d notes %d entries\n", e, com[e]) }
@@ -503,7 +509,7 @@ end:
     :: d_step { owner[e] == r && prom[r] == e && stage[e] >= ASKING && stage[e] != GONE ->
         leave(e);
         printf("%d crashes as the owner of epoch %d\n", r, e) }
-#ifdef DISK_LOST          /* broken R2: a lost disk comes back empty, and counts as it did */
+#ifdef DISK_LOST          /* broken R2: a lost disk comes back empty, and still counts in quorums */
     :: d_step { owner[e] == r && !lost && prom[r] ->
         lost = 1;
         if

@@ -14,15 +14,21 @@ LACKING = [tool for tool in ("spin", "gcc") if shutil.which(tool) is None]
 ABSENT = "".join(
     f"no model checker: {tool} is not installed (apt-get install {tool})" for tool in LACKING[:1]
 )
-"""Why nothing can be searched here; empty when it can."""
+"""The reason why no model can be searched on this machine; "" if spin and gcc are installed."""
 
 STEPS_MAX = 100_000
-"""Longer than any run of the models here; a search that comes this far says so."""
+"""The limit of a search's depth.
+
+No model here reaches it; a search that did would be incomplete.
+"""
 MEMORY_MB = 6000
 
 
 class CheckerError(Exception):
-    """A tool refused the model, or the search ran out of memory; the text is the tool's."""
+    """spin or gcc refused the model, or the search ran out of memory.
+
+    The text is the tool's output.
+    """
 
 
 class PromelaModel(Protocol):
@@ -33,13 +39,13 @@ class PromelaModel(Protocol):
 
     @property
     def macros(self) -> Mapping[str, str]:
-        """What it is to be translated with."""
+        """The preprocessor macros with which spin translates the file."""
         ...
 
 
 @attrs.frozen
 class Fault:
-    """A model with a fault, and the invariant it breaks."""
+    """A model with a deliberate bug, and the number of the invariant that the bug must break."""
 
     name: str
     model: PromelaModel
@@ -53,21 +59,21 @@ class Fault:
 class SearchResult:
     states: int
     depth: int
-    """Steps of the longest run without a state met before; those that set up are among them."""
+    """The steps of the longest path that the search followed, the model's set-up included."""
     seconds: float
-    """Of the search alone."""
+    """The time of the search alone, without translating and compiling."""
     is_complete: bool
-    """Every state was visited."""
+    """Whether every state was visited."""
     broken: int | None
-    """The number of the first invariant that was found broken, 0 for any other assertion."""
+    """The number of the first broken invariant; 0 for any other assertion, None if all hold."""
     trace: str
-    """The steps that break it, one a line."""
+    """The steps that break the invariant, one on each line."""
 
 
 def search(model: PromelaModel, is_long: bool = False) -> SearchResult:
-    """Search all states of a model until the first fault.
+    """Search all states of a model, up to the first failed assertion.
 
-    A long search is worth compiling well for, and storing states small. Raises CheckerError.
+    With `is_long`, the verifier is optimized and compresses its states. Raises CheckerError.
     """
     file, macros = str(model.file), model.macros.items()
     defined = [f"-D{name}={value}" if value else f"-D{name}" for name, value in macros]

@@ -1,4 +1,4 @@
-"""What is searched: quorum systems with sizes, and the broken variants that must be found."""
+"""The searches of `broadcast.pml`: quorum systems and sizes, and broken variants that must fail."""
 
 from collections.abc import Callable, Set
 from pathlib import Path
@@ -14,17 +14,17 @@ Test = Callable[[Set[int]], bool]
 
 @attrs.frozen
 class Quorums:
-    """One system as the model takes it: a test a role."""
+    """A quorum system for the model: three predicates on sets of replicas, one for each purpose."""
 
     name: str
     election: Test
     replication: Test
     barrier: Test
-    """Whose answers confirm a read."""
+    """Whether the answers of a set of replicas confirm a read."""
 
 
 def written(text: str, members: tuple[int, ...] = (1, 2, 3)) -> Quorums:
-    """The system of a text, as the replicas themselves read it."""
+    """Return the quorum system of `text`, parsed by the same code that the replicas use."""
     system = parse(text, members)
     return Quorums(
         name=text if members == (1, 2, 3) else f"{text} of {members}",
@@ -35,7 +35,7 @@ def written(text: str, members: tuple[int, ...] = (1, 2, 3)) -> Quorums:
 
 
 def counted(election: int, replication: int, barrier: int) -> Quorums:
-    """Any so many replicas, safe or not."""
+    """Return a system whose quorums are any sets of these sizes, even if that is unsafe."""
     return Quorums(
         name=f"any {election} elect, {replication} replicate, {barrier} confirm",
         election=lambda replicas: len(replicas) >= election,
@@ -48,17 +48,20 @@ def counted(election: int, replication: int, barrier: int) -> Quorums:
 class SizedModel:
     old: Quorums
     new: Quorums | None = None
-    """What the old ones may be changed to; None for no change."""
+    """The quorums to which `old` may be changed; None for no change."""
     next: Quorums | None = None
-    """What these may be changed to after that."""
+    """The quorums to which `new` may be changed in a second change."""
     replicas: int = 3
     epochs: int = 3
     entries: int = 1
-    """Slots of a log."""
+    """The most entries that a log can have."""
     variant: tuple[str, ...] = ()
-    """Macros of the model."""
+    """Further macros to define, which select a variant of the model."""
     goal: str = ""
-    """A condition; a state in which it holds counts as a fault."""
+    """A Promela condition.
+
+    A state in which it holds fails an assertion, and so is shown reachable.
+    """
     file = Path(__file__).with_name("broadcast.pml")
 
     @property
@@ -70,7 +73,7 @@ class SizedModel:
         if self.next is not None:
             macros |= {"SECOND": ""} | self._tables("NEXT", self.next)
         if self.replicas == 3:
-            macros["ALIKE"] = ""  # here only counts matter; in a grid it matters who
+            macros["ALIKE"] = ""  # with three only counts matter; in a grid, identities do
         if self.goal:
             macros["GOAL"] = f"'({self.goal})'"  # spin hands it to a shell
         return macros | dict.fromkeys(self.variant, "")
@@ -80,7 +83,7 @@ class SizedModel:
         return {f"{r.upper()}_{age}": str(self._table(getattr(quorums, r))) for r in roles}
 
     def _table(self, test: Test) -> int:
-        """One bit for each set of replicas, given as a mask."""
+        """Return an integer whose bit `mask` is set if that set of replicas passes `test`."""
         table = 0
         for mask in range(1 << self.replicas):
             members = {1 + bit for bit in range(self.replicas) if mask >> bit & 1}
@@ -103,7 +106,7 @@ SWAPPED = written("majority", (2, 3, 4))
 
 
 def taken_in(test: Test) -> Test:
-    """Replica 4, with 1's new disk, counts as 1."""
+    """Return a quorum test like `test`, in which replica 4 counts as the replaced replica 1."""
     return lambda replicas: test({1 if replica == 4 else replica for replica in replicas})
 
 
@@ -118,7 +121,7 @@ CLEAN = (
     SizedModel(MAJORITY, ALL_ELECT, epochs=2),
     SizedModel(ALL_REPLICATE, MAJORITY, ALL_ELECT, epochs=2, entries=2),
 )
-"""Small ones, which hold."""
+"""Small instances of the correct model, in which all invariants must hold."""
 
 CLEAN_AT_LENGTH = (
     SizedModel(MAJORITY, entries=2),
@@ -132,7 +135,7 @@ CLEAN_AT_LENGTH = (
     SizedModel(MAJORITY, ALL_ELECT, entries=2),
     SizedModel(ALL_ELECT, MAJORITY, entries=2),
 )
-"""Larger ones, which hold."""
+"""Larger instances of the correct model, which only `python -m tests.models` searches."""
 
 
 def _variant(epochs: int, *macros: str, of: Quorums = MAJORITY, **more: Any) -> SizedModel:
@@ -162,7 +165,7 @@ BROKEN = (
     Fault("a read its leader alone confirms", _variant(2, "READS_ONLY", of=counted(2, 2, 1)), 4),
     Fault("answers from before the read", _variant(2, "EARLY_ANSWERS", "READS_ONLY"), 4),
 )
-"""Faults, all of which are found."""
+"""Variants with a bug in elections, replication or reads. The search must find each."""
 
 BROKEN_CHANGES = (
     Fault("quorums changed in one step", _change("ONE_STEP"), 3),
@@ -180,10 +183,14 @@ BROKEN_CHANGES = (
     Fault("a lost disk comes back as if it were the old one", _variant(2, "DISK_LOST"), 2),
     Fault("a new disk admitted by its own vote", _replacement("REPLACED", of=IMPOSTOR), 3),
 )
-"""Faults of changing members, quorums and disks."""
+"""Variants with a bug in changes of members, quorums or disks. The search must find each."""
 
 REACHED = (
     SizedModel(MAJORITY, epochs=2, entries=2, goal="com[1]==1&&com[2]==2&&reader==0"),
     SizedModel(MAJORITY, ALL_ELECT, epochs=2, goal="stage[2]==SYNCING&&known[2]"),
 )
-"""What the clean model can come to: a second leader commits more; one elected by new quorums."""
+"""States that the correct model must reach, which shows that it is not vacuous.
+
+In the first, a second leader commits more. In the second, the new quorums alone have elected a
+leader.
+"""

@@ -1,39 +1,44 @@
 /* The fast path: voters append without the leader, within windows that the leader opens and closes.
 
-What is modelled. N replicas, E epochs, W windows an epoch, logs of at most K entries. The log below
-is that of `broadcast.pml`, whose rules hold here too; epoch 1 begins with all replicas in it, and
-with empty logs. Every pair of replica and epoch is a process without a state of its own: the rows
-of `Pair` are all that can happen, each one step. What it makes durable, it has made durable before
-anybody hears of it. A message may be late, lost, doubled, out of order: what was said stays said.
+What is modelled. N replicas, E epochs, W windows in an epoch, logs of at most K entries. The
+underlying log is that of `broadcast.pml`, whose rules hold here too. Epoch 1 begins with all
+replicas in it, and with empty logs. Every pair of replica and epoch is a process without a state of
+its own: the branches of `Pair` are all that can happen. Each is one atomic step, so its writes are
+durable before any other replica learns of them. A message may be late, lost, duplicated or out of
+order, and can arrive at any time after it was sent.
 
-More may happen than in the code: a leader does all that it does before it is established, and a
-voter votes for whatever it likes. So what holds here holds for less.
+The model allows more than the code: a leader may act before it is established, and a voter may vote
+for any entry. So an invariant that holds here also holds for the code's stricter rules.
 
-A log is settled up to a place, and behind that it is votes. The chain of an entry covers all before
-it: two votes are equal if all is equal up to there. So a log is a number here, too.
+A log is *settled* up to some index, and the entries after that are votes. An entry's chain covers
+all entries before it, so two votes are equal only if the logs are equal up to there. A log is
+therefore a number here too.
 
 Rules.
   V1  Opening. In a window only voters append. A voter joins it with a log that ends where the
       leader's ended while the window was open, or goes on from there with votes of this window.
-  V2  Voting. A voter that has promised and adopted the epoch appends what it likes to its log, and
-      says so. It never takes that back within the window.
-  V3  Deciding. A fast quorum of equal votes of one window decides. Who has votes of its own there
-      settles them, in place of its own where these differ, and votes on; so does the leader.
-  V4  Taking. An entry from the leader that is not the first of one's votes replaces them all. Who
-      has no votes any more after an entry from the leader votes on only if V1 lets it join again.
-  V5  Closing. The leader asks for final words: who has answered joins and votes no more. What a fast
-      quorum may have decided, as far as those words tell, is forced: the leader appends it. Where
-      something may be that nobody of them has said, or two things may, it waits for more words.
-      Then it proposes as ever.
-  V6  Electing. A promise tells the votes, too. To the best settled history the candidate adds what
-      the same promises force, as they made it: of the best history's epoch, not of its own.
+  V2  Voting. A voter that has promised and adopted the epoch appends any entry to its log, and
+      sends that vote. It never takes the vote back within the window.
+  V3  Deciding. A fast quorum of equal votes of one window decides an entry. A voter with a vote at
+      that index settles the entry, replaces its vote if that differs, and keeps voting. The leader
+      does the same.
+  V4  Taking. An entry from the leader that is not a voter's first vote replaces all its votes. A
+      voter that has no votes left after an entry from the leader votes again only if V1 lets it
+      join again.
+  V5  Closing. The leader asks for final words. A voter that has answered neither joins nor votes
+      again. An entry that a fast quorum may have decided, judging by those words, is forced: the
+      leader appends it. If an entry that no word names may be decided, or two entries may be, the
+      leader waits for more words. Then it proposes as usual.
+  V6  Electing. A promise also reports the votes. The candidate extends the best settled history by
+      the entries that the same promises force. These keep the epoch of that history, and do not get
+      the candidate's.
   V7  Reading (with REQUESTS). A request of a replica that has promised no later epoch is answered
       if that replica and the leader meet every election quorum, and no window is open. Replica 0
       leads in epoch 1, and gets the requests.
 
 Invariants.
   I1  At most one entry is decided in a slot, by a replication quorum that has settled it or by a
-      fast quorum; and one history leads there.
+      fast quorum. All decided entries are part of one history.
   I2  What any older epoch decided is in the history of every leader.
   I3  What is decided when the leader closes a window is in its log from then on. So a read that it
       confirms after that misses nothing.
@@ -56,7 +61,7 @@ Invariants.
 #define FAST_EPOCHS 1
 #endif
 
-/* An entry is its epoch and one of two batches; four bits, the first entry lowest. */
+/* An entry is its epoch and one of two batches, in four bits. A log has its first entry lowest. */
 #define PREFIX(l, n)   ((l) & ((1 << (4 * (n))) - 1))
 #define LEN(l)         (((l) > 0) + ((l) > 15) + ((l) > 255))
 #define MADE(e, b)     ((e) << 2 | (b))
@@ -67,22 +72,22 @@ Invariants.
 #define ALL            ((1 << N) - 1)
 #define KEEPS(n, holds)         assert((n) && (holds))  /* invariant n; the checker prints it */
 
-/* Durable, of a replica. */
+/* The durable state of each replica. */
 byte prom[N];
 byte cur[N];
 short log[N];
-byte settled[N];          /* so many of its entries; the others are votes */
+byte settled[N];          /* how many of its entries are settled; the others are votes */
 byte window[N];           /* the window that it voted in last */
-bit votes[N];             /* it has not left it since */
+bit votes[N];             /* whether it is still in that window */
 
-/* Of an epoch. */
+/* The state of each epoch. */
 bit leads[E + 1];
 short hist[E + 1];        /* its leader's log */
-byte initial[E + 1];      /* ... so long when it began */
+byte initial[E + 1];      /* the length of that log when the epoch began */
 byte opened[E + 1];       /* windows so far */
-bit is_open[E + 1];       /* the last of them */
+bit is_open[E + 1];       /* whether the last of those windows is open */
 byte promisers[E + 1];
-#if E > 2                 /* what was told with the promises; else it is as it was then */
+#if E > 2                 /* the state that each promise reported; with E = 2 it has not changed */
 byte told_cur[(E + 1) * N];
 short told_log[(E + 1) * N];
 byte told_settled[(E + 1) * N];
@@ -92,21 +97,21 @@ byte told_settled[(E + 1) * N];
 #endif
 byte stored[(E + 1) * N]; /* 1 + how many entries of this epoch's history a replica has settled */
 
-/* Of a window. */
+/* The state of each window. */
 #define WIN(e, w)      (((e) - 1) * W + (w))
 byte first[E * W + 1];    /* how long the leader's log was when it opened the window */
 byte last[E * W + 1];     /* ... and is, or was when it closed it */
-byte finals[E * W + 1];   /* who has given a final word: it votes there no more */
+byte finals[E * W + 1];   /* the replicas that have given a final word, and so vote there no more */
 short cast[(E * W + 1) * N];    /* the log of a replica as of its last vote there */
 #define CAST(e, w, r)  cast[WIN(e, w) * N + (r)]
 
-bit used;                 /* one batch; until then the other one is like it */
+bit used;                 /* whether batch 1 was used; until then batch 2 would be symmetric */
 short fixed;              /* the longest log that is decided */
 byte by;                  /* ... and in which epoch it was */
 byte i, j, m, k, b1, b2, seen;  /* within a step, 0 between steps */
 short path;
 #ifdef REQUESTS
-byte pair;                /* the leader, and who sent a request */
+byte pair;                /* the mask of the leader and the sender of a request */
 short wanted;             /* what was decided by then */
 #endif
 
@@ -139,7 +144,7 @@ inline acknowledge(e, r) {
     m = 0
 }
 
-/* m: whose votes in a window decide, with others, that this log is a part of everybody's. */
+/* Set m to the replicas whose votes in window w of epoch e include the log l. */
 inline agree(e, w, l) {
     for (i : 0 .. N - 1) {
 #ifdef BATCH_ALONE        /* broken V3: equal batches count, whatever is before them */
@@ -154,7 +159,7 @@ inline agree(e, w, l) {
     i = 0
 }
 
-/* Where nobody can act in an epoch any more, what was said there says nothing. */
+/* Reset the state of each epoch in which no replica can act any more, to save states. */
 inline forget() {
     for (j : 1 .. E) {
         if
@@ -175,14 +180,15 @@ inline forget() {
     i = 0; j = 0; k = 0
 }
 
-/* Lengthen `path` by what may be decided above it. b1, b2: who voted for either batch; seen: whose
- * word on this slot is final. All others may have voted for anything, or will. */
-#ifdef SILENT_IS_NO       /* broken V5, V6: who says nothing counts as one who did not vote */
+/* Extend `path` by the entries that may be decided after it. b1 and b2 are the replicas that have
+ * voted for each batch, and `seen` those whose vote in this slot is final. All other replicas may
+ * have voted for anything, or may still do so. */
+#ifdef SILENT_IS_NO       /* broken V5, V6: a silent replica counts as one that did not vote */
 #define MAY(m)         IN(FAST, m)
 #else
 #define MAY(m)         IN(FAST, (m) | (ALL & ~seen))
 #endif
-#ifdef ONE_VOTE_IS_ALL    /* broken V5: who voted for something else votes no more */
+#ifdef ONE_VOTE_IS_ALL    /* broken V5: a replica with a vote in another log counts as final */
 #define IS_CAST_AFTER(p) (LEN(CAST(e, opened[e], i)) > LEN(p) || !HAS(p, CAST(e, opened[e], i)))
 #else
 #define IS_CAST_AFTER(p) (LEN(CAST(e, opened[e], i)) > LEN(p) && HAS(CAST(e, opened[e], i), p))
@@ -190,14 +196,14 @@ inline forget() {
 #define IS_FORCED      (!MAY(0) && (MAY(b1) || MAY(b2)) && !(MAY(b1) && MAY(b2)))
 #define IS_OPEN        (MAY(0) || (MAY(b1) && MAY(b2)))
 
-inline settle(e) {         /* by all that was said; who has heard less has more to force */
+inline settle(e) {         /* uses all messages; a leader that got fewer would force more */
     path = hist[e];
     do
     :: LEN(path) < K ->
         b1 = 0; b2 = 0; seen = 0;
         for (i : 0 .. N - 1) {
             seen = seen | ((IS_FINAL(i) || IS_CAST_AFTER(path)) << i);
-#ifdef LEARNED_IS_NONE    /* broken V5: who has settled its vote does not tell it any more */
+#ifdef LEARNED_IS_NONE    /* broken V5: a replica no longer reports a vote that it has settled */
             if
             :: settled[i] > LEN(path) -> skip
             :: else ->
@@ -217,7 +223,7 @@ inline settle(e) {         /* by all that was said; who has heard less has more 
     i = 0
 }
 
-#ifdef LATE_PROMISE       /* broken V6: who promises after the history is chosen tells votes only */
+#ifdef LATE_PROMISE       /* broken V6: a promise after the history is chosen adds only votes */
 #define IS_EARLY       (i < N - 1 || !IN(ELECTION, promisers[e] & ~(1 << (N - 1))))
 #define TELLS          (IS_EARLY || TOLD(settled, e, i) <= LEN(path))
 #else
@@ -225,7 +231,7 @@ inline settle(e) {         /* by all that was said; who has heard less has more 
 #define TELLS          true
 #endif
 
-#ifdef PICKS_ONE          /* broken V6: of two that may be decided, one is taken */
+#ifdef PICKS_ONE          /* broken V6: of two entries that may be decided, one is chosen */
 #define IS_TAKEN       (!MAY(0) && (MAY(b1) || MAY(b2)))
 #else
 #define IS_TAKEN       IS_FORCED
@@ -304,7 +310,7 @@ inline vote(b) {
     fi
 }
 
-#ifdef APPENDS_EARLY      /* broken: one takes entries of an epoch whose history it has not */
+#ifdef APPENDS_EARLY      /* broken: a replica appends entries of an epoch before adopting it */
 #define HAS_HISTORY    HAS(hist[e], PREFIX(log[r], settled[r]))
 #else
 #define HAS_HISTORY    (cur[r] == e)
@@ -365,7 +371,7 @@ end:
     :: d_step { is_open[e] && prom[r] == e && cur[r] == e && !IS_FINAL(r) ->
         finals[WIN(e, opened[e])] = finals[WIN(e, opened[e])] | (1 << r);
         printf("%d gives its final word on window %d of epoch %d\n", r, opened[e], e) }
-#ifdef ANSWERS_LATER      /* broken V5: one that has adopted a later epoch has no votes any more */
+#ifdef ANSWERS_LATER      /* broken V5: a replica in a later epoch answers that it has no votes */
     :: d_step { is_open[e] && cur[r] > e && !IS_FINAL(r) ->
         CAST(e, opened[e], r) = 0;
         finals[WIN(e, opened[e])] = finals[WIN(e, opened[e])] | (1 << r) }

@@ -1,4 +1,4 @@
-"""What is searched of reads that a follower's request confirms (L10 in `leader`)."""
+"""The model searches for reads that a follower's request confirms (rule L10 of `leader`)."""
 
 from typing import Any
 
@@ -36,7 +36,7 @@ CLEAN = (
     _model(ALL_REPLICATE, MAJORITY),
     _model(ALL_ELECT, MAJORITY),
 )
-"""Small ones, which hold."""
+"""Small instances of the correct model, in which all invariants must hold."""
 
 CLEAN_AT_LENGTH = (
     *(_swap(f"FIRST_OWNER={r} {lost}") for r in (0, 1, 3) for lost in ("", "REPLACED")),
@@ -45,7 +45,11 @@ CLEAN_AT_LENGTH = (
     _model(ALL_REPLICATE, MAJORITY, ALL_ELECT, entries=2),
     FastModel(FOUR, replicas=4, epochs=1, variant="REQUESTS"),
 )
-"""Larger ones, which hold. In a swap, the two replicas that stay are alike."""
+"""Larger instances of the correct model, which only `python -m tests.models` searches.
+
+When a member is replaced, the two that stay are symmetric, so only one of them is tried as the
+first leader.
+"""
 
 _ANY_DISK = attrs.evolve(THREE, name="majority, 4 confirms for 1", barrier=IMPOSTOR.barrier)
 
@@ -70,4 +74,4 @@ BROKEN = (
         4,
     ),
 )
-"""Faults, all of which are found."""
+"""Variants with a bug in reads that a request confirms. The search must find each."""

@@ -1,5 +1,5 @@
-/* Sessions: between the log and a lock. The rules are those of coord/replica/session_expiry.py, which
-also argues the drift of clocks.
+/* Sessions: a leader must not expire a session that its client still trusts. The rules are those of
+coord/replica/session_expiry.py, which also covers the drift of clocks.
 
 What is modelled. One session, one replica, and the one leader whose decision is checked. Time passes
 in whole units, at the same rate for all. Other replicas are left out because their claims can only
@@ -39,8 +39,9 @@ What is left out. Invariant 29 of the simulation checks the real code under most
 The invariant. The expiry may take effect at any time after the leader's decision. So
   I1  the client holds no promise when the leader decides, and gets none afterwards.
 
-Each other macro leaves out a rule, or a part of one. HOMES stands for the leader of release 0.7, which
-trusted only the one replica that had last reported the session with its newest attachment applied.
+Each other macro leaves out a rule, or a part of one. HOMES stands for the leader of release 0.7,
+which trusted only the one replica that had last reported the session with its newest attachment
+applied.
 */
 
 #define L 1
@@ -50,7 +51,7 @@ trusted only the one replica that had last reported the session with its newest 
 #define KEEPS(n, holds) assert((n) && (holds))  /* invariant n; the checker prints it */
 
 /* The client */
-byte promise;       /* how long it still trusts its session */
+byte promise;       /* how long the client still trusts its session */
 
 /* The replica */
 #define CLOSED 0

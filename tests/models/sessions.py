@@ -1,4 +1,4 @@
-"""What is searched of sessions: the events that may happen, and the rules that are left out."""
+"""The searches of `sessions.pml`: which events may happen, and which rules a variant leaves out."""
 
 from pathlib import Path
 
@@ -12,11 +12,14 @@ class SessionModel:
     variant: str
     """Macros of the model, with spaces between them."""
     timeout: int = 3
-    """In leases."""
+    """The session timeout, in multiples of a replica's lease."""
     delay: int = 2
-    """The most leases that a report and its echo take together."""
+    """The longest time that a report and its echo take together, in multiples of a lease."""
     goal: str = ""
-    """A condition; a decision of the leader while it holds counts as a fault."""
+    """A Promela condition.
+
+    An expiry while it holds fails an assertion, and so is shown reachable.
+    """
     file = Path(__file__).with_name("sessions.pml")
 
     @property
@@ -38,7 +41,7 @@ CLEAN = (
     SessionModel("MOVES WRITES", delay=5),
     SessionModel("MOVES TIMEOUTS RESTARTS", delay=5),
 )
-"""Small ones, which hold."""
+"""Small instances of the correct model, in which the invariant must hold."""
 
 CLEAN_AT_LENGTH = (
     SessionModel(EVERYTHING, delay=2),
@@ -46,10 +49,14 @@ CLEAN_AT_LENGTH = (
     SessionModel("BEGINS MOVES LEADERS RESTARTS"),
     SessionModel("MOVES TIMEOUTS WRITES RESTARTS", timeout=4, delay=6),
 )
-"""Larger ones, which hold."""
+"""Larger instances of the correct model, which only `python -m tests.models` searches."""
 
 REACHED = (SessionModel("MOVES LEADERS", goal="connection&&applied==own&&committed>own&&leads==2"),)
-"""A deposed leader decides, while the client's replica lacks an abandoned ATTACH."""
+"""A state that the correct model must reach.
+
+In it, a deposed leader expires the session while the client's replica has not applied an abandoned
+ATTACH.
+"""
 
 _OLD = "HOMES WITHDRAWS NO_HANDSHAKE_CUT PAUSE_UNCOUNTED NO_CONTACT SHORTENS"
 
@@ -80,7 +87,7 @@ BROKEN = (
     _fault("rule 9: resuming shortens the timeout", "MOVES TIMEOUTS SHORTENS"),
     _fault("a write overtakes the reports", "WRITES OVERTAKES"),
 )
-"""Faults, all of which are found."""
+"""Variants with the rules of release 0.7, or without one rule. Each must expire a session early."""
 
 CAUGHT_IN_THE_CODE = {
     "HOMES": [
@@ -136,7 +143,7 @@ CAUGHT_IN_THE_CODE = {
         "test_after_a_pause_a_replica_reports_before_it_forwards_a_write",
     ],
 }
-"""For each macro that plants a fault: the tests in tests/replica that catch it in the real code.
+"""For each macro that breaks a rule of the model: the tests that catch the same bug in the code.
 
-tests/faults has the change to the code that each of them catches.
+The tests are in tests/replica. tests/faults has the planted fault that each of them catches.
 """

@@ -1,6 +1,7 @@
-"""The broadcast, its fast path and sessions as models: all states are searched, faults are found.
+"""spin finds no violation in the models of consensus, fast path and sessions, but finds their bugs.
 
-Here a few of each kind, in small sizes; `python -m tests.models` searches all, and larger ones.
+These tests search a few small instances of each kind. `python -m tests.models` searches all of
+them, and larger ones.
 """
 
 import pytest
@@ -63,7 +64,7 @@ def test_the_correct_model_reaches_the_states_that_it_is_about():
 
 
 def test_no_read_is_stale_if_it_intersects_every_replication_quorum():
-    """One elects, so that a majority does not show who leads; but all three must replicate."""
+    """With L=1 and R=3, a majority cannot prove who leads (I5), but no read is stale (I4)."""
     found = searched(SizedModel(counted(1, 3, 2), epochs=2, variant=("READS_ONLY",)))
     assert found.broken is None
     assert found.is_complete

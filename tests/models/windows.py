@@ -1,4 +1,4 @@
-"""What is searched of the fast path: quorums with sizes, and the faults that must be found."""
+"""The searches of `fast.pml`: quorum systems and sizes, and broken variants that must fail."""
 
 from pathlib import Path
 
@@ -12,13 +12,16 @@ from tests.models.checker import Fault
 @attrs.frozen
 class FastModel:
     quorums: str
-    """As the replicas themselves read it, or `L=2 R=2 F=2` for one that they refuse."""
+    """The quorum system's text.
+
+    Bare sizes such as `L=2 R=2 F=2` give one that coord would refuse.
+    """
     replicas: int = 3
     epochs: int = 2
     entries: int = 1
-    """Slots of a log."""
+    """The most entries that a log can have."""
     windows: int = 1
-    """In each epoch but the last; in the only one."""
+    """The most windows in an epoch. If there are several epochs, the last has none."""
     variant: str = ""
     """Macros of the model, with spaces between them."""
     file = Path(__file__).with_name("fast.pml")
@@ -44,7 +47,7 @@ class FastModel:
         return system.elects, system.replicates, system.replicates_fast
 
     def _table(self, side: Expression) -> str:
-        """One bit for each set of replicas, given as a mask."""
+        """Return an integer, as text, whose bit `mask` is set if those replicas are a quorum."""
         return str(sum(side.holds(mask << 1) << mask for mask in range(1 << self.replicas)))
 
     def __str__(self) -> str:
@@ -62,7 +65,7 @@ CLEAN = (
     FastModel(FOUR, replicas=4, epochs=1),
     FastModel(ALL_ELECT),
 )
-"""Small ones, which hold."""
+"""Small instances of the correct model, in which all invariants must hold."""
 
 CLEAN_AT_LENGTH = (
     FastModel(ALL_ABOARD, epochs=1, entries=2),
@@ -70,7 +73,7 @@ CLEAN_AT_LENGTH = (
     FastModel(FOUR, replicas=4),
     FastModel("election=choose(2,1,2,3) replication=choose(2,1,2,3) fast=1*2*3"),
 )
-"""Larger ones, which hold."""
+"""Larger instances of the correct model, which only `python -m tests.models` searches."""
 
 
 def _election(variant: str) -> FastModel:
@@ -108,4 +111,4 @@ BROKEN = (
         2,
     ),
 )
-"""Faults, all of which are found."""
+"""Variants with a bug in the fast path. The search must find each."""
