@@ -1,4 +1,4 @@
-"""Drawn expressions and systems, and what they must be by brute force over all sets."""
+"""Hypothesis strategies for quorum expressions and systems, and brute-force answers about them."""
 
 from hypothesis import reject
 from hypothesis import strategies as st
@@ -19,13 +19,13 @@ def thresholds(draw: st.DrawFn, parts: st.SearchStrategy[Expression]) -> Express
 
 
 def expressions(replicas: int = REPLICAS_MAX) -> st.SearchStrategy[Expression]:
-    """Any expression over replicas 1 to N, which may stand more than once."""
+    """Draw an expression over the replicas 1 to `replicas`. A replica may occur more than once."""
     return st.recursive(st.builds(Single, st.integers(1, replicas)), thresholds, max_leaves=8)
 
 
 @st.composite
 def texts(draw: st.DrawFn) -> tuple[str, int]:
-    """A text of any kind, legal or not, and the number of voters."""
+    """Draw the text of a quorum system of any kind, valid or not, and the number of voters."""
     count = draw(st.integers(1, REPLICAS_MAX))
     size = st.integers(0, count + 1)
     kind = draw(st.sampled_from(["majority", "simple", "weighted", "groups", "grid", "explicit"]))
@@ -66,12 +66,12 @@ def systems(draw: st.DrawFn) -> QuorumSystem:
 
 
 def subsets(count: int = REPLICAS_MAX) -> list[int]:
-    """Every set of replicas 1 to N, which are the bits from the second on."""
+    """Return every set of the replicas 1 to `count` as a mask, with bit N for replica N."""
     return list(range(0, 2 << count, 2))
 
 
 def meaning(expression: Expression, chosen: int) -> bool:
-    """Whether an expression holds, by its definition."""
+    """Whether the set `chosen` satisfies an expression, computed directly from the definition."""
     if isinstance(expression, Single):
         return bool(chosen & 1 << expression.replica)
     parts = zip(expression.parts, expression.weights, strict=True)
@@ -79,12 +79,12 @@ def meaning(expression: Expression, chosen: int) -> bool:
 
 
 def sufficient(expression: Expression, count: int = REPLICAS_MAX) -> list[int]:
-    """Every set for which an expression holds."""
+    """Return every set of replicas that satisfies an expression, as masks."""
     return [chosen for chosen in subsets(count) if meaning(expression, chosen)]
 
 
 def minimal(expression: Expression, count: int = REPLICAS_MAX) -> set[int]:
-    """Every set that suffices while no smaller one within it does."""
+    """Return every set that satisfies an expression while none of its proper subsets does."""
     found = sufficient(expression, count)
     return {a for a in found if not any(b != a and b & a == b for b in found)}
 
@@ -94,7 +94,7 @@ def over(count: int, text: str) -> QuorumSystem:
 
 
 def refusal(count: int, text: str) -> str:
-    """Why a text is refused; empty when it is not."""
+    """Return the error with which `text` is refused for `count` voters; "" if it is accepted."""
     try:
         over(count, text)
     except QuorumError as error:

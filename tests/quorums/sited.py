@@ -37,7 +37,7 @@ def delays(layout, within=0.2, between=ONE_WAY_MS):
 
 
 def sited_ensemble(layout, quorums, leader_site):
-    """Return an ensemble with a leader in that site, and a client of each voter."""
+    """Return a simulated ensemble whose leader is in `leader_site`, and a client at each voter."""
     ensemble = ServedEnsemble.led(len(layout), quorums, faults=Faults(delay_us=10, disk_us=500))
     leader = layout.index(leader_site) + 1
     if ensemble.await_leader() != leader:

@@ -1,7 +1,7 @@
-"""Decision tables: the known ones, and what promises imply, against brute force.
+"""Decision tables match the published ones, and their verdicts on promises match brute force.
 
-The known ones are those of Howard and Mortier, of their talk and of their paper. Written here as
-text: register sets apart by "/", what each server holds by blanks, what each quorum decides by ",".
+The published tables are from the talk and the paper of Howard and Mortier. In the texts here, "/"
+separates register sets, blanks separate the servers' values, and "," the quorums' decisions.
 """
 
 import random
@@ -14,13 +14,13 @@ from coord.quorums.decisions import NIL, QuorumTable, client_table, decided, dec
 from coord.quorums.expression import mask_of
 
 Report = tuple[int, str] | None
-"""Epoch and value of what a promiser has accepted last; None for nothing."""
+"""The epoch and value that a promising server has accepted last; None if it has accepted none."""
 Outcome = tuple[str, bool]
-"""Of an epoch: its leader's value, or "" where nobody holds it, and whether that is decided."""
+"""An epoch's outcome: its leader's value ("" if no server holds it), and whether it is decided."""
 
 
 def quorum_table(shape):
-    """From register set to quorums written as digits: {0: "01 12"}."""
+    """Build a table from a map of register sets to quorums written as digits: {0: "01 12"}."""
     return QuorumTable(
         tuple(
             (start, tuple(mask_of(map(int, digits)) for digits in listed.split()))
@@ -40,7 +40,7 @@ def shown(table):
 MAJORITIES = {0: "01 02 12"}
 PAIRS = {0: "0123", 1: "01 23"}
 CO_LOCATED = {0: "012", 2: "01 02 12"}
-"""Everybody for the first register sets, so that one server can rule them out; then majorities."""
+"""The first two register sets need all servers, so that one can rule them out. Then majorities."""
 FIXED = {0: "01", 1: "01 02 12"}
 RECONFIGURABLE = {0: "01 02 12", 2: "34 35 45"}
 SINGLE = {0: "0 1 2"}
@@ -65,18 +65,18 @@ def test_decision_tables_match_the_published_ones(shape, registers, table, value
 @pytest.mark.parametrize(
     ("shape", "owned", "read", "table", "writes"),
     [
-        # Co-located: the owner of R0 asks nobody; who asks one server goes on in R1, and in R2.
+        # Co-located: R0's owner asks no server. After asking one, a client may write R1, or R2.
         (CO_LOCATED, "012", "? ? ?", "Any", {0: "free", 1: ""}),
         (CO_LOCATED, "012", "? - ?", "No", {1: "free"}),
         (CO_LOCATED, "012", "? - ? / ? - ?", "No / No", {2: "free"}),
         (CO_LOCATED, "012", "A ? ? / ? ? ?", "Maybe A / Any", {1: "A", 2: ""}),
         (CO_LOCATED, "012", "A ? ? / ? ? -", "Maybe A / No", {2: "A"}),
-        # A fixed majority in R0, which anybody writes: only its two members say anything.
+        # R0 has one fixed quorum, and any client may write it: only those two servers matter.
         (FIXED, "1", "? ? -", "Any", {1: ""}),
         (FIXED, "1", "? - ?", "No", {1: "free"}),
         (FIXED, "1", "A B ?", "No", {1: "free"}),
         (FIXED, "1", "? ? ? / ? ? A", "Maybe A / Maybe A, Maybe A, Maybe A", {1: "A", 2: "A"}),
-        # Servers 3 to 5 take over in R2: before, only the old ones say anything.
+        # Servers 3 to 5 take over in R2. Before that, only the old servers matter.
         (RECONFIGURABLE, "0", "? ? ? - - -", "Any, Any, Any", {1: ""}),
         (RECONFIGURABLE, "0", "- - ? ? ? ?", "No, No, No", {1: "free"}),
         (RECONFIGURABLE, "1", "- ? ? / - A ?", "No, No, Maybe A / No, No, Maybe A", {2: "A"}),
@@ -84,13 +84,13 @@ def test_decision_tables_match_the_published_ones(shape, registers, table, value
         (SINGLE, "01", "- - ?", "No, No, Any", {1: ""}),
         (SINGLE, "01", "- - -", "No, No, No", {1: "free"}),
         (SINGLE, "01", "A ? ?", "Yes A, Maybe A, Maybe A", {1: "A"}),
-        # Paxos: asked in R2, A in R1 on one server; and B in R0, overtaken.
+        # Paxos, asked in R2: one server has A in R1, which supersedes B in R0.
         (MAJORITIES, "012", "B - ? / - A ?", "No, No, No / No, No, Maybe A", {2: "A"}),
-        # What has one writer has one value; what anybody writes may have several.
+        # A register set with an owner has one value. One that any client writes may have several.
         (MAJORITIES, "0", "A A ?", "Yes A, Maybe A, Maybe A", {1: "A"}),
         (MAJORITIES, "", "A ? ?", "Maybe A, Maybe A, Any", {1: ""}),
         (MAJORITIES, "", "A B ?", "No, Maybe A, Maybe B", {1: ""}),
-        # Who wrote a value had made sure that nothing else is decided before.
+        # The writer of a value has made sure that no other value was decided before it.
         (MAJORITIES, "01", "A ? ? / B ? ?", "No, No, No / Maybe B, Maybe B, Maybe B", {2: "B"}),
         (PAIRS, "1", "? ? ? ? / ? A ? ?", "Maybe A / Maybe A, Maybe A", {2: "A"}),
         # A fast round, L=4 F=4 of five: three of four reported A, so A may be decided; of A A B B
@@ -102,7 +102,7 @@ def test_decision_tables_match_the_published_ones(shape, registers, table, value
 def test_a_client_concludes_and_may_write_what_the_published_tables_say(
     shape, owned, read, table, writes
 ):
-    """`writes` has the next register sets, and "free", a value, or "" for neither."""
+    """`writes` maps register sets to what the client may write: "free", a value, or "" (none)."""
     found = client_table(contents(read), quorum_table(shape), frozenset(map(int, owned)))
     assert shown(found) == table
     for register, expected in writes.items():
@@ -112,10 +112,13 @@ def test_a_client_concludes_and_may_write_what_the_published_tables_say(
 
 @lru_cache(None)
 def outcomes(known, value, is_open, quorums):
-    """All that can become of an epoch in which some hold a value and others may or may not."""
+    """Return an epoch's possible outcomes.
+
+    The servers in `known` hold `value`, and those in `is_open` may or may not.
+    """
     found: set[Outcome] = set()
     held = is_open
-    while True:  # over all subsets of those that are open
+    while True:  # over all subsets of `is_open`
         holders = known | held
         is_decided = any(quorum & holders == quorum for quorum in quorums)
         found.update((v, is_decided) for v in ((value or "AB") if holders else ("",)))
@@ -125,10 +128,11 @@ def outcomes(known, value, is_open, quorums):
 
 
 def decidable(count, epoch, reports, quorums):
-    """The values that may be decided before an epoch, by all completions that break no rule.
+    """Return the values that may be decided before `epoch`, in any history that fits `reports`.
 
-    Rules: an epoch has one leader, and so one value; who wrote it had made sure that no other one
-    was decided before. None when no completion keeps them: nobody can have been told this.
+    A history must keep two rules. An epoch has one leader, and so one value. Its writer has made
+    sure that no other value was decided before. Return None if no history fits: such reports cannot
+    occur.
     """
     possible: set[frozenset[str]] = {frozenset()}
     for number in range(epoch):
@@ -150,7 +154,10 @@ def decidable(count, epoch, reports, quorums):
 
 
 def told(number, reports):
-    """What promisers hold in an epoch: nil since they have accepted something for the last time."""
+    """Return what each promising server is known to hold in the epoch `number`.
+
+    A server holds NIL in every epoch after that of its last accepted value.
+    """
     return {
         server: NIL if report is None or report[0] < number else report[1]
         for server, report in reports.items()
@@ -159,7 +166,10 @@ def told(number, reports):
 
 
 def check(count, epoch, reports, quorums):
-    """Compare what a candidate may propose with brute force; tell whether there was a case."""
+    """Compare what a candidate may propose with brute force.
+
+    Return False for impossible reports.
+    """
     possible = decidable(count, epoch, reports, quorums)
     if possible is None:
         return False
@@ -169,13 +179,13 @@ def check(count, epoch, reports, quorums):
     for value in "AB":
         if found.is_free or value in found.values:
             assert possible <= {value}, (reports, found, possible)
-        elif not decided(table):  # who sees a decision needs no proposal
+        elif not decided(table):  # a client that sees a decision needs no proposal
             assert not possible <= {value}, (reports, found, possible)
     return True
 
 
 def test_promises_of_four_servers_imply_what_brute_force_says():
-    """Epochs up to 4, and a quorum table that is drawn anew for each case."""
+    """Tries epochs up to 4, with a new random quorum table for each case."""
     chance = random.Random(15)
     sets = [mask_of(c) for size in (1, 2, 3, 4) for c in combinations(range(4), size)]
     cases = 0

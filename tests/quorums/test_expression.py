@@ -1,4 +1,4 @@
-"""Expressions, each claim against brute force over all sets of six replicas."""
+"""Quorum expressions: each operation is compared with brute force over all sets of six replicas."""
 
 import pytest
 from hypothesis import given

@@ -11,14 +11,17 @@ from coord.quorums.grammar import TEXT_MAX
 from tests.quorums.drawn import over, refusal
 
 SECONDS_MAX = 5.0
-"""Of CPU, for refusing a hostile text; it takes half a second at most on an idle machine."""
+"""The CPU time allowed for refusing a hostile text. An idle machine needs 0.5 s at most."""
 
 
 IDS = ",".join(map(str, range(1, 256)))
 
 
 ANY = st.characters(exclude_categories=["Cs"])
-"""What UTF-8 can carry. Asked for by that name, it would take seconds to be made."""
+"""All characters that UTF-8 can encode.
+
+With `codec="utf-8"`, Hypothesis takes seconds to list them.
+"""
 
 
 @pytest.mark.parametrize(

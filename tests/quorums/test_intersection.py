@@ -50,7 +50,7 @@ def test_a_fast_side_is_refused_exactly_when_three_quorums_share_nobody(elects, 
 
 
 def named_quorums(complaint: str) -> tuple[int, int]:
-    """The election and the replication quorum that a refusal names."""
+    """Return the election and the replication quorum that an error message names, as masks."""
     sets = [part.partition("}")[0] for part in complaint.split("{")[1:]]
     one, other = (mask_of(map(int, listed.split(", "))) for listed in sets)
     return one, other

@@ -1,4 +1,4 @@
-"""Texts of quorum systems: what they mean, what is refused, and that they print themselves."""
+"""Texts of quorum systems: their meaning, which are refused, and how they are printed."""
 
 import pytest
 from hypothesis import given
@@ -11,7 +11,7 @@ from tests.quorums.drawn import over, refusal
 
 
 def quorums(*sets: str) -> set[int]:
-    """Sets written as their digits: quorums("12", "34")."""
+    """Return the masks of sets of replicas that are written as digits: quorums("12", "34")."""
     return {mask_of(map(int, digits)) for digits in sets}
 
 
@@ -67,7 +67,7 @@ def test_a_text_has_the_expected_quorum_sizes(count, text, election, replication
 
 
 def test_groups_are_zookeepers_hierarchical_quorums():
-    """More than half of the weight, in more than half of the groups that have any."""
+    """A quorum has over half of the weight in over half of the groups that have any weight."""
     weights = {1: 2, 2: 1, 3: 1, 4: 1, 5: 1, 6: 0, 7: 1}
     system = over(7, "hierarchical [1=2,2,3] [4,5] [6=0] [7]")
     groups = [(1, 2, 3), (4, 5), (7,)]

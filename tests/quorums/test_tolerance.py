@@ -1,6 +1,6 @@
-"""What an ensemble bears while the quorums of one configuration are needed, or of two.
+"""How many failures an ensemble tolerates, under one configuration or during a change.
 
-And where too many have failed, who is to be started.
+Also, which replicas the operator is advised to start if too many have failed.
 """
 
 from itertools import combinations
@@ -123,7 +123,7 @@ def test_a_voter_that_no_quorum_names_is_no_spare():
 
 
 def test_a_search_that_is_cut_short_promises_no_more_than_it_has_tried():
-    """Two failures stop this system, but it has too many pairs to try."""
+    """Two failures stop this system. There are too many pairs to try, so `spare` must answer 1."""
     others = ",".join(map(str, range(3, 101)))
     system = parse(f"replication=(1+2)*choose(50,{others})", range(1, 101))
     assert spare(system.replicates, set(range(1, 101))) == 1

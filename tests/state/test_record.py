@@ -91,7 +91,7 @@ def test_damage_is_noticed_wherever_it_is():
 @pytest.mark.parametrize("has_isal", [True, False])
 @given(st.binary(max_size=300), st.binary(max_size=300))
 def test_checksums_are_those_of_zlib_with_isal_and_without(has_isal, first, second):
-    """Else what was written with it would be damaged without it."""
+    """Otherwise records written with isal would look damaged on a machine without it."""
     if has_isal:
         pytest.importorskip("isal")
     with pytest.MonkeyPatch.context() as patch:

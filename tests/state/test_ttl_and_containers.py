@@ -1,4 +1,4 @@
-"""Which containers and TTL nodes may go."""
+"""Which containers and TTL znodes are due for deletion."""
 
 from coord.state.record import NodeKind
 from coord.state.ttl_and_containers import ROWS_MAX, is_reapable, reapable
@@ -41,7 +41,10 @@ def test_a_znode_that_is_young_by_the_monotonic_clock_is_not_reaped():
 
 
 def test_behind_many_that_only_seem_to_be_due_others_have_their_turn():
-    """The clock was ahead when the first one was written, or is behind since then."""
+    """49 znodes only seem due, because the clock was set.
+
+    They must not hide the one that is due.
+    """
     tree = founded()
     for ttl_ms in (99, *range(1, 50)):
         create(tree, b"/%d" % ttl_ms, NodeKind.TTL, ttl_ms=ttl_ms)

@@ -171,7 +171,7 @@ def test_many_watchers_that_come_and_go_leave_nothing(paths):
 
 def test_a_dropped_watcher_is_freed_before_its_watches_are_swept():
     def watcher():
-        """Stands for a connection."""
+        """A watcher that can be weakly referenced, in place of a connection."""
 
     table, left = WatchTable(), weakref.ref(watcher)
     for number in range(10_000):

@@ -1,4 +1,4 @@
-"""Trees for tests, and what must hold of every one of them."""
+"""Helpers that build and change a `DataTree` for tests, and check its invariants."""
 
 from collections.abc import Iterator
 
@@ -38,14 +38,15 @@ def delete(tree: DataTree, path: bytes) -> None:
 
 
 def damaged(stored: bytes) -> Iterator[bytes]:
-    """It with one bit changed, and cut short, at every place."""
+    """Yield copies of `stored` with one bit flipped, and copies cut short, at every position."""
     for at, byte in enumerate(stored):
-        yield stored[:at] + bytes([byte ^ 0x20]) + stored[at + 1 :]  # the case of a letter, too
+        # This bit also changes a letter's case.
+        yield stored[:at] + bytes([byte ^ 0x20]) + stored[at + 1 :]
         yield stored[:at]
 
 
 def check(tree: DataTree) -> None:
-    """The rules 1 to 5 of the module, the slow way."""
+    """Check the invariants 1 to 5 of `coord.state.tree` against a scan of the whole tree."""
     tree.save()
     assert recompute_digest(tree.store) == tree.digest
     assert DataTree(tree.store).digest == tree.digest

@@ -1,0 +1,1 @@
+"""Tests of `coord.virtual`: the time, network, disk and processes of replicas in memory."""

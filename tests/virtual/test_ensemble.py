@@ -1,4 +1,4 @@
-"""The ensemble of real replicas in memory: its leader, its links and its partitions."""
+"""`leader_among` finds the current leader among real replicas that run in memory."""
 
 from types import SimpleNamespace
 

@@ -1,0 +1,1 @@
+"""Tests of `coord.quorums.planning`, the planner that compares quorum systems."""

@@ -1,4 +1,4 @@
-"""The planner's figures."""
+"""The planner's figures for a quorum system: sizes, load, availability and waits."""
 
 import pytest
 
@@ -27,10 +27,11 @@ FIGURES = {
         "1 3 0 1 0.271 | 3 2 1 0.66667 0.028 | 1 2 0.5 inf 71004"
     ),
 }
-"""Found by going through all sets of replicas, all orders of replies and all corners of the load.
+"""The expected figures, found by brute force over all sets of replicas, reply orders and loads.
 
-Of either side, election first: minimal quorums, the smallest, how many may be down, load,
-unavailability; of the system: slack, fast quorums, waits of a commit and of a fail-over, downtime.
+The first two parts are for election and for replication quorums: the number of minimal quorums, the
+smallest size, how many replicas may be down, load, and unavailability. The third is for the system:
+slack, fast quorums, the waits of a commit and of a failover, and downtime.
 """
 
 

@@ -1,4 +1,4 @@
-"""The planner's table: safe systems of which none beats another, sorted by what is asked for."""
+"""The planner's table has safe systems of which none dominates another, sorted by objective."""
 
 import contextlib
 from operator import attrgetter
@@ -56,7 +56,8 @@ def test_the_majority_is_the_most_available_of_three_and_five_and_its_even_form_
     for count, best in ((3, "majority"), (5, "majority"), (4, "majority even")):
         found = [each.text for each in plan(count, Assumptions(), Objective.AVAILABILITY)]
         assert found[0] == best
-        assert count % 2 or "majority" not in found  # it is beaten
+        # With four voters, "majority even" dominates it.
+        assert count % 2 or "majority" not in found
 
 
 def test_with_delays_the_site_with_most_replicas_is_where_commits_are_quick():

@@ -1,4 +1,4 @@
-"""By which changes one quorum system becomes another, and what each of them bears."""
+"""The steps that migrate one quorum system to another, and the failures that each tolerates."""
 
 import pytest
 from hypothesis import given
@@ -15,7 +15,7 @@ def system(text: str, count: int) -> QuorumSystem:
 
 
 def told(step: Step) -> str:
-    """`+4 majority`, `-4`, `simple L=4 R=2`."""
+    """Format a step of a migration, such as `+4 majority`, `-4` or `simple L=4 R=2`."""
     who = [f"+{step.joins}"] * bool(step.joins) + [f"-{step.leaves}"] * bool(step.leaves)
     return " ".join([*who, *[step.quorums] * step.is_other_system])
 
@@ -27,7 +27,7 @@ def told(step: Step) -> str:
         (("majority", 5), ("simple L=4 R=2", 5), ["simple L=4 R=2"]),
         (("majority", 3), ("simple L=4 R=2", 5), ["+4", "+5", "simple L=4 R=2"]),
         (("simple L=4 R=2", 5), ("majority", 3), ["majority", "-4", "-5"]),
-        # Two sizes that are right for three and for five, and neither for four.
+        # The old sizes suit three voters and the new ones five, so four use "majority".
         (("simple L=2 R=2", 3), ("simple L=3 R=3", 5), ["majority", "+4", "+5", "simple L=3 R=3"]),
         # A text that names the voters changes with them.
         (("grid [[1],[2]]", 2), ("grid [[1],[2],[3]]", 3), ["+3 grid [[1],[2],[3]]"]),

@@ -1,4 +1,4 @@
-"""What is possible with some replicas down, and which failure hurts next."""
+"""`look_ahead` predicts what works with some replicas down, and what each further failure stops."""
 
 from coord.quorums import parse
 from coord.quorums.planning import look_ahead
