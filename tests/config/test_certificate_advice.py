@@ -1,6 +1,7 @@
-"""An operator follows each message about certificates, and strangers still stay out.
+"""Following the advice in a certificate error fixes the error, and admits no other clients.
 
-The firm's authority signs servers and laptops. Only the programs' authority may admit clients.
+The tests have two certificate authorities. `firm` signs servers and laptops. `programs` signs the
+only clients that may be admitted.
 """
 
 import re

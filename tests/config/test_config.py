@@ -1,4 +1,4 @@
-"""The configuration file: what is right is loaded, what is wrong is named, all of it at once."""
+"""Loading a replica's TOML file: defaults, warnings, and reporting all errors at once."""
 
 import attrs
 import pytest
@@ -74,7 +74,7 @@ def test_quorums_are_written_out_over_the_voters(tmp_path):
     ],
 )
 def test_a_fault_is_named_with_its_key(tmp_path, good, bad, expected):
-    """An unsafe quorum system is refused at load."""
+    """The cases include an unsafe quorum system, which must be refused when the file is loaded."""
     faults = faults_of(tmp_path, GOOD.replace(good, bad, 1))
     assert any(expected in fault for fault in faults), faults
 
@@ -171,7 +171,8 @@ def test_all_errors_are_reported_at_once(tmp_path):
 
 
 def test_a_file_with_tls_may_omit_the_plain_port(tmp_path):
-    certificate, key = Authority(tmp_path).sign("replica", not_before=LATER)  # it is waited for
+    # Not valid yet, which is no error.
+    certificate, key = Authority(tmp_path).sign("replica", not_before=LATER)
     tls = f"""tls_client_address = "0.0.0.0:2182"
 tls_certificate = "{certificate}"
 tls_key = "{key}"

@@ -1,4 +1,4 @@
-"""Certificates: what is refused at the start and why, what they name, when they are read again."""
+"""TLS on a replica: when certificates are required, and which host and subject they name."""
 
 import ssl
 from base64 import b64decode
@@ -17,7 +17,7 @@ __all__ = ["folder"]
     [
         ("good good authority", "none", ssl.CERT_NONE),
         ("good good authority", "want", ssl.CERT_OPTIONAL),
-        ("chain chain issuer", "need", ssl.CERT_REQUIRED),  # no root: others below it are strangers
+        ("chain chain issuer", "need", ssl.CERT_REQUIRED),  # trusts the issuer, but not its root
         ("good good", "need", ssl.CERT_NONE),
     ],
 )
@@ -85,7 +85,7 @@ A1UELQMDAAL/MRIwEAYJKoZIhvcNAQkBFgNhQGIwKjAFBgMrZXADIQApjXob996OmdSPam9Izs/m6Grg
 
 
 def test_a_subject_has_javas_name_and_that_of_earlier_releases():
-    """As X500Principal.getName of Java 17 was seen to do."""
+    """The first expected name is what Java 17's X500Principal.getName returns for this subject."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=b64decode(SUBJECT))
     (told,), (der,) = context.get_ca_certs(), context.get_ca_certs(binary_form=True)
@@ -109,7 +109,7 @@ def test_a_subject_has_javas_name_and_that_of_earlier_releases():
     ],
 )
 def test_white_space_around_a_part_of_a_subject_is_part_of_its_name(tmp_path, value, written):
-    """As X500Principal.getName of Java 17 was seen to do."""
+    """The expected names are what Java 17's X500Principal.getName returns for these subjects."""
     certificate, key = Authority(tmp_path).sign("client", person=value)
     told = credentials.contexts(credentials.CredentialFiles(certificate, key, None, "none")).shown
     [name] = credentials.subjects_of(told, ssl.PEM_cert_to_DER_cert(certificate.read_text()))

@@ -1,4 +1,4 @@
-"""What is said of a file that differs from the configuration in the log."""
+"""The warnings about a configuration file that differs from the ensemble's live settings."""
 
 import attrs
 

@@ -1,4 +1,7 @@
-"""A flag in a script decides who is admitted only if Java gets it, or with a warning."""
+"""Java flags that affect who may connect, when they are set in ZooKeeper's shell scripts.
+
+coord obeys such a flag silently only if Java would certainly receive it, and warns otherwise.
+"""
 
 import shutil
 from pathlib import Path
@@ -18,7 +21,7 @@ TRUST = "ssl.trustStore.location"
 
 @pytest.fixture
 def read(tmp_path, monkeypatch):
-    """Return a function that reads a secure zoo.cfg beside a script, and gives the warnings too."""
+    """Return a function that loads a TLS zoo.cfg with a java.env, giving config and warnings."""
     monkeypatch.chdir(tmp_path)
     key_store(Authority(tmp_path), "server")
 

@@ -1,4 +1,4 @@
-"""Logging in by SASL: a client of pure-sasl, which kazoo uses, and what is no login."""
+"""SASL logins with DIGEST-MD5 and Kerberos. Most use pure-sasl, the library that kazoo uses."""
 
 import sys
 from types import SimpleNamespace
@@ -43,7 +43,7 @@ def test_the_right_password_logs_in_and_the_server_proves_that_it_knows_it(user)
     challenge, nobody = login.step(b"")
     proof, name = login.step(asks.process(challenge))
     assert (nobody, name) == (None, user)
-    asks.process(proof)  # raises where that proves nothing
+    asks.process(proof)  # raises if the server's proof is wrong
     assert asks.complete
 
 
@@ -77,7 +77,7 @@ class RefusedTicketError(Exception):
 
 
 class AcceptingContext:
-    """Stands for GSSAPI: it accepts one ticket, and wraps a message by leaving it as it is."""
+    """A fake GSSAPI context, which accepts one ticket, and wraps messages without changing them."""
 
     complete, initiator_name = False, "bob/host@REALM"
 

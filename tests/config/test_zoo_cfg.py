@@ -1,4 +1,4 @@
-"""A configuration file of ZooKeeper is read as one of coord's, or refused with the reason."""
+"""A zoo.cfg is translated to coord's configuration, or refused with the reason."""
 
 import logging
 
@@ -46,7 +46,7 @@ PROMETHEUS = (
 
 @pytest.fixture
 def read(tmp_path):
-    """Reads a file of the server with this number."""
+    """Return a function that loads a text as zoo.cfg, with `own` as the content of myid."""
 
     def read(text, own="2"):
         if own:
@@ -121,7 +121,7 @@ def test_a_server_alone_needs_no_number(read, own):
 @pytest.mark.parametrize(
     ("lines", "key", "value"),
     [
-        # Operators are answered where the metrics were, unless the file says where.
+        # The admin pages use the metrics port, unless the file names an admin address.
         ("metricsProvider.httpPort=7000", "admin_address", Address("::", 7000)),
         ("metricsProvider.httpPort=7\nadmin.serverPort=8081", "admin_address", Address("::", 8081)),
         ("metricsProvider.httpPort=7000\nadmin.enableServer=false", "admin_address", None),
@@ -149,8 +149,8 @@ def test_a_server_alone_needs_no_number(read, own):
         ("weight.1=3\nserver.4=a:2888:3888:observer", "quorums", "weighted 1=3 2=1 3=1 L=3 R=3"),
         ("group.1=1:2\ngroup.2=3", "quorums", "hierarchical [1,2] [3]"),
         ("group.1=1:2:3\nweight.2=2", "quorums", "hierarchical [1,2=2,3]"),
-        ("4lw.commands.whitelist=", "four_letter_words", ("srvr",)),  # zkServer.sh asks it
-        ("sslQuorum=false\nquorum.auth.enableSasl=false", "id", 2),  # closes no door
+        ("4lw.commands.whitelist=", "four_letter_words", ("srvr",)),  # zkServer.sh needs it
+        ("sslQuorum=false\nquorum.auth.enableSasl=false", "id", 2),  # restricts nothing
     ],
 )
 def test_each_key_keeps_the_meaning_that_it_has_in_zookeeper(read, lines, key, value):

@@ -1,4 +1,4 @@
-"""The TLS keys of a zoo.cfg are translated, or refused if coord would admit more than they do."""
+"""The TLS keys of a zoo.cfg are translated, or refused if coord would admit more clients."""
 
 import pytest
 

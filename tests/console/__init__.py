@@ -1,0 +1,1 @@
+"""Tests of `coord.console`: the web console's answers, on replicas in memory."""

@@ -1,4 +1,4 @@
-"""What the console shows of the replicas of an ensemble in memory."""
+"""Helpers that return the console's ensemble view, for replicas in memory."""
 
 from coord.console.ensemble import OtherReplicas
 from coord.status.status import ServerFacts, Status

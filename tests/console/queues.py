@@ -1,4 +1,4 @@
-"""Queues of contenders on a replica in memory, whose time the tests control."""
+"""A helper that builds lock queues on a replica in memory, whose time the tests control."""
 
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import DeleteRequest
@@ -48,6 +48,6 @@ class QueueStage:
         return self.visitor.told("locks")["queues"][0]
 
     def ages(self):
-        """Whether each contender holds, and the bounds of its age in seconds."""
+        """For each contender of the first queue: (holds, least age, most age), ages in seconds."""
         shown = self.queue()["contenders"]
         return [(each["holds"], *(ms // 1000 for ms in each["age_ms"])) for each in shown]

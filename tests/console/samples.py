@@ -1,4 +1,4 @@
-"""Feeds a console's timeline with samples."""
+"""A helper that advances an ensemble's time while the console's timeline takes samples."""
 
 
 def sampled(ensemble, past, seconds, each_second=lambda: None):

@@ -1,4 +1,4 @@
-"""Answers that come step by step, taken as a whole."""
+"""A helper for console answers that are generators, which compute their result step by step."""
 
 from collections.abc import Generator
 from typing import TypeVar
@@ -7,7 +7,7 @@ T = TypeVar("T")
 
 
 def ended(steps: Generator[None, None, T]) -> T:
-    """What it returns in the end."""
+    """Run a generator to its end, and return its return value."""
     while True:
         try:
             next(steps)

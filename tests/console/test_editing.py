@@ -34,7 +34,7 @@ def status_of(call, *arguments):
     ("status", "differences"),
     [
         (200, {}),
-        (200, {"origin": ""}),  # no browser
+        (200, {"origin": ""}),  # not a browser
         (200, {"host": "[::1]:1", "origin": "http://[::1]:1"}),
         (200, {"host": "localhost:1", "origin": "http://localhost:1"}),
         (200, {"origin": "https://ops.example"}),  # through a proxy

@@ -1,4 +1,4 @@
-"""What the console concludes from the answers of all replicas, and what it keeps of the past."""
+"""The console's ensemble view: the leader, lag and warnings that it derives from all replicas."""
 
 from types import SimpleNamespace
 
@@ -109,7 +109,7 @@ def test_a_firewall_before_the_leader_alone_raises_no_false_alarm(three):
 def test_a_replica_is_compared_with_the_commit_index_of_the_time_when_it_was_asked(three):
     asked_at, rows = three.node(three.leader).commit_index, {}
     for each in three.followers:
-        three.client(three.leader)  # a write
+        three.client(three.leader)  # opening a session is a write
         rows[each] = row(three, each)
     three.client(three.leader)
     assert [each["lag"] for each in shown_at(three, three.leader, rows, asked_at)["members"]] == [
@@ -176,7 +176,7 @@ def test_all_is_well_only_if_no_finding_is_a_warning(three, figure, value, findi
 @pytest.mark.parametrize("is_pinned", [False, True])
 def test_a_distant_leader_is_well_if_the_operator_chose_it(three, is_pinned):
     first, second, leader = sorted([*three.followers, three.leader])
-    assert leader == three.leader  # the last row's round trips count
+    assert leader == three.leader  # the round trips are read from the last status report
     figures = {f"coord_round_trip_ms_{leader}_{each}": "500" for each in (first, second)}
     figures[f"coord_round_trip_ms_{first}_{second}"] = "1"
     figures["coord_leader_pinned"] = str(int(is_pinned))

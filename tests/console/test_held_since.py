@@ -1,4 +1,4 @@
-"""Since when a lock is held: exactly if the replica saw the release, else within bounds."""
+"""How the console dates a lock: exactly if the replica saw the handover, else within bounds."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Leases have no ephemeral znode. The console finds them anyway, and shows them while they run."""
+"""The console finds and shows unexpired leases, although they have no ephemeral znode."""
 
 import json
 from datetime import UTC, datetime

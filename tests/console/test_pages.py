@@ -1,4 +1,4 @@
-"""What the console answers, and to whom: on an ensemble in memory."""
+"""The console's pages and JSON answers, and who may see them, on an ensemble in memory."""
 
 import json
 
@@ -129,7 +129,7 @@ def test_a_search_does_not_enter_what_is_closed_or_deleted_meanwhile(monkeypatch
 
 
 def test_the_keys_that_a_page_of_an_earlier_release_reads_are_there(three):
-    """A browser keeps its scripts while its replica is upgraded."""
+    """The JSON must keep its old keys: a browser keeps its scripts while a replica is upgraded."""
     visitor = Visitor(console(three, three.leader))
     ensemble, locks, sessions = map(visitor.told, ("ensemble", "locks", "sessions"))
     (queue,) = locks["queues"]

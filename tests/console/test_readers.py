@@ -1,4 +1,4 @@
-"""The console's list of readers agrees with the client library's reports and digests."""
+"""The console's list of configuration readers agrees with what the client library reports."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A scan of all ephemeral znodes comes in steps, ends at a limit, and is not repeated at once."""
+"""The console scans ephemeral znodes in small steps, up to a limit, and caches the result."""
 
 import pytest
 

@@ -16,7 +16,10 @@ NAMES = [f"n{number:04}" for number in range(6000)]
 
 @pytest.fixture(scope="module")
 def anybody():
-    """/flat has 6,000 children, made in any order; so has /deep, and one grandchild."""
+    """An anonymous console visitor, on a tree where /flat and /deep have 6,000 children each.
+
+    The children are created in random order. /deep also has one grandchild.
+    """
     ensemble = ServedEnsemble.led(1)
     client = ensemble.client(ensemble.leader)
     for parent in ("/flat", "/deep"):

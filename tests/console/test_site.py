@@ -19,7 +19,7 @@ def package(folder, version=VERSION):
 
 
 def site(folder, *arguments):
-    """Run the command with only `folder`/bin on the PATH."""
+    """Run `python -m coord.console.site` in `folder`, with only `folder`/bin on the PATH."""
     env = os.environ | {"PATH": str(folder / "bin"), "NODE_PATH": ""}
     command = [sys.executable, "-m", "coord.console.site", "out", *arguments]
     return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=60)

@@ -1,4 +1,4 @@
-"""A console on an ensemble in memory, and a visitor who asks it."""
+"""Helpers that build a console on an ensemble in memory, and send it requests as a visitor."""
 
 import json
 import random

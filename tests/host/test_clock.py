@@ -1,4 +1,4 @@
-"""The client's clocks go on while a user's test freezes the time."""
+"""The client's clocks keep running while a user's test freezes time, and count time suspended."""
 
 import sys
 import time

@@ -1,4 +1,4 @@
-"""Names are followed to where they move, and outlast a DNS that is away."""
+"""DNS look-ups follow a host to its new address, and keep the last one while DNS is down."""
 
 import socket
 import threading
@@ -11,7 +11,7 @@ from coord.host import dns as names
 
 
 class HeldResolver:
-    """Answers what a test tells it, while the test lets it."""
+    """A fake `getaddrinfo`: it blocks until `answers` is set, then returns the address `means`."""
 
     def __init__(self):
         self.means: str | None = "10.0.0.1"

@@ -69,7 +69,7 @@ def test_files_that_change_are_read_again_and_bad_ones_change_nothing(tmp_path):
     assert all(kept.newest is before for _ in range(3))
     written = [(path, path.stat().st_mtime_ns) for path in tmp_path.iterdir()]
     authority.sign("replica")
-    for path, at_ns in written:  # as if the old ones were of use now, by a clock that was slow
+    for path, at_ns in written:  # same times, as if only a slow clock had made the files invalid
         os.utime(path, ns=(at_ns, at_ns))
     assert kept.newest is before
     assert kept.newest is not before
@@ -132,7 +132,7 @@ def test_openssls_own_reason_is_passed_on(folder, monkeypatch):
 
     error = ssl.SSLError()
     error.reason = "EE_KEY_TOO_SMALL"
-    for module in (credentials, pem):  # then the second look at the files finds the fault too
+    for module in (credentials, pem):  # with `pem` patched, the second check fails too
         monkeypatch.setattr(module, "load_identity", refuse)
         with pytest.raises(credentials.CredentialError, match=r"good\.pem: ee key too small$"):
             credentials.contexts(files(folder, "good good"))

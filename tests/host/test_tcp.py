@@ -1,4 +1,7 @@
-"""Both sides give a connection one name, unless something stands between them."""
+"""TCP helpers: socket options, packet counts, and the name that identifies a connection.
+
+Client and server compute the same name, unless a proxy or NAT is between them.
+"""
 
 import os
 import socket

@@ -1,0 +1,1 @@
+"""Tests of `coord.publishing`: how `coord config` copies files to znodes and back."""

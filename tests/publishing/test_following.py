@@ -13,12 +13,12 @@ from tests.publishing.folders import files_in
 
 @pytest.fixture(autouse=True)
 def _room_for_threads(autojump_clock):
-    """A clock that jumps at once would run for minutes while a thread writes the files."""
+    """Delay the mock clock's jumps, or minutes would pass while a thread writes the files."""
     autojump_clock.autojump_threshold = 0.005
 
 
 async def follow(zk, nursery, folder):
-    """Start following /app into a folder. Return a channel of the messages and warnings."""
+    """Start `fetch --follow` of /app into a folder; return a channel of its output lines."""
     send, lines = trio.open_memory_channel(100)
     say = {"tell": send.send_nowait, "warn": send.send_nowait}
     nursery.start_soon(FolderFollower(folder=folder, path="/app", name="f", **say).run, zk)

@@ -1,4 +1,4 @@
-"""Two releases that are published concurrently never both succeed with a mixed result."""
+"""Two configurations that are published concurrently never both succeed with a mixed result."""
 
 from contextlib import suppress
 
@@ -15,7 +15,10 @@ from tests.publishing.folders import data_below, write
 
 
 async def at_once(tmp_path, commits, root_acl="world:anyone:cdrwa"):
-    """Plan two releases, then write both at once. Return those that succeed, and /app's data."""
+    """Plan two changes to /app, then write both at once.
+
+    Return the intended contents of those that succeeded, and the actual data below /app.
+    """
 
     def job(number):
         local = read_layers([tmp_path / str(number)], "/app")

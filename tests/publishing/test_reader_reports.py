@@ -1,4 +1,4 @@
-"""`apply --wait` succeeds only if every reader has taken the release."""
+"""`coord config apply --wait` succeeds only once every reader uses the new configuration."""
 
 from contextlib import AsyncExitStack
 

@@ -1,4 +1,4 @@
-"""A followed folder shows one whole release, and keeps few others."""
+"""The folder of `coord config fetch --follow` switches atomically, and keeps few old versions."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A subtree is read as it was at one moment."""
+"""`read_subtree` returns a consistent snapshot of a subtree, even while it changes."""
 
 import pytest
 import trio
@@ -65,7 +65,7 @@ async def test_a_subtree_has_its_containers_and_not_what_is_deleted_meanwhile(fa
 
 
 async def test_a_session_with_a_negative_id_owns_ephemeral_znodes_too(zk):
-    """ZooKeeper's servers 128 to 255 give out such ids."""
+    """ZooKeeper's servers with the ids 128 to 255 give out negative session ids."""
     found = await zk.get(await zk.create("/worker", ephemeral=True))
     nodes = Nodes()
     nodes.put("/", found._replace(stat=found.stat._replace(ephemeral_owner=-(1 << 62))))

@@ -1,4 +1,4 @@
-"""The moments that a replica goes through, and what monitoring reads in each."""
+"""A replica's status in each of its typical states, and parsers like those of monitoring tools."""
 
 import re
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ def answer_to(word: str, status: Status) -> str:
 
 
 def moments() -> Iterator[Status]:
-    """A replica's states: alone, leading, following, with writes under way, without a quorum."""
+    """Yield a replica's status when alone, leading, following, mid-write and without a quorum."""
     single, three = ServedEnsemble(1), ServedEnsemble(3)
     for ensemble in (single, three):
         yield Status(ensemble[1].replica)
@@ -44,13 +44,13 @@ def moments() -> Iterator[Status]:
 
 
 def exporter(answer: str) -> dict[str, float]:
-    """The page that an exporter for Prometheus makes: one value that is none spoils all of it."""
+    """Parse `mntr` output as a Prometheus exporter does, where one non-number fails the scrape."""
     pairs = (re.split(r"[\t ]", line) for line in answer.splitlines())
     return {name: float(value) for name, value, *_ in pairs if name[3:] not in TEXT_KEYS}
 
 
 def exported(ensemble):
-    """The lag of a majority behind the leader, by `mntr` and by /metrics."""
+    """Return the leader's `coord_majority_lag`, once from `mntr` and once from /metrics."""
     status = Status(ensemble[ensemble.leader].replica)
     told = answer("mntr", status).decode() + page("/metrics", status).body.decode()
     return tuple(map(int, re.findall(r"^(?:zk_)?coord_majority_lag\s(\d+)$", told, re.MULTILINE)))

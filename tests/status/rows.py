@@ -1,10 +1,10 @@
-"""A replica's status as keys and texts, which a test can change before they are parsed."""
+"""Builds replicas' status reports as dicts of strings, which a test can edit before parsing."""
 
 from coord.status.four_letter_words import answer
 from coord.status.report import Report, report_in
 
 PORT_CLOSED = "Connection refused"
-"""The fault that stands for a closed port in a row."""
+"""The value of "fault" in a status report that means that the replica's port is closed."""
 
 
 def row_of(status):
@@ -12,7 +12,7 @@ def row_of(status):
 
 
 def report(row):
-    """None stands for a server that was not reached."""
+    """Parse a dict into a `Report`. None, for a server that was not reached, stays None."""
     return None if row is None else Report(row, is_port_closed=row.get("fault") == PORT_CLOSED)
 
 

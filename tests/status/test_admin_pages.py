@@ -78,7 +78,7 @@ def test_a_list_of_paths_says_whether_it_is_whole(status, monkeypatch, name, fie
     fields = command(name, status)
     assert {key: sorted(items) for key, items in fields[field].items()} == groups
     assert not fields["is_cut_off"]
-    monkeypatch.setattr(admin_pages, "SLICE_NAMES", 2)  # a session counts like a path
+    monkeypatch.setattr(admin_pages, "SLICE_NAMES", 2)  # a session counts towards the limit too
     assert command(name, status)["is_cut_off"]
 
 

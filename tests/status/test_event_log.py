@@ -1,4 +1,4 @@
-"""What the log tells of an ensemble: the lines that an operator reads, and no others."""
+"""The lines that a replica logs about its ensemble, such as elections and lost peers."""
 
 from types import SimpleNamespace
 
@@ -24,7 +24,7 @@ SILENT = "is connected, but does not answer. Check whether its process hangs, an
 
 
 class LoggedEnsemble(ServedEnsemble):
-    """An ensemble whose replicas are looked at again and again."""
+    """An ensemble in memory that collects the new lines of each replica's event log every 25 ms."""
 
     def __init__(self, voters, **plan):
         super().__init__(voters, **plan)
@@ -32,7 +32,10 @@ class LoggedEnsemble(ServedEnsemble):
         self.lines: dict[int, list[Line]] = {i: [] for i in self.hosts}
 
     def draw(self, low, high):
-        """Who is more patient says first that too few replicas answer a leader that is silent."""
+        """Always pick the shortest random timeout, so that the logged lines are predictable.
+
+        With a longer one, a replica would first log that too few replicas answer the silent leader.
+        """
         return low
 
     def run(self, duration_ms, is_over=lambda: False):
@@ -56,7 +59,7 @@ def three():
 
 @pytest.fixture
 def quiet(three):
-    """Three replicas that have told how they started."""
+    """Three replicas whose start-up log lines have been discarded."""
     for number in three.hosts:
         three.news(number)
     return three
@@ -88,7 +91,7 @@ def test_a_new_format_level_is_logged_as_the_end_of_downgrades():
         assert level == INFO
         assert text.endswith("no replica can go back to a release without them")
     again = EventLog(upgraded[1].replica)
-    for upgraded[1].replica.links.level in (1, FORMAT_LEVEL):  # a start reads the log once more
+    for upgraded[1].replica.links.level in (1, FORMAT_LEVEL):  # a restart replays the log
         assert not [line for line in again.due_lines() if "release" in line.text]
 
 
@@ -120,7 +123,10 @@ def test_a_stalled_leader_is_logged_as_silent(quiet):
 
 @pytest.mark.parametrize("voters", [3, 5])
 def test_a_follower_that_nobody_asked_before_an_election_is_not_silent(voters):
-    """Two followers exchange nothing. With five voters, the election ends before one is heard."""
+    """Followers exchange no messages, so a follower's silence is no reason for a warning.
+
+    With five voters, the election even ends before one of the followers has answered.
+    """
     ensemble = LoggedEnsemble.led(voters)
     ensemble.run(5000)
     leader, (far, *near) = ensemble.leader, ensemble.followers
@@ -168,7 +174,7 @@ def test_a_lost_quorum_is_logged_with_the_replicas_to_start_and_so_is_its_return
         (ERROR, missing(quiet[leader].replica)),
     ]
     quiet.until(lambda: quiet.node(leader).deadline_ms - quiet[leader].replica.now_ms < 40)
-    quiet.start(second)  # the next heartbeat comes before it stands
+    quiet.start(second)  # the next heartbeat comes before the leader's timeout
     quiet.run(1000)
     assert quiet.news(leader) == [
         (INFO, f"replica {second} is connected"),
@@ -191,7 +197,7 @@ def test_a_replica_that_is_missing_at_the_start_is_logged_after_a_delay():
     )
     assert (level, lack) == (WARNING, needs)
     replica = ensemble[1].replica
-    replica.settings = attrs.evolve(replica.settings, joins=True)  # one that is no member yet
+    replica.settings = attrs.evolve(replica.settings, joins=True)  # as if not a member yet
     assert missing(replica) == f"{OUTSIDE} (coord member add), or start replicas 2 and 3"
 
 
@@ -250,7 +256,7 @@ def test_an_arriving_snapshot_is_logged_each_time_that_its_size_doubles(quiet, m
     assert quiet.news(1) == [(INFO, text.format(size)) for size in (64, 128, 1024)]
 
 
-@pytest.mark.parametrize("lasting_ms", [500, 0])  # who was refused for a moment asks why, too
+@pytest.mark.parametrize("lasting_ms", [500, 0])  # even a brief refusal needs its reason
 @pytest.mark.parametrize(("look", "disk"), [("measured", "disk"), ("log_measured", "log's disk")])
 def test_a_nearly_full_disk_is_logged_with_its_figures(quiet, look, disk, lasting_ms):
     room = quiet[1].clients.disk_reserve
@@ -433,7 +439,7 @@ def test_a_leader_that_still_commits_only_warns_of_a_missing_election_quorum():
 
 def test_a_lost_vote_is_logged(quiet):
     leader, (lost, other) = quiet.leader, quiet.followers
-    quiet.stop(other)  # so the vote cannot be given back
+    quiet.stop(other)  # so the vote cannot be restored
     quiet.hosts[lost].wipe()
     quiet.start(lost)
     quiet.run(500)

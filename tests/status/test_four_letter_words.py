@@ -23,7 +23,7 @@ __all__ = ["status"]
 
 
 TELEGRAF = re.compile(r"zk_(\w+)\s+([\w.\-]+)")
-"""Of its older releases, the stricter ones: one line that is different, and all is dropped."""
+"""The `mntr` line format of older, stricter Telegraf releases, which drop all on a mismatch."""
 
 
 HEAD = f"Zookeeper version: {FULL_VERSION}\n"
@@ -52,7 +52,10 @@ def three() -> ServedEnsemble:
 
 
 def listed(served, word, status, meanwhile=int) -> str:
-    """What is sent for a word whose answer takes more than one slice."""
+    """Return the answer to a four-letter word that is too long for one turn of the loop.
+
+    `meanwhile` is called between the turns.
+    """
     clients, asking = served.clients, ServedClient(served)
     clients.back_pressure.sliced.begin(asking.connection, answer(word, status))
     asking.connection.finish()
@@ -132,7 +135,7 @@ def test_a_read_only_replica_says_so(status, monkeypatch):
 
 
 def telegraf(answer: str) -> dict[str, int | str]:
-    """The fields as they go to the database, which refuses one that changes its type."""
+    """Parse `mntr` output as Telegraf does. Its database refuses a field that changes its type."""
     fields: dict[str, int | str] = {}
     for line in answer.splitlines():
         match = TELEGRAF.match(line)

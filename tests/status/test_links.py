@@ -1,4 +1,4 @@
-"""Status, the console and the metrics name the voters without a link, and promise no more."""
+"""Status, console and metrics name the voters that lack a link, and lower the fault tolerance."""
 
 from itertools import combinations, product
 

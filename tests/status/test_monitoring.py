@@ -1,4 +1,4 @@
-"""What monitoring reads, in all that a replica goes through: each reader understands all of it."""
+"""The counts of followers and pending syncs in `mntr`, as a Prometheus exporter reads them."""
 
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble

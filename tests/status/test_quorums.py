@@ -21,11 +21,11 @@ def three() -> ServedEnsemble:
 
 @pytest.mark.parametrize(("place", "soon_ms"), [(0, 700), (2, 4500)], ids=["leads", "follows"])
 def test_replicas_that_stand_still_with_their_links_open_do_not_count(three, place, soon_ms):
-    """For a leader, and for who has none."""
+    """A leader notices that both other replicas are paused, and so does a leaderless follower."""
     still = [three.leader, *three.followers]
     replica = three[still.pop(place)].replica
     three.pause(*still)
-    three.run(500)  # an idle leader has heard them up to 400 ms before
+    three.run(500)  # an idle leader's last contact may be 400 ms old
     assert missing(replica) == ""
     three.run(soon_ms)
     a, b = sorted(still)

@@ -9,7 +9,7 @@ from tests.status.rows import row_of
 
 
 def test_a_leader_sends_each_key_that_is_parsed():
-    """Otherwise a mistyped key would look like an older release."""
+    """Otherwise a key that is mistyped in the parser would look like one that old releases lack."""
 
     class Asked(dict):
         def __contains__(self, key):

@@ -9,7 +9,10 @@ from tests.status.rows import replica, reports
 
 
 def diagnosed(states, **figures):
-    """Replica 1 leads. Each state is the name of a gauge that is 1, or "unasked"."""
+    """Diagnose an ensemble led by replica 1. `states` has a word for each replica.
+
+    Each word is the name of a gauge that is 1 for that replica, or "unasked".
+    """
     usual = {"leader": "1", "starved": "0"}
     rows = [
         replica(i, "leader" if i == 1 else "follower", **usual | {state: "1"}, **figures)

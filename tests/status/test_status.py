@@ -1,4 +1,4 @@
-"""What a replica says of itself: figures that are to be believed."""
+"""A replica's own status figures: majority lag, TLS clients, counter resets and warnings."""
 
 import json
 
@@ -13,7 +13,7 @@ from tests.status.rows import reports, row_of
 
 
 def test_committed_entries_that_no_majority_has_yet_are_exported():
-    """Where one of three replicates, each write that the others miss counts until they have it."""
+    """With a replication quorum of 1, each committed write counts until a majority has it."""
     ensemble = ServedEnsemble.led(3, "simple L=3 R=1")
     leader = ensemble.leader
     client = ensemble.client(leader)

@@ -1,4 +1,4 @@
-"""The file of COORD_ENV_FILE, as people save it."""
+"""Parsing the file that COORD_ENV_FILE names, in the encodings and styles that people use."""
 
 import shlex
 

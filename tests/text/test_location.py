@@ -1,4 +1,4 @@
-"""Names of files are written as in a shell, and never taken literally by mistake."""
+"""File paths expand `~` and variables as a shell does, and unset variables are refused."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Files that people write are read as their editors save them."""
+"""Text files are read in any encoding and line ending that editors save, or refused clearly."""
 
 import io
 

@@ -1,0 +1,1 @@
+"""Tests of the console's simulator, which animates elections and writes in the browser."""

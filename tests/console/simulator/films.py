@@ -1,4 +1,4 @@
-"""Plays a story of the simulator, and reads its recording."""
+"""Helpers that run the console's simulator and read its recording, called a film."""
 
 import random
 from functools import cache
@@ -17,7 +17,7 @@ def film_of(**query):
 
 
 def screen(film, at):
-    """The replicas as the page draws them at a time."""
+    """Return the state of each replica, by id, as the simulator's page draws it at time `at`."""
     return {state["id"]: state for time, state in film["changes"] if time <= at}
 
 

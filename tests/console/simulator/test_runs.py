@@ -1,4 +1,4 @@
-"""The simulated ensemble elects, commits and recovers as the real one, within its limits."""
+"""Requests to the console's simulator: its input checks, and its limits on work per step."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Each story of the simulator shows what its text says."""
+"""Each scripted story of the console's simulator shows the events that its captions describe."""
 
 import pytest
 

@@ -1,0 +1,1 @@
+"""Tests of `coord.publishing.reverts`: undoing a published change to a configuration."""
