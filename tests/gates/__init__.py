@@ -1,0 +1,1 @@
+"""Checks of the whole repository: linters, types, builds, the manual and deployment files."""

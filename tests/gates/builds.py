@@ -9,7 +9,10 @@ from tests.support.commands import run
 
 
 def require_setuptools():
-    """Ask without an import, which fails in a process that has already looked for pip."""
+    """Skip the test unless setuptools 77 or later is installed.
+
+    It reads the metadata, because importing setuptools fails in a process that has looked for pip.
+    """
     if not any(int(each.version.split(".")[0]) >= 77 for each in distributions(name="setuptools")):
         pytest.skip("setuptools 77 or later is not installed")
 

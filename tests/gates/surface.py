@@ -1,6 +1,7 @@
-"""Lists the public surface of the coord that is installed, one line for each part of it.
+"""Lists the public interface of the installed coord: Python names, commands, metrics and routes.
 
-A release adds what is new to released.txt, which test_released.py holds against later versions:
+At a release, this command appends the new parts to released.txt. test_released.py then checks that
+later versions still have them.
 
     .venv/bin/python -m tests.gates.surface
 """
@@ -24,7 +25,7 @@ EXPORTING = (
     "coord.quorums",
     "coord.quorums.planning",
 )
-"""Their `__all__` is public, with members and signatures."""
+"""The modules whose `__all__` is public, including the members and signatures of those names."""
 DOCUMENTED = {
     "coord.client.operations": ("Operations",),
     "coord.client.watches": ("Iteration",),
@@ -33,11 +34,11 @@ DOCUMENTED = {
     "coord.config": ("Config", "ConfigError", "ReplicaConfig", "load", "structure"),
     "coord.server": ("StartError", "StopError", "run"),
 }
-"""Public too, though in no `__all__`."""
+"""Names that are public although no `__all__` lists them, by module."""
 MADE_BY_USERS = {"Fence", "CountingInstrument", "LogInstrument", "OpenTelemetryInstrument"}
 """The constructors of these classes are public, like those of errors and plain records."""
 BY_KEYWORD = {"Config"}
-"""Its parameters are the keys of a file: their order is not public."""
+"""Classes whose parameters are the keys of a file, so that their order is not public."""
 PROTOCOLS = {"__aenter__", "__enter__", "__aiter__", "__iter__", "__len__", "__contains__"}
 PROTOCOLS |= {"__getitem__", "__call__", "__await__"}
 
@@ -56,7 +57,7 @@ def parameters(function):
 
 
 def described(name, found):
-    """Return a name, with the parameters if it names a function or a class that users make."""
+    """Return `name`, followed by its parameters if it is a function or has a public constructor."""
     is_record = attrs.has(found) if isinstance(found, type) else False
     if is_record and any(each.name.startswith("_") for each in attrs.fields(found)):
         return name
@@ -73,7 +74,7 @@ def described(name, found):
 
 
 def members(cls):
-    """Return the public members that a class has from coord, as words."""
+    """Return the public members that coord defines for a class, methods with their parameters."""
     if issubclass(cls, enum.Enum):
         return list(cls.__members__)
     ours = [each for each in cls.__mro__ if each.__module__.startswith(("coord.", "client."))]
@@ -83,7 +84,7 @@ def members(cls):
 
 
 def names():
-    """Yield `python MODULE WORD...`, and `python MODULE:CLASS WORD...` for the members."""
+    """Yield ("python", module or module:class, name) for each public name and class member."""
     listed = {each: import_module(each).__all__ for each in EXPORTING} | DOCUMENTED
     for module, exported in listed.items():
         for name in (each for each in exported if hasattr(import_module(module), each)):
@@ -101,7 +102,7 @@ def names():
 
 
 def commands(command=None, path="coord"):
-    """Yield `command coord/member/add --option...`, with the variables that options read."""
+    """Yield ("command", "coord/member/add", option) for each option and environment variable."""
     command = command or import_module("coord.cli.main").main
     context = click.Context(command)
     for each in command.get_params(context):
@@ -120,7 +121,7 @@ def shell_commands():
 
 
 def metrics():
-    """Yield what the leader of three replicas tells in `/metrics` and in `mntr`."""
+    """Yield the name of each metric in a leader's `/metrics` and `mntr`, and of the gateway."""
     ensemble = import_module("tests.replica.ensemble").ServedEnsemble.led(3)
     status = import_module("coord.status.status").Status(ensemble[ensemble.leader].replica)
     text = import_module("coord.status.admin_pages").page("/metrics", status).body.decode()
@@ -133,7 +134,7 @@ def metrics():
 
 
 def gateway_routes():
-    """Yield `route gateway:/v1/locks/{path} PUT PUT?ttl...`: the methods and their parameters."""
+    """Yield each route of the HTTP gateway with each of its methods and query parameters."""
     for route, operations in import_module("coord.gateway.operations").ROUTES.items():
         for method, operation in operations.items():
             for word in (method, *(f"{method}?{name}" for name in operation.query)):
@@ -143,7 +144,7 @@ def gateway_routes():
 
 
 def admin_routes():
-    """Yield `route admin:GET /health...` and `route admin:POST ...`: a replica's admin port."""
+    """Yield each GET and POST route of a replica's admin port."""
     pages = import_module("coord.status.admin_pages")
     ensemble = import_module("tests.replica.ensemble").ServedEnsemble.led(3)
     status = import_module("coord.status.status").Status(ensemble[ensemble.leader].replica)
@@ -161,18 +162,18 @@ def admin_routes():
 
 
 def beyond_python():
-    """Return all parts that are no Python names."""
+    """Return the public commands, options, metrics and routes: all but the Python names."""
     return [*commands(), *shell_commands(), *metrics(), *gateway_routes(), *admin_routes()]
 
 
 def released():
-    """Return the parts that released.txt lists."""
+    """Return each public name that released.txt lists, as (kind, place, name)."""
     rows = [line.split() for line in LISTED.read_text().splitlines() if line[0] != "#"]
     return [(kind, place, word) for kind, place, *words in rows for word in words]
 
 
 def lines(parts):
-    """Join the words of one kind and place into one line."""
+    """Format (kind, place, name) tuples as lines of released.txt, one for each kind and place."""
     joined = {}
     for kind, place, word in parts:
         joined.setdefault(f"{kind} {place}", {})[word] = None

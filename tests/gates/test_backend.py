@@ -1,4 +1,4 @@
-"""The build backend, on a small project: what it compiles or leaves, and where the client goes."""
+"""The build backend, on a small project: compiling, falling back, and packaging `client/`."""
 
 import shutil
 import subprocess
@@ -173,7 +173,7 @@ def test_compiled_modules_and_what_they_share_are_within_coord(project):
 
 
 def test_the_compiler_is_required_only_if_something_is_compiled(project):
-    """Else who only wants to try coord waits for mypy."""
+    """A pure build must not need mypy, or users who only try coord would wait for its download."""
     hook = "get_requires_for_build_wheel"
     assert "mypy" in str(build(project, hook, COORD_PURE=""))
     assert "mypy" not in str(build(project, hook, COORD_PURE="1"))

@@ -1,4 +1,4 @@
-"""Code in a user's process reads the time from `coord.host.clock`, which no test tool replaces."""
+"""The client reads the time only from `coord.host.clock`, which no test tool replaces."""
 
 import ast
 
@@ -8,7 +8,7 @@ import pytest
 from tests.support.pages import ROOT
 
 READERS = {"now", "utcnow", "today", "call_later", "call_at"}
-"""Methods of `datetime`, and of asyncio's loop, whose clock freezegun stops."""
+"""The methods of `datetime` and of asyncio's loop that use a clock which freezegun stops."""
 
 
 def readings(text):
@@ -36,7 +36,8 @@ def test_no_module_of_the_client_and_none_that_it_imports_reads_a_clock_by_its_n
     modules = {"coord.client", *graph.find_descendants("coord.client")}
     modules |= graph.find_upstream_modules("coord.client", as_package=True)
     assert {"coord.client.threads", "coord.host.dns", "coord.host.pem"} <= modules
-    # It grants a cleanup time, which passes by the loop's clock, as the cleanup's own waits do.
+    # That module limits the time of a cleanup. It must use the event loop's clock, as the cleanup's
+    # own waits do.
     modules.remove("coord.client._flavours.asyncio_cancelling")
     found = {}
     for name in modules:

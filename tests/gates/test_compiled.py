@@ -1,4 +1,4 @@
-"""The compiled modules: of this very source, and as good as it.
+"""The modules that mypyc compiles are up to date, and behave like their Python source.
 
 mypyc reaches two things directly: `Final` names of compiled modules, and attributes of objects
 whose declared class is compiled. It looks up everything else by name each time, including
@@ -17,7 +17,7 @@ mypyc differs from Python in these ways. The client's modules are checked for th
 5. `raise … from` sets no cause, and a StopIteration that leaves a coroutine counts as its return.
 6. Compiled code runs no signal handler and raises no exception that another thread has set. A loop
    that waits must call an interpreted function.
-7. A class keeps only plain types as annotations, so a record for `jute` must stand in a module that
+7. A class keeps only plain types as annotations, so a record for `jute` must be in a module that
    is not compiled.
 8. Compiled functions have no frames, docstrings or signatures. So public classes are not compiled.
 """
@@ -54,7 +54,7 @@ SOURCES_ONLY = (
     "tests/replica/clients/test_back_pressure.py::test_a_turn_that_is_used_up_asks_for_the_next_one",
     "tests/replica/clients/test_back_pressure.py::test_when_all_have_parked_too_much_only_clients",
 )
-"""These list an object's fields, or replace a method or a constant. Compiled code permits none."""
+"""Tests that cannot run compiled: they list an object's fields, or patch a method or constant."""
 WAITS = (ast.Await, ast.Yield, ast.YieldFrom, ast.AsyncFor)
 
 
@@ -66,14 +66,14 @@ def compiled_sources():
 
 
 def extension_of(source):
-    """The compiled form beside a source."""
+    """Return the compiled extension module next to a source file, or None."""
     paths = (source.with_suffix(suffix) for suffix in EXTENSION_SUFFIXES)
     return next((path for path in paths if path.exists()), None)
 
 
 @pytest.fixture
 def compiled():
-    """Skip the test where the installation did not try to compile. Fail it where that failed."""
+    """Skip the test if the installation did not try to compile. Fail it if compiling failed."""
     record = ROOT / "coord" / NOT_COMPILED
     if record.exists() and shutil.which("cc"):
         reason = record.read_text(encoding="utf-8")
@@ -84,7 +84,7 @@ def compiled():
 
 @pytest.mark.usefixtures("compiled")
 def test_every_module_is_compiled_from_its_present_source():
-    """Else replicas would run what stands in no file."""
+    """With a stale compiled module, replicas would run code that differs from the source files."""
     names = [str(source.relative_to(ROOT)) for source in compiled_sources()]
     missing = [name for name in names if extension_of(ROOT / name) is None]
     stale = sorted({*missing, *outdated()})
@@ -92,7 +92,7 @@ def test_every_module_is_compiled_from_its_present_source():
 
 
 def miscompiled(text):
-    """Yield the lines at which mypyc would do something else than Python."""
+    """Yield the line numbers of the constructs that mypyc would compile to different behaviour."""
     for node in ast.walk(ast.parse(text)):
         match node:
             case ast.AsyncWith():  # it awaits `__aexit__` in a handler
@@ -123,7 +123,7 @@ def test_the_compiled_modules_of_the_client_have_nothing_of_that():
 
 
 def test_mypy_takes_no_line_of_the_compiled_client_for_unreachable():
-    """mypyc puts an error there, although another thread or task may make the line reachable."""
+    """mypyc compiles such a line to an error, although another thread or task may reach it."""
     ours = [str(each) for each in compiled_sources() if each.is_relative_to(ROOT / "coord/client")]
     options = "--warn-unreachable", "--follow-imports=silent", f"--cache-dir={os.devnull}"
     run_python("-m", "mypy", *options, *ours)

@@ -1,4 +1,4 @@
-"""What operators take as it is: units, the container, alerts and the board."""
+"""The shipped deployment files: systemd units, Containerfile, alerts and the Grafana board."""
 
 import json
 import re
@@ -124,7 +124,7 @@ def test_alerts_fire_exactly_when_they_should(name, tmp_path):
 
 @needs("promtool")
 def test_the_lag_on_the_board_does_not_depend_on_when_each_replica_is_scraped(tmp_path):
-    """Replica 2 is scraped 5,000 entries earlier than the leader, and is in step; 3 is behind."""
+    """Replica 2 is up to date, but scraped 5,000 entries before the leader. Replica 3 lags."""
     samples = {
         'coord_commit_index{instance="1"': 9000,
         'coord_applied_index{instance="1"': 8998,
@@ -253,14 +253,14 @@ def test_the_colour_of_a_figure_on_the_board_says_whether_it_is_good(title, colo
 
 
 def test_no_figure_on_the_board_outlives_its_ensemble():
-    """Without `instant`, Grafana shows the last value of the whole period."""
+    """Without `instant`, a Grafana stat panel keeps showing a dead ensemble's last value."""
     panels = json.loads((DEPLOYMENT / "board.json").read_text())["panels"]
     figures = [target for each in panels if each["type"] == "stat" for target in each["targets"]]
     assert {target.get("instant") for target in figures} == {True}
 
 
 def test_a_command_that_is_process_1_of_a_container_ends_when_it_is_told_to():
-    """Such a process gets no signal that it does not handle."""
+    """Process 1 of a container ignores SIGTERM unless it has installed a handler."""
     script = """import os; own, os.getpid = os.getpid(), lambda: 1; from coord.cli.main import main
 try: main(["serve", "--help"])
 finally: os.kill(own, 15)"""
@@ -274,7 +274,7 @@ async def test_the_container_is_healthy_while_its_replica_serves(nursery, answer
     nursery.start_soon(Admin([sock], lambda _request: Page(answer, "text/plain", b"")).serve)
     (check,) = re.findall(r"HEALTHCHECK .*\n +CMD (.*)", (DEPLOYMENT / "Containerfile").read_text())
     command = json.loads(check.replace("8181", str(sock.getsockname()[1])))
-    with socket.socket() as proxy:  # Docker names one in every container; this one refuses
+    with socket.socket() as proxy:  # Docker may set a proxy; this one refuses connections
         proxy.bind(("127.0.0.1", 0))
         environment = {"http_proxy": f"http://127.0.0.1:{proxy.getsockname()[1]}"}
         done = await trio.run_process(

@@ -1,4 +1,4 @@
-"""What pip installs of this checkout, and who gets the name `client` afterwards."""
+"""What pip installs from this checkout, and which package `import client` then finds."""
 
 import shutil
 import site
@@ -34,7 +34,7 @@ sys.meta_path.append(Editable)
 
 
 class VirtualEnvironment:
-    """It has the dependencies of the one that runs the tests, but not its coord."""
+    """A new virtual environment that shares the tests' dependencies, but has no coord installed."""
 
     def __init__(self, folder):
         venv.create(folder / "venv", symlinks=True)

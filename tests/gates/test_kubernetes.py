@@ -1,4 +1,4 @@
-"""The manifests for Kubernetes, without a cluster. `python -m tests.machines cluster` has one."""
+"""Checks the Kubernetes manifests without a cluster; `tests.machines cluster` uses a real one."""
 
 import json
 import os
@@ -78,7 +78,7 @@ def files_of(source):
 
 
 def configuration(objects, ordinal, root):
-    """Lay out a replica's files below `root`, run its script there, and load the result."""
+    """Recreate a pod's mounted files below `root`, run its start script, and load its config."""
     workload = objects["StatefulSet/coord"]
     volumes = {each["name"]: each for each in pod_of(workload)["volumes"]}
 
@@ -105,7 +105,7 @@ def configuration(objects, ordinal, root):
 
 
 def unknown(written, understood, at=""):
-    """The fields that were written and are not understood."""
+    """Yield the paths of the fields in `written` that kubectl has dropped from `understood`."""
     if isinstance(written, list):
         written, understood = (dict(enumerate(items)) for items in (written, understood))
     if isinstance(written, dict):
@@ -228,7 +228,7 @@ def test_a_rehearsal_has_the_backups_and_scratch_space_but_no_login(secure):
 def test_a_backup_is_rehearsed_daily_and_an_hour_after_a_failure(
     secure, ages_in_hours, count, tmp_path
 ):
-    """The container's loop runs twice, and only prints its command."""
+    """The test runs the container's shell loop twice, with `echo` in place of `coord backup`."""
     (tmp_path / "coord").mkdir()
     for name, hours in ages_in_hours.items():
         (tmp_path / name).touch()

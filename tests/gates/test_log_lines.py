@@ -7,7 +7,7 @@ from tests.support.pages import ROOT, page
 
 
 def skeleton(text):
-    """Return a string of the source, with … for what varies."""
+    """Return the text of a string literal or f-string node, with … for each placeholder."""
     if isinstance(text, ast.JoinedStr):
         return "".join(map(skeleton, text.values))
     return str(text.value) if isinstance(text, ast.Constant) else "…"

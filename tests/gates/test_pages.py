@@ -1,4 +1,4 @@
-"""The README and the pages hold what they say they hold."""
+"""The links, commands, options, keys and modules that the README and the manual name exist."""
 
 import re
 import tomllib
@@ -16,11 +16,11 @@ from tests.ensemble.upgrade import RELEASES
 from tests.support.pages import PAGES, ROOT, blocks, example, page
 
 SHARED_OPTIONS = {"--help", "--hosts"}
-"""Those that a page may name with any command."""
+"""The options that a page may show with any command."""
 
 
 def anchors(text):
-    """What its headings are called in a link. The second of one name gets `-1`."""
+    """Return the link anchors of a page's headings. A repeated heading gets the suffix `-1`."""
     headings = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
     names = Counter(re.sub(r"[^\w\- ]", "", each.lower()).replace(" ", "-") for each in headings)
     return {f"{name}-{n}" if n else name for name, count in names.items() for n in range(count)}
@@ -38,7 +38,7 @@ def test_a_package_index_shows_the_example_of_the_readme():
 
 
 def leads_somewhere(name, target):
-    """Whether a link of a page has a page at its end, and a heading if it names one."""
+    """Return whether a link on page `name` points to an existing file, and heading if any."""
     path, _, anchor = target.partition("#")
     found = ((ROOT / name).parent / path if path else ROOT / name).resolve()
     if found.suffix != ".md":
@@ -66,7 +66,7 @@ def test_a_configuration_of_the_pages_loads(tmp_path):
 
 
 def options(command):
-    """Each option of a command of the group `coord`, and of those below it, with its section."""
+    """Yield (top-level subcommand, option) for each long option of a command and its children."""
     context = click.Context(command)
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
@@ -81,7 +81,7 @@ def options(command):
 
 
 def test_a_command_that_a_page_names_is_there():
-    """With its options, and those of the shell, so that whoever types it gets what it says."""
+    """Each `coord` command, option and shell command that the manual shows must exist."""
     context = click.Context(main)
     known = {*options(main), ("backup", "--follow")}
     named = [

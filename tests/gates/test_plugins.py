@@ -1,4 +1,7 @@
-"""A hang, a leak and a needless skip each fail their test. Stalls and chance fail none."""
+"""The pytest plugins fail a test that hangs, leaks or skips needlessly.
+
+They also hide a machine's stalls from Trio's clock, and derive all randomness from one seed.
+"""
 
 import sys
 from xml.etree import ElementTree as ET
@@ -127,7 +130,7 @@ def test_last(server):
 
 @pytest.fixture(scope="module")
 def failures(tmp_path_factory):
-    """The text of each test's failures, from a run under pytest-xdist."""
+    """Run the sample tests under pytest-xdist, and return each test's failure text by name."""
     folder = tmp_path_factory.mktemp("plugins")
     (folder / "test_them.py").write_text(TESTS)
     (folder / "test_module.py").write_text("import pytest; pytest.importorskip('no_such_module')")

@@ -24,7 +24,7 @@ def split(words):
 
 
 def accepts(present, released):
-    """Tell whether every call that fits the released parameters means the same today."""
+    """Return whether every call that fits the released signature means the same today."""
     positions, by_name = split(present)
     old_positions, old_by_name = split(released)
     return (
@@ -59,7 +59,7 @@ def test_a_signature_may_gain_optional_parameters_and_nothing_else(present, verd
 
 
 def break_of(place, word):
-    """Return how a released name is broken, None if it is not."""
+    """Return a message if a released Python name is gone or changed incompatibly, else None."""
     module, _, cls = place.partition(":")
     name, bracket, released = word.removesuffix(")").partition("(")
     try:

@@ -1,4 +1,4 @@
-"""The rules of the code itself, the linters' and the project's own, run as tests."""
+"""Runs the linters, mypy and the project's own coding rules as tests."""
 
 import ast
 import re
@@ -39,7 +39,7 @@ ours = {name.split(".")[1] for name in sys.modules if name.startswith("coord.")}
 others = {*"lmdb click rich structlog kazoo hypothesis pytest".split()} & {*sys.modules}
 assert ours <= {*lean} and not others, ours | others
 """
-"""The client imports no server, and of other packages none but trio, attrs and cattrs."""
+"""A program that asserts that importing the client loads no server code or server dependency."""
 
 
 @pytest.mark.lint
@@ -76,9 +76,10 @@ def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
     guides = page("guide/programs") + page("guide/flavours") + page("guide/shards")
     programs = [*blocks(guides, "python"), *linked_programs(guides).values()]
     for number, program in enumerate(programs):
-        if "celery" not in program:  # it has no types
+        if "celery" not in program:  # Celery has no type hints
             (tmp_path / f"program_{number}.py").write_text(program)
-    # Where nobody has run it before, nobody will again: then a fifth of the time is for its cache.
+    # Use mypy's cache only if it exists. A fresh checkout is probably checked only once, and
+    # writing the cache takes a fifth of the time.
     cache = ROOT / ".mypy_cache"
     options = ["--cache-dir", str(cache if cache.exists() else "/dev/null")]
     test_a_tool_finds_nothing(["-m", "mypy", *options, *checked, *map(str, tmp_path.iterdir())])
@@ -88,14 +89,14 @@ def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
 @pytest.mark.lint
 @pytest.mark.release
 def test_mypy_finds_nothing_for_other_systems(platform):
-    cache = ROOT / ".mypy_cache"  # one for each, or they would replace each other's
+    cache = ROOT / ".mypy_cache"  # a subfolder for each platform, or they overwrite each other
     options = ["--cache-dir", str(cache / platform if cache.exists() else "/dev/null")]
     options += ["--exclude", "^benchmarks/(uses|fleet|links|sites|drill)/"]  # only for Linux
     test_a_tool_finds_nothing(["-m", "mypy", "--platform", platform, *options])
 
 
 def faults_at(node, path):
-    """What is wrong with a piece of syntax."""
+    """Yield a message for each of the project's coding rules that an AST node breaks."""
     match node:
         case ast.Import() | ast.ImportFrom() if re.search(r"\btest_", ast.unparse(node)):
             yield "it imports a test file: move what they share into a support module beside them"
@@ -116,7 +117,7 @@ def faults_at(node, path):
 
 
 def statements(node):
-    """All within a piece of syntax, without their expressions, which are most of it."""
+    """Yield all statements nested in an AST node. Skipping the expressions saves most time."""
     for child in ast.iter_child_nodes(node):
         if isinstance(child, ast.stmt | ast.excepthandler | ast.match_case):
             yield child
@@ -134,7 +135,7 @@ def faults(path):
         yield "a test sleeps that has no real servers"
     if "pytest.mark" + ".short" in text and not path.match("test_*.py"):
         yield "the mark `short` is outside a test file, where the short selection does not look"
-    # Only in coord something is refused within an expression.
+    # The rules about expressions apply only to coord/, so elsewhere only statements are visited.
     for node in ast.walk(tree) if ROOT / "coord" in path.parents else statements(tree):
         if isinstance(node, LOOKED_AT):
             yield from faults_at(node, path)

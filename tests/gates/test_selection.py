@@ -1,4 +1,4 @@
-"""What plain `pytest` runs, what the other commands run, and which warnings fail them."""
+"""Which tests plain `pytest` and its options select, and which warnings fail a test."""
 
 import re
 import shutil
@@ -210,7 +210,7 @@ def test_the_short_selection_has_tests_of_every_package_and_of_nine_in_ten_fault
 
     packages = {path.parent.name for path in ROOT.glob("coord/[a-z]*/__init__.py")}
     tested = {test.split("/")[1] for test in tests if test.startswith("tests/")}
-    assert packages - tested == {"tasks"}  # only a name that replicas of an older release start
+    assert packages - tested == {"tasks"}  # it exists only for replicas of an older release
 
 
 def test_the_test_command_of_the_readme_is_plain_pytest():

@@ -1,4 +1,7 @@
-"""What each entry point loads. `python -m benchmarks start` measures the seconds."""
+"""Each entry point imports only the modules it needs, so that it starts quickly.
+
+`python -m benchmarks start` measures the time itself.
+"""
 
 import sys
 from typing import get_args
@@ -26,7 +29,7 @@ NOT_FOR_A_CLIENT = {*LARGE, "cattrs", "dataclasses", "tomllib", "lmdb", "coord.s
 
 
 def loaded(program, *arguments, **environment):
-    """Return what it printed, how many classes attrs has written for it, and its modules."""
+    """Run a program; return its output, its count of coord's attrs classes, and its modules."""
     done = run(sys.executable, "-c", TELLING + program, *arguments, **environment)
     assert done.returncode == 0, done.stderr
     *said, last = done.stdout.splitlines()

@@ -1,4 +1,4 @@
-"""A running process of a release starts programs by name, also after its files were upgraded."""
+"""A process of an older release can still start its helper modules after an upgrade on disk."""
 
 import json
 import signal

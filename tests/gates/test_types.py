@@ -1,4 +1,4 @@
-"""What mypy and pyright make of users' programs in all three flavours. Each runs once.
+"""Checks sample programs for Trio, asyncio and threads with mypy and pyright, each run once.
 
 Without `npm install --global pyright`, pyright's part is skipped.
 """
@@ -90,11 +90,11 @@ OWN_SLIPS = {
 }
 
 UNTYPED = {"Codec.loads", "Codec.dumps", "Codec.encode"}
-"""They take or give what a parser has read, which is of any type."""
+"""The public methods that may use `Any`, because they take or return arbitrary parsed data."""
 
 
 def everything_public(flavour):
-    """A program that mentions each public name and member; mypy refuses any that contains Any."""
+    """Return a program that uses each public name, so that mypy rejects any typed as `Any`."""
     lines = ["# mypy: disallow-any-expr", "from coord import client"]
     lines += [f"print(client.{flavour}.{each})" for each in getattr(client, flavour).__all__]
     members = defaultdict(set)
@@ -137,12 +137,12 @@ PROGRAMS = dict(programs())
 
 def output(*command, folder):
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=600)
-    assert done.returncode == 1, done.stdout + done.stderr  # for the slips
+    assert done.returncode == 1, done.stdout + done.stderr  # some programs have deliberate errors
     return done.stdout
 
 
 def mypy(folder):
-    """As a user runs it: with no settings of this project, and silent about libraries."""
+    """Run mypy as a user would, without this project's settings, and return its errors."""
     (folder / "mypy.ini").write_text(f"[mypy]\nmypy_path = {ROOT}\nfollow_imports = silent\n")
     cache = ROOT / ".mypy_cache" / "users"
     said = output(
@@ -165,7 +165,7 @@ def pyright(folder):
 
 @pytest.fixture(scope="module", params=[mypy, pyright])
 def errors(request, tmp_path_factory):
-    """By program: the lines at which a type checker finds an error, and what it says."""
+    """Run mypy or pyright, and return {program: {source line with an error: message}}."""
     folder = tmp_path_factory.mktemp("programs")
     for name, program in PROGRAMS.items():
         (folder / f"{name}.py").write_text(program)

@@ -1,4 +1,4 @@
-"""The command that makes a release: what it refuses. Making one takes minutes."""
+"""The checks of the script that builds release wheels. A real build would take minutes."""
 
 import platform
 import sys
