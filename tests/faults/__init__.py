@@ -1,1 +1,1 @@
-"""Mutation testing with listed bugs that tests must catch: `python -m tests.faults --help`."""
+"""Mutation testing with planted faults that tests must catch: `python -m tests.faults --help`."""

@@ -1,7 +1,7 @@
-"""Put each listed fault into a copy of the checkout, and run the test that must find it.
+"""Put each planted fault into a copy of the checkout, and run the test that must find it.
 
-A fault is a small deliberate bug. tests/faults/*.toml lists faults about consensus, quorums,
-storage, sessions, access and locks:
+A planted fault is a small deliberate bug. tests/faults/*.toml lists faults about consensus,
+quorums, storage, sessions, access and locks:
 
     [[fault]]
     module = "client/_runtime/proofs.py"

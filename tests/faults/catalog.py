@@ -1,4 +1,4 @@
-"""Reads and updates the lists of faults: one TOML file for each package, in this folder."""
+"""Reads and updates the lists of planted faults: a TOML file for each package, in this folder."""
 
 import json
 import re
@@ -15,7 +15,7 @@ ROOT = FOLDER.parents[1]
 
 @attrs.frozen
 class ListedFault:
-    """A deliberate bug from a TOML list: `new` replaces `old` in `module`, and `test` must fail."""
+    """A planted fault from a TOML list: `new` replaces `old` in `module`, and `test` must fail."""
 
     file: Path
     module: str

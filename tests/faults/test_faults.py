@@ -1,4 +1,4 @@
-"""The lists of faults match the code, and a sample of them is repeatable."""
+"""The lists of planted faults match the code, and a sample of them is repeatable."""
 
 import pytest
 

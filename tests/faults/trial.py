@@ -1,7 +1,8 @@
-"""Runs tests in a temporary copy of the checkout, with one fault in it or with none.
+"""Runs tests in a temporary copy of the checkout, with one planted fault in it or with none.
 
 The copy has no compiled modules, and the processes that a test starts import from it too. This
-process never imports coord: each run is a fork that does, so the libraries are imported only once.
+process never imports coord: each trial is a fork that does, so the libraries are imported only
+once.
 """
 
 import gc
@@ -35,7 +36,10 @@ MEMORY_BYTES = 3 << 30
 """The memory limit of a test run, because faulty code may allocate in an endless loop."""
 STARTUP_S = 120.0
 UNDEFINED_NAME = re.compile(r"NameError: name '\w+' is not defined")
-"""A fault whose `new` text uses a name that the module no longer has would fail any test."""
+"""Matches a NameError, which does not count as catching a planted fault.
+
+A fault whose `new` text uses a name that the module no longer has would fail any test.
+"""
 
 
 class TrialReporter:

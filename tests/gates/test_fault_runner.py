@@ -1,4 +1,4 @@
-"""The verdicts of `python -m tests.faults`, in a small project of its own."""
+"""`python -m tests.faults` tells found, surviving and broken faults apart, in a tiny project."""
 
 import shutil
 import sys
@@ -31,7 +31,10 @@ HANG = ("return size", "while size: size", "tests/test_limits.py::test_small", "
 
 
 def tried(tmp_path, faults, seconds):
-    """Return the exit status, and the tables of the list as they were written."""
+    """Run the fault runner on a tiny project with these planted faults, and check its verdicts.
+
+    Return the exit status, and the TOML tables as they were before the runner updated them.
+    """
     left_out = shutil.ignore_patterns("*.toml", "__pycache__")
     shutil.copytree(FOLDER, tmp_path / "tests/faults", ignore=left_out)
     tables = [
