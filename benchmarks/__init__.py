@@ -1,1 +1,1 @@
-"""Benchmarks: python -m benchmarks NAME."""
+"""Benchmarks of coord, many beside ZooKeeper and etcd. `python -m benchmarks` lists them."""

@@ -7,13 +7,13 @@ from tests.support.servers import ProcessEnsemble
 PARENTS = [b"/bulk%d" % number for number in range(4)]
 DEPTH = 250
 UNDER_WAY_BYTES = 1 << 20
-"""Of one connection: values that are larger go with fewer requests under way."""
+"""The limit on one connection's bytes in flight. Large values get fewer requests in flight."""
 
 
 def write_znodes(
     ensemble: ProcessEnsemble, replica: int, count: int, size: int = workloads.VALUE_BYTES
 ) -> None:
-    """Create so many nodes of so many bytes, through one replica."""
+    """Create `count` znodes of `size` bytes each, through one replica."""
     connections = [LoadSession(ensemble.address(replica)) for _ in PARENTS]
     for connection, path in zip(connections, PARENTS, strict=True):
         Load([Pipeline(connection, workloads.parent(path), 1)]).run_out()
@@ -34,7 +34,7 @@ def read_znodes(
     seconds: float,
     depth: int,
 ) -> Measurement:
-    """Read random ones of `count` nodes for a time, and check what comes."""
+    """Read random znodes of those that `write_znodes` created, and check each reply."""
     connections = [LoadSession(ensemble.address(replica)) for _ in range(8)]
     loads = [
         workloads.random_reads(PARENTS, count // len(PARENTS), seed, size)

@@ -1,4 +1,4 @@
-"""A follower stands still while many znodes are written, and catches up by snapshot.
+"""Measure how fast a follower catches up after it was paused during many writes.
 
 python -m benchmarks catchup --znodes 200000
 """
@@ -17,30 +17,33 @@ from tests.support.servers import ProcessEnsemble
 
 @attrs.frozen
 class CatchUp:
-    """What was seen of one catch-up."""
+    """The measurements of one follower's catch-up."""
 
     write_s: float
     catch_up_s: float
-    """From SIGCONT until the follower had what the leader had when it was woken."""
+    """Seconds from SIGCONT until the follower has applied what the leader had at that moment."""
     writes: int
     gap_s: float
     by_snapshot: bool
 
 
 def trees(ensemble: ProcessEnsemble, replica: int) -> set[str]:
-    """The tree folders of a replica: a snapshot makes a new one."""
+    """Return the names of a replica's tree folders. Installing a snapshot creates a new one."""
     return {path.name for path in (ensemble.folder / str(replica) / "data").glob("tree.*")}
 
 
 def zxid(ensemble: ProcessEnsemble, replica: int) -> int:
-    """How far a replica has applied; 0 when it does not answer."""
+    """Return the last zxid that a replica has applied, or 0 if it does not answer."""
     return int(ensemble.metrics(replica).get("zk_coord_zxid", 0))
 
 
 def catch_up(
     ensemble: ProcessEnsemble, write: Callable[[int], None], *, watcher_timeout_ms: int = 10_000
 ) -> CatchUp:
-    """Stop a follower, write much through the leader, see that one catch up; others go on."""
+    """Pause a follower, call `write(leader)`, resume the follower, and time its catch-up.
+
+    Other clients write and watch throughout, and their results are verified.
+    """
     with LoadUnderKills(ensemble, writers=3, watcher_timeout_ms=watcher_timeout_ms) as storm:
         leader, (follower, *_) = ensemble.leader(), ensemble.followers()
         before = trees(ensemble, follower)
@@ -65,7 +68,7 @@ def main(arguments: Sequence[str]) -> None:
     """Run the benchmark."""
     given = options(__doc__, arguments, znodes=200_000)
     with ensemble_of(tick_ms=2000) as ensemble:
-        # The follower's watchers keep their connection while it stands still.
+        # A long session timeout keeps the follower's watchers connected during the pause.
         result = catch_up(
             ensemble,
             lambda leader: write_znodes(ensemble, leader, given.znodes),

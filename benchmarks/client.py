@@ -1,11 +1,11 @@
-"""What a request costs the client's processor: this library's and kazoo's, beside each other.
+"""Measure the client's CPU time per request, for coord's client and for kazoo.
 
     python -m benchmarks client
 
-Each keeps 100 requests under way on one connection: kazoo with its asynchronous calls, this library
-with plain awaits in 100 tasks of Trio or of asyncio, and with batches of 100. In the last two
-columns a plain thread calls one after the other. The processor time is that of this process, all
-its threads included. Rounds alternate, and every figure is the median of the rounds.
+Each client keeps 100 requests in flight on one connection. kazoo uses its asynchronous calls.
+coord's client uses plain awaits in 100 tasks of Trio or of asyncio, and batches of 100. In the last
+two columns, one thread makes one call at a time. The CPU time is that of this process, with all its
+threads. Rounds alternate, and every figure is the median of the rounds.
 """
 
 import argparse
@@ -32,11 +32,11 @@ PATH = "/benchmark"
 OPERATIONS = ("get", "set")
 
 BESIDE = {"await": "kazoo", "batch": "kazoo", "asyncio": "kazoo", "thread": "kazoo alone"}
-"""What each way is compared with."""
+"""For each column of coord's client, the column of kazoo that it is compared with."""
 
 
 class Stopwatch:
-    """Processor time of this process over a block, for each of so many operations."""
+    """Measures this process's CPU time in a `with` block, in microseconds per operation."""
 
     def __init__(self, operations: int) -> None:
         self._operations = operations
@@ -51,7 +51,7 @@ class Stopwatch:
 
 
 def kazoo(hosts: str, operation: str, count: int) -> float:
-    """Return the microseconds of an operation with kazoo's asynchronous calls."""
+    """Return the CPU microseconds per operation with kazoo's asynchronous calls."""
 
     def send() -> Any:
         return theirs.get_async(PATH) if operation == "get" else theirs.set_async(PATH, VALUE)
@@ -69,7 +69,7 @@ def kazoo(hosts: str, operation: str, count: int) -> float:
 
 
 async def plain_awaits(hosts: str, operation: str, count: int) -> float:
-    """Return the same with this library, an await for each in as many tasks as are under way."""
+    """Return the CPU microseconds per operation when 100 Trio tasks await coord's client."""
     async with client.connect(hosts) as zk:
 
         async def work(times: int) -> None:
@@ -88,7 +88,7 @@ async def plain_awaits(hosts: str, operation: str, count: int) -> float:
 
 
 async def batches(hosts: str, operation: str, count: int) -> float:
-    """Return the same with batches, and a look at every outcome."""
+    """Return the CPU microseconds per operation with `zk.batch()`, reading every result."""
     async with client.connect(hosts) as zk:
         await zk.get(PATH)
         with Stopwatch(count) as watch:
@@ -106,7 +106,7 @@ async def batches(hosts: str, operation: str, count: int) -> float:
 
 
 async def in_asyncio(hosts: str, operation: str, count: int) -> float:
-    """Return the same with as many tasks of asyncio."""
+    """Return the CPU microseconds per operation when 100 asyncio tasks await coord's client."""
     async with client.asyncio.connect(hosts) as zk:
 
         async def work(times: int) -> None:
@@ -120,7 +120,7 @@ async def in_asyncio(hosts: str, operation: str, count: int) -> float:
 
 
 def one_by_one(zk: Any, operation: str, count: int) -> float:
-    """Return the microseconds of calls that a thread makes one after the other."""
+    """Return the CPU microseconds per operation when one thread makes one call at a time."""
     zk.get(PATH)
     with Stopwatch(count) as watch:
         for _ in range(count):
@@ -132,13 +132,13 @@ def one_by_one(zk: Any, operation: str, count: int) -> float:
 
 
 def in_a_thread(hosts: str, operation: str, count: int) -> float:
-    """Return the same with this library's client for threads."""
+    """Return the CPU microseconds per operation of coord's blocking client, one call at a time."""
     with client.blocking.connect(hosts) as zk:
         return one_by_one(zk, operation, count)
 
 
 def kazoo_alone(hosts: str, operation: str, count: int) -> float:
-    """Return the same with kazoo."""
+    """Return the CPU microseconds per operation of kazoo, one call at a time."""
     with kazoo_client(hosts) as theirs:
         return one_by_one(theirs, operation, count)
 
@@ -151,17 +151,17 @@ WAYS: dict[str, Callable[[str, str, int], float]] = {
     "kazoo alone": kazoo_alone,
     "thread": in_a_thread,
 }
-"""How to send requests, kazoo's first."""
+"""The table's columns: each is one way to send requests, and the function that measures it."""
 
 
 async def prepare(hosts: str) -> None:
-    """Create the znode."""
+    """Create the znode that the benchmark reads and writes."""
     async with client.connect(hosts) as zk:
         await zk.create(PATH, VALUE)
 
 
 def measure(hosts: str, rounds: int, count: int) -> list[dict[str, Any]]:
-    """Print and return a line for each operation."""
+    """Measure `get` and `set` with each kind of client; print and return the table's rows."""
     trio.run(prepare, hosts)
     print(" " * 6 + "".join(f"{name:>12}" for name in WAYS), " microseconds of client CPU each")
     table: list[dict[str, Any]] = []

@@ -47,16 +47,16 @@ from tests.support.servers import (
 
 TICK_MS = 2000
 DELAY_MS_MAX = 1000.0
-"""With more the servers would take each other for dead."""
+"""The largest delay allowed. With a larger one, the servers would consider each other dead."""
 SHAPES = {"1x1": (1, 1), "64x1": (64, 1), "8x100": (8, 100)}
-"""Connections, and requests that each keeps in flight."""
+"""The client setups, by name: (connections, requests in flight on each connection)."""
 LOADS = ("set", "create", "get", "mixed")
 READ_PERCENT = {"set": 0, "get": 100, "mixed": 90}
 DELETING_DEPTH = 200
 OTHERS = ("zookeeper", "etcd")
 COMPARED = (*OTHERS, "plain")
-"""`plain` is coord without TLS and logins."""
-# Where a server tells among its metrics how often it has synced its log.
+"""The systems that --against accepts. `plain` is coord without TLS and logins."""
+# For each system, the metric that counts its log syncs.
 SYNC_COUNTERS = {
     "coord": "zk_log_syncs",
     "zookeeper": "zk_cnt_fsynctime",
@@ -64,25 +64,25 @@ SYNC_COUNTERS = {
 }
 
 Start = Callable[[], Sequence[LoadSource]]
-"""Lets clients send their first requests, and returns them."""
+"""A function that makes the clients send their first requests, and returns the clients."""
 
 
 @attrs.frozen
 class Row:
-    """One line of the table: a load and how many clients make it."""
+    """One row of the table: a kind of load, and the number of clients that generate it."""
 
     load: str
-    """set, create, get or mixed (90 % get)."""
+    """The kind of load: set, create, get or mixed (90 % get)."""
     connections: int
-    """Clients, spread over the replicas."""
+    """The number of clients, which are spread over the replicas."""
     depth: int
-    """Requests that each keeps in flight; with 1 it is a synchronous client."""
+    """The number of requests that each client keeps in flight; 1 is a synchronous client."""
     client: str = "coord"
-    """Which of `CLIENTS` they imitate."""
+    """The client library that the load generator imitates: a key of `CLIENTS`."""
 
     @property
     def parents(self) -> list[bytes]:
-        """Below which path each client creates."""
+        """For each client, the path below which it creates its znodes."""
         return [b"/benchmark/c%03d" % n for n in range(self.connections)]
 
     def __str__(self) -> str:
@@ -91,20 +91,20 @@ class Row:
 
 @attrs.frozen
 class Figures:
-    """What one round, or the median of several, has shown."""
+    """The results of one round of measurement, or the medians of several rounds."""
 
     throughput: float
     """Operations a second."""
     p50_ms: float
-    """Half of the requests were answered within this time."""
+    """The median latency, in milliseconds."""
     p99_ms: float
-    """All but one in a hundred were."""
+    """The 99th percentile of the latency, in milliseconds."""
     cpu_us: float
-    """Processor time of all servers for an operation."""
+    """The CPU time of all servers together, in microseconds per operation."""
     syncs: float | None
-    """Log syncs a second, of all servers together; None where they do not tell."""
+    """Log syncs a second, of all servers together; None if the servers have no such metric."""
     loader_us: float
-    """Processor time of the load generator for an operation."""
+    """The CPU time of the load generator, in microseconds per operation."""
 
 
 def log_syncs(ensemble: ProcessEnsemble) -> int | None:
@@ -115,8 +115,9 @@ def log_syncs(ensemble: ProcessEnsemble) -> int | None:
 
 
 def addresses(ensemble: ProcessEnsemble, count: int) -> list[tuple[str, int]]:
-    """Spread clients evenly over the replicas; a single one is at a follower."""
-    # Who leads is chance, and the way from there to a quorum is shorter.
+    """Return `count` addresses, spread evenly over the replicas, followers first."""
+    # Followers come first so that a single client never lands at the leader, where a write reaches
+    # a quorum sooner.
     replicas = [*ensemble.followers(), ensemble.leader()]
     return [ensemble.address(replicas[n % len(replicas)]) for n in range(count)]
 
@@ -130,13 +131,13 @@ def connect(ensemble: ProcessEnsemble, count: int, client: str = "coord") -> lis
 def run_out(
     connections: Sequence[LoadSession], batches: Sequence[Iterator[EncodedRequests]]
 ) -> None:
-    """Send finite loads and wait for the last reply."""
+    """Send a finite list of requests on each connection, and wait for the last reply."""
     pairs = zip(connections, batches, strict=True)
     Load([Pipeline(connection, load, DELETING_DEPTH) for connection, load in pairs]).run_out()
 
 
 def prepare(ensemble: ProcessEnsemble) -> None:
-    """Create the keys."""
+    """Create the znodes, or etcd's keys, that the loads read and write."""
     if ensemble.kind == "etcd":
         etcd.prepare(ensemble)
         return
@@ -148,7 +149,10 @@ def prepare(ensemble: ProcessEnsemble) -> None:
 
 @contextmanager
 def zookeeper_clients(ensemble: ProcessEnsemble, row: Row) -> Iterator[Start]:
-    """A scope with clients of ZooKeeper's protocol; what they create is deleted in the end."""
+    """Connect a row's clients with ZooKeeper's protocol, and yield a function that starts them.
+
+    The znodes that they create are deleted after the block.
+    """
     connections = connect(ensemble, row.connections, row.client)
     loads: list[Iterator[EncodedRequests]]
     if row.load == "create":
@@ -173,7 +177,10 @@ def zookeeper_clients(ensemble: ProcessEnsemble, row: Row) -> Iterator[Start]:
 
 @contextmanager
 def etcd_clients(ensemble: ProcessEnsemble, row: Row) -> Iterator[Start]:
-    """Likewise with clients of etcd."""
+    """Connect a row's clients to etcd, and yield a function that starts them.
+
+    The keys that they create are deleted after the block.
+    """
     connections = [etcd.connect(address) for address in addresses(ensemble, row.connections)]
     if row.load == "create":
         loads = [etcd.creates(path) for path in row.parents]
@@ -194,7 +201,7 @@ def etcd_clients(ensemble: ProcessEnsemble, row: Row) -> Iterator[Start]:
 def measure(
     ensemble: ProcessEnsemble, row: Row, *, warm_up: float, seconds: float, pause_ms: float = 0.0
 ) -> Figures:
-    """Run one load once; synchronous clients may pause before each request."""
+    """Measure one round of a row. Synchronous clients pause for `pause_ms` on average."""
     clients = etcd_clients if ensemble.kind == "etcd" else zookeeper_clients
     with clients(ensemble, row) as start:
         syncs = log_syncs(ensemble)
@@ -211,7 +218,7 @@ def measure(
 
 
 def figures(result: Measurement, cpu_seconds: float, syncs: float | None) -> Figures:
-    """Divide by the operations and the time."""
+    """Convert the totals of one round to rates, percentiles and costs per operation."""
     return Figures(
         throughput=result.operations / result.seconds,
         p50_ms=result.latency_ms(50),
@@ -223,7 +230,7 @@ def figures(result: Measurement, cpu_seconds: float, syncs: float | None) -> Fig
 
 
 def median(rounds: Sequence[Figures]) -> Figures:
-    """Take the median of each figure by itself."""
+    """Return the median of the rounds, computed separately for each figure."""
 
     def middle(name: str) -> float:
         return float(statistics.median(getattr(one, name) for one in rounds))
@@ -246,7 +253,7 @@ HEADINGS = (
 
 
 def line(row: Row, kind: str, shown: Figures) -> str:
-    """Write one line of the table."""
+    """Format one line of the table."""
     syncs = "-" if shown.syncs is None else f"{shown.syncs:,.0f}"
     return (
         f"{row!s:<14}{kind:<11}{shown.throughput:>11,.0f}{shown.p50_ms:>9.2f}{shown.p99_ms:>9.2f}"
@@ -255,7 +262,7 @@ def line(row: Row, kind: str, shown: Figures) -> str:
 
 
 def ratios(ours: Figures, theirs: Figures) -> dict[str, float]:
-    """Divide our figures by theirs."""
+    """Divide each figure of one system by the same figure of another."""
     return {
         "throughput": ours.throughput / theirs.throughput,
         "p50_ms": ours.p50_ms / theirs.p50_ms,
@@ -265,7 +272,7 @@ def ratios(ours: Figures, theirs: Figures) -> dict[str, float]:
 
 
 def ratio_line(shown: dict[str, float]) -> str:
-    """Write the line below that of the other servers."""
+    """Format the table's line with the ratios between two systems."""
     return (
         f"{'':<14}{'ratio':<11}{shown['throughput']:>11.2f}{shown['p50_ms']:>9.2f}{shown['p99_ms']:>9.2f}"
         f"{shown['cpu_us']:>11.2f}"
@@ -289,7 +296,7 @@ def reported(row: Row, medians: dict[str, Figures]) -> dict[str, object]:
 
 
 def chosen(names: Iterable[str], words: Collection[str] | None) -> list[str]:
-    """Return the names among the words of --rows; all when it has none of them."""
+    """Return the `names` that --rows mentions, or all `names` if it mentions none of them."""
     return [name for name in names if name in (words or ())] or list(names)
 
 
@@ -329,7 +336,7 @@ def run(
 
 
 def delay_ms(text: str) -> float:
-    """Read a delay; its unit may be left out."""
+    """Parse a delay from the command line, and return milliseconds, which is the default unit."""
     try:
         delay = 1000 * seconds_of(text, "ms")
     except ValueError as wrong:
@@ -344,7 +351,7 @@ SLOWER = {
     "--delay-ms": "so does each message between servers, one way: a round trip twice that",
     "--jitter-ms": "and a random time, now short, now long, which is this on average",
 }
-"""What makes the machine a slower one."""
+"""The options that simulate a slower disk or network, with their help texts."""
 SECURE_HELP = (
     "run coord as `coord init --secure` sets it up, and ZooKeeper with TLS; clients use TLS and log"
     " in as an ordinary user"
@@ -410,7 +417,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def ensemble_of(kind: str, folder: Path, options: argparse.Namespace) -> ProcessEnsemble:
-    """Describe an ensemble that is not started yet."""
+    """Build the ensemble of one system, without starting it."""
     if kind == "coord" and options.secure:
         return SecureCoordEnsemble(folder / kind, options.replicas, quorums=options.quorums)
     if kind in ("coord", "plain"):
@@ -429,7 +436,7 @@ def ensemble_of(kind: str, folder: Path, options: argparse.Namespace) -> Process
 
 @contextmanager
 def standing(ensemble: ProcessEnsemble, options: argparse.Namespace) -> Iterator[ProcessEnsemble]:
-    """A scope in which an ensemble runs, with the disk and the links that were asked for."""
+    """Run an ensemble during a block, with the disk and network delays that `options` ask for."""
     if options.disk_ms:
         disk = slow_disk(ensemble.folder, options.disk_ms)
         for process in ensemble.processes.values():
@@ -447,7 +454,7 @@ def standing(ensemble: ProcessEnsemble, options: argparse.Namespace) -> Iterator
 
 
 def title(options: argparse.Namespace) -> str:
-    """Say what the servers ran on."""
+    """Return the plot's title, which describes the setup and any simulated delays."""
     words = [f"Ensembles of {options.replicas} on one machine"]
     if options.secure:
         words.append(f"with TLS and logins, clients like {options.client}'s")

@@ -1,4 +1,4 @@
-"""etcd for `ensemble`: its members as Debian packages them, and the loads in its own protocol.
+"""etcd for the `ensemble` benchmark: Debian's server, and the same loads in etcd's protocol.
 
 set is Put; create is a Txn that puts a key unless it exists; get is a serializable Range, which the
 client's member answers alone, as a ZooKeeper server does. Every setting is etcd's default, so each
@@ -23,14 +23,14 @@ PREPARING_DEPTH = 200
 
 
 def etcd_missing() -> str | None:
-    """Why no etcd can be started here, or None."""
+    """Return why etcd cannot be started on this machine, or None if it can."""
     if shutil.which("etcd") is None:
         return "no etcd to compare with: the Debian package etcd-server is not installed"
     return None
 
 
 class EtcdEnsemble(ProcessEnsemble):
-    """etcd, one process a member; it tells its state at /metrics."""
+    """An etcd cluster with one process for each member. Its state is read from /metrics."""
 
     kind = "etcd"
 
@@ -52,13 +52,13 @@ class EtcdEnsemble(ProcessEnsemble):
         return ["etcd", *(f"--{name}={value}" for name, value in options.items())]
 
     def relay(self, ports: Mapping[int, int]) -> None:
-        """Let the members, not started yet, reach each other through a relay at these ports."""
+        """Make the members reach each other through a relay at these ports. Call before start."""
         self.relay_ports = ports
         for i, process in self.processes.items():
             process.command = self.command(i)
 
     def metrics(self, replica: int) -> dict[str, str]:
-        """Return a member's metrics; none when it does not answer."""
+        """Return a member's metrics, or an empty dict if it does not answer."""
         connection = HTTPConnection(*self.address(replica), timeout=ANSWER_S)
         with suppress(OSError, HTTPException), closing(connection):
             connection.request("GET", "/metrics")
@@ -67,7 +67,7 @@ class EtcdEnsemble(ProcessEnsemble):
         return {}
 
     def mode(self, replica: int) -> str | None:
-        """Return leader or follower; None while a member knows no leader."""
+        """Return "leader" or "follower", or None while the member knows no leader."""
         told = self.metrics(replica)
         if told.get("etcd_server_has_leader") != "1":
             return None
@@ -90,19 +90,19 @@ def _varint(number: int) -> bytes:
 
 
 def put(number: int) -> GrpcCall:
-    """Write a key."""
+    """Return the gRPC call that writes key `number`."""
     message = field(1, workloads.key(number)) + field(2, workloads.value(number))
     return GrpcCall(KV + b"Put", message, b"")
 
 
 def get(number: int) -> GrpcCall:
-    """Read a key, serializable; the reply has its value."""
+    """Return the gRPC call for a serializable read of key `number`, with the expected value."""
     message = field(1, workloads.key(number)) + field(7, 1)
     return GrpcCall(KV + b"Range", message, field(5, workloads.value(number)))
 
 
 def mixed(seed: int, read_percent: int) -> Iterator[GrpcCall]:
-    """Read and write random keys, for ever: the same as `workloads.mixed`."""
+    """Return an endless mix of reads and writes of random keys, like `workloads.mixed`."""
     chance, calls = random.Random(seed), []
     for _ in range(workloads.REQUESTS):
         number = chance.randrange(workloads.KEYS)
@@ -111,7 +111,7 @@ def mixed(seed: int, read_percent: int) -> Iterator[GrpcCall]:
 
 
 def creates(parent: bytes) -> Iterator[GrpcCall]:
-    """Create one key after the other, for ever: put it if its create_revision is 0."""
+    """Yield endless calls that each create a new key: a put if its create_revision is 0."""
     key = workloads.child(parent, 0)
     is_new = field(2, 1) + field(3, key) + field(5, 0)
     write = field(2, field(1, key) + field(2, workloads.value(0)))
@@ -122,27 +122,27 @@ def creates(parent: bytes) -> Iterator[GrpcCall]:
 
 
 def run_out(connection: GrpcPipeline, calls: Iterable[GrpcCall], depth: int = 1) -> None:
-    """Make some calls and wait for the last reply."""
+    """Send a finite list of gRPC calls, and wait for the last reply."""
     connection.start(iter(calls), depth)
     Load([connection]).run_out()
 
 
 def connect(address: tuple[str, int]) -> GrpcPipeline:
-    """Connect to a member; after a linearizable read it has all that was written before."""
+    """Connect to an etcd member, and do a linearizable read so that it has all earlier writes."""
     connection = GrpcPipeline(address)
     run_out(connection, [GrpcCall(KV + b"Range", field(1, workloads.key(0)), b"")])
     return connection
 
 
 def prepare(ensemble: ProcessEnsemble) -> None:
-    """Create the keys."""
+    """Create the keys that the loads read and write."""
     connection = connect(ensemble.address(ensemble.leader()))
     with connection.socket:
         run_out(connection, map(put, range(workloads.KEYS)), PREPARING_DEPTH)
 
 
 def tidy(ensemble: ProcessEnsemble) -> None:
-    """Delete what was created and compact the history, so that every round begins alike."""
+    """Delete the created keys and compact etcd's history, so that every round begins alike."""
     leader = ensemble.leader()
     connection = connect(ensemble.address(leader))
     with connection.socket:

@@ -1,8 +1,8 @@
-/* The least that one write of three replicas can take here: floor.py compiles and runs it.
+/* Measures the lowest latency of a write to three replicas. floor.py compiles and runs it.
  *
- * Four processes send what a write needs, over TCP on loopback, and nothing else. A client asks a
- * follower, which asks the leader, which tells both followers; each of the three writes a page and
- * flushes it. The client's follower answers when it has, and has heard that the leader has.
+ * Four processes exchange only the messages that a write needs, over TCP on loopback. A client
+ * sends to a follower, which forwards to the leader, which sends to both followers. Each replica
+ * writes a page and flushes it. The client's follower replies once it and the leader have flushed.
  *
  * floor FOLDER WRITES prints how many µs each write took.
  */
@@ -32,7 +32,7 @@ static void tell(int fd)
     demand(write(fd, message, MESSAGE) == MESSAGE, "write");
 }
 
-/* Ends the process when there is nobody to hear any more. */
+/* Receives one message. Exits if the other end has closed the connection. */
 static void hear(int fd)
 {
     ssize_t size = recv(fd, message, MESSAGE, MSG_WAITALL);
@@ -56,7 +56,7 @@ static void link_up(int ends[2])
         setsockopt(ends[i], IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
 }
 
-/* All its blocks are there before the first write. */
+/* Opens a replica's file, and allocates all its blocks before the first timed write. */
 static int open_disk(const char *folder, int number)
 {
     char path[4096];
@@ -118,7 +118,7 @@ int main(int count, char **arguments)
     for (int i = 0; i < 3; i++) {
         if (fork())
             continue;
-        close(client[0]); /* else nobody sees its end */
+        close(client[0]); /* or the follower would never see the client close */
         if (i == 0)
             close(leader[1]), follow_for_client(client[1], leader[0], disks[i]);
         else if (i == 1)

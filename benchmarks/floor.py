@@ -1,9 +1,10 @@
-"""The least that a write can take on this machine, whatever the servers are written in.
+"""Measure the lowest latency that a replicated write can have on this machine.
 
     python -m benchmarks floor --disk-ms 2
 
-Four C processes send the messages of one write of three replicas and flush a page each, and do
-nothing else: see floor.c. What `ensemble` shows in its rows 1x1 beside that is the servers' own.
+Four C processes, a client and three replicas, exchange the messages of one write. Each replica
+flushes one page, and they do nothing else: see floor.c. Whatever the 1x1 rows of `ensemble` take
+beyond this time is the servers' own overhead.
 """
 
 import argparse

@@ -1,8 +1,9 @@
-"""gRPC for the load generator: unary calls over HTTP/2, encoded beforehand, every reply checked.
+"""A minimal gRPC client for the load generator, which sends encoded calls and checks replies.
 
 A gRPC library for Python takes more processor time for a call than the server that answers it, and
-both share the cores. This is the part of HTTP/2 that such calls need. Request headers are indexed,
-as a real client's are. Reply headers are not decoded: a call that fails has no message.
+both share the cores. This module implements only the part of HTTP/2 that unary calls need. Request
+headers are indexed, as a real client's are. Reply headers are not decoded; a failed call is
+recognised by its lack of a message.
 """
 
 import socket
@@ -18,24 +19,24 @@ DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6
 END_STREAM = ACK = 1
 END_HEADERS = 4
 FRAME = struct.Struct(">IBI")
-"""Length and type, flags, stream."""
+"""The header of an HTTP/2 frame: length and type, flags, stream."""
 WINDOW_BYTES = 1 << 24
-"""How much the server may send before it is granted more."""
+"""The HTTP/2 flow control window: the bytes that the server may send before it gets more."""
 POST_HTTP = b"\x83\x86"
-"""Method and scheme, by their places in HPACK's static table."""
+"""The headers `:method POST` and `:scheme http`, as indexes into HPACK's static table."""
 FIRST_DYNAMIC = 62
-"""The place of the header that was indexed last."""
+"""The first index of HPACK's dynamic table, which is that of the most recently added header."""
 
 
 class GrpcCall(NamedTuple):
-    """A request, and what its reply must hold."""
+    """An encoded gRPC request, and bytes that its reply must contain."""
 
     method: bytes
-    """Its path."""
+    """The gRPC method's path, such as /etcdserverpb.KV/Put."""
     message: bytes
     """The request, in Protocol Buffers."""
     piece: bytes
-    """A telling part of the reply; empty when any reply will do."""
+    """Bytes that the reply must contain; empty if any reply will do."""
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -44,9 +45,9 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
 
 
 class GrpcPipeline:
-    """A connection that keeps so many calls in flight; replies come in any order.
+    """A gRPC connection that keeps a fixed number of calls in flight. Replies come in any order.
 
-    The server's flow control is not followed: its window of 64 KiB holds 200 calls of 200 bytes.
+    It ignores the server's flow control, whose window of 64 KiB holds 200 calls of 200 bytes.
     """
 
     def __init__(self, address: tuple[str, int]) -> None:
@@ -57,7 +58,8 @@ class GrpcPipeline:
         self._calls: Iterator[GrpcCall] = iter(())
         self._stream = -1
         self._waiting: dict[int, tuple[int, bytes]] = {}
-        """By stream: when the call left, and the piece of its reply."""
+        """For each open stream: when its call was sent, and the bytes that its reply must contain.
+        """
         self._answered: set[int] = set()
         self._indexed: list[tuple[bytes, bytes]] = []
         self._blocks: dict[bytes, bytes] = {}
@@ -67,12 +69,12 @@ class GrpcPipeline:
         self._grant(WINDOW_BYTES)
 
     def start(self, calls: Iterator[GrpcCall], depth: int) -> None:
-        """Send the first calls of a load."""
+        """Begin a load by sending the first `depth` of its calls."""
         self._calls = calls
         self.send(depth)
 
     def send(self, count: int = 1) -> None:
-        """Send the next calls, fewer when the load comes to an end, and what the server is owed."""
+        """Send up to `count` more calls, and any pending HTTP/2 control frames."""
         outbox, now = self._outbox, time.perf_counter_ns()
         for _, (method, message, piece) in zip(range(count), self._calls, strict=False):
             stream = self._stream = self._stream + 2
@@ -86,7 +88,7 @@ class GrpcPipeline:
             outbox.clear()
 
     def turn(self, latencies: list[tuple[int, int]], *, sending: bool) -> None:
-        """Take and check the replies that have arrived; send as many calls."""
+        """Read and check the replies that have arrived. If `sending`, send one call for each."""
         received = self.socket.recv(RECEIVE_BYTES)
         now = time.perf_counter_ns()
         if not received:
@@ -131,7 +133,7 @@ class GrpcPipeline:
         self._outbox.append(frame(WINDOW_UPDATE, 0, 0, count.to_bytes(4)))
 
     def _header_block(self, method: bytes) -> bytes:
-        """Encode the headers of a call; keep the block once it consists of indexes alone."""
+        """Encode a call's headers with HPACK. Cache the result once it consists only of indexes."""
         headers = (
             (b":path", method),
             (b":authority", self._authority),

@@ -1,4 +1,4 @@
-"""How long a write can take while the leading server hangs.
+"""Measure how long a write can take while the leading server hangs.
 
     python -m benchmarks hang
     python -m benchmarks hang --servers coord --rounds 1
@@ -31,18 +31,18 @@ from tests.support.runs import KINDS, options
 from tests.support.servers import ProcessEnsemble, kazoo, zookeeper_missing
 
 HEALTHY_WRITES = 20
-"""Each writer makes so many before the hang."""
+"""The number of writes that each writer makes before the leader is stopped."""
 
 
 class Write(NamedTuple):
-    """One acknowledged write, from its first try on."""
+    """The start and the duration of one acknowledged write, including its retries."""
 
     began: float
     seconds: float
 
 
 def writer_at(servers: ProcessEnsemble, replica: int, stack: ExitStack) -> Callable[[], object]:
-    """Connect a client to this replica, and return its write."""
+    """Connect a client to this replica, and return a function that makes one write with it."""
     if servers.kind == "zookeeper":
         hosts = servers.hosts_of(sorted(servers.ids, key=lambda each: each != replica))
         theirs = stack.enter_context(kazoo(hosts, timeout=SESSION_S, randomize_hosts=False))
@@ -66,7 +66,7 @@ def keep_writing(write: Callable[[], object], done: list[Write], over: threading
 
 
 def measure(kind: str) -> tuple[float, float]:
-    """Return the seconds of the longest write at the leader, and at the followers."""
+    """Stop the leader; return the longest write, in seconds, of its client and of the others."""
     with TemporaryDirectory() as folder, ExitStack() as stack:
         servers = stack.enter_context(servers_of(kind, Path(folder)))
         writers = {i: writer_at(servers, i, stack) for i in servers.ids}

@@ -1,10 +1,10 @@
-"""Check that lock traffic and a large tree do not evict configuration releases from the history.
+"""Check that lock traffic and a large tree evict no configuration from the history.
 
     python -m benchmarks history --locks 1000000 --megabytes 1000
 
-One replica with the default `history_bytes_max` gets 20 releases, then the tree, then the locks.
-A lock is the two writes that it costs the servers: the create and the delete of an ephemeral znode.
-Then the releases are reverted, one after the other.
+One replica with the default `history_bytes_max` gets 20 versions (releases) of a configuration,
+then the tree, then the locks. A lock is the two writes that it costs the servers: the create and
+the delete of an ephemeral znode. Then the releases are reverted, one after the other.
 """
 
 import argparse
@@ -46,7 +46,7 @@ def take_locks(session: LoadSession, count: int) -> None:
 
 
 def revertible(ensemble: CoordEnsemble, locks: int, megabytes: int, releases: int) -> int:
-    """Publish releases, run the load, and return how many releases can still be reverted."""
+    """Publish versions of a configuration, run the load, and count those that can be restored."""
     with client.blocking.connect(ensemble.hosts) as zk:
         zxids = []
         zk.put_many(dict.fromkeys(FILES, b""))

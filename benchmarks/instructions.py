@@ -39,15 +39,15 @@ from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 
 SLOWER = 60
-"""So many times; a little more than callgrind takes."""
+"""The factor by which the replicas' clocks are slowed: a little more than callgrind slows them."""
 WARM_UP = 200
-"""Writes before those that count."""
+"""The number of writes that are made before the counting starts."""
 GRANTS_OF_A_USER = 10
 SUPER = b"super:benchmark"
 LOADS = ("set", "create", "lock")
 
 Repeat = Callable[[int], None]
-"""Lets each client write so often."""
+"""A function that makes each client write the given number of times."""
 
 
 class Profiled:
@@ -63,35 +63,38 @@ class Profiled:
             process.command = ["valgrind", *options, *process.command]
 
     def wait_until_started(self) -> None:
-        """Wait for the last step of a start, which is late by a slow clock, and must not count."""
+        """Wait until each replica has its write-ahead file, the last step of its start.
+
+        The slowed clock delays that step, and its instructions must not be counted.
+        """
         folders = [process.folder for process in self._ensemble.processes.values()]
         wait_for(lambda: all(any(each.rglob(AHEAD)) for each in folders), "write-ahead files")
 
     def tell(self, *order: str) -> None:
-        """Give an order to the callgrind of each replica."""
+        """Run `callgrind_control` with these arguments for each replica."""
         for process in self._ensemble.processes.values():
             command = ["callgrind_control", *order, str(process.pid)]
             subprocess.run(command, check=True, capture_output=True)
 
     def files(self, replica: int) -> list[Path]:
-        """Return what callgrind has written of a replica."""
+        """Return the profiles that callgrind has dumped for a replica."""
         return sorted(self._ensemble.processes[replica].folder.glob("callgrind.out.*"))
 
     def counted(self, replica: int) -> int:
-        """Return the instructions in the newest of these files."""
+        """Return the number of instructions in a replica's latest callgrind profile."""
         totals = re.findall(r"^totals: (\d+)", self.files(replica)[-1].read_text(), re.MULTILINE)
         return sum(map(int, totals))
 
 
 def requests(batches: Iterator[EncodedRequests]) -> Iterator[bytes]:
-    """Cut batches into requests."""
+    """Split batches of encoded requests into single requests."""
     for batch in batches:
         for number in range(len(batch.wants)):
             yield batch.frames[batch.offsets[number] : batch.offsets[number + 1]]
 
 
 def write(sessions: Sequence[LoadSession], loads: Sequence[Iterator[bytes]], times: int) -> None:
-    """Let each client write so often, all at once, each time waiting for all."""
+    """Repeat `times` times: send one write on each session, then wait for all the replies."""
     for _ in range(times):
         for session, load in zip(sessions, loads, strict=True):
             session.socket.sendall(next(load))
@@ -151,7 +154,10 @@ def empty_write_ahead_files(ensemble: CoordEnsemble, login: bytes) -> None:
 
 @contextmanager
 def writers(ensemble: CoordEnsemble, load: str, clients: int, login: bytes) -> Iterator[Repeat]:
-    """A scope with clients that set or create; what they create is deleted in the end."""
+    """Connect clients that set or create znodes, and yield a function that makes them write.
+
+    The znodes that they create are deleted after the block.
+    """
     sessions = connect(ensemble, clients)
     for session in sessions if login else ():
         log_in(session, login)
@@ -176,7 +182,7 @@ def writers(ensemble: CoordEnsemble, load: str, clients: int, login: bytes) -> I
 
 @contextmanager
 def lockers(ensemble: CoordEnsemble, _load: str, clients: int, login: bytes) -> Iterator[Repeat]:
-    """A scope with one client of the library, whose threads take and release a lock each."""
+    """Yield a function that makes threads of one coord client each take and release a lock."""
     hosts = ensemble.hosts_of(ensemble.followers()[:1])
     auth = [("digest", login)] if login else []
     with (
@@ -198,7 +204,7 @@ def lockers(ensemble: CoordEnsemble, _load: str, clients: int, login: bytes) -> 
 def measure(
     ensemble: CoordEnsemble, profiled: Profiled, load: str, clients: int, writes: int, login: bytes
 ) -> None:
-    """Run one load, and print its line."""
+    """Count the instructions per write of one load, and print them as a row of the table."""
     before = -(-WARM_UP // clients)
     times = -(-writes // clients)
     with (lockers if load == "lock" else writers)(ensemble, load, clients, login) as repeat:

@@ -1,4 +1,4 @@
-"""Replicas are killed, or stopped for some seconds, while clients write and watch.
+"""Measure how long writes pause when replicas are killed or stopped under load.
 
 python -m benchmarks kills --rounds 20 --victim leader
 python -m benchmarks kills --rounds 100 --victim any --replicas 4 --quorums "grid [[1,2],[3,4]]"
@@ -16,7 +16,7 @@ CHANCE = random.Random(0)  # the same victims in each run, as far as the leaders
 
 
 def anybody(ensemble: ProcessEnsemble) -> Sequence[int]:
-    """Any number of replicas, and who leads among them in every other round."""
+    """Choose a random set of replicas to kill, and add the leader half of the time."""
     number = CHANCE.randint(1, len(ensemble.ids))
     chosen = set(CHANCE.sample(list(ensemble.ids), number))
     if CHANCE.random() < 0.5:

@@ -1,9 +1,9 @@
 """A load generator: closed loops over many connections in one thread, every reply checked.
 
-Requests come encoded from `workloads`; a turn of the loop takes what one connection has received,
-checks it, and sends as many new requests as were answered, in one call each. That is cheap enough
-to drive servers on two cores from plain Python (the `loader` column of the benchmark says how much
-processor time it took itself).
+`workloads` provides the requests already encoded. Each turn of the loop reads what one connection
+has received, checks it, and sends as many new requests as were answered, with one call each way.
+That is cheap enough to drive servers on two cores from plain Python. The benchmark's `loader`
+column shows the generator's own processor time.
 """
 
 import contextlib
@@ -26,7 +26,7 @@ from benchmarks.workloads import EncodedRequests, text
 from coord.wire.connection import SHARED_RECORDS
 
 RECEIVE_BYTES = 1 << 15
-"""Larger than a TLS record, because epoll does not report data left in the TLS buffer."""
+"""The size of a read. It exceeds a TLS record, because epoll misses data in the TLS buffer."""
 REPLY_BYTES_MAX = 1 << 12
 SECONDS_WITHOUT_REPLY_MAX = 30.0
 SESSION_TIMEOUT_MS = 30_000
@@ -38,29 +38,29 @@ CLIENTS = {
     "coord": "coord's client, which accepts replies that share a TLS record",
     "kazoo": "kazoo, to which coord sends each reply in its own TLS record",
 }
-"""The kinds of client whose greeting the generator can imitate. They differ only over TLS."""
+"""The clients whose handshake the generator can imitate. They differ only over TLS."""
 HEADER = struct.Struct(">iiqi")
 
 
 class WrongReply(Exception):  # noqa: N818 - it names what was found
-    """A reply that is not the one to the oldest outstanding request, or not a right one."""
+    """A reply is missing, out of order, an error, or has unexpected content."""
 
 
 @attrs.frozen
 class Measurement:
-    """One run of one load."""
+    """The raw results of measuring one load once."""
 
     operations: int
-    """Replies within the measured time."""
+    """The number of replies that arrived within the measured time."""
     seconds: float
-    """The measured time."""
+    """The length of the measured period, without the warm-up."""
     latencies: Sequence[tuple[int, int]]
-    """(nanoseconds, number of replies that took as long), ascending."""
+    """Pairs of (latency in nanoseconds, number of replies with that latency), ascending."""
     loader_seconds: float
     """This process's own processor time within the measured time."""
 
     def latency_ms(self, percent: float) -> float:
-        """Return the time within which so many percent of the requests were answered."""
+        """Return the given percentile of the latencies, in milliseconds."""
         rank = percent / 100 * sum(count for _, count in self.latencies)
         for nanoseconds, count in self.latencies:
             rank -= count
@@ -80,14 +80,14 @@ class LoadSource(Protocol):
         """Send the next request."""
 
     def turn(self, latencies: list[tuple[int, int]], *, sending: bool) -> None:
-        """Take what has arrived; send as many requests as were answered."""
+        """Read the replies that have arrived. If `sending`, send one new request for each."""
 
 
 def open_socket(address: tuple[str, int]) -> socket.socket:
     """Connect to a server."""
     opened = socket.create_connection(address, timeout=SECONDS_WITHOUT_REPLY_MAX)
     opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    # The kernel keeps the time: with a timeout of its own Python polls before each call.
+    # Let the kernel enforce the timeout. With its own timeout, Python polls before each call.
     opened.settimeout(None)
     limit = struct.pack("@ll", int(SECONDS_WITHOUT_REPLY_MAX), 0)
     opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, limit)
@@ -113,7 +113,7 @@ def receive_available(sock: socket.socket) -> bytes:
 
 
 class LoadSession:
-    """A session that keeps so many requests in flight."""
+    """A blocking connection with an open session, over which the load generator sends requests."""
 
     def __init__(
         self, address: tuple[str, int], login: BenchmarkLogin | None = None, client: str = "coord"
@@ -135,11 +135,11 @@ class LoadSession:
         if login:
             body = bytes(4) + text(b"digest") + text(login.credential.encode())
             self.call(AUTH, body, xid=AUTH_XID)
-        # What the setup wrote through another replica must be there before the first read.
+        # Sync, so that the first read sees what the setup wrote through another replica.
         self.call(SYNC, b"\0\0\0\1/")
 
     def receive_frame(self) -> bytes:
-        """One whole frame less its length, while nothing else is in flight."""
+        """Receive one frame, without its length prefix. No other request may be in flight."""
         data = b""
         while len(data) < 4 or len(data) < 4 + struct.unpack_from(">i", data)[0]:
             try:
@@ -155,7 +155,7 @@ class LoadSession:
         return data[4:]
 
     def call(self, code: int, body: bytes, *, xid: int = 1) -> None:
-        """One request and its reply."""
+        """Send one request and wait for its reply. Raise `WrongReply` if that is an error."""
         self.socket.sendall(struct.pack(">iii", 8 + len(body), xid, code) + body)
         answered, _zxid, error = struct.unpack_from(">iqi", self.receive_frame())
         if (answered, error) != (xid, 0):
@@ -175,7 +175,7 @@ def close(connections: Sequence[LoadSession]) -> None:
 
 
 class Pipeline:
-    """The requests of one connection on their way; sends the first ones when it is made."""
+    """Keeps up to `depth` requests in flight on one connection. The constructor sends the first."""
 
     def __init__(
         self, connection: LoadSession, batches: Iterator[EncodedRequests], depth: int
@@ -194,7 +194,7 @@ class Pipeline:
         self.send(depth)
 
     def send(self, count: int = 1) -> None:
-        """Send the next requests, fewer when the batches come to an end."""
+        """Send the next `count` requests, or fewer if the batches run out."""
         pieces = []
         left = count
         while left and self._has_more():
@@ -209,13 +209,13 @@ class Pipeline:
             self.socket.sendall(pieces[0] if len(pieces) == 1 else b"".join(pieces))
 
     def turn(self, latencies: list[tuple[int, int]], *, sending: bool) -> None:
-        """Take the replies that have arrived; send as many requests."""
+        """Read the replies that have arrived. If `sending`, send one new request for each."""
         count = self.receive(latencies)
         if sending and count:
             self.send(count)
 
     def _has_more(self) -> bool:
-        """Whether there is a request to send; goes on to the next batch."""
+        """Return whether a request is left to send, advancing to the next batch if needed."""
         if self._sent < len(self._sending.wants):
             return True
         if not self._sending.constant:
@@ -228,7 +228,7 @@ class Pipeline:
         return True
 
     def receive(self, latencies: list[tuple[int, int]]) -> int:
-        """Take what has arrived, check it, note the latencies; the number of replies."""
+        """Read and check the replies that have arrived, record their latencies, and count them."""
         data = receive_available(self.socket)
         now = time.perf_counter_ns()
         if not data:
@@ -258,7 +258,7 @@ class Pipeline:
             count -= number
 
     def _check(self, data: bytes) -> int:
-        """Check reply by reply, keep what is not yet whole; the number of replies."""
+        """Check each complete reply in `data`, keep the incomplete rest, and return the count."""
         offset = 0
         total = len(data)
         first = self._answered
@@ -299,7 +299,7 @@ class Pipeline:
 
 
 class Synchronous:
-    """One request in flight: what `Pipeline` does at depth 1, in a third of the time."""
+    """Keeps one request in flight, like a `Pipeline` of depth 1 but in a third of the CPU time."""
 
     def __init__(self, connection: LoadSession, batches: Iterator[EncodedRequests]) -> None:
         self.socket = connection.socket
@@ -330,7 +330,7 @@ class Synchronous:
         want, start, end, piece = self._batch.wants[self._place]
         self._place += 1
         while len(data) < 20 or len(data) < 4 + HEADER.unpack_from(data)[0]:
-            # Rare: a server that sent the length by itself.
+            # Rare: the server has sent the length prefix separately from the rest.
             piece_after = self.socket.recv(REPLY_BYTES_MAX)
             if not piece_after:
                 raise ConnectionError("the server closed the connection")
@@ -353,14 +353,14 @@ class Synchronous:
 def pipeline(
     connection: LoadSession, batches: Iterator[EncodedRequests], depth: int
 ) -> "Pipeline | Synchronous":
-    """Start a closed loop over endless batches."""
+    """Start sending endless batches of requests on a connection, with `depth` in flight."""
     return Synchronous(connection, batches) if depth == 1 else Pipeline(connection, batches, depth)
 
 
 class KnownReplies:
-    """The replies to a constant batch as they came last time, to compare many at once.
+    """Caches the checked replies to a repeated batch of reads, to compare many replies at once.
 
-    Only the zxid in them may change; then they are checked one by one and learned anew.
+    Only the zxid in the replies may change. They are then checked one by one, and cached again.
     """
 
     def __init__(self, batch: EncodedRequests) -> None:
@@ -370,7 +370,7 @@ class KnownReplies:
         self._learned = 0
 
     def learn(self, replies: bytes, first: int) -> None:
-        """Keep replies that were checked; `first` is the place of the first in the batch."""
+        """Cache replies that have passed the check. `first` is the first's index in the batch."""
         place = first % self._number * self.size
         room = len(self._replies) - place
         self._replies[place : place + len(replies[:room])] = replies[:room]
@@ -378,7 +378,7 @@ class KnownReplies:
         self._learned += len(replies) // self.size
 
     def recognise(self, data: bytes, first: int) -> int:
-        """How many whole replies at the head of the data are the known ones."""
+        """Return how many complete replies at the start of `data` equal the cached ones."""
         if self._learned < self._number:
             return 0
         place = first % self._number
@@ -396,10 +396,10 @@ class KnownReplies:
 
 
 class Load:
-    """Pipelines that are driven together.
+    """Drives several connections from one epoll loop, and measures their replies.
 
-    With a mean pause, synchronous ones wait before they send again, each for a random time: so they
-    do not all come together.
+    With `mean_pause_s`, each synchronous connection waits for a random time before its next
+    request, so that the requests do not all arrive together.
     """
 
     def __init__(self, pipelines: Sequence[LoadSource], mean_pause_s: float = 0.0) -> None:
@@ -407,7 +407,7 @@ class Load:
         self._mean_pause_s = mean_pause_s
         self._random = random.Random(1)
         self._pausing: list[tuple[float, int]] = []
-        """A heap: when a pause ends, and whose it is."""
+        """A heap of (end of the pause, file descriptor) for the connections that are pausing."""
         self._latencies: list[tuple[int, int]] = []
         self._epoll = select.epoll()  # type: ignore[attr-defined,unused-ignore]
         for descriptor in self._pipelines:
@@ -421,7 +421,7 @@ class Load:
         at_start: Callable[[], None],
         at_end: Callable[[], None],
     ) -> Measurement:
-        """Keep the pipelines full, measure after the warm-up, then let them run empty."""
+        """Warm up, measure for `seconds`, then stop sending and wait for the remaining replies."""
         gc.collect()
         gc.disable()
         try:
@@ -431,7 +431,8 @@ class Load:
             began = time.perf_counter()
             used = time.process_time()
             at_start()
-            self._turn_until(began + seconds, done + 1)  # the machine may stand still for longer
+            # Wait for at least one reply, even if the machine stalls.
+            self._turn_until(began + seconds, done + 1)
             at_end()
             result = Measurement(
                 operations=self._done - done,
@@ -446,7 +447,7 @@ class Load:
             gc.enable()
 
     def run_out(self) -> None:
-        """Until every request of every batch is answered."""
+        """Send all remaining requests of finite loads, and wait for the last reply."""
         while any(pipeline.in_flight for pipeline in self._pipelines.values()):
             self._turn(sending=True)
 
@@ -459,7 +460,7 @@ class Load:
             self._turn(sending=True)
 
     def _turn(self, *, sending: bool) -> None:
-        """Take what has arrived, and send what is due."""
+        """Read the replies that have arrived on any connection, and send the requests due."""
         pausing = self._pausing if sending else []
         wait_s = pausing[0][0] - time.perf_counter() if pausing else SECONDS_WITHOUT_REPLY_MAX
         ready = self._epoll.poll(max(0.0, wait_s))
@@ -470,7 +471,7 @@ class Load:
             source = self._pipelines[descriptor]
             done = source.done
             source.turn(self._latencies, sending=at_once)
-            if self._mean_pause_s and source.done > done:  # else it was no reply, as gRPC's pings
+            if self._mean_pause_s and source.done > done:  # a gRPC ping is no reply
                 until = time.perf_counter() + self._random.expovariate(1 / self._mean_pause_s)
                 heappush(self._pausing, (until, descriptor))
         while pausing and pausing[0][0] <= time.perf_counter():

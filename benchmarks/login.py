@@ -12,7 +12,7 @@ from tests.support.secure_servers import SecureEnsemble
 from tests.support.servers import ProcessEnsemble
 
 SUBTREE = "/benchmark"
-"""The user's only grant is to write here."""
+"""The only subtree that the benchmark's user is granted access to."""
 
 
 @attrs.frozen
@@ -23,7 +23,7 @@ class BenchmarkLogin:
     tls: ssl.SSLContext
     """A TLS context that trusts the ensemble's certificate authority."""
     credential: str
-    """NAME:PASSWORD, for the scheme digest."""
+    """The login as NAME:PASSWORD, for the `digest` scheme."""
 
 
 @functools.cache

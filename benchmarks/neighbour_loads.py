@@ -1,4 +1,4 @@
-"""The heavy calls that one client makes in the rows of `neighbours`."""
+"""The heavy loads whose effect on another client the `neighbours` benchmark measures."""
 
 import json
 import os
@@ -27,14 +27,14 @@ from tests.support.probe import ClosedError, Probe
 from tests.support.processes import REPOSITORY
 
 RawRequest = tuple[int, bytes]
-"""Op code and body."""
+"""A request as its op code and its encoded body."""
 
 COORD = (sys.executable, "-m", "coord")
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(REPOSITORY)}
 WATCHES_OF_ONE = 288_000
 RECURSIVE = 1
 SETTLE_S = 2.0
-"""For what a server goes on with after the client has gone."""
+"""How long to keep measuring while a server cleans up after the clients have disconnected."""
 
 
 def creating(path: str, flags: int = 0) -> RawRequest:
@@ -46,7 +46,7 @@ def framed(code: int, body: bytes) -> bytes:
 
 
 def pipe(client: Probe, requests: Iterable[RawRequest], depth: int = 1000) -> None:
-    """Send requests that must succeed, so many at a time."""
+    """Pipeline the requests, `depth` at a time, and check that each succeeds."""
     left = iter(requests)
     while xids := [client.send(*request) for request in islice(left, depth)]:
         for xid in xids:
@@ -54,7 +54,7 @@ def pipe(client: Probe, requests: Iterable[RawRequest], depth: int = 1000) -> No
 
 
 def fill(client: Probe, parent: str, count: int, flags: int = 0) -> None:
-    """Create a znode with so many children."""
+    """Create the znode `parent` with `count` children."""
     client.create(parent)
     parts = (range(at, min(at + 500, count)) for at in range(0, count, 500))
     multis = (f.multi_body(creating(f"{parent}/n{n}", flags) for n in part) for part in parts)
@@ -62,7 +62,7 @@ def fill(client: Probe, parent: str, count: int, flags: int = 0) -> None:
 
 
 def nest(client: Probe, top: str, levels: int, name: str = "a") -> str:
-    """Create so many levels; return the deepest."""
+    """Create a chain of `levels` nested znodes, starting at `top`; return the deepest path."""
     pipe(client, (creating(top + f"/{name}" * level) for level in range(levels)), 100)
     return top + f"/{name}" * (levels - 1)
 
@@ -75,7 +75,7 @@ def limit(client: Probe, path: str) -> None:
 
 
 def skip(client: Probe, size: int) -> None:
-    """Receive so many bytes, and look at none."""
+    """Receive `size` bytes from the connection, and discard them."""
     while size > 0:
         piece = client.socket.recv(min(size, 1 << 20))
         if not piece:
@@ -92,9 +92,10 @@ def ephemerals(trial: NeighbourRun, count: int) -> None:
 
 
 def deep_sets(trial: NeighbourRun, levels: int) -> None:
-    """The quickest of five at each depth: a ratio of such short times is mostly noise else.
+    """Time 1,000 sets at depth `levels` and at depth 10, each below a quota.
 
-    Both paths have about as many bytes, so that the ratio tells of the depth alone.
+    Each time is the best of five, because a ratio of such short times is otherwise mostly noise.
+    Both paths have about the same length in bytes, so that the ratio reflects only the depth.
     """
     client, took_s = trial.client(), []
     for top, depth, name in (("/shallow", 10, "a" * (1 + 2 * levels // 9)), ("/deep", levels, "a")):
@@ -112,7 +113,7 @@ def deep_creates(trial: NeighbourRun, levels: int) -> None:
     bottom = nest(client, "/nested", levels)
     with trial.measured():
         creates = (creating(f"{bottom}/{number}") for number in range(1000))
-        pipe(client, creates, 1 + 3_000_000 // levels)  # more, and replies would pile up unread
+        pipe(client, creates, 1 + 3_000_000 // levels)  # with more, replies would pile up unread
 
 
 def quota(trial: NeighbourRun, count: int) -> None:
@@ -129,7 +130,10 @@ def quota(trial: NeighbourRun, count: int) -> None:
 
 
 def watches(trial: NeighbourRun, count: int) -> None:
-    """Set them as after a reconnect. Over the replica's budget, some connections are closed."""
+    """Set `count` watches with setWatches, as clients do after a reconnect, then disconnect.
+
+    If the watches exceed the replica's budget, the replica closes some of the connections.
+    """
     clients = [trial.client() for _ in range(max(12, count // WATCHES_OF_ONE))]
     each = count // len(clients)
     with trial.measured():
@@ -153,7 +157,7 @@ def unfinished(trial: NeighbourRun, count: int) -> None:
     with trial.measured():
         for _ in range(40):
             for each, rest in left.items():
-                with suppress(OSError):  # it has to wait, or was closed
+                with suppress(OSError):  # the socket is full or closed
                     left[each] = rest[each.send(rest) :]
             trial.pause()
 
@@ -188,7 +192,7 @@ def shell(trial: NeighbourRun, count: int) -> None:
 
 
 def snapshot_parts(count: int) -> Iterator[bytes]:
-    """A snapshot of ZooKeeper's with so many znodes of 100 bytes, less its checksum."""
+    """Yield the pieces of a ZooKeeper snapshot of `count` 100-byte znodes, without checksum."""
     rest = f.buffer(bytes(100)) + STORED_STAT.pack(-1, *[0] * 9)
     yield HEAD + bytes(4)
     for path in chain(("", "/zookeeper", "/wide"), (f"/wide/n{n}" for n in range(count))):
@@ -197,7 +201,7 @@ def snapshot_parts(count: int) -> Iterator[bytes]:
 
 
 def importing(trial: NeighbourRun, count: int) -> None:
-    """No server takes part: the memory is that of the command."""
+    """Measure the time and memory of `coord import` for `count` znodes. No server takes part."""
     folder, checksum = Path(trial.enter_context(TemporaryDirectory())), 1
     with (folder / "snapshot.0").open("wb") as snapshot:
         for part in snapshot_parts(count):

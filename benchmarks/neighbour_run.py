@@ -12,24 +12,27 @@ from tests.support.probe import ClosedError, Probe
 from tests.support.servers import ProcessEnsemble
 
 SESSION_MS = 3_600_000
-"""The clients of a load do not ping."""
+"""A session timeout of an hour, because the clients that generate a load send no pings."""
 PATIENCE_S = 120.0
 READ_EVERY_S = 0.005
 
 
 def own_megabytes(pid: int) -> float:
-    """The anonymous memory of a process: mapped files cost no room that the kernel needs."""
+    """Return a process's anonymous memory in MB. Mapped files are left out: they can be evicted."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return sum(int(line.split()[1]) / 1024 for line in lines if line.startswith("RssAnon:"))
 
 
 def loop_seconds(pid: int) -> float:
-    """The processor time of a process's first thread, in which a replica's loop runs."""
+    """Return the CPU time of a process's main thread, in which a replica's loop runs."""
     return int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 
 def read_on(address: tuple[str, int], pid: int, parent: Connection) -> None:
-    """Read again and again, until the parent says something; then send it the greatest figures."""
+    """Read every 5 ms until the parent process sends a message, then reply with the maxima.
+
+    They are the longest read, the server loop's CPU time during one read, and the server's memory.
+    """
     wait_s = loop_s = megabytes = 0.0
     with Probe(address, seconds=PATIENCE_S, timeout_ms=SESSION_MS) as client:
         parent.send(None)
@@ -46,10 +49,13 @@ def read_on(address: tuple[str, int], pid: int, parent: Connection) -> None:
 
 
 class NeighbourRun(ExitStack):
-    """All clients are at the leader, which has most to do; they are dropped in the end."""
+    """The clients and results of one row of `neighbours`.
+
+    All clients connect to the leader, which has the most work. They are disconnected on exit.
+    """
 
     def __init__(self, started: Callable[[], ProcessEnsemble]) -> None:
-        """`started` is called only for a load that needs servers."""
+        """`started` returns the running ensemble. It is called only if the load needs servers."""
         super().__init__()
         self.figures: dict[str, float] = {}
         self._started = started
@@ -79,15 +85,15 @@ class NeighbourRun(ExitStack):
         return probe
 
     def pause(self) -> None:
-        """Wait a little before the next look, but not for ever."""
+        """Sleep 50 ms between two polls, and fail once these pauses add up to 20 minutes."""
         time.sleep(0.05)
         self._paused_s += 0.05
         assert self._paused_s < 10 * PATIENCE_S, "it does not end"
 
     @contextmanager
     def measured(self) -> Iterator[None]:
-        """A scope that is timed, beside a neighbour in a process of its own."""
-        context = multiprocessing.get_context("spawn")  # a fork would hold the load's sockets
+        """Time a block, while a client in another process measures how long its reads wait."""
+        context = multiprocessing.get_context("spawn")  # a fork would inherit the load's sockets
         ours, theirs = context.Pipe()
         where = self.ensemble.address(self._leader), self.ensemble.processes[self._leader].pid
         neighbour = context.Process(target=read_on, args=(*where, theirs))

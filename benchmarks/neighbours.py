@@ -1,10 +1,10 @@
-"""What one client's largest calls do to another client, which reads every 5 ms.
+"""Measure how long one client's heaviest calls delay another client's reads.
 
     python -m benchmarks neighbours --rows ephemerals quota --scale 10
 
-Each row runs on three new replicas of coord, then on three servers of ZooKeeper. Those stay from
-row to row, for a new JVM is slow. The exit status is 1 if coord gives a wrong result, drops a
-client or changes its leader.
+The other client reads every 5 ms. Each row runs on three new replicas of coord, then on three
+servers of ZooKeeper. ZooKeeper's servers are reused from row to row, because a new JVM is slow. The
+exit status is 1 if coord gives a wrong result, drops a client or changes its leader.
 """
 
 import resource
@@ -31,12 +31,12 @@ from tests.support.servers import (
 
 
 class LoadRow(NamedTuple):
-    """One line of the table."""
+    """One row of the table: a heavy load, its size and its description."""
 
     load: Callable[[NeighbourRun, int], None]
     size: int
     about: str
-    """What is done; the size goes between the braces."""
+    """The load's description, with {} in place of the size."""
     kinds: Sequence[str] = tuple(KINDS)
 
 
@@ -57,7 +57,7 @@ ROWS = {
     "quota": LoadRow(neighbour_loads.quota, 900_000, "a quota on {} znodes, 20 times"),
     "watches": LoadRow(neighbour_loads.watches, 3_456_000, "{} watches come and go"),
 }
-"""The largest come last: what they leave behind slows no other row at ZooKeeper."""
+"""The rows, with the largest last, so that their leftovers in ZooKeeper slow no other row."""
 COLUMNS = {
     "took_s": ("took s", ".2f"),
     "times": ("x 10 levels", ".1f"),
@@ -83,7 +83,7 @@ class RoomyZooKeeper(ZooKeeperEnsemble):
 
 
 class HostingServers(ExitStack):
-    """The servers of one kind, started when a row needs them; `close` ends them."""
+    """The servers of coord or of ZooKeeper, started when a row needs them; `close` stops them."""
 
     def __init__(self, kind: str) -> None:
         super().__init__()
@@ -107,7 +107,7 @@ def line(title: str, figures: Mapping[str, float]) -> str:
 
 
 def run(row: LoadRow, size: int, servers: HostingServers) -> bool:
-    """Print the line of one kind of servers. Return False if coord has failed."""
+    """Run one row on coord or on ZooKeeper, and print its figures. Return False if coord failed."""
     is_coord = servers.kind == "coord"
     try:
         with NeighbourRun(servers.ensemble) as trial:
@@ -119,7 +119,7 @@ def run(row: LoadRow, size: int, servers: HostingServers) -> bool:
     if is_coord:
         servers.close()
     else:
-        del trial.figures["loop_s"]  # its first thread serves nobody
+        del trial.figures["loop_s"]  # ZooKeeper's main thread serves no requests
     print(line(servers.kind, trial.figures), flush=True)
     return True
 

@@ -1,4 +1,4 @@
-"""How many idle holders lose their locks when servers hang or packets are dropped.
+"""Count the idle holders that lose their locks when servers hang or packets are dropped.
 
     python -m benchmarks outages
     python -m benchmarks outages --rows pause drop --systems coord ping --rounds 3
@@ -40,13 +40,16 @@ from tests.support.runs import options
 from tests.support.servers import ProcessEnsemble, kazoo, zookeeper_missing
 
 SETTLE_S = SESSION_S / 5
-"""A younger hold of coord's may still rest on the proof of its waiter."""
+"""The wait before the outage.
+
+Until then, a coord client may still count its lock's validity from when it was only waiting.
+"""
 AFTERMATH_S = 0.8 * SESSION_S
-"""After the shortest outage, this covers the rest of a timeout, and a tick."""
+"""The wait after an outage. Even after the shortest, it covers the session timeout and a tick."""
 
 
 class Fate(NamedTuple):
-    """What an outage has done to one holder."""
+    """Whether an outage made one holder lose its lock, or suspended its connection."""
 
     is_lost: bool
     was_suspended: bool = False
@@ -108,7 +111,7 @@ def packets_dropped(servers: ProcessEnsemble) -> Iterator[None]:
 
 
 class Outage(NamedTuple):
-    """One row of the table."""
+    """One row of the table: a fault, its duration, and the clients that must keep their locks."""
 
     what: str
     fault: Callable[[ProcessEnsemble], AbstractContextManager[None]]
@@ -132,7 +135,7 @@ HOLDERS: dict[str, Callable[[str], AbstractContextManager[Callable[[], Fate]]]] 
 
 
 def measure(system: str, outage: Outage, holders: int) -> list[Fate]:
-    """Put new servers and holders through one outage."""
+    """Put new servers and lock holders through one outage; return what happened to each holder."""
     with TemporaryDirectory() as folder, ExitStack() as stack:
         home = Path(folder)
         servers = EtcdEnsemble(home, 3, tick_ms=0) if system == "etcd" else servers_of(system, home)
@@ -165,7 +168,7 @@ def main(arguments: Sequence[str]) -> int:
     )
     if reason := missing(given.systems):
         sys.exit(reason)
-    logging.disable()  # the table counts what the clients would warn of
+    logging.disable()  # the table counts the losses that the clients would log
     print_line("", ("holders", "locks lost", "suspended"))
     harms = 0
     with own_loopback():

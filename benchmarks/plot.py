@@ -1,4 +1,4 @@
-"""Drawings: the table of `ensemble`, with a panel for each figure, and the goodput of `uses`."""
+"""Draws SVG plots of the `ensemble` benchmark's table and of the `uses` benchmark's goodput."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -22,7 +22,7 @@ PANELS = {
     "p99_ms": "← 99th percentile, ms",
     "cpu_us": "← µs of CPU, all servers",
 }
-"""What is drawn of each row; the arrow points to where it is better."""
+"""The title of the panel for each measured figure. The arrow points towards better values."""
 STYLES: Mapping[str, Mapping[str, Any]] = {
     "coord": {"marker": "o", "color": "#0b6fa4"},
     "zookeeper": {"marker": "D", "color": "#c2571a"},
@@ -30,16 +30,16 @@ STYLES: Mapping[str, Mapping[str, Any]] = {
     "plain": {"marker": "^", "color": "#6b6b6b"},
 }
 WIDTH, HEAD, ROW = 13.0, 1.3, 0.34
-"""Inches: the whole width, what stands above and below the rows, and each row."""
+"""In inches: the plot's width, the height of its title and legend, and the height of a row."""
 
 
 def short(value: float) -> str:
-    """Write a figure with three digits that count."""
+    """Format a number with three significant digits, or as a whole number from 100 on."""
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
 def mark(axes: "Axes", place: int, values: Mapping[str, float]) -> None:
-    """Draw a point for each kind of server; the figures stand at the right, left and above."""
+    """Draw one row of a panel: a point for each system, labelled with its value."""
     kinds = sorted(values, key=values.__getitem__)
     axes.plot([values[kinds[0]], values[kinds[-1]]], [place, place], color="#bbbbbb", zorder=1)
     outer_first = [kinds[-1], *kinds[:-1]]
@@ -59,11 +59,11 @@ def mark(axes: "Axes", place: int, values: Mapping[str, float]) -> None:
 
 
 def panel(axes: "Axes", table: Sequence[Mapping[str, Any]], figure: str) -> None:
-    """Draw one figure of every row, on a logarithmic scale."""
+    """Draw one measured figure, such as throughput, for every row, on a logarithmic scale."""
     for place, entry in enumerate(table):
         mark(axes, place, {kind: entry[kind][figure] for kind in STYLES if kind in entry})
     axes.set(xscale="log", title=PANELS[figure], ylim=(len(table) - 0.5, -0.5))
-    axes.margins(x=0.35)  # room for the figures beside the outermost points
+    axes.margins(x=0.35)  # room for the labels beside the outermost points
     axes.set_yticks(range(len(table)), [entry["row"] for entry in table])
     axes.grid(axis="x", color="#eeeeee")
     axes.minorticks_off()
@@ -72,7 +72,7 @@ def panel(axes: "Axes", table: Sequence[Mapping[str, Any]], figure: str) -> None
 
 
 def draw(table: Sequence[Mapping[str, Any]], title: str, file: Path) -> None:
-    """Write the drawing; the same table gives the same bytes."""
+    """Plot the `ensemble` benchmark's table to an SVG file, the same bytes for the same table."""
     with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": "coord"}):
         whole = Figure(figsize=(WIDTH, HEAD + ROW * len(table)), layout="constrained")
         all_axes = whole.subplots(1, len(PANELS), sharey=True, squeeze=False)[0]
@@ -89,7 +89,7 @@ def draw(table: Sequence[Mapping[str, Any]], title: str, file: Path) -> None:
 
 
 def draw_goodput(curves: Mapping[str, Mapping[float, float]], file: Path) -> None:
-    """Write the holds a second against the callers a second, with a line for each library."""
+    """Plot lock acquisitions against callers, both per second, with a line for each library."""
     with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": "coord"}):
         whole = Figure(figsize=(6.5, 3.2), layout="constrained")
         axes = whole.subplots()

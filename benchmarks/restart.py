@@ -1,11 +1,11 @@
-"""A restart with many znodes: when the first read is answered, and how much memory it takes.
+"""Measure the time to the first read, and the memory, after a restart with many znodes.
 
-python -m benchmarks restart --znodes 1000000 --reading 60
-python -m benchmarks restart --znodes 100000 --value-bytes 100000 --reading 60
+    python -m benchmarks restart --znodes 1000000 --reading 60
+    python -m benchmarks restart --znodes 100000 --value-bytes 100000 --reading 60
 
-How much of the tree was looked at until then is seen from outside: by what the kernel has mapped of
-its file. Afterwards a replica looks at the rest, some seconds for a million znodes. Then random
-nodes are read for the seconds of --reading.
+The benchmark also reports how much of the tree a replica has touched before that read, judged by
+the resident part of the tree's memory-mapped file. Afterwards a replica scans the rest, which takes
+some seconds for a million znodes. Then random znodes are read for the seconds of --reading.
 """
 
 import re
@@ -26,26 +26,26 @@ from tests.support.servers import ProcessEnsemble
 
 @attrs.frozen
 class Restart:
-    """What was seen of a restart of all replicas."""
+    """The measurements of one restart of all replicas."""
 
     first_read_s: float
-    """From the start of the processes until one of them had answered a read."""
+    """Seconds from the start of the processes until one of them had answered a read."""
     looked_at: float
-    """The largest share of a tree's file that was mapped at once until then, 0 to 1."""
+    """The largest share of a tree's file that was resident before the first read, from 0 to 1."""
     fresh_mb: float
-    """Anonymous memory of the largest replica just then."""
+    """The anonymous memory of the largest replica, as soon as all replicas serve."""
     used_mb: float
     reads: float
 
 
 def tree_file(ensemble: ProcessEnsemble, replica: int) -> Path:
-    """Where a replica keeps its only tree."""
+    """Return the path of the LMDB file in which a replica keeps its tree."""
     (file,) = (ensemble.folder / str(replica) / "data").glob("tree.*/data.mdb")
     return file
 
 
 def looked_at(ensemble: ProcessEnsemble) -> float:
-    """The largest share of a tree's file that is mapped, once or over again, by its replica."""
+    """Return the largest share of its tree's file that a replica has resident in one mapping."""
     shares = [0.0]
     for replica, process in ensemble.processes.items():
         file = tree_file(ensemble, replica)
@@ -56,7 +56,7 @@ def looked_at(ensemble: ProcessEnsemble) -> float:
 
 
 def answers(ensemble: ProcessEnsemble, size: int = VALUE_BYTES) -> bool:
-    """Whether a replica takes a client and answers it a read of a node."""
+    """Return whether some replica accepts a client and answers a read correctly."""
     for replica in ensemble.ids:
         try:
             with Probe(ensemble.address(replica)) as probe:
@@ -69,7 +69,7 @@ def answers(ensemble: ProcessEnsemble, size: int = VALUE_BYTES) -> bool:
 def restart(
     ensemble: ProcessEnsemble, znodes: int, size: int = VALUE_BYTES, *, reading_s: float
 ) -> Restart:
-    """Kill and start everybody; read from one; then read random nodes for a time."""
+    """Kill and start all replicas, time the first read, then read random znodes for a while."""
     ensemble.stop()
     began = time.monotonic()
     for process in ensemble.processes.values():
@@ -77,7 +77,7 @@ def restart(
     shares: list[float] = []
 
     def is_answered() -> bool:
-        # Again and again, for what is looked at in one go is not mapped any longer afterwards.
+        # Sample repeatedly, because a replica unmaps the file after scanning it.
         shares.append(looked_at(ensemble))
         return reading.done()
 

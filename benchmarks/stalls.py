@@ -1,11 +1,11 @@
-"""What clients lose while the disks of some of three servers stall.
+"""Measure the locks and connections that clients lose while servers' disks stall.
 
     python -m benchmarks stalls
     python -m benchmarks stalls --rows leader all --layer fsfreeze --servers coord
 
 Each server has its own ext4 on a loop device. Either that device stalls, or `fsfreeze` stops the
-file system. The clients are idle holders of locks with coord's client, as many idle kazoo clients,
-a reader at each server, and a writer. Each row gives each system new servers.
+file system. The clients are idle holders of locks with coord's client, the same number of idle
+kazoo clients, a reader at each server, and a writer. Each row gives each system new servers.
 
 It needs Linux and root, and takes about 5 minutes. The exit status is 1 if coord loses a lock or a
 connection, or holds an election.
@@ -33,15 +33,18 @@ from tests.support.servers import (
 from tests.support.stalling_disks import LAYERS, disk_at, disks_missing, stalled
 
 SESSION_S = 10.0
-"""The default of both clients."""
+"""The session timeout, which is the default of both coord's client and kazoo."""
 SPREAD_S = SESSION_S / 3
-"""The clients start over this time: the age of its last ping decides whether one survives."""
+"""The clients' starts are spread over this time, so that their pings are not in step.
+
+The age of its last ping decides whether a client survives a stall.
+"""
 AFTERMATH_S = 3.0
-"""Servers may expire sessions or hold an election just after a stall."""
+"""The wait after a stall, because servers may expire sessions or hold an election just then."""
 
 
 class Stall(NamedTuple):
-    """One row of the table."""
+    """One row of the table: whose disks stall, and for how long."""
 
     whose: str
     replicas: Callable[[ProcessEnsemble], Sequence[int]]
@@ -49,7 +52,7 @@ class Stall(NamedTuple):
 
 
 class StallCost(NamedTuple):
-    """What one stall has cost the clients of one system."""
+    """The lost locks and connections, the elections and the longest pauses of one disk stall."""
 
     locks: int
     connections: int
@@ -97,9 +100,9 @@ def add_clients(clients: RecordingClients, servers: ProcessEnsemble, holders: in
 
 
 def measure(kind: str, stall: Stall, layer: str, holders: int) -> StallCost:
-    """Put new servers and clients through one stall."""
+    """Put new servers and clients through one disk stall, and return what it has cost."""
     with TemporaryDirectory() as folder, ExitStack() as stack:
-        for library in ("kazoo", "coord.client"):  # the table counts what they would warn of
+        for library in ("kazoo", "coord.client"):  # the table counts what they would log
             logger, silence = logging.getLogger(library), logging.NullHandler()
             logger.addHandler(silence)
             stack.callback(logger.removeHandler, silence)

@@ -1,10 +1,11 @@
-"""How long programs take to start: the client library, the commands, and a replica.
+"""Measure the start-up time of the client library, the commands, and a replica.
 
     python -m benchmarks start --rounds 20
 
-Each round runs every row once, so what else the machine does meets all rows. A command is timed
-until its process has ended; a server until it has opened a session, after a kill, with one znode.
-The ratios are to `import trio` and `import kazoo.client`, which tell how fast the machine is.
+Each round runs every row once, so other load on the machine affects all rows equally. A command is
+timed until its process has ended. A server with one znode is restarted after a kill, and timed
+until it has opened a session. The ratios are to `import trio` and `import kazoo.client`, which show
+how fast the machine is.
 """
 
 import os
@@ -65,15 +66,15 @@ zk.stop()
 
 @attrs.frozen
 class StartTime:
-    """What one start took, in seconds."""
+    """The wall-clock time and the CPU time of one start, in seconds."""
 
     wall: float
     cpu: float
-    """Of the process and its children: on a busy machine it varies less than the other."""
+    """The CPU time of the process and its children. Under load it varies less than `wall`."""
 
 
 def spawn(command: Sequence[str], more: Mapping[str, str]) -> subprocess.Popen[bytes]:
-    """Start a process that caches its bytecode, as an installed program has it."""
+    """Start a process with bytecode caching on, as it is for an installed program."""
     environment = {**os.environ, **more, "PYTHONDONTWRITEBYTECODE": ""}
     nothing = subprocess.DEVNULL
     return subprocess.Popen(command, env=environment, stdin=nothing, stdout=nothing, stderr=nothing)
@@ -102,7 +103,7 @@ def serves(address: tuple[str, int]) -> bool:
 
 
 def time_server(ensemble: ProcessEnsemble) -> StartTime:
-    """Start the one server of an ensemble, open a session there, and kill the server."""
+    """Time a single server from its start until it has opened a session, then kill it."""
     command = ensemble.command(1)
     address = ensemble.address(1)
     began = time.perf_counter()
@@ -122,7 +123,7 @@ def time_server(ensemble: ProcessEnsemble) -> StartTime:
 
 
 def stopped(ensemble: ProcessEnsemble) -> ProcessEnsemble:
-    """Return the ensemble after a first run, which has left one znode."""
+    """Start the ensemble, create one znode, and return the ensemble stopped again."""
     with ensemble, blocking.connect(ensemble.hosts) as zk:
         zk.create("/one", b"znode")
     return ensemble
@@ -131,7 +132,7 @@ def stopped(ensemble: ProcessEnsemble) -> ProcessEnsemble:
 def rows(
     folder: Path, stack: ExitStack, *, with_zookeeper: bool
 ) -> dict[str, Callable[[], StartTime]]:
-    """What is timed, by its name; the stack ends the servers that the commands speak to."""
+    """Return a timing function for each row, by name. `stack` stops the servers that they use."""
     hosts = stack.enter_context(CoordEnsemble(folder / "coord", 1)).hosts
     commands = {
         "python -c pass": (*PYTHON, "pass"),
@@ -159,7 +160,7 @@ def rows(
 
 
 def show(taken: Mapping[str, Sequence[StartTime]]) -> None:
-    """Print the medians of the wall clock, and the least processor times."""
+    """Print each row's median wall-clock time and its lowest CPU time, with their ratios."""
     walls = {name: statistics.median(each.wall for each in times) for name, times in taken.items()}
     cpus = {name: min(each.cpu for each in times) for name, times in taken.items()}
     print(f"{'':<28}{'s':>8}{'x trio':>8}{'x kazoo':>9}{'cpu s':>10}{'x trio':>8}{'x kazoo':>9}")
@@ -181,4 +182,4 @@ def main(arguments: Sequence[str]) -> None:
             Path(folder), stack, with_zookeeper=given.against == "zookeeper" and not missing
         )
         rounds = [{name: row() for name, row in timed.items()} for _ in range(1 + given.rounds)]
-    show({name: [each[name] for each in rounds[1:]] for name in timed})  # the first fills caches
+    show({name: [each[name] for each in rounds[1:]] for name in timed})  # round 0 fills caches

@@ -1,8 +1,8 @@
-"""What a load generator's connection sends, encoded beforehand, and what must come back.
+"""The encoded requests that the load generator sends, and the replies that it expects.
 
-A reply is right when its xid is the next one, its error is 0, its length is the one that this
-request's reply has, and one telling piece of its body has the expected bytes: the value read, the
-path created, the dataLength of the new Stat.
+A reply is correct if its xid is the next one, its error is 0, its length is the expected one, and
+one characteristic piece of its body has the expected bytes. That piece is the value read, the path
+created, or the dataLength of the new Stat.
 """
 
 import itertools
@@ -15,7 +15,7 @@ import attrs
 KEYS = 1000
 VALUE_BYTES = 100
 REQUESTS = 1000
-"""Requests in a batch; ten times the deepest pipeline, so that xids in flight are all different."""
+"""The requests in a batch: ten times the deepest pipeline, so that xids in flight all differ."""
 CHILD_DIGITS = 9
 
 CREATE = 1
@@ -26,33 +26,33 @@ OPEN_ACL = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyone")
 HEADER_BYTES = 16
 STAT_BYTES = 68
 DATA_LENGTH_OFFSET = 52
-"""Where in a Stat its dataLength stands."""
+"""The byte offset of dataLength in an encoded Stat."""
 
 
 @attrs.frozen
 class Want:
-    """What the reply to one request must be."""
+    """The expected reply to one request: its length, and bytes that it must have at an offset."""
 
     length: int
-    """Of the frame, less the four bytes of the length itself."""
+    """The length of the reply's frame, without the four bytes of the length prefix."""
     start: int
-    """Where the telling piece begins, counted from the length field."""
+    """The offset of `piece` in the reply, counted from the start of the length prefix."""
     piece: bytes
-    """The telling piece; empty when the header says it all."""
+    """The bytes that the reply must have at `start`; empty if checking the header is enough."""
 
 
 @attrs.frozen
 class EncodedRequests:
-    """Requests with the xids 1, 2, 3 and so on, ready to be sent from any one to any other."""
+    """A batch of encoded requests with the xids 1, 2, 3 and so on, and their expected replies."""
 
     frames: bytes
-    """All of them, one behind the other."""
+    """The frames of all requests, concatenated."""
     offsets: Sequence[int]
-    """Where each begins, and at last the end."""
+    """The offset of each request in `frames`, followed by the end of the last."""
     wants: Sequence[tuple[int, int, int, bytes]]
-    """For each its reply: length, start and end of the telling piece, and the piece."""
+    """For each request, the expected reply: (length, start, end, the bytes in that range)."""
     constant: bool = False
-    """Whether it is sent for ever and each reply is the same every time, but for the zxid."""
+    """Whether the batch repeats forever, with the same replies each time except for the zxid."""
 
 
 def text(value: bytes) -> bytes:
@@ -68,7 +68,7 @@ def frame(xid: int, code: int, body: bytes) -> bytes:
 def batch(
     requests: Sequence[bytes], wants: Sequence[Want], *, constant: bool = False
 ) -> EncodedRequests:
-    """Join requests that carry ascending xids."""
+    """Build a batch from encoded requests with ascending xids, and their expected replies."""
     offsets = [0]
     for request in requests:
         offsets.append(offsets[-1] + len(request))
@@ -77,32 +77,32 @@ def batch(
 
 
 def key(number: int) -> bytes:
-    """Name one of the nodes that are there before."""
+    """Return the path of one of the znodes that are created before the measurement."""
     return b"/benchmark/k%06d" % number
 
 
 def value(number: int, size: int = VALUE_BYTES) -> bytes:
-    """Return what a node always holds: its own name, so that a mixed-up reply is noticed."""
+    """Return a znode's fixed data: its own padded path, so that a mixed-up reply is noticed."""
     return key(number).ljust(size, b".")
 
 
 def read(xid: int, path: bytes) -> bytes:
-    """Read a node."""
+    """Encode a getData request without a watch."""
     return frame(xid, GET_DATA, text(path) + b"\0")
 
 
 def set_request(xid: int, number: int) -> bytes:
-    """Write a key."""
+    """Encode a setData request for the znode `key(number)`."""
     return frame(xid, SET_DATA, text(key(number)) + text(value(number)) + b"\xff" * 4)
 
 
 def create_request(xid: int, path: bytes, data: bytes) -> bytes:
-    """Create a persistent node."""
+    """Encode a request that creates a persistent znode."""
     return frame(xid, CREATE, text(path) + text(data) + OPEN_ACL + bytes(4))
 
 
 def get_want(number: int, size: int = VALUE_BYTES) -> Want:
-    """Expect the value and a Stat."""
+    """Return the expected reply to reading the znode `key(number)`: its value and a Stat."""
     return Want(HEADER_BYTES + 4 + size + STAT_BYTES, 24, value(number, size))
 
 
@@ -110,12 +110,12 @@ SET_WANT = Want(HEADER_BYTES + STAT_BYTES, 20 + DATA_LENGTH_OFFSET, struct.pack(
 
 
 def create_want(path: bytes) -> Want:
-    """Expect the path."""
+    """Return the expected reply to a create, which contains the new path."""
     return Want(HEADER_BYTES + 4 + len(path), 24, path)
 
 
 def keys(*, has_parent: bool = False) -> Iterator[EncodedRequests]:
-    """Create the keys, and their parent unless it exists."""
+    """Yield a batch that creates the znodes for the loads, and their parent unless it exists."""
     paths = [] if has_parent else [(b"/benchmark", b"")]
     paths += [(key(n), value(n)) for n in range(KEYS)]
     requests = [create_request(xid, *pair) for xid, pair in enumerate(paths, 1)]
@@ -123,7 +123,7 @@ def keys(*, has_parent: bool = False) -> Iterator[EncodedRequests]:
 
 
 def mixed(seed: int, read_percent: int) -> Iterator[EncodedRequests]:
-    """Read and write random keys, for ever; the percentage may be 0 or 100."""
+    """Yield a batch of reads and writes of random znodes forever; `read_percent` is 0 to 100."""
     chance = random.Random(seed)
     requests = []
     wants = []
@@ -141,17 +141,17 @@ def mixed(seed: int, read_percent: int) -> Iterator[EncodedRequests]:
 
 
 def child(parent: bytes, number: int) -> bytes:
-    """Name a node that the create load makes."""
+    """Return the path of the znode that `creates` makes as number `number` below `parent`."""
     return parent + b"/n%0*d" % (CHILD_DIGITS, number)
 
 
 def parent(parent_path: bytes) -> Iterator[EncodedRequests]:
-    """Create the parent of one connection's creates."""
+    """Yield a batch that creates the parent znode for one connection's creates."""
     yield batch([create_request(1, parent_path, b"")], [create_want(parent_path)])
 
 
 def creates(parent_path: bytes, size: int = VALUE_BYTES) -> Iterator[EncodedRequests]:
-    """Create one node after the other below a parent, for ever."""
+    """Yield endless batches of requests that create numbered znodes below a parent."""
     path = child(parent_path, 0)
     sample = create_request(1, path, value(0, size))
     heads = [struct.pack(">ii", len(sample) - 4, xid) for xid in range(1, REQUESTS + 1)]
@@ -172,7 +172,7 @@ def creates(parent_path: bytes, size: int = VALUE_BYTES) -> Iterator[EncodedRequ
 def random_reads(
     parents: Sequence[bytes], each: int, seed: int, size: int = VALUE_BYTES
 ) -> Iterator[EncodedRequests]:
-    """Read random ones of the nodes that `creates` made, so many below each parent, for ever."""
+    """Yield endless batches of random reads of the `each` znodes created below each parent."""
     chance = random.Random(seed)
     want = get_want(0, size)
     while True:
@@ -181,7 +181,7 @@ def random_reads(
 
 
 def some(batches: Iterator[EncodedRequests], count: int) -> Iterator[EncodedRequests]:
-    """Cut an endless load after so many requests."""
+    """Yield only the first `count` requests of an endless series of batches."""
     while count > 0:
         whole = next(batches)
         if len(whole.wants) > count:
@@ -191,7 +191,7 @@ def some(batches: Iterator[EncodedRequests], count: int) -> Iterator[EncodedRequ
 
 
 def deletes(parent_path: bytes, count: int) -> Iterator[EncodedRequests]:
-    """Delete what `creates` made, and the parent."""
+    """Yield batches that delete the first `count` znodes of `creates`, and then their parent."""
     paths = [child(parent_path, n) for n in range(count)] + [parent_path]
     for first in range(0, len(paths), REQUESTS):
         part = paths[first : first + REQUESTS]

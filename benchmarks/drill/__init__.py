@@ -1,16 +1,17 @@
-"""Puts a busy application through one fault after another, and checks that it survives.
+"""Check that a busy application survives one fault after another.
 
     python -m benchmarks drill
     python -m benchmarks drill --rows follower-hung all-hung --installation /opt/coord
 
-Each row has three new replicas on the files of `coord init --secure`, each with its own disk and
-network card. Clients of all three flavours use them, beside kazoo, a gateway, `coord elect`, a
-followed backup and an operator's commands. Every kind of client begins at the sick replica.
+Each row of the table is one fault. It gets three new replicas on the files of `coord init
+--secure`, each with its own disk and network card. Clients for Trio, asyncio and threads use them,
+beside kazoo, a gateway, `coord elect`, `coord backup --follow` and an operator's commands. Every
+kind of client first connects to the sick replica, which is the one that the fault hits.
 
 --installation names a virtual environment with `coord[server]`. Its servers, commands and client
-library then run instead of these. --patience multiplies the time limits, the session timeouts, and
-the times of reservations and faults, for a busy machine. It also allows the alerts that such a
-machine raises by itself.
+library then run instead of this checkout's. --patience multiplies the time limits, the session
+timeouts, and the times of reservations and faults, for a busy machine. It also allows the alerts
+that such a machine raises by itself.
 
 The table shows the longest waits in seconds, the exit status of `coord status` during the fault,
 and the alerts that fire if the fault lasts. The drill needs Linux, root, `ip`, `nft` and
@@ -22,7 +23,8 @@ from collections.abc import Sequence
 
 def main(arguments: Sequence[str]) -> int:
     """Run the drill."""
-    # Another installation imports `programs` through this package, and lacks what the tests need.
+    # Imported late: the installation under test imports `programs` through this package, and lacks
+    # the dependencies of the tests.
     from benchmarks.drill import table
 
     return table.main(__doc__, arguments)

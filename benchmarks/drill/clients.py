@@ -1,4 +1,4 @@
-"""Starts the clients that last throughout a row, and waits for their progress."""
+"""Starts the client programs that run throughout a row of the drill, and waits for progress."""
 
 import json
 import sys
@@ -26,7 +26,7 @@ RESTARTS_MAX = 3
 
 
 def activities(plan: Plan) -> Iterator[Activity]:
-    """Yield all that must work before the fault and after it."""
+    """Yield each (client, event) pair that must be seen working before the fault and after it."""
     of_all = Event.TERM, Event.RESERVATION, Event.CONFIG
     for flavour in FLAVOURS:
         for role in plan.roles(flavour):
@@ -47,7 +47,7 @@ def activities(plan: Plan) -> Iterator[Activity]:
 
 
 class Clients(ExitStack):
-    """The clients' processes. All end with the `with` block."""
+    """The processes of the drill's client programs. The end of the `with` block kills them."""
 
     def __init__(self, servers: Servers, plan: Plan) -> None:
         super().__init__()
@@ -59,7 +59,10 @@ class Clients(ExitStack):
         self._login = f"digest:{servers.add_user('shop', ROOT)}"
 
     def start(self) -> None:
-        """Start all clients, and return when they work. RuntimeError if one is misplaced."""
+        """Start all client programs, and return when each has made progress.
+
+        Raises RuntimeError if one is not connected to the replica that the fault will hit.
+        """
         servers = self._servers
         followed = str(servers.folder / "followed")
         self._start("backup", self._coord("backup", "--follow", followed), as_super=True)
@@ -98,7 +101,7 @@ class Clients(ExitStack):
         self.processes[name].start()
 
     def _misplaced(self) -> list[str]:
-        """Name the programs that have too few connections to the sick replica."""
+        """Name the programs with too few connections to the replica that the fault will hit."""
         sick = self._plan.sick
         wanted = dict.fromkeys(("backup", "gateway", "elect", "writers", "other_clients"), 1)
         for flavour in FLAVOURS:
@@ -107,7 +110,10 @@ class Clients(ExitStack):
         return [name for name in wanted if found[self.processes[name].pid] < wanted[name]]
 
     def _restart_misplaced(self) -> None:
-        """On a busy machine, a client may take its first address for far, and choose another."""
+        """Restart the programs that are not connected to the replica that the fault will hit.
+
+        On a busy machine, a client may judge its first address to be distant, and choose another.
+        """
         for _ in range(RESTARTS_MAX):
             if not (names := self._misplaced()):
                 return
@@ -121,7 +127,10 @@ class Clients(ExitStack):
         return [name for name, process in self.processes.items() if not process.running]
 
     def await_progress(self, since: float, seconds: float) -> list[str]:
-        """Wait until every activity has worked after `since`; name those that have not in time."""
+        """Wait until each client has done each of its jobs once after the time `since`.
+
+        Return the names of the jobs that have not worked within `seconds`.
+        """
         while idle := idle_since(self.notebook.read(), self.activities, since):
             if time.monotonic() > since + seconds or self.exited:
                 break
@@ -129,7 +138,7 @@ class Clients(ExitStack):
         return idle
 
     def require_progress(self) -> None:
-        """Wait until every activity has worked once more, or raise RuntimeError."""
+        """Wait until each client has done each of its jobs once more, or raise RuntimeError."""
         idle = self.await_progress(time.monotonic(), PATIENCE_S)
         if self.exited:
             raise RuntimeError(f"these programs have exited: {', '.join(self.exited)}")
@@ -137,6 +146,6 @@ class Clients(ExitStack):
             raise RuntimeError(f"no progress in {PATIENCE_S:g} s: {', '.join(idle)}")
 
     def stop_writers(self) -> None:
-        """End the programs that write anything but locks."""
+        """Kill the programs that write data, as opposed to only holding locks."""
         for name in ("writers", *FLAVOURS):
             self.processes[name].kill()

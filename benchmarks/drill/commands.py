@@ -1,4 +1,7 @@
-"""An operator's short commands. Each knows all replicas, and begins at the sick one."""
+"""Runs an operator's commands, such as `coord status`, during the drill.
+
+Each command gets the addresses of all replicas, and first tries the one that the fault hits.
+"""
 
 import itertools
 import threading
@@ -13,7 +16,7 @@ from tests.support.processes import ServerProcess
 
 COMMANDS = {"backup": ["taken"], "history": [SETTING], "status": [], "locks": []}
 APART_S = 0.5
-"""Four Pythons that start at once would take the processors from the replicas."""
+"""The delay between two commands. Starting four at once would take the CPUs from the replicas."""
 POLL_S = 0.1
 
 
@@ -31,7 +34,7 @@ class Operator(ExitStack):
         self.callback(self._is_over.set)
 
     def start_all(self, after_s: float = 0, without: str = "") -> dict[str, Future[Run]]:
-        """Start each command once."""
+        """Start each of `COMMANDS` in the background, except the one named by `without`."""
         return {
             name: self.start(name, after_s + place * APART_S)
             for place, name in enumerate(COMMANDS)
@@ -42,7 +45,7 @@ class Operator(ExitStack):
         return self._threads.submit(self.run, name, after_s)
 
     def run(self, name: str, after_s: float = 0) -> Run:
-        """Run a command, and kill it once it is over its limit."""
+        """Run one `coord` command, and kill it if it exceeds its time limit."""
         self._is_over.wait(after_s)
         command = client_command(self._servers.python, "coord", name, *COMMANDS[name])
         folder = self._servers.folder / "commands" / f"{next(self._numbers)}-{name}"
@@ -60,7 +63,7 @@ class Operator(ExitStack):
         return Run(name, began, time.monotonic(), process.status, process.output, up)
 
     def await_health(self, deadline: float) -> Run:
-        """Repeat `coord status` until it finds nothing wrong; return its last run."""
+        """Repeat `coord status` until it exits with 0 or the deadline passes; return the last."""
         run = self.run("status")
         while run.status and run.ended < deadline:
             run = self.run("status", after_s=1)

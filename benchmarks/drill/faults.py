@@ -1,4 +1,7 @@
-"""The faults. Each lasts during a block, to which it names the sick replicas and their causes."""
+"""The faults that the drill injects, such as a killed replica or a hung disk.
+
+Each fault is a context manager. It yields a (replica, cause) pair for each replica that it hits.
+"""
 
 import signal
 import threading
@@ -32,7 +35,7 @@ PERIOD_S = 0.1
 
 
 class Stage(NamedTuple):
-    """All that runs in a row."""
+    """Everything that a fault can act on: the plan, servers, disks and clients of one row."""
 
     plan: Plan
     servers: Servers
@@ -87,7 +90,7 @@ def stopped(stage: Stage) -> AbstractContextManager[Faults]:
 
 
 def starved(stage: Stage) -> AbstractContextManager[Faults]:
-    """Let the replica run for a tenth of the time, as under a processor quota."""
+    """Throttle the replica to a tenth of one CPU, as a container's CPU quota would."""
     process = stage.servers.processes[stage.plan.sick]
 
     def is_runnable() -> bool:
@@ -108,7 +111,7 @@ def starved(stage: Stage) -> AbstractContextManager[Faults]:
 
 
 def cut(stage: Stage) -> AbstractContextManager[Faults]:
-    """Cut the replica from its peers. Its clients still reach it."""
+    """Cut the replica off from the other replicas. Its clients still reach it."""
     dropping = stage.servers.network.dropping(stage.plan.sick, stage.plan.healthy, 100)
     return _causing(CUT_OFF, stage, dropping)
 
@@ -120,7 +123,7 @@ def lossy(stage: Stage) -> AbstractContextManager[Faults]:
 
 
 def slow(stage: Stage) -> AbstractContextManager[Faults]:
-    """Let the disk work only for the moment between one stall and the next."""
+    """Make a replica's disk slow, by stalling it for 1 s again and again."""
 
     def stall() -> None:
         with hung(stage):
@@ -135,9 +138,10 @@ def hung(stage: Stage) -> AbstractContextManager[Faults]:
 
 @contextmanager
 def all_hung(stage: Stage) -> Iterator[Faults]:
-    """Stall the leader's disk first, so that `sync` reads pass and the writes pile up.
+    """Stall the disks of all replicas, the leader's first.
 
-    In `down_and_hung`, a client's first `sync` waits, and holds its later requests back.
+    In that order, `sync` reads still succeed and the writes pile up. In `down_and_hung`, by
+    contrast, a client's first `sync` waits, and holds its later requests back.
     """
     leader, followers = stage.servers.leader(), stage.servers.followers()
     with stage.disks[leader].stalled(DEVICE):
@@ -150,7 +154,8 @@ def all_hung(stage: Stage) -> Iterator[Faults]:
 def down_and_hung(stage: Stage) -> Iterator[Faults]:
     other = next(each for each in stage.servers.followers() if each != stage.plan.sick)
     with _down(stage.servers, other):
-        # Its clients must move first, because resuming a session is a write.
+        # The dead replica's clients must reconnect before the other disk hangs, because resuming a
+        # session is a write.
         stage.clients.require_progress()
         with hung(stage) as faults:
             yield {*faults, (other, DOWN)}
@@ -158,7 +163,7 @@ def down_and_hung(stage: Stage) -> Iterator[Faults]:
 
 @contextmanager
 def rolling(stage: Stage) -> Iterator[Faults]:
-    """Restart one replica after another, before the block begins."""
+    """Do a rolling restart of all replicas, which is over before the `with` block begins."""
     for replica in (stage.plan.sick, *stage.plan.healthy):
         stage.servers.terminate(replica)
         stage.servers.restart(replica)

@@ -1,7 +1,8 @@
-"""A host for each replica and one for all clients, on a bridge that leads nowhere else.
+"""The drill's network: a host for each replica and one for all clients, on an isolated bridge.
 
-Each host is a nameless network namespace, so two drills never collide and nothing stays behind. The
-kernel carries the packets: the router of `sites` would compete with the replicas for a processor.
+Each host is an unnamed network namespace, so two drills never collide and nothing stays behind. The
+kernel carries the packets, because the router process of the `sites` benchmark would compete with
+the replicas for a processor.
 """
 
 import ctypes
@@ -39,7 +40,10 @@ def _inside(namespace: str) -> Iterator[None]:
 
 
 class Network:
-    """Until `stack` closes, this thread and all that it starts are on the clients' host."""
+    """The drill's hosts, each a network namespace.
+
+    Until `stack` closes, this thread and every process that it starts are on the clients' host.
+    """
 
     def __init__(self, stack: ExitStack) -> None:
         self._namespaces: dict[int, str] = {}
@@ -73,7 +77,7 @@ class Network:
         """Drop a share of the packets between a host and others, in both directions."""
         senders = {other: [host] for other in others}
         senders[host] = list(senders)
-        # The receiver drops them, because a sender's kernel would tell TCP at once.
+        # The receiver drops them, because a sender's kernel would report the drop to TCP at once.
         for receiver, sources in senders.items():
             addresses = ", ".join(map(ip_of, sources))
             rules = (
@@ -95,7 +99,7 @@ class Network:
 
 
 def network_missing() -> str | None:
-    """Return why the network cannot be made here, or None."""
+    """Return why the drill's network cannot be created on this machine, or None if it can."""
     if missing := [name for name in ("ip", "ss", "nft", "nsenter") if not shutil.which(name)]:
         return f"the drill has no network: {', '.join(missing)} is not installed"
     try:

@@ -1,4 +1,4 @@
-"""The file in which all programs of a row note what happens to them, by the monotonic clock."""
+"""A shared file in which the drill's programs record their events, with monotonic times."""
 
 import json
 import time
@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Event(StrEnum):
-    """What a note says."""
+    """The kinds of event that the drill's programs record."""
 
     # The lock at the path `subject` was held from `since` until `at`.
     TERM = auto()
@@ -21,7 +21,7 @@ class Event(StrEnum):
     TRY = auto()
     WRITE = auto()
     PUBLICATION = auto()
-    # A reader has the setting whose publication began at `since`.
+    # A reader has received the setting whose publication began at `since`.
     CONFIG = auto()
     WATCH = auto()
     BACKUP = auto()
@@ -30,13 +30,13 @@ class Event(StrEnum):
     LOST_RESERVATION = auto()
     TIMEOUT = auto()
     ERROR = auto()
-    # The drill has reached the step `subject`, at that time of the logs' clock.
+    # The drill has reached a step. `subject` has its name and the time of day, as in the logs.
     STEP = auto()
 
 
 LASTING_HOLDS = (Event.TERM, Event.RESERVATION, Event.PERMIT, Event.SHARD)
 Activity = tuple[str, Event]
-"""A client, and an event that it notes again and again while it works."""
+"""A client's name, and a kind of event that the client records repeatedly while it works."""
 
 
 class Note(NamedTuple):
@@ -48,12 +48,12 @@ class Note(NamedTuple):
 
     @property
     def worked_after(self) -> float:
-        """The latest time after which the activity has certainly worked."""
+        """The latest time at or after which this note proves that its client was working."""
         return self.at if self.event in LASTING_HOLDS else self.since
 
 
 class Notebook:
-    """One client's access to the notes. Any thread may write; only one may read."""
+    """One client's access to the shared file of events. Any thread may write; only one may read."""
 
     def __init__(self, folder: str | Path, who: str) -> None:
         self._file = Path(folder, "notes.jsonl")
@@ -63,7 +63,7 @@ class Notebook:
         self._bytes_read = 0
 
     def note(self, event: Event, subject: str = "", *, since: float = 0, at: float = 0) -> None:
-        """Append a note. Both times default to now."""
+        """Append an event to the shared file. `at` defaults to now, and `since` to `at`."""
         at = at or time.monotonic()
         line = json.dumps(Note(self._who, event, since or at, at, subject))
         with self._file.open("ab", buffering=0) as file:  # one system call, so lines never mix

@@ -1,11 +1,11 @@
-"""What the drill and its programs agree on: the addresses, the paths, and who runs where."""
+"""The addresses, znode paths and client roles that the drill and its programs share."""
 
 from typing import NamedTuple
 
 REPLICAS = (1, 2, 3)
 CLIENTS_HOST = 9
 SUBNET = "198.18.0.0/24"
-"""From the range that RFC 2544 reserves for benchmarks."""
+"""A subnet from the range that RFC 2544 reserves for benchmarks."""
 CLIENT_PORT = 2181
 GATEWAY_PORT = 4181
 METRICS_PORT = 7000
@@ -15,7 +15,7 @@ LOCKS = f"{ROOT}/locks"
 PERMITS = f"{LOCKS}/permits"
 SETTING = f"{ROOT}/setting"
 PERMIT_COUNT = 9
-"""One for each client that has no shards. The rival therefore gets none."""
+"""The semaphore's size: one permit for each client without shards, so `rival` gets none."""
 FLAVOURS = ("trio", "asyncio", "threads")
 
 
@@ -24,24 +24,24 @@ def ip_of(host: int) -> str:
 
 
 def hosts_from(first: int) -> str:
-    """Return the addresses of all replicas, beginning with this one."""
+    """Return a connection string with all replicas, in which replica `first` comes first."""
     order = sorted(REPLICAS, key=lambda replica: (replica - first) % len(REPLICAS))
     return ",".join(f"{ip_of(replica)}:{CLIENT_PORT}" for replica in order)
 
 
 class Role(NamedTuple):
-    """One client of the application."""
+    """Describes one client of the drill's application: its first replica and its kind of work."""
 
     name: str
     replica: int
     is_busy: bool = False
     is_idle: bool = False
-    """Whether it only keeps its holds, and follows the setting."""
+    """Whether the client only keeps its long-lived locks and watches the setting."""
     has_shards: bool = False
 
 
 class Plan(NamedTuple):
-    """What a program must know about its row."""
+    """The parameters of one row of the drill, which every client program receives."""
 
     folder: str
     sick: int
@@ -63,11 +63,15 @@ class Plan(NamedTuple):
 
     @property
     def lock_timeout_s(self) -> float:
-        """While writes stop, callers give up early. Their withdrawals add to the waiting writes."""
+        """The timeout with which clients request a lock.
+
+        It is short if the fault stops all writes. Callers then give up, and their withdrawals add
+        to the backlog of writes.
+        """
         return 1 if self.stops_writes else 10 * self.patience
 
     def roles(self, flavour: str) -> list[Role]:
-        """Return the clients of one flavour."""
+        """Return the roles of the four clients of one flavour: Trio, asyncio or threads."""
         elsewhere = self.healthy[FLAVOURS.index(flavour) % len(self.healthy)]
         return [
             Role(f"{flavour}-busy", self.sick, is_busy=True),

@@ -1,4 +1,4 @@
-"""Scrapes the servers, and asks promtool which of the shipped alerts fire if their state lasts.
+"""Scrapes the servers' metrics, and asks promtool which alerts would fire if the fault lasted.
 
 A rule waits for up to ten minutes, and a fault of the drill lasts for seconds. So the scrapes are
 repeated in promtool's time: each gauge goes through its values, and each counter keeps its rate.
@@ -27,13 +27,13 @@ APART_S = 1
 TIMEOUT_S = 5
 STEP_S = 15
 STEPS = 48
-"""Twelve minutes of promtool's time."""
+"""The number of evaluation steps: twelve minutes of promtool's simulated time."""
 SAMPLE = re.compile(r"^(\w+)(?:\{(.*)\})? ([\d.e+-]+)$", re.MULTILINE)
 COUNTER = re.compile(r"\w+_(total|bucket|seconds_count)\{")
 
 Connect = Callable[..., http.client.HTTPConnection]
 Targets = Mapping[str, Connect]
-"""The labels of each target, and how to reach it."""
+"""Maps the Prometheus labels of each scrape target to a function that connects to it."""
 Scrape = Mapping[str, float]
 
 
@@ -54,7 +54,7 @@ def gateway(authority: Path) -> Targets:
 
 
 def firing(targets: Targets, folder: Path, patience: float) -> list[Alert]:
-    """Scrape the targets for a few seconds, and return the alerts."""
+    """Scrape the targets for a few seconds; return the alerts that fire if that state lasts."""
     with ThreadPoolExecutor(SCRAPES * len(targets)) as threads:
         jobs = [
             [
@@ -79,7 +79,7 @@ def _scrape(labels: str, connect: Connect, after_s: float, timeout_s: float) -> 
 
 
 def evaluated(scrapes: Sequence[Sequence[Scrape]], folder: Path) -> list[Alert]:
-    """Return the alerts that fire if each target's scrapes go on like these."""
+    """Return the alerts that fire if each target's scrapes are repeated for twelve minutes."""
     names = re.findall(r"alert: (\w+)", RULES.read_text())
     # promtool prints an alert only if a test does not expect it.
     test = {

@@ -1,4 +1,4 @@
-"""Runs one row of the drill: set-up, fault, recovery, and the reading of the trees."""
+"""Runs one row of the drill: set-up, fault, recovery, and reading each replica's final tree."""
 
 import time
 from collections.abc import Iterator
@@ -20,16 +20,19 @@ from benchmarks.drill.verdict import LIMITS_S, Record, Run
 from tests.support.stalling_disks import disk_at
 
 NOTICE_S = 30
-"""A fault may go on for this much longer until its signals are complete."""
+"""The longest extension of a fault while the drill waits for alerts and status to report it."""
 HAND_OVER_S = 120
-"""A busy leader confirms its losses in a pause of the writes, and may need several."""
+"""How long a faulty leader may take to hand over.
+
+A busy leader needs a pause in the writes to confirm its packet loss, and may need several.
+"""
 
 
 @contextmanager
 def _staged(
     row: Row, folder: Path, python: Path, patience: float
 ) -> Iterator[tuple[Stage, Signals]]:
-    """Yield the running stage, and the signals from before the clients' start."""
+    """Start the servers and clients of a row; yield them, and the alerts of the idle servers."""
     with ExitStack() as stack:
         servers = Servers(folder, python, Network(stack))
         disks = {each: stack.enter_context(disk_at(servers.data_folder(each))) for each in REPLICAS}
@@ -41,13 +44,14 @@ def _staged(
         plan = Plan(str(folder), sick, patience, row.expected.stops_writes, row.has_bulk_writer)
         clients = stack.enter_context(Clients(servers, plan))
         clients.start()
-        if servers.leader() != leader:  # so many starts can cause an election on a busy machine
+        # Starting many programs can cause an election on a busy machine.
+        if servers.leader() != leader:
             servers.coord("leader", "move", str(leader))
         yield Stage(plan, servers, disks, clients), Signals(Truth(), alerts, "")
 
 
 def _mark(stage: Stage, step: str) -> float:
-    """Note a step for those who read the logs, and return its time."""
+    """Record a step of the drill with its time of day, and return its monotonic time."""
     stage.clients.notebook.note(Event.STEP, f"{datetime.now(UTC).isoformat()} {step}")
     return time.monotonic()
 
@@ -55,7 +59,10 @@ def _mark(stage: Stage, step: str) -> float:
 def _await_signals(
     row: Row, stage: Stage, operator: Operator, truth: Truth
 ) -> tuple[list[Signals], list[Run]]:
-    """Look at the alerts and the status until they tell the whole truth; return all looks."""
+    """Poll the alerts and `coord status` until they report every injected fault, or time out.
+
+    Return the observation and the `coord status` result of each poll.
+    """
     servers, patience = stage.servers, stage.plan.patience
     authority = servers.authority.with_name("http-authority.pem")
     targets = {**prometheus.replicas(), **prometheus.gateway(authority)}
@@ -72,7 +79,10 @@ def _await_signals(
 
 
 def _leader_stays(stage: Stage, diagnosis: Run) -> bool:
-    """Follow the status's advice to move the leader, and wait until a healthy replica leads."""
+    """Return True if no healthy replica becomes the leader in time.
+
+    If `coord status` has advised moving the leader, follow that advice first.
+    """
     servers, plan = stage.servers, stage.plan
     if (advice := ADVICE_TO_MOVE.search(diagnosis.output)) and advice[1]:
         servers.coord("leader", "move", advice[1])
@@ -85,7 +95,7 @@ def _leader_stays(stage: Stage, diagnosis: Run) -> bool:
 
 
 def run_row(row: Row, folder: Path, python: Path, patience: float) -> Record:
-    """Put new servers and clients through one fault, and return what has happened."""
+    """Put new servers and clients through one fault, and return everything that was observed."""
     with (
         _staged(row, folder, python, patience) as (stage, while_idle),
         Operator(stage.servers, stage.plan) as operator,
@@ -95,8 +105,8 @@ def run_row(row: Row, folder: Path, python: Path, patience: float) -> Record:
         early = operator.start_all(after_s=2)
         with row.fault(stage) as faults:
             time.sleep(row.seconds * patience)
-            # Healing would rescue whoever is stuck. So the fault goes on until each client and
-            # command has got through, or has exceeded its limit.
+            # Healing would hide a client that is stuck. So the fault lasts until each client and
+            # command has succeeded, or has exceeded its time limit.
             late = operator.start_all(without="status")
             truth = Truth(faults, row.expected.stops_writes)
             signals, diagnoses = _await_signals(row, stage, operator, truth)

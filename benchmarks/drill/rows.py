@@ -8,11 +8,17 @@ from benchmarks.drill.verdict import Expected
 WELL = Expected(statuses={0})
 NOT_SERVING = Expected(statuses={1})
 LIMPING = Expected(statuses={0, 1, 4})
-"""Whether such a replica answers in time, and has its lease then, is a matter of chance."""
+"""The expectation for a starved or lossy replica, which allows several exit statuses.
+
+Whether such a replica answers `coord status` in time, with a valid lease, is a matter of chance.
+"""
 REPLACED = LIMPING._replace(moves_leader=True)
 HUNG = Expected(statuses={1, 4})
-"""A replica with a hung disk falls behind after 4 MiB of writes. Even without the bulk writer, the
-clients write that much if the fault lasts long."""
+"""The expectation for a hung disk, which allows two exit statuses of `coord status`.
+
+A replica with a hung disk falls behind after 4 MiB of writes. Even without the bulk writer, the
+clients write that much if the fault lasts long.
+"""
 NO_WRITES = Expected(statuses={1}, stops_writes=True)
 
 
@@ -22,8 +28,11 @@ class Row(NamedTuple):
     hits_leader: bool = False
     has_bulk_writer: bool = False
     seconds: float = 15
-    """The least time of the fault. Within 15 s, a session or a reservation can run out, a replica
-    reports its hung disk, and the bulk writer exceeds what a replica applies without a disk."""
+    """The minimum duration of the fault.
+
+    Within 15 s, a session or a reservation can expire, a replica reports its hung disk, and the
+    bulk writer exceeds what a replica can apply without its disk.
+    """
     idle_s: float = 0
     """How long the servers run without clients at first. They must then raise no alert."""
 
@@ -43,7 +52,8 @@ ROWS = {
     "follower-lossy": Row(faults.lossy, LIMPING),
     "leader-slow": Row(faults.slow, WELL, hits_leader=True),
     "follower-slow": Row(faults.slow, WELL, has_bulk_writer=True),
-    # Without the bulk writer, the replica applies entries for long, and keeps its clients.
+    # Without the bulk writer, the replica keeps applying entries for a long time, and keeps its
+    # clients.
     "leader-hung": Row(faults.hung, HUNG, hits_leader=True),
     "follower-hung": Row(faults.hung, HUNG),
     "leader-hung-bulk": Row(faults.hung, HUNG, hits_leader=True, has_bulk_writer=True),

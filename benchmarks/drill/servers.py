@@ -15,20 +15,24 @@ random.shuffle = lambda addresses: None
 sys.path.append({str(REPOSITORY)!r})
 runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)
 """
-"""Runs a module whose clients keep their addresses in the given order, as they may by chance.
+"""A script that runs a module with `random.shuffle` disabled, so addresses keep their order.
 
-A client that a firewall had steered to the sick replica would soon return to its own first choice.
-The repository comes last on the path, so that `coord` is the installation's.
+That order can also occur by chance. Steering a client to the sick replica with a firewall would not
+work: the client would soon return to its own first choice. The repository comes last on `sys.path`,
+so that `coord` is imported from the installation under test.
 """
 
 
 def client_command(python: str | Path, module: str, *arguments: str) -> list[str]:
-    """Return the command line of a program that begins at the first of its addresses."""
+    """Return a command line that runs `module` with clients that try their addresses in order."""
     return [str(python), "-I", "-c", LAUNCHER, module, *arguments]
 
 
 class Servers(SecureCoordEnsemble):
-    """Three replicas, each on its own host. Their files gain only a disk and `metrics_address`."""
+    """The drill's three replicas, each on its own host.
+
+    They use the files of `coord init --secure`, plus a data folder and a `metrics_address` each.
+    """
 
     init_options: Sequence[str] = ("--http",)
 
@@ -37,7 +41,7 @@ class Servers(SecureCoordEnsemble):
         self.program = (str(python), "-I", "-m", "coord")
         self.network = network
         self.up_since: dict[int, float] = {}
-        """When each replica first served after its start, unless the drill has ended it since."""
+        """When each replica began to serve. A replica that the drill has stopped has no entry."""
         super().__init__(folder)
 
     def data_folder(self, replica: int) -> Path:

@@ -1,4 +1,4 @@
-"""Judges what an operator learns of a fault: the alerts, and the findings of `coord status`."""
+"""Checks that the alerts and `coord status` report the injected fault, and nothing false."""
 
 import re
 from collections.abc import Iterator, Sequence, Set
@@ -9,17 +9,17 @@ from benchmarks.drill.plan import REPLICAS
 
 
 class Alert(NamedTuple):
-    """An alert that fires."""
+    """A Prometheus alert that fires."""
 
     name: str
     replicas: Set[int]
-    """The replica that it names, or both ends of a link."""
+    """The replica that the alert names, or the replicas at both ends of a link."""
     is_critical: bool = False
     summary: str = ""
 
 
 class Cause(NamedTuple):
-    """How a kind of fault must show."""
+    """A kind of fault: the alert and the text of `coord status` that must report it."""
 
     alert: str
     finding: str
@@ -36,10 +36,13 @@ SLOW_DISK = Cause("CoordLogSyncsSlow", f"the disk is very slow at {_LIST}")
 HUNG_DISK = Cause("CoordDiskHangs", f"the disk hangs at {_LIST}")
 CAUSES = (DOWN, CUT_OFF, STARVED, LOSSY, SLOW_DISK, HUNG_DISK)
 UNUSED_HUNG_DISK = HUNG_DISK._replace(must_show=False)
-"""A disk that may have stored the last entry. Only a probe write could then show that it hangs."""
+"""A hung disk that need not be reported, because it may have no write outstanding.
+
+Only a probe write could then show that it hangs.
+"""
 
 OF_BUSY_MACHINES = (STARVED.alert, SLOW_DISK.alert, "CoordWritesSlow", "CoordElections")
-"""Other programs on the drill's machine can make these true."""
+"""The alerts that other programs on a busy machine can cause, without any injected fault."""
 WRITES_STOP = "writes stop"
 REASSURANCE = re.compile(r"is survived|writes and reads work|writes go on")
 ADVICE_TO_RESTART = re.compile(r"(?<!not )\brestart")
@@ -47,7 +50,7 @@ ADVICE_TO_MOVE = re.compile(r"run `coord leader move ?(\d*)`")
 
 
 class Truth(NamedTuple):
-    """What is really wrong."""
+    """The faults that the drill has injected, to which alerts and status are compared."""
 
     faults: Set[tuple[int, Cause]] = frozenset()
     stops_writes: bool = False
@@ -58,7 +61,7 @@ class Truth(NamedTuple):
 
 
 class Signals(NamedTuple):
-    """One look at the alerts and the status, and the truth at that time."""
+    """One observation of the alerts and `coord status`, with the faults injected at that time."""
 
     truth: Truth
     alerts: Sequence[Alert]
@@ -66,7 +69,7 @@ class Signals(NamedTuple):
 
 
 def missing(signals: Signals) -> Iterator[str]:
-    """Yield what the operator should have been told, and was not."""
+    """Yield a line for each injected fault that the alerts or `coord status` fail to report."""
     truth, alerts, status = signals
     for replica, cause in sorted(truth.faults):
         if not cause.must_show:
@@ -83,7 +86,7 @@ def missing(signals: Signals) -> Iterator[str]:
 
 
 def misleading(signals: Signals, *, is_machine_busy: bool = False) -> Iterator[str]:
-    """Yield what the operator is told although it is false, or harmful to follow."""
+    """Yield a line for each alert or status text that is false, or gives harmful advice."""
     for alert in signals.alerts:
         is_excused = is_machine_busy and alert.name in OF_BUSY_MACHINES
         if not is_excused and (flaw := _flaw(alert, signals.truth)):
@@ -92,7 +95,7 @@ def misleading(signals: Signals, *, is_machine_busy: bool = False) -> Iterator[s
     if truth.stops_writes and REASSURANCE.search(status):
         yield "`coord status` reassures, although writes stop"
     if is_machine_busy:
-        return  # it is one moment's view, in which a healthy replica may be slow or silent
+        return  # status shows one moment, at which a healthy replica may be slow or silent
     if not truth.stops_writes and WRITES_STOP in status:
         yield "`coord status` reports an outage, although writes go on"
     for replica, cause in product(REPLICAS, (STARVED, SLOW_DISK, HUNG_DISK)):

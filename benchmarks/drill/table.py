@@ -25,7 +25,7 @@ def print_line(title: str, cells: Iterable[object]) -> None:
 
 
 def print_row(name: str, folder: Path, python: Path, patience: float) -> list[str]:
-    """Run a row, print its figures, and return its failures."""
+    """Run one row of the drill, print its figures, and return its failures."""
     began = time.monotonic()
     try:
         record = run_row(ROWS[name], folder, python, patience)
@@ -43,7 +43,7 @@ def print_row(name: str, folder: Path, python: Path, patience: float) -> list[st
 
 
 def passes(name: str, python: Path, patience: float) -> bool:
-    """Run a row in a new folder, which stays only if the row fails."""
+    """Run one row of the drill, and return whether it passed. Keep its folder only if it failed."""
     folder = Path(tempfile.mkdtemp(prefix=f"drill-{name}-"))
     found = []
     try:
@@ -80,7 +80,7 @@ def main(description: str | None, arguments: Sequence[str]) -> int:
     if missing := tools_missing():
         sys.exit(missing)
     for each in ENDING_SIGNALS:
-        if signal.getsignal(each) != signal.SIG_IGN:  # as under nohup
+        if signal.getsignal(each) != signal.SIG_IGN:  # keep a signal ignored, as under nohup
             signal.signal(each, _leave)
     subprocess.run([python, "-I", "-m", "coord", "--version"], check=True)
     print_line("", ["", *LIMITS_S, "status", "took"])

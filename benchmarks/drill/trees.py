@@ -1,4 +1,4 @@
-"""Reads the tree of each replica after a row, and the tree that the followed backup restores."""
+"""Reads each replica's final tree, and the tree restored from the backup, for comparison."""
 
 import zlib
 from contextlib import AbstractAsyncContextManager, suppress
@@ -17,11 +17,17 @@ from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.servers import CoordEnsemble
 
 LEFT_OUT = {LOCKS, "/zookeeper"}
-"""A restored ensemble has other members and no sessions, and the servers remove unused locks."""
+"""The subtrees that are not compared.
+
+A restored ensemble has other members and no sessions, and the servers remove unused locks.
+"""
 
 
 def _connect(variables: dict[str, str]) -> AbstractAsyncContextManager[Client]:
-    """Use Trio, because the thread of blocking clients would stay in the first row's network."""
+    """Connect with the Trio client, to exactly the hosts in `variables`.
+
+    Blocking clients share a thread, which would stay in the network namespace of the first row.
+    """
     config = ClientConfig.from_env(variables)
     return connect(config, follow_members=False)
 
@@ -51,7 +57,7 @@ async def _publish(variables: dict[str, str], notebook: Notebook) -> None:
 
 
 def final_trees(servers: Servers, clients: Clients) -> dict[int, Tree]:
-    """End the writing, and return the tree of each replica that serves."""
+    """Stop the writing clients, and return the tree of each replica that serves."""
     clients.stop_writers()
     variables = {
         replica: servers.super_variables | {"COORD_HOSTS": servers.hosts_of([replica])}
@@ -64,10 +70,13 @@ def final_trees(servers: Servers, clients: Clients) -> dict[int, Tree]:
 
 
 def restored_tree(servers: Servers, clients: Clients, lag_s: float) -> Tree:
-    """Give the followed backup `lag_s` for the last write, restore it, and return its tree."""
+    """Restore the drill's continuous backup into a new server, and return that server's tree.
+
+    The backup first gets up to `lag_s` seconds to receive the last write.
+    """
     notebook = clients.notebook
     last = max(note.since for note in notebook.read() if note.event is Event.PUBLICATION)
-    with suppress(TimeoutError):  # the trees will differ
+    with suppress(TimeoutError):  # the comparison of the trees will report it
         wait_for(
             lambda: not idle_since(notebook.read(), {("backup", Event.BACKUP)}, last),
             "the followed backup has the last write",

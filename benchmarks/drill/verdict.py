@@ -1,4 +1,4 @@
-"""Judges the record of a row. These functions read no clock, no file and no server."""
+"""Decides from its record whether a row of the drill has passed. These functions do no I/O."""
 
 import itertools
 import re
@@ -13,9 +13,9 @@ from benchmarks.drill.signals import Signals, misleading, missing
 LIMITS_S = {
     "write": 9,
     "lock": 10,  # from one short lock or single try of a client to its next
-    "config": 10,  # from a setting's acknowledgement until `zk.config` has it
-    "watch": 15,  # the same for kazoo and HTTP
-    "backup": 20,  # the same for the followed backup
+    "config": 10,  # from a setting's acknowledgement until `zk.config` delivers it
+    "watch": 15,  # the same delay for kazoo and HTTP
+    "backup": 20,  # the same delay for `coord backup --follow`
     "command": 30,
     "recovery": 60,  # from the healing until all clients work, and `coord status` exits with 0
 }
@@ -27,7 +27,7 @@ ADVICE_TO_START = re.compile(
 
 
 class Znode(NamedTuple):
-    """What must be equal in two copies of a znode."""
+    """The fields that must be equal in two copies of a znode."""
 
     checksum: int
     version: int
@@ -39,17 +39,17 @@ Tree = Mapping[str, Znode]
 
 
 class Expected(NamedTuple):
-    """What depends on the fault."""
+    """The outcomes that the drill expects of one fault."""
 
     statuses: Set[int]
-    """What `coord status` may exit with once the fault has lasted."""
+    """The exit statuses that `coord status` may have once the fault has lasted for a while."""
     stops_writes: bool = False
     moves_leader: bool = False
-    """Whether a running leader must give way, by itself or by the advice of `coord status`."""
+    """Whether the faulty leader must hand over, by itself or on the advice of `coord status`."""
 
 
 class Run(NamedTuple):
-    """One run of an operator's command."""
+    """The times, exit status and output of one operator's command, such as `coord status`."""
 
     name: str
     began: float
@@ -57,11 +57,11 @@ class Run(NamedTuple):
     status: int
     output: str
     running: Set[int]
-    """The replicas that ran all the while."""
+    """The replicas that were up for the whole duration of the command."""
 
 
 class Record(NamedTuple):
-    """All that was observed in a row."""
+    """Everything that was observed during one row of the drill."""
 
     began: float
     healed: float
@@ -70,12 +70,12 @@ class Record(NamedTuple):
     activities: Set[Activity]
     notes: Sequence[Note]
     exited: Sequence[str]
-    """The lasting programs that have ended by themselves."""
+    """The client programs that have exited, although they should run until they are killed."""
     runs: Sequence[Run]
     diagnosis: Run
     """The last `coord status` during the fault."""
     signals: Sequence[Signals]
-    """None may mislead. The last, from the end of the fault, must also be complete."""
+    """The observations of alerts and status. None may mislead; the last must report each fault."""
     has_sick_leader: bool
     """Whether the sick replica leads at the end of a fault that should move the leader."""
     trees: Mapping[int, Tree]
@@ -88,8 +88,9 @@ class Wait(NamedTuple):
 
 
 def failures(record: Record, expected: Expected, patience: float = 1) -> list[str]:
-    """Return a line for each failed check, with its name and its first finding."""
-    # If writes stop, waits count from the healing, and reservations must last soon after it.
+    """Return a line for each failed check, with the check's name and its first violation."""
+    # If the fault stops writes, waits count from the healing. A lost reservation then counts only
+    # if there was time to renew it after the healing.
     timed = record._replace(began=record.healed) if expected.stops_writes else record
     renewable_from = record.healed + LIMITS_S["write"] * patience if expected.stops_writes else 0
     checks: dict[str, Iterable[str]] = {
@@ -121,13 +122,13 @@ def failures(record: Record, expected: Expected, patience: float = 1) -> list[st
 
 
 def idle_since(notes: Iterable[Note], activities: Set[Activity], since: float) -> list[str]:
-    """Name the activities that have not worked after a time."""
+    """Name the clients' jobs that have recorded no success since the time `since`."""
     working = {(note.who, note.event) for note in notes if note.worked_after >= since}
     return sorted(f"the {event} of {who}" for who, event in activities - working)
 
 
 def longest_waits(record: Record) -> dict[str, Wait]:
-    """Return the longest wait for each of LIMITS_S."""
+    """Return the longest observed wait of each kind that `LIMITS_S` limits."""
     return {kind: max(waits, default=Wait(0, "")) for kind, waits in _waits(record).items()}
 
 
@@ -153,7 +154,7 @@ def _waits(record: Record) -> dict[str, list[Wait]]:
 
 
 def _staleness_s(published: Iterable[Note], seen: Sequence[Note], ended: float) -> float:
-    """Return the longest time until a reader had an acknowledged setting, or a newer one."""
+    """Return the longest delay until a reader received an acknowledged setting or a newer one."""
     longest_s = 0.0
     for setting in published:
         arrival = next((note.at for note in seen if note.since >= setting.since), ended)
@@ -208,7 +209,8 @@ def _failed_calls(notes: Iterable[Note], expected: Expected) -> Iterator[str]:
 def _failed_commands(record: Record, expected: Expected) -> Iterator[str]:
     for run in record.runs:
         is_excused = run.name == "status" or (expected.stops_writes and run.status == UNAVAILABLE)
-        has_crashed = "Traceback" in run.output  # its exit status of 1 may be the expected one
+        # A crash exits with 1, which may be the expected status.
+        has_crashed = "Traceback" in run.output
         if has_crashed or (run.status and run.began < record.healed and not is_excused):
             yield _ending(run)
 

@@ -1,11 +1,12 @@
-"""Measure whether restarts or runaway clients make leaders lose their locks in a large fleet.
+"""Measure whether restarts or runaway clients cost a large fleet of clients its locks.
 
     python -m benchmarks fleet --clients 3000 6000 --servers coord zookeeper
 
 Three replicas serve over TLS. The clients log in, hold a watch and reconnect as Java's client
-does, with sessions of 10 s. Twelve leaders use coord's client, and 1,000 reads a second go on.
-Each fleet gets new servers. The exit status is 1 if a session or a leadership is lost with coord,
-a client stays out or gets no lock, or `coord top` and `coord user revoke` do not stop a flood.
+does, with sessions of 10 s. Twelve more clients each lead an election with coord's client, and
+others read 1,000 times a second. Each fleet gets new servers. The exit status is 1 if a session or
+a leadership is lost with coord, a client cannot reconnect or gets no lock, or `coord top` and
+`coord user revoke` do not stop a flood.
 """
 
 import argparse
@@ -39,7 +40,10 @@ FindingsByEvent = dict[str, list[Finding]]
 
 @contextmanager
 def fleet_of(servers: FleetServers, size: int) -> Iterator[Fleet]:
-    """Run the leaders and readers inside the block. The `connect` event adds the other clients."""
+    """Run the election leaders and the readers during a block.
+
+    The `connect` event adds the fleet's other clients later.
+    """
     with (
         leading(servers.client_config(FLEET), f"/{FLEET}") as leaders,
         generating(servers.team(FLEET)) as clients,
@@ -50,7 +54,7 @@ def fleet_of(servers: FleetServers, size: int) -> Iterator[Fleet]:
 
 
 def show(finding: Finding) -> Finding:
-    """Print a finding, and return it."""
+    """Print one line of the report, and return it."""
     value = format(finding.value, {int: ",", float: ".3f", str: ""}[type(finding.value)])
     mark = "  failed" if finding.is_failure else ""
     print(f"    {finding.name:<42}{value:>10}{mark}", flush=True)
@@ -58,7 +62,7 @@ def show(finding: Finding) -> Finding:
 
 
 def measure(kind: str, size: int, options: argparse.Namespace) -> FindingsByEvent:
-    """Start servers, and put one fleet through the chosen events."""
+    """Start servers, and put one fleet of clients through the chosen events, such as a restart."""
     print(f"{kind}, {size:,} clients", flush=True)
     findings = {}
     with (

@@ -1,7 +1,7 @@
 """Clients that connect, ping and reconnect as Java's client does, thousands in one thread.
 
-They share the processors with the servers, so they do little else: they use non-blocking sockets
-directly, and verify no certificate. Every TLS handshake is a full one.
+The clients share the processors with the servers, so they do little else: they use non-blocking
+sockets directly, and verify no certificate. Every TLS handshake is a full one.
 """
 
 import heapq
@@ -25,10 +25,12 @@ PING_S = SESSION_S / 3
 SILENCE_S = SESSION_S * 2 / 3
 """The read timeout: a client disconnects if its server sends nothing for this long."""
 CONNECTS_PER_ITERATION = 30
-"""The most connections opened per iteration of the event loop. With more, this process would delay
-its own pings, and the benchmark would blame the server."""
+"""The most connections opened per iteration of the event loop.
+
+With more, this process would delay its own pings, and the benchmark would blame the server.
+"""
 CURVE = "prime256v1"
-"""Java offers keys for X25519 and for this curve. OpenSSL's choice would depend on the host."""
+"""The clients' curve for TLS. Java offers it and X25519; OpenSSL's choice depends on the host."""
 RECORD_BYTES = 16384
 """The most that a TLS record holds, so a read of this size leaves nothing inside OpenSSL."""
 IP_BIND_ADDRESS_NO_PORT = 24
@@ -40,7 +42,7 @@ PING = frame(f.PING_XID, f.PING, b"")
 
 @attrs.frozen
 class Team:
-    """Where a team's clients connect, their `name:password`, and the znode that they use."""
+    """The servers' addresses, the `name:password` and the znode that one team's clients use."""
 
     addresses: list[tuple[str, int]]
     login: str
@@ -52,14 +54,14 @@ class Tally:
     """Counters that all simulated clients of one event loop share."""
 
     connected: int = 0
-    """Clients that are logged in and hold their watch now."""
+    """The number of clients that are logged in and hold their watch now."""
     reconnects: int = 0
     expired: int = 0
     reads: int = 0
 
 
 class ClientLoop:
-    """Tells clients when their sockets are ready and when their timers are due."""
+    """An event loop that calls the simulated clients when a socket is ready or a timer is due."""
 
     def __init__(self, team: Team) -> None:
         self.team = team
@@ -91,7 +93,7 @@ class ClientLoop:
 
 
 class JavaLikeClient:
-    """Logs in, holds a watch, and resumes its session at the next server after a failure."""
+    """A simulated Java client: it logs in, holds a watch, and reconnects to the next server."""
 
     def __init__(self, loop: ClientLoop, host: str) -> None:
         self.is_connected = False
@@ -200,7 +202,7 @@ class JavaLikeClient:
         return piece
 
     def _receive(self, stream: ssl.SSLSocket) -> None:
-        """Handle one TLS record. After a reply to a read, go on: more replies may be waiting."""
+        """Handle one TLS record, and keep reading as long as the records contain read replies."""
         reads_before = -1
         while self._socket is stream and self._loop.tally.reads > reads_before:
             reads_before = self._loop.tally.reads
@@ -261,7 +263,7 @@ class JavaLikeClient:
 
 
 class RunawayWriter(JavaLikeClient):
-    """After `start`, it writes as fast as its socket allows, and discards the replies."""
+    """A client that, after `start`, writes as fast as its socket allows and ignores replies."""
 
     def __init__(self, loop: ClientLoop, host: str) -> None:
         super().__init__(loop, host)
@@ -277,7 +279,7 @@ class RunawayWriter(JavaLikeClient):
             self._loop.poller.modify(self._socket, select.EPOLLIN | select.EPOLLOUT)
 
     def _watch_request(self) -> bytes:
-        """It holds no watch: with one, revoking its grant would simply end its session."""
+        """Set no watch. With one, revoking the writer's grant would simply end its session."""
         return b""
 
     def _ping(self) -> None:

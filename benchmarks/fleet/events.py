@@ -1,4 +1,4 @@
-"""The fleet benchmark's scenarios, such as a rolling restart. Each yields lines for the report."""
+"""The fleet benchmark's events, such as a rolling restart. Each yields lines for the report."""
 
 import json
 import math
@@ -21,7 +21,7 @@ RETURN_PATIENCE_S = 2 * SESSION_S
 LOCK_PATIENCE_S = 15
 SETTLE_S = 3
 WARM_UP_S = 8
-"""One writer runs alone for so long, while Java compiles ZooKeeper's code for writes."""
+"""How long one writer runs alone before the flood, while Java compiles ZooKeeper's write path."""
 WRITERS = 100
 
 
@@ -48,7 +48,7 @@ FleetEvent = Callable[[Fleet], Iterator[Finding]]
 
 
 def observe(fleet: Fleet, event: FleetEvent) -> Iterator[Finding]:
-    """Run a scenario and yield its results, then its side effects, such as lost leaderships."""
+    """Run an event such as a restart; yield its results, then side effects such as expiries."""
     before = fleet.clients.call(LoadGenerator.tally)
     cpu_before_s = fleet.clients.call(LoadGenerator.cpu_seconds)
     # A leader that has not recovered from the last event counts as lost in this one too.
@@ -115,7 +115,7 @@ def restart(fleet: Fleet) -> Iterator[Finding]:
 
 
 def kill(fleet: Fleet) -> Iterator[Finding]:
-    """The leader gets SIGKILL, and stays away for longer than a session lasts."""
+    """The ensemble's leader gets SIGKILL, and stays down for longer than a session timeout."""
     ensemble = fleet.servers.ensemble
     leader = ensemble.leader()
     begun = time.monotonic()
@@ -158,7 +158,7 @@ def flood(fleet: Fleet) -> Iterator[Finding]:
 
 
 def _time_lock(zk: client.blocking.Client) -> float:
-    """The seconds to take and release a free lock; infinite if that fails."""
+    """Return the seconds to take and release a free lock, or infinity if that fails."""
     begun = time.monotonic()
     try:
         with zk.lock(f"/{FLEET}/lock", timeout=LOCK_PATIENCE_S):
@@ -169,7 +169,10 @@ def _time_lock(zk: client.blocking.Client) -> float:
 
 
 def _begin_log_rate(servers: FleetServers) -> Callable[[], float]:
-    """Return a function that tells the writes logged a second since now; NaN after an election."""
+    """Return a function that gives the writes logged per second since this call.
+
+    The function returns NaN if there has been an election meanwhile.
+    """
     first = servers.zxid()
     begun = time.monotonic()
 

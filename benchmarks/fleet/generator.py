@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class LoadGenerator:
-    """Runs the clients, and carries out the benchmark's orders in between."""
+    """Runs the simulated clients in a subprocess, and executes the benchmark's calls in between."""
 
     def __init__(self, team: Team, orders: Connection) -> None:
         self._orders = orders
@@ -72,7 +72,7 @@ class LoadGenerator:
         return time.process_time()
 
     def admission_times(self) -> list[float]:
-        """When each client was first connected, without the readers."""
+        """Return the sorted times at which the clients, except the readers, first connected."""
         fleet = self._loop.clients[len(self._readers) :]
         return sorted(client.admitted_at for client in fleet if client.admitted_at is not None)
 
@@ -125,7 +125,7 @@ def _generate(team: Team, orders: Connection) -> None:
 
 @contextmanager
 def generating(team: Team) -> Iterator[RemoteGenerator]:
-    """Run a generator during a block. At its end the clients vanish."""
+    """Run a `LoadGenerator` process during a block. Kill it at the end, with all its clients."""
     context = multiprocessing.get_context("spawn")
     here, there = context.Pipe()
     process = context.Process(target=_generate, args=(team, there))

@@ -19,7 +19,7 @@ OFFENDER = "shop"
 
 
 class FleetServers:
-    """Adds the teams to a running ensemble, and tells their clients how to connect."""
+    """Adds two teams' users to a running ensemble, and provides their clients' settings."""
 
     def __init__(self, ensemble: SecureEnsemble) -> None:
         self.ensemble = ensemble

@@ -3,8 +3,9 @@
     python -m benchmarks links
     python -m benchmarks links --rows loss --systems majority zookeeper --writes 3
 
-Sites A, B and C have 2, 2 and 1 servers, with TLS and TCP's CUBIC. Each site has idle leaders and a
-writer, which use coord's client at its defaults. Each row gives each system new servers.
+Sites A, B and C have 2, 2 and 1 servers, with TLS and TCP's CUBIC. Each site has a writer, and
+clients that idly lead elections ("leaders"). All use coord's client at its defaults. Each row gives
+each system new servers.
 
     loss     1 % of the packets are lost, and a program writes 900 kB every 10 s
     cut      the link between A and B is cut
@@ -54,7 +55,7 @@ def servers_of(system: str, network: Network, folder: Path, release: Path | None
 def run_trial(
     row: str, system: str, top: Path, options: argparse.Namespace, ready: threading.Barrier
 ) -> Figures:
-    """Put one system through one situation, in a network of its own.
+    """Measure one system in one row, such as `loss`, in a network of its own.
 
     All of it runs in one thread, because a server is killed when the thread that started it exits.
     """
@@ -75,24 +76,24 @@ def run_trial(
 def run_row(
     row: str, systems: Sequence[str], top: Path, options: argparse.Namespace
 ) -> dict[str, Figures]:
-    """Put the systems through one situation, and return the figures of each."""
+    """Measure one row, such as `loss`, for each system, and return the figures by system."""
     together = len(systems) if SITUATIONS[row].is_side_by_side else 1
     ready = threading.Barrier(together)
     with ThreadPoolExecutor(together) as pool:
         jobs = {each: pool.submit(run_trial, row, each, top, options, ready) for each in systems}
-    for job in jobs.values():  # a broken barrier only follows from another trial's error
+    for job in jobs.values():  # a broken barrier only follows from another system's error
         if not isinstance(job.exception(), threading.BrokenBarrierError):
             job.result()
     return {system: job.result() for system, job in jobs.items()}
 
 
 def systems_in(row: str, chosen: Sequence[str]) -> list[str]:
-    """Return those of the chosen systems that run a row."""
+    """Return those of the chosen systems that take part in a row."""
     return [each for each in (*QUORUMS, SITUATIONS[row].baseline) if each and each in chosen]
 
 
 def print_table(results: Mapping[str, Figures]) -> None:
-    """Print each figure of each system: a count as it is, and a time to a hundredth."""
+    """Print a row's figures with a column for each system. Times have two decimals."""
     print(f"{'':<48}" + "".join(f"{system:>11}" for system in results))
     for name in next(iter(results.values())):
         values = (figures[name] for figures in results.values())
@@ -101,7 +102,7 @@ def print_table(results: Mapping[str, Figures]) -> None:
 
 
 def failures(row: str, results: Mapping[str, Figures]) -> Iterator[str]:
-    """Yield a sentence for each harm that coord has suffered in a row."""
+    """Yield a message for each failure of coord in a row, such as a lost leadership."""
     for system, figures in results.items():
         if system not in QUORUMS:
             continue

@@ -1,4 +1,4 @@
-"""The programs of one site: a process with a thread and a client for each, and what they record."""
+"""The client programs of one site, and what they record. Each is a thread with its own client."""
 
 import itertools
 import logging
@@ -33,12 +33,12 @@ T = TypeVar("T")
 
 @attrs.define
 class Record:
-    """What the programs of a site have seen. All processes share the monotonic clock."""
+    """The events that a site's client programs have recorded, with times of the monotonic clock."""
 
     losses: list[float] = attrs.field(factory=list)
-    """When a leader lost its leadership."""
+    """The times at which a client lost the leadership of its election."""
     leading: set[int] = attrs.field(factory=set)
-    """The numbers of the leaders that have a term now."""
+    """The numbers of the clients that currently lead their election."""
     acknowledged: list[list[float]] = attrs.field(factory=list)
     """For each writer, when its writes returned."""
 
@@ -56,7 +56,10 @@ class Record:
 
 
 class Site:
-    """Runs in the site's process. The benchmark calls its public methods through `Programs`."""
+    """The client programs of one site.
+
+    `Programs.call` invokes its methods in the site's process.
+    """
 
     def __init__(self, name: str, config: client.ClientConfig) -> None:
         self._path = f"{ROOT}/{name}"
@@ -64,11 +67,12 @@ class Site:
         self._record = Record()
 
     def start(self, leaders: int, writers: int) -> None:
-        """Start the programs; return when each leads or has written."""
+        """Start the election leaders and the writers; return when each leads or has written."""
         record = self._record
         for number in range(leaders):
             threading.Thread(target=self._lead, args=[number], daemon=True).start()
-            # Spread their proofs evenly: the age of the last proof decides who survives an outage.
+            # Stagger the starts, so that the leaders confirm their sessions at different times. The
+            # age of its last confirmation decides whether a leader survives an outage.
             time.sleep(self._config.session_timeout / 6 / leaders)
         for number in range(writers):
             record.acknowledged.append([])
@@ -79,7 +83,7 @@ class Site:
         )
 
     def record(self) -> Record:
-        """Return a copy of what the programs have seen."""
+        """Return a copy of the events that the site's programs have recorded."""
         record = self._record
         times = [each.copy() for each in record.acknowledged]
         return Record(record.losses.copy(), record.leading.copy(), times)
@@ -104,7 +108,7 @@ class Site:
         return begins, failures
 
     def fill(self, size: int) -> None:
-        """Add about so many bytes to the tree. They are random, and so cannot be compressed."""
+        """Add about `size` bytes of znodes to the tree. The data is random, so incompressible."""
 
         def create(first: int) -> None:
             with zk.transaction() as transaction:
@@ -117,7 +121,7 @@ class Site:
             list(threads.map(create, range(0, size // ZNODE_BYTES, ZNODES_PER_TRANSACTION)))
 
     def _lead(self, number: int) -> None:
-        """Lead an election without rivals, and stand again after each loss."""
+        """Lead an election that has no other candidate, and rejoin it after each loss."""
 
         def idle(term: client.blocking.Term) -> None:
             term.on_lost((lost := threading.Event()).set)
@@ -156,7 +160,7 @@ class Programs:
     def call(
         self, method: Callable[Concatenate[Site, P], T], *args: P.args, **kwargs: P.kwargs
     ) -> T:
-        """Run a method of `Site` in that process."""
+        """Call a method of `Site` in the site's process, and return its result."""
         self._orders.send((method, args, kwargs))
         try:
             result: T = self._orders.recv()

@@ -44,7 +44,7 @@ class SecureCoord(CoordServers):
     def __init__(
         self, network: Network, folder: Path, quorums: str, release: Path | None = None
     ) -> None:
-        """`release` has the packages of coord 0.5, which knows no sites; None: this checkout."""
+        """`release` is a folder with coord 0.5, which knows no sites. None runs this checkout."""
         self._release = release
         self._environment = ENVIRONMENT | ({"PYTHONPATH": str(release)} if release else {})
         self._files = folder / "init"
@@ -60,21 +60,21 @@ class SecureCoord(CoordServers):
             process.environment = self._environment
 
     def configure(self, replica: int, folder: Path) -> list[str]:
-        """Give the file that `coord init` has written a data folder of its own."""
+        """Set a replica's own data folder in the file of `coord init`; return its command line."""
         file = self._files / ip_of(replica) / "coord.toml"
         text = file.read_text().replace(json.dumps(DATA_DIR), json.dumps(str(folder / "data")))
         file.write_text(text)
         return [*COORD, "serve", str(file)]
 
     def found(self) -> None:
-        """Start the ensemble, add the programs' user, and wait until the leader is in A."""
+        """Start a new ensemble, add the programs' user, and wait until the leader is in site A."""
         first, *others = REPLICAS
         with self.network.at(first):  # the first to start usually wins the first election
             self.processes[first].start()
         poll(lambda: self.mntr(first), f"replica {first} answers")
         self.start(*others)
         self.run_command("user", "add", USER, "--password-stdin", f"--write={ROOT}")
-        # A move by hand suspends automatic hand-overs, so use it only where there are none.
+        # A manual move suspends automatic hand-overs, so use it only for coord 0.5, which has none.
         if self._release and SITE_OF[self.leader()] != HOME:
             self.move_leader_home()
         poll(lambda: SITE_OF[self.leader()] == HOME, f"the leader is in {HOME}")
@@ -93,7 +93,7 @@ class SecureCoord(CoordServers):
         return poll(newest, "a replica answers") >> 16
 
     def zxid(self, replica: int) -> int:
-        """Return how far a replica has applied; 0 if it does not answer."""
+        """Return the last zxid that a replica has applied, or 0 if it does not answer."""
         return int(self.mntr(replica).get("zk_coord_zxid", 0))
 
     def wipe(self, replica: int) -> None:
@@ -153,7 +153,7 @@ class SecureZooKeeper(ZooKeeperServers):
         return command
 
     def found(self) -> None:
-        """Start the ensemble with its leader in A, where coord's is too."""
+        """Start a new ensemble with its leader in site A, where coord's leader is too."""
         self.start(*replicas_in(HOME), replicas_in("B")[0])
         self.move_leader_home()  # starts the others
 

@@ -1,4 +1,4 @@
-"""The four situations. Each prepares a running ensemble, disturbs it, and returns its figures."""
+"""The four rows of the `links` benchmark. Each disturbs an ensemble and returns its figures."""
 
 import argparse
 import itertools
@@ -59,15 +59,15 @@ def longest_pause(site: str) -> str:
 
 @attrs.define
 class Trial:
-    """One system in one situation: its running servers, and its programs."""
+    """The running servers and client programs of one system in one row of the benchmark."""
 
     servers: SecureServers
     options: argparse.Namespace
     folder: Path
     stack: ExitStack
-    """Ends the processes that the situation starts."""
+    """Closing this stack ends the processes that the row has started."""
     ready: threading.Barrier
-    """Passed by all trials that run side by side, so that none starts while another measures."""
+    """A barrier for the systems of one row, so that none starts up while another measures."""
     sites: dict[str, Programs] = attrs.field(factory=dict, init=False)
     begun: float = attrs.field(default=math.inf, init=False)
     _epoch: int = attrs.field(default=0, init=False)
@@ -82,7 +82,7 @@ class Trial:
             self.sites[site] = self.stack.enter_context(programs)
 
     def begin(self, writers: int = 1) -> None:
-        """Start the programs, and begin to measure once the other trials are ready too."""
+        """Start the client programs, and begin to measure once the other systems are ready too."""
         for programs in self.sites.values():
             programs.call(Site.start, self.options.leaders, writers)
         self.ready.wait()
@@ -91,15 +91,15 @@ class Trial:
         self.begun = time.monotonic()
 
     def wait_for_losses(self) -> None:
-        """Wait until a leader that has had no proof since the disturbance must have noticed."""
+        """Wait two thirds of a session timeout, by when a cut-off client gives up its lead."""
         time.sleep(self.servers.client_config(REPLICAS).session_timeout * 2 / 3)
 
     def records(self) -> dict[str, Record]:
-        """Return what each site's programs have seen."""
+        """Return the events that each site's client programs have recorded."""
         return {site: self.sites[site].call(Site.record) for site in SITES}
 
     def figures(self) -> Figures:
-        """Return the figures that every situation has, from `begin` until now."""
+        """Return the elections, lost leaderships and write pauses from `begin` until now."""
         now = time.monotonic()
         records = self.records()
         lost = {site: sum(at > self.begun for at in records[site].losses) for site in SITES}
@@ -211,11 +211,11 @@ class Situation:
     run: Callable[[Trial], Figures]
     delays: Delays
     baseline: str | None
-    """The system that runs it too, for comparison."""
+    """The other system that runs this row for comparison, if any."""
     harms: tuple[str, ...]
-    """The figures that must be 0 with coord."""
+    """The names of the figures that must be 0 for coord to pass."""
     is_side_by_side: bool = True
-    """Whether its systems run at the same time. They do not if they need much processor time."""
+    """Whether the row's systems run at the same time. False if they need much processor time."""
 
 
 ZOOKEEPER = "zookeeper"

@@ -1,9 +1,9 @@
-"""What the papers promise of flexible quorums, beside what coord does, by real replicas.
+"""Compare coord with the published results on flexible quorums.
 
     python -m benchmarks papers B1 B3 --plot slides
 
-Their time, links and disks are simulated, so the figures are the same on every machine. B5, B6
-and B9 run once more with real processes.
+The real replica code runs with simulated time, links and disks, so the figures are the same on
+every machine. B5, B6 and B9 run once more with real processes.
 """
 
 import argparse

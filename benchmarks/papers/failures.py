@@ -18,7 +18,7 @@ NEVER_MS = 10_000
 
 
 def ensemble_of(election: int, seed: int) -> VirtualEnsemble:
-    """Return one that has a leader, on links of variable delay."""
+    """Return a simulated ensemble of 7 with this election quorum size, on links of random delay."""
     chance = random.Random(seed)
 
     def travel_ms(sender: int, receiver: int) -> float:
@@ -30,17 +30,17 @@ def ensemble_of(election: int, seed: int) -> VirtualEnsemble:
 
 @attrs.frozen
 class FailOver:
-    """How a new leader came about."""
+    """The measurements of one failover, from the leader's death until there is a new leader."""
 
     took_ms: float
     seen_ms: float
-    """Of it, until an election quorum saw that the old one was gone."""
+    """The part of `took_ms` until an election quorum had noticed that the leader was gone."""
     stood: int
-    """Replicas that stood for election."""
+    """The number of replicas that became candidates."""
 
 
 def kill(ensemble: VirtualEnsemble, count: int, election: int) -> FailOver | None:
-    """Kill the leader and others, and wait for a new leader; None: there is never one."""
+    """Kill `count` replicas, the leader first, and time the election. None if nobody wins it."""
     begun_ms = ensemble.now_ms
     for each in [ensemble.first_leader, *ensemble.followers][:count]:
         ensemble.stop(each)
@@ -61,7 +61,7 @@ def kill(ensemble: VirtualEnsemble, count: int, election: int) -> FailOver | Non
 
 
 def leader_killed() -> Finding:
-    """B8."""
+    """B8: measure the failover time for each size of the election quorum, with 7 voters."""
     rows, computed, measured = [], [], []
     for election in range(VOTERS // 2 + 1, VOTERS):
         replication = VOTERS + 1 - election

@@ -1,4 +1,4 @@
-"""B9: how much a commit without the leader saves, and how much of that remains when writes collide.
+"""B9: the latency that the fast path saves by skipping the leader, also when writes collide.
 
 The figures follow from "Fast Flexible Paxos" (2020): two writes are offered to all voters at once,
 each voter takes the one that comes first, and a fast quorum has to agree.
@@ -12,10 +12,10 @@ from tests.support.timed_ensemble import Conditions, VirtualClient, VirtualEnsem
 
 LINK_MS = 10.0
 CHANCE_MS = 1.0
-"""Messages take up to so much longer: so either of two writes may come first."""
+"""The largest random extra delay of a message, so that either of two writes may arrive first."""
 RACES = 120
 RACES_A_POINT = 40
-"""Of a curve."""
+"""The number of simulated races behind each point of a plotted curve."""
 WITHOUT, FIVE, ABOARD = "simple L=3 R=3", "simple L=3 R=3 F=4", "simple L=2 R=2 F=3"
 FAST = {
     "Fast Paxos, F=9": ("simple L=6 R=6 F=9", 9),
@@ -24,7 +24,7 @@ FAST = {
 
 
 def ensemble_of(voters: int, quorums: str, chance_ms: float = 0.0) -> VirtualEnsemble:
-    """Return one whose leader opens the next window soon after each collision."""
+    """Return a simulated ensemble whose leader reopens the fast path soon after each collision."""
     chance = random.Random(1)
     around = Conditions(
         travel_ms=lambda _from, _to: LINK_MS + chance.uniform(0, chance_ms), window_pause_ms=400
@@ -33,7 +33,7 @@ def ensemble_of(voters: int, quorums: str, chance_ms: float = 0.0) -> VirtualEns
 
 
 def messages(voters: int, quorums: str, dead: int = 0) -> int:
-    """Return for how many messages a follower's client waits, one after the other."""
+    """Return the latency of a write at a follower, counted in one-way message delays."""
     ensemble = ensemble_of(voters, quorums)
     client = VirtualClient(ensemble, ensemble.followers[0])
     for each in ensemble.followers[1 : 1 + dead]:
@@ -43,16 +43,16 @@ def messages(voters: int, quorums: str, dead: int = 0) -> int:
 
 
 def agreement(voters: int, fast: int, *, own: int = 0) -> float:
-    """Return how often a fast quorum takes the same of two writes.
+    """Return the probability that a fast quorum votes for the same one of two colliding writes.
 
-    `own`: so many voters take each of them in any case; the others, whichever comes first.
+    `own` voters always vote for each write. The others vote for whichever arrives first.
     """
     others = voters - 2 * own
     return 2 * sum(comb(others, count) for count in range(fast - own, others + 1)) / 2.0**others
 
 
 def write_at_once(ensemble: VirtualEnsemble, clients: list[VirtualClient]) -> tuple[int, int]:
-    """Return for how many messages the first and the last of them has waited."""
+    """Let all clients write at once; return the lowest and highest latency, in message delays."""
     for client in clients:
         client.begin(overwrite, 1)
     ensemble.run_until(lambda: all(client.is_done for client in clients))
@@ -63,7 +63,10 @@ def write_at_once(ensemble: VirtualEnsemble, clients: list[VirtualClient]) -> tu
 def meet(
     voters: int, quorums: str, races: int = RACES, percent: int = 100
 ) -> list[tuple[int, int]]:
-    """Let a client write again and again, and in so many of the cases another one with it."""
+    """Run `races` writes, of which `percent` % collide with a second client's write.
+
+    Return the lowest and the highest latency of each race, in message delays.
+    """
     ensemble = ensemble_of(voters, quorums, CHANCE_MS)
     nodes = [replica.node for replica in ensemble.running.values()]
     both = [VirtualClient(ensemble, follower) for follower in ensemble.followers[:2]]
@@ -73,17 +76,17 @@ def meet(
             ensemble.run_until(lambda: False, 100)
         do_meet = (race + 1) * percent // 100 > race * percent // 100
         found.append(write_at_once(ensemble, both if do_meet else both[race % 2 :][:1]))
-        ensemble.run_until(lambda: False, 5 * LINK_MS)  # until everybody has both
+        ensemble.run_until(lambda: False, 5 * LINK_MS)  # until every replica has both writes
     return found
 
 
 def quick(found: list[tuple[int, int]]) -> float:
-    """Return in which share of the cases a write was answered after two messages."""
+    """Return the share of races in which a write was answered after only two message delays."""
     return sum(first == 2 for first, _ in found) / len(found)
 
 
 def without_the_leader() -> Finding:
-    """B9."""
+    """B9: measure the fast path's latency in message delays, with and without colliding writes."""
     rows = [
         ("N=5, F=4: messages", "2", f"{messages(5, FIVE)}"),
         ("N=5, through the leader: messages", "4", f"{messages(5, WITHOUT)}"),

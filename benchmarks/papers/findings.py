@@ -1,4 +1,4 @@
-"""What a benchmark of the papers has found: a table, a sentence on it, and curves for slides."""
+"""The result of a comparison with a paper: a table, an explanation, and curves for slides."""
 
 from collections.abc import Mapping, Sequence
 
@@ -7,13 +7,13 @@ import attrs
 
 @attrs.frozen
 class PaperComparison:
-    """One line of a table."""
+    """One row of a table: a quantity, the paper's value, and coord's value."""
 
     what: str
     paper: str
-    """As published and corrected, or as computed from the paper's rule."""
+    """The paper's value: as published and corrected, or as computed from the paper's rule."""
     coord: str
-    """As measured just now."""
+    """The value that the benchmark has measured for coord."""
 
 
 Points = Sequence[tuple[float, float]]
@@ -21,15 +21,15 @@ Points = Sequence[tuple[float, float]]
 
 @attrs.frozen
 class Finding:
-    """What one benchmark has found."""
+    """The result of one benchmark that compares coord with a paper."""
 
     setting: str
-    """What was measured, on what."""
+    """A description of what was measured, and on which setup."""
     rows: Sequence[PaperComparison]
     why: str
-    """Why the two differ."""
+    """An explanation of why coord's figures differ from the paper's."""
     curves: Mapping[tuple[str, str], Points] = attrs.field(factory=dict)
-    """By the slide on which they are drawn, and their label there."""
+    """The points to plot, keyed by (name of the slide, label of the curve)."""
 
     def __str__(self) -> str:
         width = max(len(row.what) for row in self.rows) + 2
@@ -40,5 +40,5 @@ class Finding:
 
 
 def times(one: float, other: float) -> str:
-    """Write how many times the other a figure is."""
+    """Format the ratio `one / other` as a factor, such as "x1.50"."""
     return f"x{one / other:.2f}"

@@ -1,7 +1,7 @@
-"""B1 to B4: what a small replication quorum is worth, on links of constant and variable delay.
+"""B1 to B4: the benefit of a small replication quorum, on links of constant and variable delay.
 
-The figures are those of "Flexible Paxos" (2016). Its plots of Paxos beside it show the ensemble
-with three replicas more, so they are compared here with those of the right size.
+The figures are those of "Flexible Paxos" (2016). The plots of classic Paxos in that paper show an
+ensemble with three more replicas, so this module compares with the figures of the matching size.
 """
 
 import math
@@ -15,45 +15,47 @@ from benchmarks.papers.findings import Finding, PaperComparison, times
 from tests.support.timed_ensemble import Conditions, VirtualClient, VirtualEnsemble, overwrite
 
 LINK_MS, LINE_MBIT, DEPTH = 10.0, 10.0, 10
-"""As in the paper: a message takes so long, a replica sends so much in a second, and its client,
-which is as far from the leader as the replicas are, has so many writes under way."""
+"""The paper's setup: one-way delay, a replica's bandwidth, and the client's writes in flight.
+
+The client is as far from the leader as the other replicas are.
+"""
 MAJORITIES = {3: 296, 5: 277, 8: 243, 11: 199, 14: 167}
-"""Writes a second of LibPaxos3 with so many replicas: figure 1."""
+"""The writes a second of LibPaxos3, by number of replicas, from figure 1 of the paper."""
 MAJORITIES_MS = {3: 32.4, 14: 49.1}
 FLEXIBLE = {
     5: {1: (24.1, 390), 2: (34.4, 285), 3: (34.2, 287)},
     8: {1: (26.3, 370), 2: (36.5, 269), 3: (36.7, 269), 4: (37.3, 264), 5: (37.8, 259)},
 }
-"""ms, and writes a second, with so many replicas and this R: figure 4."""
+"""(latency in ms, writes a second) by number of replicas and R, from figure 4 of the paper."""
 EXTRA_MS = 20.0
-"""The mean of what is variable in a round trip."""
+"""The mean of the random part of a round trip's delay."""
 SLOWER_MS = 100.0
 
 
 def simple(voters: int, replication: int) -> str:
-    """Return the system with this R and the least L that goes with it."""
+    """Return the quorum setting with this replication quorum and the smallest election quorum."""
     return f"simple L={voters + 1 - replication} R={replication}"
 
 
 Figures = tuple[str, str, str]
-"""A line of a table: what, by the paper, by coord."""
+"""A row of a table: its label, the paper's value, and coord's value."""
 
 
 @attrs.frozen
 class ClientPace:
-    """What the paper's client sees."""
+    """The latency, throughput and message count that a simulated pipelining client achieves."""
 
     latency_ms: float
     rate: float
     """Writes a second."""
     messages: float
-    """Between replicas, for a write."""
+    """The number of messages between replicas, per write."""
 
 
 def pipelined(
     voters: int, quorums: str, *, line_mbit: float = LINE_MBIT, count: int = 100
 ) -> ClientPace:
-    """Let the paper's client write on its links."""
+    """Measure a simulated client with 10 writes in flight, on the links of the paper's setup."""
     around = Conditions(travel_ms=lambda _from, _to: LINK_MS, line_mbit=line_mbit)
     ensemble = VirtualEnsemble(voters, quorums, around)
     client = VirtualClient(ensemble, ensemble.first_leader, away_ms=LINK_MS)
@@ -65,15 +67,16 @@ def pipelined(
 
 
 def told(voters: int) -> int:
-    """Return the messages of LibPaxos3 for a write: to all acceptors, and of each to all learners.
+    """Return the number of messages that LibPaxos3 sends per write.
 
-    All replicas are both, and the client is a learner, too.
+    The proposer sends to every acceptor, and each acceptor to every learner. Each replica is both
+    acceptor and learner, and the client is a learner too.
     """
     return voters + voters * (voters + 1)
 
 
 def more_replicas() -> Finding:
-    """B1."""
+    """B1: measure how latency and throughput change from 3 to 14 replicas, with majorities."""
     found = {voters: pipelined(voters, "majority") for voters in MAJORITIES}
     free = [pipelined(voters, "majority", line_mbit=math.inf).latency_ms for voters in (14, 3)]
     few, many = found[3], found[14]
@@ -103,7 +106,7 @@ def more_replicas() -> Finding:
 
 
 def with_smaller_quorums(voters: int, found: Mapping[int, ClientPace]) -> Iterator[Figures]:
-    """Compare R=1 and a majority with R=2."""
+    """Yield the table rows that compare replication quorums of 1 and of a majority with 2."""
     paper, most = FLEXIBLE[voters], max(found)
     yield (
         f"N={voters}, R=1 to R=2: latency",
@@ -126,13 +129,13 @@ def with_smaller_quorums(voters: int, found: Mapping[int, ClientPace]) -> Iterat
 
 
 def smaller_quorums() -> Finding:
-    """B2."""
+    """B2: measure latency and throughput for each replication quorum size, at constant delays."""
     rows: list[Figures] = []
     for voters, paper in FLEXIBLE.items():
         found = {size: pipelined(voters, simple(voters, size)) for size in paper}
         rows += with_smaller_quorums(voters, found)
     latency = {size: pace.latency_ms for size, pace in found.items()}
-    # To send to a quorum alone is at best what an ensemble does that is no larger.
+    # Sending only to a quorum of 4 would at best be as fast as an ensemble of 4.
     least = pipelined(4, simple(4, 4))
     rows.append(
         (
@@ -158,12 +161,15 @@ def smaller_quorums() -> Finding:
 
 
 def reply_wait(voters: int, replication: int) -> float:
-    """Return how long a leader waits for replies, in units of the mean delay of one."""
+    """Compute a leader's expected wait for a quorum of exponentially delayed replies.
+
+    The unit is the mean delay of one reply.
+    """
     return sum(1 / still for still in range(voters - replication + 1, voters))
 
 
 def waited(voters: int, quorums: str, count: int = 150) -> float:
-    """Return the same as measured, with one write at a time."""
+    """Measure the wait for a quorum that `reply_wait` computes, with one write at a time."""
     chance = random.Random(1)
 
     def travel_ms(sender: int, receiver: int) -> float:
@@ -176,7 +182,7 @@ def waited(voters: int, quorums: str, count: int = 150) -> float:
 
 
 def variable_links() -> Finding:
-    """B3."""
+    """B3: measure how a smaller replication quorum shortens the wait on links of random delay."""
     rows, found = [], {}
     for voters, one, two in ((10, 6, 2), (10, 5, 2), (10, 3, 2), (7, 4, 2), (6, 4, 3), (5, 3, 2)):
         for size in {one, two}:
@@ -204,7 +210,7 @@ def variable_links() -> Finding:
 
 
 def harmless(voters: int, quorums: str) -> int:
-    """Return how many followers may be slow before half of the writes take longer."""
+    """Return how many followers can be slow before the median write latency rises."""
     slow: set[int] = set()
 
     def travel_ms(sender: int, receiver: int) -> float:
@@ -220,7 +226,7 @@ def harmless(voters: int, quorums: str) -> int:
 
 
 def slow_followers() -> Finding:
-    """B4."""
+    """B4: measure how many slow followers each replication quorum size tolerates, of 10 voters."""
     rows = []
     for size, quorums in ((6, "majority"), (5, simple(10, 5)), (2, simple(10, 2))):
         found = harmless(10, quorums)

@@ -1,8 +1,8 @@
-"""B5, B6 and B9 again, on real processes: what the simulated time may hide.
+"""B5, B6 and B9 again with real processes, to show effects that the simulation may hide.
 
-The messages between them take 1 ms and an exponential part of 3 ms on average, as in
-`synchronous_clients`; for B9 they take 25 ms. Both ensembles stand from the beginning, and take
-turns: what else the machine does meets both.
+A message between replicas takes 1 ms plus an exponential part of 3 ms on average, as in
+`synchronous_clients`. For B9 it takes 25 ms. Both compared ensembles run from the beginning and are
+measured in turn, so that other load on the machine affects them equally.
 """
 
 import argparse
@@ -23,7 +23,11 @@ ROUNDS = 5
 WARM_UP_S = 0.3
 SECONDS = 1.0
 SETTLED_S = 3.0
-"""A client that connects reads first, and that ends a window: the next one opens after a second."""
+"""The time after connecting during which writes are not measured.
+
+A client that connects reads first, which closes the fast path's window. The next window opens after
+a second.
+"""
 WRITES = 40
 KEY = workloads.text(workloads.key(0)) + workloads.text(workloads.value(0)) + b"\xff" * 4
 WHY = "All replicas and clients share this machine's cores, so its own pace is part of the figures."
@@ -33,7 +37,7 @@ WHY = "All replicas and clients share this machine's cores, so its own pace is p
 def both(
     replicas: int, *systems: str, delay_ms: float, jitter_ms: float = 0.0
 ) -> Iterator[list[ProcessEnsemble]]:
-    """Let an ensemble run for each quorum system."""
+    """Run one ensemble for each quorum setting during a block, with delays between replicas."""
     with ExitStack() as stack:
         ensembles = []
         for quorums in systems:
@@ -55,7 +59,7 @@ def both(
 def take_turns(
     ensembles: list[ProcessEnsemble], clients: int, *, rounds: int, warm_up: float, seconds: float
 ) -> list[Figures]:
-    """Return what synchronous clients see that are spread over the replicas, and write."""
+    """Measure synchronous writers on each ensemble in turn; return each ensemble's medians."""
     found: list[list[Figures]] = [[] for _ in ensembles]
     for _ in range(rounds):
         for ensemble, figures in zip(ensembles, found, strict=True):
@@ -66,13 +70,13 @@ def take_turns(
 
 
 def compared(replicas: int, clients: int, *systems: str) -> list[Figures]:
-    """Return what clients see in a cloud."""
+    """Measure synchronous writers for each quorum setting, with random delays as in a cloud."""
     with both(replicas, *systems, delay_ms=1.0, jitter_ms=3.0) as ensembles:
         return take_turns(ensembles, clients, rounds=ROUNDS, warm_up=WARM_UP_S, seconds=SECONDS)
 
 
 def seven_clients() -> Finding:
-    """B5."""
+    """B5 with real processes: 7 writers on 7 replicas, with a replication quorum of 2 or of 4."""
     majority, small = compared(7, 7, "majority", "simple L=6 R=2")
     return Finding(
         "the same by real processes",
@@ -88,7 +92,7 @@ def seven_clients() -> Finding:
 
 
 def one_client() -> Finding:
-    """B6."""
+    """B6 with real processes: one writer on 6 replicas, with a replication quorum of 3 or of 4."""
     majority, even = compared(6, 1, "majority", "majority even")
     return Finding(
         "the same by real processes",
@@ -98,7 +102,7 @@ def one_client() -> Finding:
 
 
 def writes_ms(ensemble: ProcessEnsemble, replica: int) -> list[float]:
-    """Return how long the writes of a client at one replica take, once all has settled."""
+    """Return the latencies of 40 writes by a client at one replica, after 3 s of warm-up."""
     session = LoadSession(ensemble.address(replica))
     settled = time.monotonic() + SETTLED_S
     found: list[float] = []
@@ -112,7 +116,7 @@ def writes_ms(ensemble: ProcessEnsemble, replica: int) -> list[float]:
 
 
 def sites_apart() -> Finding:
-    """B9."""
+    """B9 with real processes: write latency with and without the fast path, at 25 ms a message."""
     with both(5, "simple L=3 R=3", "simple L=3 R=3 F=4", delay_ms=25.0) as ensembles:
         alone: list[list[float]] = [[], []]
         for replica in ensembles[0].ids:

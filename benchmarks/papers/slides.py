@@ -1,4 +1,4 @@
-"""The curves of the benchmarks as slides: one drawing for each question."""
+"""Draws the curves of the `papers` benchmarks as SVG slides."""
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -16,7 +16,7 @@ if not plot.MISSING:
 
 @attrs.frozen
 class Slide:
-    """What one drawing shows."""
+    """The title and the axis labels of one slide."""
 
     title: str
     x: str

@@ -1,4 +1,4 @@
-"""B5 to B7: what a small replication quorum is worth to synchronous clients, and to disks.
+"""B5 to B7: the benefit of a small replication quorum for synchronous clients, and for disks.
 
 The figures of B5 and B6 are those of a ZooKeeper with flexible quorums in a cloud (Meldrum's
 thesis); those of B7 follow from the grid quorums of "Flexible Paxos" (2016).
@@ -20,14 +20,14 @@ from tests.support.timed_ensemble import (
 )
 
 WRITES = 40
-"""So many requests of each client, one after the other."""
+"""The base number of requests that each client sends in a measurement."""
 RUNS = 5
 DEPTH = 20
 VALUE = bytes(100)
 
 
 def cloud(seed: int = 1) -> Conditions:
-    """Return machines whose links and disks are now quick, now slow."""
+    """Return simulation conditions with random link delays and flush times, as in a cloud."""
     chance = random.Random(seed)
     return Conditions(
         travel_ms=lambda _from, _to: 1.0 + chance.expovariate(1 / 3),
@@ -36,7 +36,7 @@ def cloud(seed: int = 1) -> Conditions:
 
 
 def one_znode(quorums: str) -> tuple[float, float, float]:
-    """Return writes a second, median and 99th percentile, with a client at each of 7 replicas."""
+    """Simulate a writer at each of 7 replicas; return writes a second, and p50 and p99 latency."""
     ensemble = VirtualEnsemble(7, quorums, cloud())
     clients = [VirtualClient(ensemble, replica) for replica in ensemble.running]
     for client in clients:
@@ -49,7 +49,7 @@ def one_znode(quorums: str) -> tuple[float, float, float]:
 
 
 def contended_znode() -> Finding:
-    """B5."""
+    """B5: compare replication quorums of 2 and 4 while 7 synchronous clients write one znode."""
     majority, small = one_znode("majority"), one_znode("simple L=6 R=2")
     whats = ("writes a second", "median latency", "99th percentile")
     published = ("x1.76", "x0.56", "x0.61")
@@ -63,7 +63,7 @@ def contended_znode() -> Finding:
 
 
 def requests() -> dict[str, Callable[[], Request]]:
-    """Return the four kinds, each from its first request on."""
+    """Return a factory for each kind of request. Each factory starts a new series of requests."""
 
     def path(number: int) -> bytes:
         return b"/n%05d" % number
@@ -87,14 +87,14 @@ def requests() -> dict[str, Callable[[], Request]]:
 
 
 def kinds_of_request(quorums: str, seed: int) -> dict[str, float]:
-    """Return ms a request, one by one, of a client at a follower."""
+    """Return the mean latency in ms of each kind of request, for one client at a follower."""
     ensemble = VirtualEnsemble(6, quorums, cloud(seed))
     client = VirtualClient(ensemble, ensemble.followers[0])
     return {kind: fmean(client.run(make(), WRITES)) for kind, make in requests().items()}
 
 
 def one_disk_less() -> Finding:
-    """B6."""
+    """B6: compare replication quorums of 3 and 4 among 6 replicas, for one synchronous client."""
     runs = [
         (kinds_of_request("majority", seed), kinds_of_request("majority even", seed))
         for seed in range(RUNS)
@@ -114,7 +114,7 @@ def one_disk_less() -> Finding:
 
 
 def stored(quorums: str) -> tuple[float, float]:
-    """Return what share of the writes each disk stores, and how many with one flush."""
+    """Return the share of the writes that each disk stores, and the number of writes per flush."""
     chance = random.Random(1)
     around = Conditions(
         travel_ms=lambda _from, _to: 0.25, flush_ms=lambda: 5 + chance.expovariate(1 / 5)
@@ -131,7 +131,7 @@ def stored(quorums: str) -> tuple[float, float]:
 
 
 def columns() -> Finding:
-    """B7."""
+    """B7: measure whether small or grid-shaped quorums reduce the work of each replica's disk."""
     systems = {
         "R=3": ("simple L=4 R=3", "1/2"),
         "R=2": ("simple L=5 R=2", "1/3"),

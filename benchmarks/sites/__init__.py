@@ -4,9 +4,9 @@
     python -m benchmarks sites --systems two-sites etcd --events outage --settle 120
 
 Sites A, B and C have 2, 2 and 1 servers. One way, A-B takes 20 ms, A-C 40 ms and B-C 50 ms.
-Programs in each site name all servers. They live through the founding, a kill of the leader, a
-rolling restart and an outage of A's servers, and are measured after each. In the end the leader is
-moved to A by hand, and new programs name only their own site's servers.
+Programs in each site name all servers. They live through the ensemble's first start, a kill of the
+leader, a rolling restart and an outage of A's servers, and are measured after each. In the end the
+leader is moved to A by hand, and new programs name only their own site's servers.
 
 It needs Linux and root, and takes about 13 minutes. The exit status is 1 if coord does not keep
 the leader that was placed by hand.
@@ -49,7 +49,7 @@ class Result:
     measured: dict[str, Measurement] = attrs.field(factory=dict)
     """The measurement taken after each event, keyed by the event's name."""
     predicted_ms: dict[str, float] = attrs.field(factory=dict)
-    """The planner's write latency, by site. It is empty for ZooKeeper and etcd."""
+    """The write latency by site that `coord quorum check` predicts; empty for other systems."""
 
 
 def servers_of(system: str, network: Network, folder: Path) -> Servers:
@@ -108,7 +108,7 @@ def run(deployments: Mapping[str, Deployment], options: argparse.Namespace) -> d
 
 
 def failures(results: Mapping[str, Result]) -> Iterator[str]:
-    """Yield a sentence for each ensemble of coord that has left its preferred site needlessly."""
+    """Yield a message for each coord ensemble whose leader has left the site it was moved to."""
     for system, result in results.items():
         if system in QUORUMS and SITE_OF[result.measured[BY_HAND].leader] != HOME:
             yield f"Failed with {system}: the leader that was placed by hand has left {HOME}."

@@ -1,4 +1,4 @@
-"""The measured calls, through coord's client, kazoo, and etcd's JSON API."""
+"""The lock, write and read calls that `sites` times, for coord's client, kazoo and etcd."""
 
 import itertools
 import json
@@ -19,14 +19,14 @@ SYNC_READ = "sync read"
 CALLS = (LOCK, WRITE, SYNC_READ)
 TIMEOUT_S = 10.0
 LEASE_S = 86_400
-"""An etcd lease outlasts the run, so nobody has to renew it."""
+"""The TTL of an etcd lease. It outlasts the benchmark, so nobody has to renew it."""
 
 Calls = dict[str, Callable[[], object]]
 
 
 @contextmanager
 def coord_calls(hosts: str, path: str) -> Iterator[Calls]:
-    """Connect coord's client, with its default settings."""
+    """Connect coord's client with its default settings, and yield the calls to time, by name."""
     with client.blocking.connect(hosts) as zk:
 
         def lock() -> None:
@@ -43,7 +43,7 @@ def coord_calls(hosts: str, path: str) -> Iterator[Calls]:
 
 @contextmanager
 def kazoo_calls(hosts: str, path: str) -> Iterator[Calls]:
-    """Connect kazoo."""
+    """Connect kazoo, and yield the calls to time, by name."""
     # kazoo's pause between attempts would otherwise outgrow a short `--settle`.
     retry = {"max_tries": -1, "max_delay": 1}
     with kazoo(hosts, timeout=TIMEOUT_S, connection_retry=retry) as zk:
@@ -64,7 +64,7 @@ def kazoo_calls(hosts: str, path: str) -> Iterator[Calls]:
 
 
 def post_to_etcd(connection: HTTPConnection, route: str, **fields: object) -> dict[str, Any]:
-    """Make one call. After a failure, the next call connects again."""
+    """Call etcd's JSON API once. After a network error, the next call reconnects."""
     try:
         connection.request("POST", f"/v3/{route}", json.dumps(fields).encode())
         response = connection.getresponse()

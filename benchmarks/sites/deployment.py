@@ -22,7 +22,7 @@ class Measurement:
 
     leader: int
     medians_ms: dict[str, dict[str, list[float]]]
-    """Each program's median time, by call and site."""
+    """Each client program's median latency, by call and site."""
 
     def mean_ms(self, call: str, site: str) -> float:
         """Average a site's clients. Unlike a median, this exposes one client at a far server."""
@@ -40,7 +40,7 @@ class Deployment:
         self._running = ExitStack()
 
     def close(self) -> None:
-        """End the programs and the servers."""
+        """Stop the client programs and kill the servers."""
         self._running.close()
         self.servers.kill(*REPLICAS)
 
@@ -57,7 +57,7 @@ class Deployment:
         self.servers.start(leader)
 
     def restart_in_turn(self) -> None:
-        """Stop each server with SIGTERM, and start it again."""
+        """Do a rolling restart: stop each server with SIGTERM, and start it again."""
         for replica in REPLICAS:
             self.servers.processes[replica].terminate()
             self.servers.start(replica)
@@ -77,7 +77,7 @@ class Deployment:
         self._start_programs(replicas_in)
 
     def measure(self, samples: int) -> Measurement:
-        """Time each call in one site after the other."""
+        """Time each kind of call from each site's programs, one site after the other."""
         leader = self.servers.leader()
         medians_ms = {
             call: {site: self._programs[site].medians_ms(call, samples) for site in SITES}

@@ -25,7 +25,7 @@ def replicas_in(site: str) -> list[int]:
 
 
 def site_of(host: Host) -> str:
-    """Return the site in which a host stands."""
+    """Return the site that a host belongs to."""
     return SITE_OF[host] if isinstance(host, int) else host
 
 

@@ -32,7 +32,7 @@ OWN_NAMESPACE = "/proc/thread-self/ns/net"
 
 
 def _call_libc(name: str, *arguments: int) -> None:
-    """`os` has `unshare` and `setns` only from Python 3.12."""
+    """Call a libc function, because `os` has `unshare` and `setns` only from Python 3.12."""
     if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments):
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
@@ -88,7 +88,7 @@ def namespaces_missing() -> str | None:
 
 @attrs.frozen
 class Network:
-    """The hosts of one ensemble and of its programs."""
+    """The network namespaces of one ensemble and its clients, joined by a delaying router."""
 
     _namespaces: Mapping[Host, int]
     _router: subprocess.Popen[bytes]
@@ -108,7 +108,7 @@ class Network:
                 subprocess.run(route, check=True)
 
     def set_link(self, one: str, other: str, *, loss: float = 0.0, mbit: float = 0.0) -> None:
-        """Change the link between two sites in both directions. Return when the change holds.
+        """Change the link between two sites in both directions. Return once it is in effect.
 
         loss: the share of packets that are dropped; 1 cuts the link.
         mbit: the Mbit/s that all hosts of the two sites share in each direction; 0: no limit.
@@ -125,7 +125,7 @@ class Network:
 
 @contextmanager
 def delayed_network(delays: Delays = REGIONS) -> Iterator[Network]:
-    """Create the hosts, and forward their packets during a block."""
+    """Create a network namespace for each host, and route their packets with delays in a block."""
     with ExitStack() as stack:
         namespaces: dict[Host, int] = {}
         devices: dict[Host, int] = {}

@@ -26,7 +26,10 @@ IDLE_S_MAX = 10.0
 PAUSE_S_MAX = {LOCK: 0.2, WRITE: 0.2, SYNC_READ: 0.02}
 """The longest random pause before a timed call. Reads pause briefly, so that they overlap."""
 FAILURES_MAX = 10
-"""Some calls may fail: an etcd client gets one error per connection to a restarted member."""
+"""The failed calls that a measurement tolerates.
+
+An etcd client gets one error for each connection to a restarted member.
+"""
 
 Request = tuple[str, int]
 """The name of a call, and how often to time it."""
@@ -95,7 +98,7 @@ class Programs:
 
 @contextmanager
 def running(network: Network, site: str, kind: str, hosts: str, count: int) -> Iterator[Programs]:
-    """Run programs during a block, which begins once each has taken its lock."""
+    """Run a site's client programs during a block, which begins once each has taken its lock."""
     context = multiprocessing.get_context("spawn")
     ours, theirs = context.Pipe()
     process = context.Process(target=_run_site, args=(kind, hosts, count, theirs))

@@ -21,14 +21,16 @@ QUEUE_S = 0.1
 """A link with a limited bandwidth drops the packets that would wait longer than this."""
 
 Route = tuple[int, str, int, float, str]
-"""The source's device, the destination's address, its device, the delay in seconds, and the name of
-the link. Several routes may share a link."""
+"""(source device, destination address, destination device, delay in seconds, link name).
+
+Several routes may share a link.
+"""
 Order = tuple[str, float, float]
-"""The name of a link, its new share of lost packets, and its new bytes per second."""
+"""A command to the router: a link's name, its new loss rate, and its new bytes per second."""
 
 
 class Link:
-    """One direction between two sites. At first it loses nothing, and has no limit."""
+    """One direction between two sites. By default it has no packet loss and no bandwidth limit."""
 
     def __init__(self) -> None:
         self.loss = 0.0

@@ -32,14 +32,14 @@ PEER_PORT = 2888
 ELECTION_PORT = 3888
 PASSWORD = "benchmark"
 COORD = (sys.executable, "-P", "-m", "coord")
-"""With -P, `ServerProcess` starts a new process in the current network namespace.
+"""The coord command. With -P, `ServerProcess` starts it in the current network namespace.
 
 Under pytest it would fork a plain `python -m coord` from a process outside the namespace.
 """
 ENVIRONMENT = {"PYTHONPATH": str(REPOSITORY), "NO_PROXY": "*"}
 """NO_PROXY keeps etcd from using this machine's HTTP proxy, which the namespaces cannot reach."""
 POLL_S = 0.25
-"""Polling more often would take CPU time from the servers while they start."""
+"""The interval between polls. A shorter one would take CPU time from the starting servers."""
 
 T = TypeVar("T")
 
@@ -64,7 +64,7 @@ class Servers(ABC):
 
     kind: str
     tls: ssl.SSLContext | None = None
-    """For four-letter words, if the client port needs TLS."""
+    """The TLS context for four-letter words, if the client port needs TLS."""
 
     def __init__(self, network: Network, folder: Path) -> None:
         self.network = network
@@ -111,7 +111,7 @@ class Servers(ABC):
         )
 
     def mntr(self, replica: int) -> dict[str, str]:
-        """Return a server's metrics, or none if it is down."""
+        """Return a server's metrics, or an empty dict if it is down."""
         lines = self.ask(replica, "mntr").splitlines()
         return dict(line.split("\t", 1) for line in lines if "\t" in line)
 
@@ -162,7 +162,7 @@ class CoordServers(Servers):
         self.run_command("leader", "move", str(replicas_in(HOME)[0]))
 
     def predicted_write_ms(self) -> dict[str, float]:
-        """Ask the planner for each site's write latency, with the leader in the preferred site."""
+        """Return the write latency by site that `coord quorum check` predicts for a leader in A."""
         figures = json.loads(self.run_command("quorum", "check", self.quorums, "--json"))
         return {site["name"]: site["write_ms"][HOME] for site in figures["sites"]}
 

@@ -1,4 +1,4 @@
-"""The benchmark runs, and its load generator takes no wrong reply for a right one."""
+"""The `ensemble` and `client` benchmarks run, and the load generator rejects wrong replies."""
 
 import json
 import socket
@@ -19,7 +19,10 @@ VALUE = workloads.value(0)
 
 
 class ScriptedSession(LoadSession):
-    """A connection whose other end is in the test's hands; no greeting."""
+    """A `LoadSession` on a socket pair, without a handshake.
+
+    The test writes the server's replies.
+    """
 
     def __init__(self):
         self.socket, self.server = socket.socketpair()
@@ -158,7 +161,7 @@ def test_an_error_from_etcd_ends_the_run(tmp_path):
 
 @needs_compiler
 def test_servers_on_a_slower_machine_take_longer(tmp_path, capsys):
-    """A write needs a disk, and another replica: one way there, and one back."""
+    """A write must take at least 20 ms: a flush of 10 ms, and a round trip of twice 5 ms."""
     output = tmp_path / "table.json"
     times = ["--rounds", "1", "--seconds", "0.2", "--warm-up", "0.1", "--settle", "0"]
     machine = ["--replicas", "2", "--disk-ms", "10", "--delay-ms", "5"]
@@ -210,4 +213,4 @@ def test_every_figure_appears_in_the_drawing(tmp_path):
     for word in ("a title", "set 1x1", "coord", "zookeeper", "12,346", "2,346", "1.23", "2.35"):
         assert word in written
     assert {"etcd", "4,567", "350"} <= set(written)
-    assert written.count("5") == 2  # equal ones are both there
+    assert written.count("5") == 2  # two equal values are both labelled

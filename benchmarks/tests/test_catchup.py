@@ -1,4 +1,4 @@
-"""A follower stands still while much is written, and catches up while writes go on."""
+"""A follower is paused during many writes, and catches up while clients keep writing."""
 
 from benchmarks.catchup import catch_up
 from tests.support import frames
@@ -7,9 +7,9 @@ from tests.support.servers import CoordEnsemble
 
 ZNODES = 6000
 BYTES = 8000
-"""Of each: together more than the log keeps for who was away."""
+"""The size of each znode. Together they exceed what the log keeps for an absent follower."""
 WRITES_MIN = 10
-"""Of 170 that are usual: where the machine itself stands still, there are fewer."""
+"""The fewest writes during the catch-up. About 170 are usual, but a busy machine has fewer."""
 
 
 def test_a_follower_that_is_far_behind_gets_a_snapshot_while_writes_go_on(tmp_path):

@@ -1,4 +1,4 @@
-"""The drill's rows pass, two of them in every CI run, and a stopped drill leaves nothing."""
+"""Each row of the drill passes, and a drill that is stopped cleans up. Two rows always run."""
 
 import signal
 import sys
@@ -25,7 +25,8 @@ def needs_tools():
 
 @contextmanager
 def drill(folder, row):
-    # The load average does not show the drill's own load yet, nor the other worker's next test.
+    # Use a patience of at least 3: the load average does not yet include the drill itself, nor the
+    # next test of the other pytest worker.
     options = ["--rows", row, f"--patience={max(3, stretched(1.5))}"]
     variables = {"TMPDIR": str(folder), "PYTHONPATH": str(REPOSITORY)}
     command = [sys.executable, "-m", "benchmarks", "drill", *options]

@@ -1,4 +1,4 @@
-"""The drill finds alerts and findings that are missing, false or harmful."""
+"""The drill detects alerts and `coord status` findings that are missing, false or harmful."""
 
 import shutil
 

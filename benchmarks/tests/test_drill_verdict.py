@@ -1,4 +1,4 @@
-"""The drill's verdict passes a sound record, and names each kind of violation."""
+"""The drill's checks accept the record of a correct row, and name each kind of violation."""
 
 import pytest
 

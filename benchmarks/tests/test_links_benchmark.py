@@ -1,4 +1,4 @@
-"""`benchmarks links` spoils real packets as it says, and fails on lost terms and elections."""
+"""`benchmarks links` drops and slows real packets, and fails on a lost lead or an election."""
 
 import math
 import socket

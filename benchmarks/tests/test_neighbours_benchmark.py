@@ -1,4 +1,4 @@
-"""Every row of the benchmark of neighbours runs to its end."""
+"""Every row of the `neighbours` benchmark runs to its end."""
 
 from functools import partial
 
@@ -11,7 +11,7 @@ from tests.support.servers import PATIENT_MS
 
 @pytest.fixture(scope="module", autouse=True)
 def lasting_leader():
-    """A row fails if the leader changes, which a busy machine must not bring about."""
+    """Lengthen the election timeout: a row fails if a busy machine causes a change of leader."""
     with pytest.MonkeyPatch.context() as patch:
         patient = partial(neighbours.CoordWithConsole, election_ms=PATIENT_MS)
         patch.setattr(neighbours, "CoordWithConsole", patient)

@@ -7,14 +7,17 @@ from benchmarks.papers.fast_path import meet
 
 
 def test_the_leader_decides_a_collision_and_tells_the_voters() -> None:
-    """Two messages until it sees that two writes have met, one to append both, and one to tell."""
+    """A write takes 2 message delays on the fast path, and 4 if the votes are split.
+
+    The leader sees the collision after two. One more appends both writes, and one announces that.
+    """
     assert set(meet(5, "simple L=3 R=3 F=4", races=10)) == {(2, 2), (4, 4)}
 
 
 def test_as_many_followers_may_be_slow_as_the_replication_quorum_leaves(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """What `python -m benchmarks papers` says of the paper's rule, and of coord."""
+    """In benchmark B4, the paper's rule and coord both tolerate N - R slow followers."""
     assert main(["B4"]) == 0
     _, _, *rows, _, _ = capsys.readouterr().out.splitlines()
     assert [row.split()[-2:] for row in rows] == [["4", "4"], ["5", "5"], ["8", "8"]]

@@ -1,6 +1,6 @@
-"""A restart with many znodes serves soon, in little memory.
+"""After a restart with many znodes, a replica serves soon and uses little memory.
 
-A part of what `python -m benchmarks restart` shows with a million, and with a clock.
+This is a small, untimed version of `python -m benchmarks restart`, which uses a million znodes.
 """
 
 from mmap import PROT_READ, mmap
@@ -14,14 +14,17 @@ from tests.support.servers import CoordEnsemble
 
 ZNODES = 40_000
 SHARE_MAX = 0.5
-"""Of the tree's file. Up to a fifth on an idle machine: the look at the rest has begun."""
+"""The largest share of the tree's file that may be resident at the first read.
+
+An idle machine shows up to a fifth, because the background scan of the rest has begun.
+"""
 ATTEMPTS = 5
-"""A machine that stands still just then lets the first read come too late to tell anything."""
+"""The restarts to try, because a stall of the machine can delay the first read too much."""
 ANONYMOUS_MB_MAX = 100
 
 
 def flushed_bytes(file):
-    """How much of a tree's file its newest state reaches over."""
+    """Return how many bytes of a tree's LMDB file its latest committed state spans."""
     with file.open("rb") as opened, mmap(opened.fileno(), 0, prot=PROT_READ) as data:
         newest = meta_pages(data)[1]
     return (newest.last_page + 1) * newest.free.page_bytes
@@ -38,7 +41,7 @@ def test_a_restart_serves_without_reading_the_tree(tmp_path):
         for _ in range(ATTEMPTS):
             result = restart(ensemble, ZNODES, reading_s=0.5)
             assert max(result.fresh_mb, result.used_mb) < ANONYMOUS_MB_MAX
-            assert looked_at(ensemble) > 0  # else it could not be told
+            assert looked_at(ensemble) > 0  # else the measurement shows nothing
             shares.append(result.looked_at)
             if result.looked_at < SHARE_MAX:
                 break

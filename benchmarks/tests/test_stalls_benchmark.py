@@ -1,4 +1,4 @@
-"""The benchmark of stalls stalls the disks that the servers use, and judges only coord."""
+"""The `stalls` benchmark really stalls the servers' disks, and only coord's losses fail it."""
 
 import logging
 
@@ -19,7 +19,7 @@ def needs_disks_and_zookeeper():
 @pytest.mark.zookeeper
 def test_a_short_stall_of_all_disks_pauses_the_writes_of_both_systems(monkeypatch, capsys):
     monkeypatch.setitem(stalls.ROWS, "all", stalls.ROWS["all"]._replace(seconds=2))
-    monkeypatch.setattr(stalls, "TICK_MS", None)  # patient servers
+    monkeypatch.setattr(stalls, "TICK_MS", None)  # servers with long timeouts
     monkeypatch.setattr(stalls, "SPREAD_S", 0)
     monkeypatch.setattr(stalls, "AFTERMATH_S", 0)
     assert stalls.main(["--rows", "all", "--holders", "1"]) == 0
@@ -29,7 +29,7 @@ def test_a_short_stall_of_all_disks_pauses_the_writes_of_both_systems(monkeypatc
         *counts, _read_s, write_s = line.split()
         assert counts == [kind, "0", "0", "0"]
         assert float(write_s) >= 1
-    assert not logging.getLogger("coord.client").handlers  # one would rename later tests' lines
+    assert not logging.getLogger("coord.client").handlers  # one would alter later tests' log lines
 
 
 @pytest.mark.parametrize("harm", ["locks", "connections", "elections"])

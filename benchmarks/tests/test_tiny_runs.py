@@ -15,7 +15,7 @@ NEED_ROOT = {"drill", "links", "outages", "sites", "stalls"}
 
 
 def command(name, options, **constants):
-    """Return Python's arguments for a benchmark. `constants` shrink what no option does."""
+    """Return the arguments for Python to run a benchmark, with `constants` overridden in it."""
     program = f"""
 import sys
 from benchmarks import {name} as benchmark

@@ -28,7 +28,10 @@ sys.exit(uses.main(sys.argv[1:]))
 
 
 def run(tmp_path, *options, change="", **environment):
-    """In a process of its own, for the benchmark forks. Returns the rows, and what was printed."""
+    """Run `benchmarks uses` briefly, and return its rows and its output.
+
+    It runs in a process of its own, because the benchmark forks.
+    """
     output = tmp_path / "table.json"
     short = ["--rounds=1", f"--seconds={stretched(0.5)}", "--samples=1", "--warm-up=0"]
     command = [sys.executable, "-c", PROGRAM.format(change=change), *short, f"--json={output}"]

@@ -8,10 +8,10 @@
     python -m benchmarks uses --secure --rows overload --plot overload.svg
 
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
-nothing, are there for orientation. A peer that is not installed is skipped. The rounds of a rate
-alternate between plain calls and the peers, and each figure is their median. The exit status is 1
-when a measurement fails, as for two holders or a lost lock. --secure skips etcd, PostgreSQL, Redis
-and HTTP.
+nothing, are there for orientation. A system that is not installed is skipped. The rounds of a rate
+alternate between the systems and a baseline ("plain calls": only the writes that a lock needs), and
+each figure is the median of the rounds. The exit status is 1 when a measurement fails, as for two
+holders or a lost lock. --secure skips etcd, PostgreSQL, Redis and HTTP.
 """
 
 import argparse
@@ -44,13 +44,13 @@ MISSING = {
     "postgres": postgres_missing,
     "redis": servers.redis_missing,
 }
-"""The peers, and what tells why one's server cannot be started."""
+"""For each other system, a function that returns why its server cannot be started, or None."""
 
 Standing = Mapping[str, ProcessEnsemble]
 
 
 def why_skipped(library: type[PeerLibrary], options: argparse.Namespace) -> str | None:
-    """Say why a peer cannot be measured; None if it can."""
+    """Return why a client library cannot be measured here, or None if it can."""
     if options.secure and not library.can_log_in:
         return "--secure does not set up TLS for it"
     if library.server == "etcd" and options.disk_ms:
@@ -87,7 +87,7 @@ def start_servers(stack: ExitStack, options: argparse.Namespace) -> Standing:
 
 
 def warm_up(zookeeper: ProcessEnsemble, seconds: float) -> None:
-    """Let Java compile: first under a load that no Python client makes, then under locks."""
+    """Warm up ZooKeeper's JIT compiler, first with the load generator, then with kazoo's locks."""
     ensemble.prepare(zookeeper)
     for load in ("create", "mixed"):
         ensemble.measure(zookeeper, ensemble.Row(load, 8, 100), warm_up=0, seconds=seconds / 6)
@@ -125,12 +125,12 @@ def print_logs(failed: ProcessEnsemble) -> None:
 
 
 def count_of(row: UseRow, options: argparse.Namespace) -> int:
-    """Return how many processes, threads, tasks or watchers a row has in this run."""
+    """Return how many processes, threads, tasks or watchers a row has, after --scale."""
     return 1 if row.count == 1 else int(row.count * options.scale)
 
 
 def median(rounds: Sequence[Figure]) -> Figure:
-    """Take the median of each number by itself."""
+    """Return the median of the rounds, computed separately for the value and for each detail."""
     details = {
         label: statistics.median(each.details[label] for each in rounds)
         for label in rounds[0].details
@@ -170,7 +170,7 @@ def reported(name: str, count: int, found: Mapping[str, Figure | str]) -> dict[s
 
 
 def draw(table: Sequence[Mapping[str, Any]], file: Path) -> None:
-    """Draw the row overload."""
+    """Plot the goodput curves of the row named `overload` to an SVG file."""
     # Imported late: matplotlib starts threads, and the clients are forks of this process.
     from benchmarks import plot
 

@@ -26,11 +26,11 @@ from coord.wire.requests import (
 )
 
 ENDINGS = ("-", "__lock__", "-lock-")
-"""A contender has a znode for coord's clients, one for kazoo's and one for Curator's."""
+"""The name endings of a contender's three znodes: for coord's clients, kazoo and Curator."""
 
 
 class BareLock:
-    """One session that takes one lock."""
+    """A minimal lock client on a blocking socket, as an upper bound for the speed of real ones."""
 
     def __init__(self, library: PeerLibrary, name: str) -> None:
         library.create(name)

@@ -16,22 +16,25 @@ from tests.support.processes import PATIENCE_S
 PR_SET_PDEATHSIG = 1
 
 Report = Callable[[Any], Any]
-"""Hands a value to `ClientProcesses.hear`, waits for the next `tell` and returns its value."""
+"""The function by which a child process sends a value to `ClientProcesses.hear`.
+
+It then waits for the parent's next `tell`, and returns the value of that call.
+"""
 Part = Callable[[Report], None]
 
 
 class Failed(Exception):  # noqa: N818 - it names what was found
-    """A measurement has no result; the text says why."""
+    """A measurement has failed and has no result. The message gives the reason."""
 
 
 class ClientProcesses:
-    """A process for each part. They are forks, so the benchmark itself must start no thread."""
+    """Runs client functions in forked processes, so the benchmark itself must start no thread."""
 
     def __init__(self) -> None:
         self._members: dict[int, tuple[BaseProcess, Connection]] = {}
 
     def start(self, parts: Sequence[Part]) -> None:
-        """Start the processes."""
+        """Fork a process for each function in `parts`."""
         forks = multiprocessing.get_context("fork")
         for number, part in enumerate(parts):
             ours, theirs = forks.Pipe()
@@ -41,7 +44,7 @@ class ClientProcesses:
             self._members[number] = process, ours
 
     def hear(self) -> list[Any]:
-        """Wait for the next report of each process."""
+        """Wait for the next message from each process, and return the messages as a list."""
         reports = []
         for _, pipe in self._members.values():
             if not pipe.poll(PATIENCE_S):
@@ -55,9 +58,9 @@ class ClientProcesses:
         return reports
 
     def tell(self, order: object = None) -> None:
-        """Let each process go on after its report."""
+        """Send a value to each process, which resumes from its pending call of `report`."""
         for _, pipe in self._members.values():
-            with suppress(BrokenPipeError):  # `hear` says why
+            with suppress(BrokenPipeError):  # `hear` will report the dead process
                 pipe.send(order)
 
     def cpu_seconds(self) -> float:
@@ -73,20 +76,23 @@ class ClientProcesses:
         pipe.close()
 
     def finish(self) -> None:
-        """Let all close their sessions, whose expiry would disturb a later measurement."""
+        """Let the processes close their sessions and exit; expiries would disturb later rows."""
         self.tell()
         for process, _ in self._members.values():
             process.join(PATIENCE_S)
 
     def kill_all(self) -> None:
-        """Leave no process."""
+        """Kill every process that is left."""
         for number in list(self._members):
             self.kill(number)
 
 
 @contextmanager
 def start_processes(parts: Sequence[Part]) -> Iterator[ClientProcesses]:
-    """A scope in which the parts run. At its end each must wait in its last report."""
+    """Run each function of `parts` in its own process during a block.
+
+    When the block ends, each function must be waiting in its last call of `report`.
+    """
     crew = ClientProcesses()
     try:
         crew.start(parts)
@@ -102,7 +108,7 @@ def _play(part: Part, pipe: Connection) -> None:
         return pipe.recv()
 
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the benchmark ends its clients
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends its children itself
     try:
         part(report)
     except Exception as error:  # noqa: BLE001 - the benchmark prints it, and goes on

@@ -15,7 +15,7 @@ WEB_BODY_S = 0.005
 CALLS_A_SECOND = 10
 TIMEOUT_S = 3.0
 LENGTH = 7.5
-"""The web process asks for this many times --seconds."""
+"""The web process requests the lock for this multiple of --seconds."""
 
 now = time.monotonic
 

@@ -17,13 +17,13 @@ from tests.support.processes import PATIENCE_S
 
 WATCHERS_A_PROCESS = 100
 REST_S = 0.3
-"""Before each change and each kill, so that all clients wait again."""
+"""The pause before each change and each kill, which lets all clients return to waiting."""
 
 now = time.monotonic
 
 
 def last_watcher(stage: Setup, watchers: int) -> Figure:
-    """From the call that changes a value until the last watcher has it; each has a connection."""
+    """Time from a write until the last watcher has the value. Each watcher has a connection."""
     at = stage.addresses(watchers)
     shares = [at[first:][:WATCHERS_A_PROCESS] for first in range(0, watchers, WATCHERS_A_PROCESS)]
     with start_processes([partial(_change, stage, at[0])]) as writer:
@@ -93,7 +93,7 @@ def _watch(stage: Setup, addresses: Sequence[Address], report: Report) -> None:
 
 
 def after_a_kill(stage: Setup, _count: int) -> Figure:
-    """From SIGKILL for an idle holder until the waiter has the lock; a lock for each sample."""
+    """Time from killing an idle lock holder until a waiter has the lock, with a lock per sample."""
     at = stage.addresses(stage.samples + 1)
     locks = [f"{stage.name}-{number}" for number in range(stage.samples)]
     killed = []
@@ -129,5 +129,5 @@ def _wait(stage: Setup, name: str, address: Address, report: Report) -> None:
 
 
 def figure_of(waits: Sequence[float]) -> Figure:
-    """Return the median and the worst of some waits in seconds."""
+    """Convert waits in seconds to a `Figure` with their median and their maximum in ms."""
     return Figure(1000 * statistics.median(waits), {"ms at worst": 1000 * max(waits)})

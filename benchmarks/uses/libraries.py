@@ -1,4 +1,7 @@
-"""Each peer's usual Python client for threads, used as its own manual shows."""
+"""One interface over the usual blocking Python client of each system that `uses` compares.
+
+Each library is used as its own manual shows.
+"""
 
 import importlib
 import threading
@@ -13,11 +16,11 @@ from coord import client
 from tests.support.servers import kazoo
 
 TIMEOUT_S = 10
-"""Of the session or the lock of a holder that is going to be killed."""
+"""The session timeout, or the lock's TTL, of a holder that the benchmark is going to kill."""
 LASTING_S = 3600
-"""Of other locks. etcd's client leaves a lease behind for each; none shall expire in a run."""
+"""The default TTL of a lock. etcd's client leaves a lease behind for each; none may expire."""
 SESSION_S_MAX = 40
-"""Of other sessions, so that a thousand clients on a busy machine keep theirs."""
+"""The default session timeout, long enough for a thousand clients on a busy machine."""
 
 Address = tuple[str, int]
 Block = Callable[[], AbstractContextManager[object]]
@@ -25,12 +28,15 @@ Heard = Callable[[bytes], None]
 
 
 class PeerLibrary(ABC):
-    """A connected client; as a context it closes in the end. Names are paths such as /a."""
+    """A connected client of one system, which closes at the end of a `with` block.
+
+    The names of locks and values are paths such as /a.
+    """
 
     server: ClassVar[str]
     label: ClassVar[str]
     module: ClassVar[str]
-    """What must be installed."""
+    """The Python module of the client library, which must be installed."""
     can_log_in: ClassVar[bool] = False
     """Whether `connect` uses `login`, so that --secure can measure this library."""
 
@@ -52,28 +58,29 @@ class PeerLibrary(ABC):
 
     @abstractmethod
     def connect(self, module: Any) -> Any:
-        """Return the library's own client."""
+        """Connect, and return the library's native client object."""
 
     @abstractmethod
     def lock(self, name: str) -> Block:
-        """Return what one thread calls, again and again, for a block that holds the lock."""
+        """Return a function that one thread calls repeatedly for a `with` block of the lock."""
 
     @abstractmethod
     def put(self, name: str, value: bytes) -> None:
-        """Change a value, and so tell its watchers."""
+        """Write a value, which notifies its watchers."""
 
     @abstractmethod
     def watch(self, name: str, heard: Heard) -> None:
-        """Have each new value passed to `heard`, in the background."""
+        """Watch a value in the background, and call `heard` with each new version."""
 
     def create(self, name: str) -> None:
-        """Make a value that can be changed and watched."""
+        """Create an empty value that can be changed and watched."""
         self.put(name, b"")
 
 
 def _in_background(values: Callable[[], Iterator[bytes]], heard: Heard) -> None:
     def follow() -> None:
-        # Closing the client ends it. After an earlier end, the row misses this watcher and fails.
+        # Closing the client ends this loop with an exception. If it ends earlier, the row misses
+        # this watcher and fails.
         with suppress(Exception):
             for value in values():
                 heard(value)
@@ -130,7 +137,7 @@ class Kazoo(PeerLibrary):
         return self.stack.enter_context(connecting)
 
     def lock(self, name: str) -> Block:
-        lock = self.handle.Lock(name)  # a new one would first make sure of its path
+        lock = self.handle.Lock(name)  # reused: a new Lock would first call ensure_path
         return lambda: lock
 
     def create(self, name: str) -> None:
@@ -157,7 +164,7 @@ class KazooWithTimeout(Kazoo):
 
 
 class Etcd(PeerLibrary):
-    """python-etcd3, in the fork that works with today's protobuf: etcd-sdk-python."""
+    """The client python-etcd3, in the fork that works with current protobuf: etcd-sdk-python."""
 
     server = "etcd"
     label = "etcd"
@@ -184,14 +191,14 @@ class Etcd(PeerLibrary):
 
     def watch(self, name: str, heard: Heard) -> None:
         def told(response: Any) -> None:
-            for event in getattr(response, "events", ()):  # an error at the end has none
+            for event in getattr(response, "events", ()):  # a final error has no events
                 heard(event.value)
 
         self.handle.add_watch_callback(name, told)
 
 
 class Postgres(PeerLibrary):
-    """psycopg. An advisory lock belongs to a connection, so each thread has its own."""
+    """PostgreSQL through psycopg. Advisory locks belong to a connection, so each thread has one."""
 
     server = "postgres"
     label = "one PostgreSQL"
@@ -220,12 +227,12 @@ class Postgres(PeerLibrary):
 
     def watch(self, name: str, heard: Heard) -> None:
         self.handle.execute(f'LISTEN "{name}"')
-        self.stack.pop_all()  # `notifies` keeps the connection from closing; the process ends it
+        self.stack.pop_all()  # `notifies` blocks closing; the process's exit closes it
         _in_background(lambda: (each.payload.encode() for each in self.handle.notifies()), heard)
 
 
 class Redis(PeerLibrary):
-    """redis-py. Its lock has no queue: a waiter tries again every 0.1 s."""
+    """Redis through redis-py. Its lock has no queue: a waiter tries again every 0.1 s."""
 
     server = "redis"
     label = "one Redis"

@@ -21,9 +21,9 @@ class Setup:
     servers: ProcessEnsemble
     library: type[PeerLibrary]
     seconds: float
-    """How long a rate is counted."""
+    """The duration over which a rate is measured."""
     samples: int
-    """How often a single event is timed."""
+    """The number of samples for a measurement that times single events."""
     login: BenchmarkLogin | None = attrs.field(init=False)
     name: str = attrs.field(init=False)
     """A path that no other measurement has used."""
@@ -58,14 +58,14 @@ class Figure:
     """The result of one measurement."""
 
     value: float
-    """In the unit of its row."""
+    """The main result, in the unit of the row that was measured."""
     details: dict[str, float] = attrs.field(factory=dict)
     """Further numbers, by their labels."""
     notes: list[str] = attrs.field(factory=list)
     """Lines to print below the figure."""
     curve: dict[float, float] = attrs.field(factory=dict)
-    """What --plot draws: the holds a second, by the callers a second."""
+    """The points that --plot draws: lock acquisitions a second, by callers a second."""
 
 
 Measure = Callable[[Setup, int], Figure]
-"""Measures with so many processes, threads, tasks or watchers."""
+"""A function that measures one row, given the number of processes, threads, tasks or watchers."""

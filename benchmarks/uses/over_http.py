@@ -1,8 +1,8 @@
-"""coord's gateway beside etcd's JSON API, both through `http.client` on open connections.
+"""Compares coord's HTTP gateway with etcd's JSON API, through `http.client` with keep-alive.
 
-Each replica has a gateway, as each member of etcd has one built in. etcd gets its cheapest ways:
-one lease serves all locks, and a watch stays open between changes. Only `EtcdHttpLeasing` takes a
-lease for each hold.
+Each replica has a gateway, as each member of etcd has one built in. etcd is used in its cheapest
+way: one lease serves all locks, and a watch stays open between changes. Only `EtcdHttpLeasing`
+takes a lease for each hold.
 """
 
 import json

@@ -1,8 +1,8 @@
-"""Goodput of one lock: the holds a second while ever more threads ask for it with a timeout.
+"""Measures goodput: a lock's acquisitions a second while ever more threads request it.
 
-The threads of a process share one client, whose link is delayed. Each asks once, and the processes
-take turns to start one. All libraries are offered the same loads, which are multiples of what an
-ideal lock could serve over that link.
+The threads of a process share one client, whose link is delayed. Each thread requests the lock
+once, with a timeout, and the processes take turns to start a thread. All libraries are offered the
+same loads, which are multiples of what an ideal lock could serve over that link.
 """
 
 import itertools
@@ -22,38 +22,38 @@ from tests.support.machine import slow_links
 from tests.support.processes import reserve_ports
 
 DELAY_MS = 20
-"""Each way between the client and its replica."""
+"""The one-way delay between the client and its replica."""
 BODY_S = 0.04
 TIMEOUT_S = 1.0
 IDEAL = 1 / (BODY_S + 2 * DELAY_MS / 1000)
-"""The holds a second of a lock that passes in one round trip."""
+"""The acquisitions a second of an ideal lock, which is handed over in one round trip."""
 LOADS = (0.5, 1, 2, 5, 10)
 JUDGED = (2, 10)
 SETTLING_S = 1.5 * TIMEOUT_S
-"""Holds count once the first callers have given up."""
+"""The time before acquisitions are counted. By then, the first callers have timed out."""
 LENGTH = 2.5
-"""Each load counts for this many times --seconds."""
+"""Each load is measured for this multiple of --seconds."""
 BUSY_THREADS = 8
-"""So many threads without a timeout measure the capacity; at least one in each process."""
+"""The number of threads without a timeout that measure the capacity; at least one a process."""
 
 Lock = Callable[[float | None], AbstractContextManager[object]]
-"""Takes a timeout. Its block raises TimeoutError instead of beginning."""
+"""Takes a timeout and returns a lock's context manager, which may raise TimeoutError on entry."""
 
 now = time.monotonic
 
 
 class Call(NamedTuple):
-    """The times of one call. All processes of a machine share the clock."""
+    """The times of one request for the lock, by the monotonic clock that all processes share."""
 
     answered: float
-    """When it entered or timed out."""
+    """When the caller got the lock or timed out."""
     asked: float
     left: float
-    """When its body ended; 0 after a timeout."""
+    """When the caller finished its work under the lock; 0 after a timeout."""
 
 
 def call(lock: Lock, timeout: float | None, body_s: float) -> Call:
-    """Ask for the lock once."""
+    """Request the lock once, hold it for `body_s` seconds, and return the times."""
     asked = now()
     try:
         with lock(timeout):
@@ -99,7 +99,7 @@ def _arrivals(start: float, offered: float, seconds: float) -> list[float]:
 
 
 def _next_load(crew: ClientProcesses, seconds: float) -> tuple[float, float]:
-    """Let the processes offer their next load; return the holds a second, and the longest wait."""
+    """Run the clients' next load; return the lock's acquisitions a second and the longest wait."""
     start = now()
     crew.tell(start)
     calls = [each for of_one in crew.hear() for each in of_one]
@@ -108,7 +108,7 @@ def _next_load(crew: ClientProcesses, seconds: float) -> tuple[float, float]:
 
 
 def goodput(stage: Setup, processes: int) -> Figure:
-    """Return the lowest goodput at the judged loads, in per cent of the library's own capacity."""
+    """Return the lower goodput at 2 and 10 times overload, in % of the library's own capacity."""
     seconds = LENGTH * stage.seconds
 
     def part(number: int, report: Report) -> None:
@@ -143,7 +143,7 @@ def goodput(stage: Setup, processes: int) -> Figure:
 
 
 def lock_of(library: PeerLibrary, name: str) -> Lock:
-    """Return the lock of coord or of kazoo."""
+    """Wrap coord's or kazoo's lock as a function of a timeout that returns a context manager."""
     zk = library.handle
     if isinstance(library, Coord):
         return lambda timeout: zk.lock(name, timeout=timeout)
@@ -154,7 +154,7 @@ def lock_of(library: PeerLibrary, name: str) -> Lock:
     @contextmanager
     def block(timeout: float | None) -> Iterator[None]:
         try:
-            lock = idle.get_nowait()  # a new one would first make sure of its path
+            lock = idle.get_nowait()  # reused: a new Lock would first call ensure_path
         except Empty:
             lock = zk.Lock(name)
         try:

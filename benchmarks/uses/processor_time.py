@@ -1,8 +1,8 @@
 """The client's processor time for a free lock: with and without TLS, with and without `timeout=`.
 
-One process for each flavour connects to a secure and to a plain ensemble. It alternates between
-short blocks of the variants, so that other load on the machine affects them equally. A ratio is the
-median over the rounds, and a row's figure is its highest ratio.
+One process each for threads, asyncio and Trio connects to a secure and to a plain ensemble. It
+alternates between short blocks of the variants, so that other load on the machine affects them
+equally. A ratio is the median over the rounds, and a row's figure is its highest ratio.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ LOCKS_A_BLOCK = 20
 
 
 class Variant(NamedTuple):
-    """One way to take the lock."""
+    """One way to take the lock: with or without TLS, and with or without a timeout."""
 
     is_secure: bool
     timeout: float | None = None
@@ -42,16 +42,16 @@ class Variant(NamedTuple):
 Pair = tuple[Variant, Variant]
 """A variant, and the one that it is compared with."""
 Connects = Mapping[bool, Callable[[Any], Any]]
-"""By whether the servers are secure: calls the `connect` of a flavour's module."""
+"""Keyed by whether TLS is used: a function that connects with the given client module."""
 
 
 def of_tls(stage: Setup, _count: int) -> Figure:
-    """Compare TLS with a plain connection."""
+    """Compare the client's CPU time per lock with TLS and without."""
     return _compare(stage, [(Variant(is_secure=True), Variant(is_secure=False))])
 
 
 def of_timeout(stage: Setup, _count: int) -> Figure:
-    """Compare a lock with `timeout=` to one without, on both kinds of connection."""
+    """Compare the client's CPU time per lock with `timeout=` and without, over TLS and plain."""
     return _compare(stage, [(Variant(each, LASTING_S), Variant(each)) for each in (True, False)])
 
 
@@ -81,11 +81,11 @@ def _compare(stage: Setup, pairs: Sequence[Pair]) -> Figure:
 
 @attrs.frozen
 class _Blocks:
-    """Yields the variant of each lock to take, and times the blocks."""
+    """Yields the variant of each lock to take, in blocks of 20, and times each block's CPU use."""
 
     seconds: float
     spent: dict[Variant, list[float]]
-    """The microseconds for a lock, in each round."""
+    """For each variant, the CPU microseconds per lock in each round."""
 
     def __iter__(self) -> Iterator[Variant]:
         for variant in self.spent:  # to warm up

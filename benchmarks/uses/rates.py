@@ -24,26 +24,32 @@ from coord import client
 
 WARM_UP_SHARE = 0.25
 BODY_S = 0.001
-"""How long a contended lock is held during the warm-up: two empty bodies would rarely overlap."""
+"""How long a contended lock is held during the warm-up.
+
+Without that delay, two simultaneous holders would rarely overlap, and so go undetected.
+"""
 
 Span = tuple[float, float]
 Step = Callable[[bool], Span]
-"""Is told whether the warm-up is over. Returns when its body began and ended."""
+"""One iteration of a rate benchmark. It takes whether the warm-up is over.
+
+It returns when its lock was entered and left, or the current time twice if it takes no lock.
+"""
 TaskStep = Callable[[client.Client, str], Awaitable[None]]
 
 now = time.monotonic
 
 
 class StepsDone(NamedTuple):
-    """What one process has done."""
+    """The result of one client process: the times of its iterations, and its CPU time."""
 
     spans: list[Span]
     cpu_s: float
-    """Its processor time in the seconds that count."""
+    """The process's CPU time during the measured period."""
 
 
 def taking(library: PeerLibrary, name: str, *, body_s: float = 0.0, is_bare: bool = False) -> Step:
-    """Take a lock and release it."""
+    """Return a function that takes the lock once and releases it."""
     block = BareLock(library, name).hold if is_bare else library.lock(name)
 
     def step(counts: bool) -> Span:  # noqa: FBT001
@@ -57,7 +63,7 @@ def taking(library: PeerLibrary, name: str, *, body_s: float = 0.0, is_bare: boo
 
 
 def creating(library: PeerLibrary, name: str) -> Step:
-    """Create one contender and delete it, with coord."""
+    """Return a function that creates one ephemeral sequential znode in coord, and deletes it."""
     zk = library.handle
     library.create(name)
 
@@ -69,7 +75,10 @@ def creating(library: PeerLibrary, name: str) -> Step:
 
 
 def creating_three(library: PeerLibrary, name: str) -> Step:
-    """Create the znodes of a contender that kazoo and Curator see too, and delete them."""
+    """Return a function that creates and deletes a lock contender's three znodes in coord.
+
+    coord's lock has three so that kazoo and Curator see the contender too.
+    """
     zk = library.handle
     library.create(name)
 
@@ -95,7 +104,7 @@ def _deleting(zk: Any, paths: Sequence[str]) -> Any:
 
 
 def writing(library: PeerLibrary, name: str) -> Step:
-    """Write once."""
+    """Return a function that makes one write."""
     library.create(name)
 
     def step(_counts: bool) -> Span:  # noqa: FBT001
@@ -106,7 +115,7 @@ def writing(library: PeerLibrary, name: str) -> Step:
 
 
 def own_locks(stage: Setup, threads: int) -> Figure:
-    """Threads of one process take a lock each."""
+    """Measure locks per second while each thread of one process takes its own lock."""
     return _of_one_process(stage, threads, taking)
 
 
@@ -116,12 +125,12 @@ def own_znodes(stage: Setup, threads: int) -> Figure:
 
 
 def own_writes(stage: Setup, threads: int) -> Figure:
-    """The two writes of `own_locks` alone, without the listing and the recipe."""
+    """Measure only the two transactions of each lock in `own_locks`, without the recipe."""
     return _of_one_process(stage, threads, creating_three)
 
 
 def one_lock(stage: Setup, processes: int, *, is_bare: bool = False) -> Figure:
-    """Processes take the same lock; raises `Failed` if two have held it at once."""
+    """Measure locks per second while processes share one lock. Raise `Failed` on two holders."""
     step = partial(taking, body_s=BODY_S, is_bare=is_bare)
     parts = [_threads(stage, at, [stage.name], step) for at in stage.addresses(processes)]
     figure, done = _run(stage, parts)
@@ -135,7 +144,7 @@ def one_writer(stage: Setup, _processes: int) -> Figure:
 
 
 def passed_share(holders: Sequence[Sequence[Span]]) -> float:
-    """Return the share of holds that followed another holder's; `Failed` if two overlap."""
+    """Return the share of acquisitions at which the lock changed hands; `Failed` if two overlap."""
     holds = sorted((*span, holder) for holder, spans in enumerate(holders) for span in spans)
     passes = 0
     for (_, left, before), (entered, _, after) in itertools.pairwise(holds):
@@ -146,7 +155,7 @@ def passed_share(holders: Sequence[Sequence[Span]]) -> float:
 
 
 def task_locks(stage: Setup, tasks: int) -> Figure:
-    """Trio tasks of one client take a lock each."""
+    """Measure locks per second while each Trio task of one client takes its own lock."""
 
     async def step(zk: client.Client, name: str) -> None:
         async with zk.lock(name):
@@ -165,7 +174,7 @@ def task_znodes(stage: Setup, tasks: int) -> Figure:
 
 
 def task_writes(stage: Setup, tasks: int) -> Figure:
-    """The two writes of `task_locks` alone, without the listing and the recipe."""
+    """Measure only the two transactions of each lock in `task_locks`, without the recipe."""
 
     async def step(zk: client.Client, name: str) -> None:
         await _deleting(zk, await _joining(zk, name).commit()).commit()
@@ -190,7 +199,7 @@ def _run(stage: Setup, parts: Sequence[Part]) -> tuple[Figure, list[StepsDone]]:
     if not steps:
         raise Failed(f"nothing was done within {stage.seconds:g} s: try more --seconds")
     details = {"us of the clients": 1e6 * sum(each.cpu_s for each in done) / steps}
-    if stage.servers.kind != "postgres":  # it works in child processes
+    if stage.servers.kind != "postgres":  # its CPU time is spent in child processes
         details["us of the servers"] = 1e6 * servers_s / steps
     return Figure(steps / stage.seconds, details), done
 

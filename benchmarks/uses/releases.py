@@ -1,4 +1,4 @@
-"""Milliseconds until a release, one transaction of many files, is in use at its last reader."""
+"""Measures how soon a configuration of many files, set in one transaction, reaches all readers."""
 
 import time
 from collections.abc import Sequence
@@ -13,11 +13,14 @@ from benchmarks.uses.measurement import Figure, Measure, Setup
 from tests.support.processes import PATIENCE_S
 
 PROCESSES = 4
-"""The readers are Trio tasks in so many processes; each reader has a connection."""
+"""The number of processes for the readers. Each reader is a Trio task with its own connection."""
 
 
 def of_files(files: int) -> Measure:
-    """Measure from the commit that changes all `files`, of 100 bytes each, to the last object."""
+    """Return a measurement of the time from changing `files` znodes until all readers have them.
+
+    One transaction changes all the znodes, which have 100 bytes each.
+    """
 
     def last_reader(stage: Setup, readers: int) -> Figure:
         at = stage.addresses(readers)

@@ -1,4 +1,4 @@
-"""Counters that explain a slow round: who used the processors, and whether TCP had to resend."""
+"""Counters that explain a slow round of the `watchers` row: CPU use and TCP retransmissions."""
 
 import gc
 import os
@@ -11,7 +11,7 @@ from benchmarks.uses.client_processes import ClientProcesses
 from tests.support.servers import ProcessEnsemble
 
 SLOWEST = 5
-"""So many rounds are listed beside the median one."""
+"""The number of slowest rounds that the table lists after the median round."""
 
 WAIT = "ms"
 WRITE = "the write"
@@ -24,7 +24,7 @@ RESENT = "TCP resent"
 COLUMNS = (WAIT, WRITE, CLIENTS, COLLECTING, SERVERS, OTHERS, STOLEN, RESENT)
 
 Counts = dict[str, float]
-"""By column: milliseconds, except for the segments that TCP has resent."""
+"""Counter values by column name: milliseconds, or for `RESENT` a number of TCP segments."""
 
 
 class FullCollections:
@@ -36,7 +36,7 @@ class FullCollections:
         gc.callbacks.append(self._on_collection)
 
     def read(self) -> Counts:
-        """Return the time so far."""
+        """Return the milliseconds spent in full garbage collections so far."""
         return {COLLECTING: 1000 * self._collecting_s}
 
     def _on_collection(self, phase: str, about: Mapping[str, int]) -> None:
@@ -48,7 +48,7 @@ class FullCollections:
 
 
 def machine_counters(servers: ProcessEnsemble, clients: ClientProcesses) -> Counts:
-    """Return the time of clients and servers so far, and the whole machine's counters.
+    """Return the CPU time of clients and servers so far, and the whole machine's counters.
 
     `OTHERS` includes the clients and servers, until `round_of` subtracts them.
     """

@@ -1,4 +1,7 @@
-"""Counts the round trips of coord's recipes: their time over that of one `set`, on a slow link."""
+"""Counts the round trips of coord's recipes, as their time divided by that of one `set`.
+
+The link is slowed, so that the network's delay dominates both times.
+"""
 
 import statistics
 import time
@@ -15,9 +18,9 @@ from tests.support.machine import slow_links
 from tests.support.processes import reserve_ports
 
 DELAY_MS = 25
-"""Each way between the clients and their replica."""
+"""The one-way delay between the clients and their replica."""
 QUEUEING_S = 0.5
-"""A waiter has its place in the queue after this time."""
+"""The time that a second client is given to join the lock's queue."""
 
 Block = Callable[[Client, str], AbstractAsyncContextManager[Any]]
 Timed = Callable[[Client, Client, str, int], Awaitable[float]]
@@ -27,7 +30,7 @@ now = time.monotonic
 
 
 def in_trips(timed: Timed) -> Measure:
-    """Return the measurement of a step. Its first run does not count."""
+    """Turn a timed step into a measurement of its round trips. The first sample is discarded."""
 
     async def sample(stage: Setup, count: int, hosts: str) -> float:
         async with stage.connect_trio(hosts) as zk, stage.connect_trio(hosts) as other:
@@ -60,20 +63,20 @@ async def _one_set(zk: Client, _other: Client, path: str, _count: int) -> float:
 
 
 def entering(block: Block) -> Measure:
-    """From the call until the body starts."""
+    """Measure the round trips from requesting a lock or permit until the `with` body starts."""
 
     async def timed(zk: Client, _other: Client, path: str, _count: int) -> float:
         began = now()
         async with block(zk, f"{path}/a"):
             took = now() - began
-        await zk.sync(path)  # the release is over
+        await zk.sync(path)  # wait until the release is done
         return took
 
     return in_trips(timed)
 
 
 def passing(block: Block) -> Measure:
-    """From the end of one client's body until the body of another, which waits, starts."""
+    """Measure the round trips from one client's release until a waiting client has the lock."""
 
     async def timed(zk: Client, other: Client, path: str, _count: int) -> float:
         times = []
@@ -93,7 +96,7 @@ def passing(block: Block) -> Measure:
 
 @in_trips
 async def many_locks(zk: Client, other: Client, path: str, tasks: int) -> float:
-    """From the start of the tasks until another client finds all their locks free."""
+    """Time how long tasks take to acquire and release a lock each, as another client sees it."""
 
     async def take(name: str) -> None:
         async with zk.lock(name):
@@ -114,7 +117,7 @@ async def many_locks(zk: Client, other: Client, path: str, tasks: int) -> float:
 
 @in_trips
 async def fresh_read(zk: Client, _other: Client, path: str, _count: int) -> float:
-    """A read that sees every earlier write."""
+    """Time one `get` with `sync=True`, which sees every earlier write."""
     options: dict[str, Any] = {"sync": True}
     began = now()
     await zk.get(path, **options)

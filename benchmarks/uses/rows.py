@@ -40,19 +40,19 @@ TIMES = "times"
 
 @attrs.frozen
 class UseRow:
-    """One use. The first of its libraries is compared with `beside`."""
+    """One row of `uses`. The result of its first library is compared with that of `beside`."""
 
     title: str
-    """With {} for the count."""
+    """The row's title, with {} in place of `count`."""
     measure: Measure
     unit: str
     beside: str | None = Kazoo.label
     count: int = 1
-    """Of processes, threads, tasks or watchers. --scale multiplies it, unless it is 1."""
+    """The number of processes, threads, tasks or watchers. --scale multiplies it, unless 1."""
     plain: Measure | None = None
     libraries: tuple[type[PeerLibrary], ...] = LIBRARIES
     bounds: Mapping[str, Measure] = attrs.field(factory=dict)
-    """Parts of a lock, which show where its time goes."""
+    """Extra measurements, by label, of stripped-down locks that show where the time goes."""
 
 
 def _own_locks(title: str, count: int) -> UseRow:
@@ -76,7 +76,7 @@ def _trips(title: str, measure: Measure, count: int = 1) -> UseRow:
 
 
 def _release(files: int, readers: int) -> UseRow:
-    """It fails if a reader misses a release, or holds a mixed one."""
+    """Return a row that times a change of many files; it fails on a missed or partial change."""
     title = f"a release of {files} files reaches the last of {{}} readers"
     return UseRow(title, releases.of_files(files), MS, None, readers, libraries=(Coord,))
 
@@ -191,11 +191,11 @@ GROUPS = {
     "trips": [name for name, row in ROWS.items() if row.unit == TRIPS],
     "http": [name for name, row in ROWS.items() if CoordHttp in row.libraries],
 }
-"""Words for several rows."""
+"""Names that --rows accepts for groups of rows."""
 
 
 def comparison(row: UseRow, values: Mapping[str, float]) -> str:
-    """Compare the values, which are keyed by label. The line is empty if one is missing or 0."""
+    """Return the line "N times as fast as ..." for a row, or "" if a value is missing or 0."""
     ours = values.get(row.libraries[0].label)
     theirs = values.get(row.beside) if row.beside else None
     if not ours or not theirs:

@@ -11,7 +11,7 @@ from tests.support.servers import ProcessEnsemble
 
 
 def redis_missing() -> str | None:
-    """Why no Redis can be started here, or None."""
+    """Return why Redis cannot be started on this machine, or None if it can."""
     is_there = shutil.which("redis-server")
     return None if is_there else "the Debian package redis-server is not installed"
 
@@ -31,7 +31,7 @@ class RedisServer(ProcessEnsemble):
         return ["redis-server", *options, "--maxclients", str(self._connections)]
 
     def mode(self, replica: int) -> str | None:
-        """Return standalone once it takes connections."""
+        """Return "standalone" once the server accepts connections, and None before."""
         with suppress(OSError), socket.create_connection(self.address(replica), ANSWER_S):
             return "standalone"
         return None

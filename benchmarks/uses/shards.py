@@ -1,4 +1,4 @@
-"""How long shards are without an owner when one more worker joins."""
+"""Measures how long shards are without an owner when one more worker joins a group."""
 
 import threading
 import time
@@ -19,7 +19,7 @@ POLL_S = 0.005
 ASK_S = 0.25
 
 Change = tuple[float, str, bool]
-"""When a worker began (True) or ended (False) its work on a shard, by the monotonic clock."""
+"""(monotonic time, shard, whether a worker began or ended its work on the shard)."""
 Note = Callable[[str, bool], None]
 
 
@@ -35,7 +35,7 @@ def _run_shards(zk: Any, path: str, note: Note, stop: threading.Event) -> None:
 
 
 def _partition(zk: Any, path: str, note: Note, stop: threading.Event) -> None:
-    """Follow the loop of kazoo's manual, with work that stops at once."""
+    """Own shards with kazoo's SetPartitioner as its manual shows, with work that stops at once."""
     names = [str(number) for number in range(SHARDS)]
     partitioner = zk.SetPartitioner(path, set=names, time_boundary=TIME_BOUNDARY_S)
     while not (stop.wait(POLL_S) or partitioner.failed):
@@ -52,7 +52,10 @@ def _partition(zk: Any, path: str, note: Note, stop: threading.Event) -> None:
 
 
 def _worker(stage: Setup, address: Address, path: str, number: int, report: Report) -> None:
-    """Report the changes so far whenever asked. Join once the order is a count above `number`."""
+    """Run one worker process, which reports its shard changes whenever the parent asks.
+
+    The parent sends the wanted number of workers. This worker joins once that exceeds `number`.
+    """
     changes: list[Change] = []
     stop = threading.Event()
 
@@ -70,7 +73,7 @@ def _worker(stage: Setup, address: Address, path: str, number: int, report: Repo
 
 
 def _settled(crew: ClientProcesses, workers: int) -> list[Change]:
-    """Have so many workers take part, and wait for equal shares. Return all changes in order."""
+    """Grow the group to `workers`, and wait for equal shares. Return all shard changes in order."""
     deadline = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline:
         crew.tell(workers)

@@ -1,4 +1,4 @@
-"""The programs that use the servers. Each gets its `Plan` as JSON, and runs until it is killed.
+"""The drill's client programs. Each gets its `Plan` as JSON, and runs until it is killed.
 
 All but `other_clients` run in the installation under test, so they may import only coord's
 public client, Trio, and the drill's `plan` and `notes`.
@@ -22,12 +22,15 @@ def begin() -> Plan:
 
 
 def config_from(replica: int) -> ClientConfig:
-    """Return the settings of a client that begins at this replica."""
+    """Return the settings of a client that tries this replica first."""
     return ClientConfig.from_env(os.environ | {"COORD_HOSTS": hosts_from(replica)})
 
 
 def run_threads(*jobs: Callable[[], object]) -> None:
-    """Run each job in a thread. An error ends the program, which fails the row."""
+    """Run each job in a thread.
+
+    An exception ends the program, which the drill counts as failure.
+    """
     has_failed = threading.Event()
 
     def report(error: threading.ExceptHookArgs) -> None:

@@ -1,4 +1,7 @@
-"""The application's clients of one flavour. Each does up to seven things at once on one session."""
+"""The drill's sample application, for one flavour of the client: Trio, asyncio or threads.
+
+Each of its clients runs up to seven jobs on one session, such as leading, locking and writing.
+"""
 
 import itertools
 import logging
@@ -25,12 +28,12 @@ from benchmarks.drill.programs.flavours import Flavour, Job, entered, result
 from coord import client
 
 REST_S = 0.5, 1.0
-"""The range of the pause between two calls of one kind. It varies, so that no client keeps step."""
+"""The range of the random pause between two calls of a job, so that clients are not in step."""
 BUSY_REST_S = 0.1
 CHECK_EVERY_S = 0.5
 SHORT_HOLD_S = 0.05
 ORDERS = 200
-"""The short locks have this many paths, so clients sometimes wait for each other."""
+"""The number of paths for short-lived locks. Clients sometimes pick the same one, and wait."""
 FOREVER_S = 86_400
 
 
@@ -40,7 +43,7 @@ class Setting:
 
 
 class Worker:
-    """One client, and its jobs."""
+    """Runs one client's jobs, such as leading, locking and writing, and records the results."""
 
     def __init__(self, zk: Any, flavour: Flavour, role: Role, plan: Plan) -> None:
         self._zk = zk
@@ -74,7 +77,7 @@ class Worker:
             self._note(Event.ERROR, repr(error))
 
     def _confirm(self, held: Any, event: Event, since: float) -> None:
-        now = time.monotonic()  # before the check, because the process may stand still after it
+        now = time.monotonic()  # read before the check: the process may pause after it
         held.check()
         self._note(event, held.path, since=since, at=now)
 
@@ -115,11 +118,11 @@ class Worker:
         try:
             await self._keep(shard, Event.SHARD)
         finally:
-            if shard.lost:  # `run_shards` raises nothing for that
+            if shard.lost:  # `run_shards` raises no error for a lost shard
                 self._note(Event.LOST_HOLD, f"{shard.path}: {shard.lost}")
 
     async def _start_locks(self) -> None:
-        """Start locks at a steady rate, as requests arrive: none awaits the earlier ones."""
+        """Request locks at a steady rate, without waiting for the earlier requests to finish."""
         for due in itertools.count(time.monotonic(), BUSY_REST_S):
             await self._flavour.sleep(max(0, due - time.monotonic()))
             self._flavour.spawn(partial(self._run, self._lock))

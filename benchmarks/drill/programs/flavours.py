@@ -1,4 +1,4 @@
-"""Lets one application, written with `async`, use each flavour of the client.
+"""Lets one `async` application run on coord's client for Trio, for asyncio and for threads.
 
 With threads every call blocks, so a coroutine never suspends and needs no event loop.
 """
@@ -28,13 +28,13 @@ class Flavour(NamedTuple):
 
 
 async def result(call: Any) -> Any:
-    """Return the result of a call of any flavour."""
+    """Return the result of a client call, awaiting it unless the client is the blocking one."""
     return await call if inspect.isawaitable(call) else call
 
 
 @asynccontextmanager
 async def entered(block: Any) -> AsyncIterator[Any]:
-    """Enter a block of any flavour."""
+    """Enter a context manager, whether it is synchronous or asynchronous."""
     if isinstance(block, AbstractAsyncContextManager):
         async with block as value:
             yield value
@@ -71,7 +71,7 @@ async def _with_threads(main: Job) -> None:
 
 
 def run(name: str, main: Job) -> None:
-    """Call `main` with the flavour of this name."""
+    """Run `main` with the client that `name` selects: "trio", "asyncio" or "threads"."""
     if name == "trio":
         trio.run(_with_trio, main)
     elif name == "asyncio":

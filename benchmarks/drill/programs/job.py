@@ -1,4 +1,4 @@
-"""The command of `coord elect`, which takes itself for the leader as long as it runs."""
+"""The child command of `coord elect` in the drill. While it runs, it records that it leads."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""The programs without coord's client: kazoo, the gateway's callers, and the backup's reader."""
+"""The drill's programs without coord's client: kazoo, HTTP callers, and a reader of the backup."""
 
 import base64
 import http.client
@@ -29,7 +29,7 @@ SETTING_IN_LOG = re.compile(rb'\{"published": ([\d.]+)\}')
 
 
 def lead_with_kazoo(plan: Plan, replica: int) -> None:
-    """Hold a lock and watch the setting. The connection may break, but the session must last."""
+    """Hold a lock and watch the setting with kazoo. Record a lost lock if the session expires."""
     notebook = Notebook(plan.folder, f"kazoo-{replica}")
     path = f"{LOCKS}/leaders/kazoo-{replica}"
     zk = KazooClient(
@@ -68,7 +68,7 @@ class Reply(NamedTuple):
 
 
 class Caller:
-    """Holds a lock and follows the setting over HTTP, as the manual advises."""
+    """An HTTP client that holds a lock and watches the setting through the gateway."""
 
     def __init__(self, plan: Plan) -> None:
         self._ttl_s = plan.reservation_s
@@ -76,13 +76,14 @@ class Caller:
         self._note = Notebook(plan.folder, "http").note
         authority = Path(os.environ["COORD_TLS_CA"]).with_name("http-authority.pem")
         self._tls = ssl.create_default_context(cafile=authority)
-        # The certificate names a replica's host, whose faults the gateway is not meant to share.
+        # The certificate names a replica's host. The gateway runs elsewhere, so that it does not
+        # share that replica's faults.
         self._tls.check_hostname = False
         login = os.environ["COORD_AUTH"].removeprefix("digest:")
         self._login = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"}
 
     def _call(self, method: str, target: str, seconds: float, tag: str = "") -> Reply:
-        """Send a request, and rest if it fails. No reply counts as 503."""
+        """Send an HTTP request, and pause briefly if it fails. No reply counts as status 503."""
         headers = self._login | ({"If-None-Match": tag} if tag else {})
         connection = http.client.HTTPSConnection(
             "127.0.0.1", GATEWAY_PORT, timeout=seconds, context=self._tls
@@ -113,7 +114,7 @@ class Caller:
             self._note(Event.LOST_RESERVATION, f"{path} was not renewed in time")
 
     def _renew(self, path: str, target: str, sent: float, reply: Reply) -> None:
-        """Renew a lock until it is lost. `reply` has granted it, to a request at time `sent`."""
+        """Renew a lock until it is lost. `reply` granted the lock, to a request sent at `sent`."""
         since = valid_until = time.monotonic()
         while reply.status != HTTPStatus.GONE:
             if reply.status == HTTPStatus.OK:
@@ -136,7 +137,7 @@ class Caller:
 
 
 def read_backup(plan: Plan) -> None:
-    """Note each setting that reaches the log files of the followed backup."""
+    """Record each published setting when it appears in the files of `coord backup --follow`."""
     notebook = Notebook(plan.folder, "backup")
     offsets: dict[Path, int] = {}
     while True:

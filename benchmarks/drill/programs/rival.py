@@ -1,6 +1,7 @@
-"""Waits at a healthy replica for every term, reservation and permit that is held at its start.
+"""A client that competes for every leadership, reservation and permit that other clients hold.
 
-Without a rival, nobody would become the second holder if the servers gave a hold away too early.
+It waits at a healthy replica. Without this rival, nobody would become the second holder if the
+servers gave a lock away too early.
 """
 
 import time
@@ -16,7 +17,7 @@ HOLD_S = 1.0
 
 
 def contend(zk: blocking.Client, path: str, notebook: Notebook) -> None:
-    """Take a hold once, and then leave it to its owner, who must recover."""
+    """Wait for one lock or permit, hold it for 1 s, and release it for its former holder."""
     with suppress(LockLost), zk.semaphore(path) if path == PERMITS else zk.lock(path) as held:
         since = time.monotonic()
         time.sleep(HOLD_S)

@@ -1,4 +1,4 @@
-"""The clients that hold nothing: the setting's publisher, and writers of small and large values."""
+"""The drill's clients without locks: they publish the setting, or write small or large values."""
 
 import itertools
 import json
@@ -19,7 +19,7 @@ BULK_BYTES = 100_000
 
 
 async def publish(zk: client.Client, notebook: Notebook) -> None:
-    """Write the present time as the setting."""
+    """Write the current time to the setting's znode, so that readers can measure their delay."""
     began = time.monotonic()
     await zk.put(SETTING, json.dumps({"published": began}).encode(), idempotent=True)
     notebook.note(Event.PUBLICATION, since=began)
@@ -47,7 +47,8 @@ async def keep_writing(plan: Plan, name: str, replica: int, size: int) -> None:
 async def main(plan: Plan) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(keep_publishing, plan)
-        # A holder leaves a lagging replica to prove its hold. This client stays until it is sent.
+        # A lock holder leaves a lagging replica by itself, to confirm its lock. This client holds
+        # no lock, so it stays until the replica sends it away.
         nursery.start_soon(keep_writing, plan, "writer", plan.sick, SMALL_BYTES)
         if plan.has_bulk_writer:
             nursery.start_soon(keep_writing, plan, "bulk", plan.healthy[0], BULK_BYTES)
