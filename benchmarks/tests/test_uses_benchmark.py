@@ -177,7 +177,7 @@ def test_the_overload_row_reports_the_goodput_at_each_load(tmp_path):
 
 
 def test_the_web_row_counts_the_calls_that_are_served(tmp_path):
-    change = "from benchmarks.uses import turns as it"
+    change = "from benchmarks.uses import fairness as it"
     change += f"; it.LENGTH = 1; it.WORKER_BODY_S = 0.02; it.TIMEOUT_S = {stretched(1)}"
     rows, printed = run(tmp_path, "--rows", "web", "--peers", change=change)
     assert 0 < rows["web"]["figures"]["coord"]["value"] <= 100

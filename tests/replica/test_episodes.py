@@ -51,7 +51,10 @@ MAY_DIFFER = {
 }
 MAY_GROW = {
     **dict.fromkeys(("node", "<Node>", "machine"), "they have their own episodes"),
-    **dict.fromkeys(("<Life>", "transport", "<Stock>", "__self__"), "the simulated world"),
+    **dict.fromkeys(
+        ("<ReplicaProcess>", "transport", "<SimulatedCheckpoints>", "__self__"),
+        "the simulated world",
+    ),
     **dict.fromkeys(("measurements", "latency"), "histograms"),
     "SessionTracker.<dict>": "DIGESTS_KEPT bounds the digests",
     "<CommitTimes>": "STEPS_KEPT bounds it",

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.ensemble.operating.hosts import DESK, WITH_PROGRAM, network
-from tests.ensemble.operating.manual import block, inline
+from tests.ensemble.operating.manual_commands import block, inline
 from tests.ensemble.upgrade import has, unpack
 from tests.support.commands import run
 from tests.support.pages import example, page
