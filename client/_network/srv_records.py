@@ -7,6 +7,9 @@ import dns.asyncbackend
 import dns.asyncresolver
 import dns.exception
 import dns.name
+import dns.rdata
+import dns.rdataclass
+import dns.rdatatype
 import dns.resolver
 import trio
 from dns.rdtypes.IN.SRV import SRV
@@ -21,6 +24,12 @@ ANSWER_SECONDS = 6.0
 
 _last: dict[str, dict[tuple[str, int], int]] = {}
 """The last servers of each service, for clients that start while the DNS is down."""
+
+# dnspython would import these during the first lookup, in the background. A child that is forked
+# during another thread's import waits for ever for that module.
+_BACKEND = dns.asyncbackend.get_backend("trio")
+for _kind in ("A", "AAAA", "CNAME", "NS", "OPT", "SOA"):
+    dns.rdata.get_rdata_class(dns.rdataclass.IN, dns.rdatatype.from_text(_kind))
 
 
 class SrvRecords:
@@ -88,7 +97,6 @@ class SrvRecords:
 async def _first_answer(name: str) -> dns.resolver.Answer:
     """Ask the name servers in parallel, with staggered starts: the first may be dead."""
     system = dns.asyncresolver.get_default_resolver()
-    backend = dns.asyncbackend.get_backend("trio")
     outcomes: list[dns.resolver.Answer | Exception] = []
 
     async def ask(first: int) -> None:
@@ -97,7 +105,7 @@ async def _first_answer(name: str) -> dns.resolver.Answer:
         resolver.timeout = max(system.timeout, ANSWER_SECONDS)
         resolver.lifetime = FIRST_S
         try:
-            outcomes.append(await resolver.resolve(name, "SRV", search=True, backend=backend))
+            outcomes.append(await resolver.resolve(name, "SRV", search=True, backend=_BACKEND))
         except (OSError, dns.exception.DNSException) as error:
             outcomes.append(error)
         nursery.cancel_scope.cancel()

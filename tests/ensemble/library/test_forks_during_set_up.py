@@ -120,3 +120,30 @@ start(target=begin_late)
 print(fork(in_child))
 """
     assert printed(code) == "0"
+
+
+def test_the_first_lookup_of_srv_records_imports_nothing_that_a_fork_could_interrupt():
+    code = """
+import dns.asyncresolver, dns.message, dns.rrset, socket, trio
+from coord.client._network.srv_records import SrvRecords
+
+def answer():
+    query, caller = listening.recvfrom(512)
+    response = dns.message.make_response(dns.message.from_wire(query))
+    response.answer.append(dns.rrset.from_text("_zk._tcp.a.", 60, "IN", "SRV", "0 0 1 one."))
+    response.authority.append(dns.rrset.from_text("a.", 60, "IN", "NS", "one."))
+    response.additional.append(dns.rrset.from_text("one.", 60, "IN", "A", "127.0.0.1"))
+    listening.sendto(response.to_wire(), caller)
+
+async def look_up():
+    before = set(sys.modules)
+    start(target=answer)
+    print(await SrvRecords("_zk._tcp.a.").look_up(), sys.modules.keys() - before)
+
+with socket.socket(type=socket.SOCK_DGRAM) as listening:
+    listening.bind(("127.0.0.1", 0))
+    resolver = dns.asyncresolver.default_resolver = dns.asyncresolver.Resolver(configure=False)
+    resolver.nameservers, resolver.port = ["127.0.0.1"], listening.getsockname()[1]
+    trio.run(look_up)
+"""
+    assert printed(code) == "[('one', 1)] set()"
