@@ -21,7 +21,7 @@ release = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
 
 extensions = ["myst_parser"]
 root_doc = "README"
-include_patterns = ["README.md", "docs/**"]
+include_patterns = ["README.md", "docs/**", "tests/README.md"]
 exclude_patterns = [".*", "build", "venv"]  # Sphinx would walk through them
 myst_heading_anchors = 4
 smartquotes = False  # they turn an option's two hyphens into a dash
@@ -47,11 +47,13 @@ def linked_pages(text: str) -> list[str]:
 
 
 def sidebar() -> str:
-    """Return a group of pages for each section of the index."""
+    """Return a group of pages for each section of the index, and one for the map of the tests."""
     groups = [toctree(["All pages <docs/README>"])]
     for section in (ROOT / "docs/README.md").read_text("utf-8").split("\n## ")[1:]:
         heading, _, text = section.partition("\n")
         groups.append(toctree([f"docs/{page}" for page in linked_pages(text)], heading))
+    if (ROOT / "tests/README.md").is_file():  # the source archive has no tests
+        groups.append(toctree(["tests/README"], "Tests"))
     return "".join(groups)
 
 
