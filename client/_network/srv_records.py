@@ -25,8 +25,8 @@ ANSWER_SECONDS = 6.0
 _last: dict[str, dict[tuple[str, int], int]] = {}
 """The last servers of each service, for clients that start while the DNS is down."""
 
-# dnspython would import these during the first lookup, in the background. A child that is forked
-# during another thread's import waits for ever for that module.
+# dnspython would import these during the first lookup. A fork waits for this module's import, but
+# not for a lookup.
 _BACKEND = dns.asyncbackend.get_backend("trio")
 for _kind in ("A", "AAAA", "CNAME", "NS", "OPT", "SOA"):
     dns.rdata.get_rdata_class(dns.rdataclass.IN, dns.rdatatype.from_text(_kind))
