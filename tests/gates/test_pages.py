@@ -43,8 +43,7 @@ def leads_somewhere(name, target):
     found = ((ROOT / name).parent / path if path else ROOT / name).resolve()
     if found.suffix != ".md":
         return found.is_file()
-    text = PAGES.get(found.relative_to(ROOT).as_posix())
-    return text is not None and (not anchor or anchor in anchors(text))
+    return found.is_file() and (not anchor or anchor in anchors(found.read_text("utf-8")))
 
 
 def found(pattern):
