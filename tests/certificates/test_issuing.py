@@ -149,10 +149,10 @@ def test_a_renewal_and_prometheus_keep_the_gateways_new_authority_as_the_manual_
 ):
     monkeypatch.chdir(tmp_path_factory.mktemp("desk"))
     coord_here("init", "--secure", "--http", "--metrics", "a")
-    coord_here("init", "--secure", "--http", "--output", "new", "a")
+    coord_here("init", "--secure", "--http", "--output", "new-http", "a")
     script = example(page("operating/access"), "keep-new-http-authority")
     subprocess.run(["sh", "-ec", script], check=True)
     assert coord_here("certificates", "--days", "5").returncode == 0
     copy = OUTPUT / "for-prometheus/coord-http-authority.pem"
-    assert copy.read_text() == Path("new/http-authority.pem").read_text()
+    assert copy.read_text() == Path("new-http/http-authority.pem").read_text()
     assert days_left(verified("a", "a", OUTPUT, "coord-http.pem", copy.absolute())) == 5

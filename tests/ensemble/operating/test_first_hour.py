@@ -84,8 +84,8 @@ def test_starting_over_closes_an_open_ensemble_and_keeps_its_data_aside(hosts):
 
 
 def test_starting_over_leaves_other_programs_files_in_a_mistaken_data_folder(hosts):
-    hosts.run(1, "echo 'data_dir = \"/var/lib\"' > /etc/coord.toml", "touch /var/lib/theirs")
-    assert "no replica's data in /var/lib" in hosts.run(1, block("install", "start-over"))
+    hosts.run(1, "echo \"data_dir='/var/lib'\" > /etc/coord.toml", "touch /var/lib/theirs")
+    assert "no replica's data in /var/lib\n" in hosts.run(1, block("install", "start-over"))
     hosts.run(1, "test -e /var/lib/theirs", "test ! -e /etc/coord.toml")
 
 
