@@ -268,7 +268,10 @@ def test_a_type_keeps_its_check_if_another_thread_converts_it_first_at_the_same_
 
 @dataclasses.dataclass
 class Branch:
-    branches: "list[Branch]"
+    branches: "Branches"
+
+
+Branches = list[Branch]
 
 
 class Folder(TypedDict, total=False):
@@ -276,11 +279,11 @@ class Folder(TypedDict, total=False):
     by_number: "dict[int, Folder]"
 
 
-@pytest.mark.parametrize("cls", [Branch, Folder])
+@pytest.mark.parametrize("cls", [Branches, list[Folder]])
 def test_a_type_that_contains_itself_is_checked_at_every_depth(cls):
     codec = client.Codec()
     for data in (b'[{"branches": ""}]', b'[{"branches": [{"branches": {}}]}]'):
-        assert "expected a list" in refusal_of(codec, data, list[cls])
+        assert "expected a list" in refusal_of(codec, data, cls)
 
 
 def test_a_type_that_contains_itself_gets_its_number_keys_at_every_depth():
