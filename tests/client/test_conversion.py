@@ -3,6 +3,7 @@
 import dataclasses
 import enum
 import threading
+import typing
 from concurrent.futures import ThreadPoolExecutor, wait
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -271,7 +272,7 @@ class Branch:
     branches: "Branches"
 
 
-Branches = list[Branch]
+Branches = typing.List[Branch]  # noqa: UP006  (unlike list[Branch], it is always the same object)
 
 
 class Folder(TypedDict, total=False):
