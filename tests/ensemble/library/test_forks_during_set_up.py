@@ -11,11 +11,12 @@ from tests.support.secure_servers import SecureCoordEnsemble
 pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="needs a system such as Linux")
 
 PRELUDE = """
-import os, signal, sys, threading, time, warnings
+import functools, os, signal, sys, threading, time, warnings
 from coord import client
 from coord.host import forks
 
 warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside threads
+print = functools.partial(print, flush=True)
 began, may_end = threading.Event(), threading.Event()
 
 def work(seconds):
@@ -67,8 +68,8 @@ print(calls == {(name, True) for name in RISKY} or calls)
 """
 
 
-def printed(code, *arguments, **environment):
-    return run_python("-c", PRELUDE + code, *arguments, **environment).strip()
+def printed(code, *arguments, first="", **environment):
+    return run_python("-c", first + PRELUDE + code, *arguments, **environment).strip()
 
 
 def test_a_child_that_is_forked_during_the_first_tls_context_can_make_its_own(tmp_path):
@@ -82,6 +83,7 @@ def test_a_first_connection_enters_openssl_and_the_resolver_only_where_a_fork_wa
 
 def test_a_fork_waits_for_the_work_of_another_thread():
     code = """
+forks.WAIT_SECONDS = 600
 start(600)
 began.wait()
 threading.Timer(0.2, may_end.set).start()
@@ -103,8 +105,8 @@ with forks.delaying_forks(600):  # nor does a fork wait for its own thread
 def test_no_work_begins_during_a_fork_and_the_child_can_begin_its_own():
     code = """
 def begin_late():
-    while forks._FORKING.acquire(blocking=False):
-        forks._FORKING.release()
+    while forks._forking.acquire(blocking=False):
+        forks._forking.release()
     threading.Timer(0.2, may_end.set).start()
     with forks.delaying_forks():
         late.append(True)
@@ -114,12 +116,19 @@ def in_child():
     return len(late) + (not done.wait(20))
 
 late, done = [], threading.Event()
+forks.WAIT_SECONDS = 600
 start(600)
 began.wait()
 start(target=begin_late)
 print(fork(in_child))
 """
     assert printed(code) == "0"
+
+
+def test_another_fork_hook_can_wait_for_work_that_begins_during_the_fork():
+    """Python calls this hook after coord's, because it is registered earlier."""
+    hook = "import os; os.register_at_fork(before=lambda: (start(600), print(began.wait(60))))"
+    assert printed("forks.WAIT_SECONDS = 0.2; fork()", first=hook) == "True"
 
 
 def test_the_first_lookup_of_srv_records_imports_nothing_that_a_fork_could_interrupt():
