@@ -41,7 +41,6 @@ from coord.client._flavours.thread_start import start_thread
 from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, notice_fork
 from coord.client.errors import FORKED, ClientClosed, ForeignUse, LockLost
 from coord.client.recipes._locking.holding import BaseHold
-from coord.client.session import UNCONFIRMED
 from coord.client.watches import Iteration
 from coord.host.clock import boottime
 
@@ -217,7 +216,8 @@ def loss_in(value: Any, thread: TrioThread) -> LockLost | None:
     """Return the error of the first lost hold in the value of a block, if any."""
     for each in holds_in(value):
         if thread.ask_hold(each, each.seconds_left) <= 0:
-            return LockLost(each.path, each.token, each.lost or UNCONFIRMED)
+            reason = each.lost or thread.ask_hold(each, each._calls.loop.too_old)  # noqa: SLF001
+            return LockLost(each.path, each.token, reason)
     return None
 
 
