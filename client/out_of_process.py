@@ -30,9 +30,10 @@ from datetime import timedelta
 from functools import partial
 from multiprocessing.connection import Pipe
 from pathlib import Path
-from typing import IO, Final, NoReturn, Unpack
+from typing import IO, Any, Final, NoReturn, Unpack
 
 import attrs
+import outcome
 import trio
 
 import coord
@@ -54,6 +55,8 @@ from coord.client.transactions import Guard
 from coord.host.clock import boottime
 
 SILENT_TICKS_MAX: Final = round(30 / TICK_SECONDS)
+KILL_SECONDS: Final = 0.005
+KILLS_MAX: Final = round(3 / KILL_SECONDS)
 
 _START: Final = "from coord.client._flavours.helper_process import serve; serve()"
 _OVERDUE: Final = (
@@ -61,6 +64,15 @@ _OVERDUE: Final = (
     " stopped or dead, or no server answers"
 )
 _FORKED: Final = "this process is a fork, and the hold belongs to its parent"
+
+
+class _PlainPickler(pickle.Pickler):
+    """Replaces subclasses of `str` and `bytes`: the helper cannot import the program's StrEnum."""
+
+    def reducer_override(self, value: object) -> Any:
+        if isinstance(value, str):
+            return str, (str.__str__(value),)
+        return (bytes, (bytes(value),)) if isinstance(value, bytes) else NotImplemented
 
 
 class _Helper:
@@ -75,7 +87,7 @@ class _Helper:
         with theirs, _nameless_file() as file:
             # A pipe would make the program wait until the helper has read a large request.
             file.write(Board(releases_at_death=request.config.release_on_crash))
-            pickle.dump(request, file)
+            _PlainPickler(file).dump(request)
             file.flush()
             self._board = Board.from_buffer(mmap.mmap(file.fileno(), 0))
             self._pid: int | None = _spawn(theirs.fileno(), file.fileno())
@@ -119,12 +131,14 @@ class _Helper:
         return _reported(last.reason) if isinstance(last, LockLost) else ""
 
     async def kill(self) -> None:
-        """Kill the process, and wait for its end."""
-        while self._runs():
+        """Kill the process, and wait up to 3 s for its end."""
+        for _ in range(KILLS_MAX):
+            if not self._runs():
+                return
             assert self._pid is not None
-            with suppress(ProcessLookupError):
+            with suppress(ProcessLookupError, PermissionError):  # as after `os.setuid`
                 os.kill(self._pid, signal.SIGKILL)
-            await trio.sleep(TICK_SECONDS / 10)
+            await trio.sleep(KILL_SECONDS)
 
     def release_at_death(self) -> None:
         """Have the helper release the lock as soon as this process is gone."""
@@ -183,12 +197,14 @@ def _spawn(link: int, file: int) -> int:
 def _import_path() -> list[str]:
     """Return where the helper finds this program's packages.
 
-    The standard library comes first and relative folders last, because the program may have changed
-    its path or its folder since its own imports.
+    The program may have changed its path or its folder since its own imports. So the folders from
+    which it has loaded the standard library, coord and coord's dependencies come first.
     """
-    folders = sorted(map(str, sys.path), key=lambda each: not os.path.isabs(each))
-    own = str(Path(coord.__file__).parents[1])
-    return [str(Path(os.__file__).parent), *([] if own in folders else [own]), *folders]
+    homes = [str(Path(each.__file__ or "").parents[1]) for each in (coord, trio, attrs, outcome)]
+    listed = sorted(
+        map(str, sys.path), key=lambda each: (each not in homes, not os.path.isabs(each))
+    )
+    return [str(Path(os.__file__).parent), *{each for each in homes if each not in listed}, *listed]
 
 
 _helpers: Final[set[_Helper]] = set()
@@ -284,8 +300,7 @@ def _request(
     refuse_odd_path(path)
     refuse_odd_data(data)
     config = config_of(hosts, overrides)
-    plain_path = str.__str__(path)  # the helper cannot import the program's StrEnum
-    return Request(os.getpid(), config, plain_path, bytes(data or b""), seconds_to_wait(timeout))
+    return Request(os.getpid(), config, path, bytes(data or b""), seconds_to_wait(timeout))
 
 
 @asynccontextmanager

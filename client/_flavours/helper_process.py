@@ -58,7 +58,7 @@ class Board(ctypes.Structure):
 
 
 class Request(NamedTuple):
-    """The lock that the program wants. All values are of types that the helper can import."""
+    """The lock that the program wants."""
 
     program: int
     config: ClientConfig

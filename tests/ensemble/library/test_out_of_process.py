@@ -155,8 +155,9 @@ def test_the_hold_has_four_members_and_stays_in_its_process(lock):
 
 
 def test_arguments_may_have_types_that_only_the_program_knows(servers, zk):
-    names = enum.StrEnum("Names", {"JOB": "/named"})
-    with blocking.out_of_process_lock(names.JOB, memoryview(b"a"), hosts=servers.hosts):
+    names = enum.StrEnum("Names", {"JOB": "/named", "PROOF": "sync"})
+    settings = {"hosts": servers.hosts, "prove": names.PROOF}
+    with blocking.out_of_process_lock(names.JOB, memoryview(b"a"), **settings):
         assert line(zk, "/named")[0].data == b"a"
 
 
@@ -178,14 +179,15 @@ def test_a_login_with_tls_works_and_no_command_line_has_its_password(tmp_path):
             pass
 
 
-def test_the_helper_imports_nothing_from_a_folder_that_the_program_has_changed_to(
+def test_the_helper_imports_nothing_from_a_folder_that_the_program_has_added_since(
     program, tmp_path
 ):
-    for name in ("coord", "trio", "queue"):
+    for name in ("coord", "trio", "outcome", "queue"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit")
     code = f"""
         entering = lock()
         os.chdir({str(tmp_path)!r})
+        sys.path.insert(0, os.getcwd())
         with entering:
             say("in")
     """
@@ -441,11 +443,17 @@ def test_forks_in_another_thread_do_not_stall_the_start(program):
         assert [job.said(), job.said()] == ["passed", "left"]
 
 
-def test_a_program_that_ignores_sigchld_can_leave_its_block(program):
-    code = """
-        signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param("signal.signal(signal.SIGCHLD, signal.SIG_IGN)", id="reap"),
+        pytest.param("os.getuid() or os.setuid(65534)", id="kill"),
+    ],
+)
+def test_a_program_that_cannot_reap_or_kill_its_helper_can_leave_its_block(program, change):
+    code = f"""
         with lock():
-            pass
+            {change}
         say("left")
     """
     with program(code) as job:
