@@ -64,7 +64,10 @@ class KitCommands:
 
 @pytest.fixture
 def kit(monkeypatch, with_super_user):
-    """Runs commands against three voters. A fake replica 4 answers queries, but never joins."""
+    """Runs commands against three voters in memory.
+
+    A fake replica 4 answers the status queries of `coord member`, but never joins.
+    """
 
     async def asked(_place, _tls):
         return report({"coord_replica": "4"})

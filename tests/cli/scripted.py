@@ -1,4 +1,7 @@
-"""Fake child processes and guardians, to test `coord lock` and `watch` on a virtual clock."""
+"""Fake child processes and guardians, to test `coord lock` and `watch` on a virtual clock.
+
+A *guardian* is the process that ends the command of `coord lock` before the lock can be lost.
+"""
 
 import signal
 import subprocess
@@ -99,7 +102,7 @@ class ScriptedChild(nullcontext):
 
 
 class FrailChild(ScriptedChild):
-    """A fake child process that handles no signal, so any signal kills it and its leftovers."""
+    """A fake child process that any signal kills, together with the processes that it started."""
 
     def signal(self, _number):
         super().signal(signal.SIGKILL)
@@ -116,7 +119,10 @@ class ForeignChild(ScriptedChild):
 
 
 class ScriptedGuardian(nullcontext):
-    """A fake guardian process that sends no signal. `finish` returns `loss`, a reason or None."""
+    """A fake of the process that ends the command of `coord lock` before the lock can be lost.
+
+    It sends no signal. `finish` returns `loss`: why the lock was lost, or None.
+    """
 
     loss = None
     pid = 6
@@ -173,7 +179,7 @@ def watching(*command, **flags):
 
 
 async def status_of(run, meanwhile=trio.lowlevel.checkpoint):
-    """Run a `Holding` or `Watching`, and return its exit status. Start `meanwhile` after 1 s."""
+    """Run a `coord lock` or `watch`, and return its exit status. Start `meanwhile` after 1 s."""
 
     async def later():
         await trio.sleep(1)

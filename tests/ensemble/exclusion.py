@@ -8,6 +8,9 @@ under the lock) ran at once, and that none ran after a server had deleted its zn
 is a body whose whole process was paused: the guard and the fence must refuse its writes when it
 resumes. Clients prove that their session is alive by pings against coord, and by sync against
 ZooKeeper. Sessions last --timeout seconds.
+
+The guard is a check in a transaction that the lock's znode still exists. The fence is a znode that
+refuses fencing tokens older than the newest that it has seen.
 """
 
 import json
@@ -148,8 +151,9 @@ def late(bodies: Sequence[BodyRun]) -> list[BodyRun]:
 def verify(bodies: Sequence[BodyRun], deleted: Mapping[str, float]) -> str:
     """Raise `Overlap` if the logged holds violate mutual exclusion; otherwise return a summary.
 
-    Holds must not overlap or outlast their znodes, tokens must rise, and the guard and the fence
-    must have refused a holder that resumed too late.
+    Holds must not overlap or outlast their znodes, and tokens must rise. If a paused holder resumed
+    too late, its writes must have been refused: by the guard (a check of its lock's znode), and by
+    the fence (a check of its token).
     """
     for body, after in pairwise(bodies):
         if after.start < body.end:

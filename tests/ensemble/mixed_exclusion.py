@@ -3,9 +3,9 @@
     python -m tests.ensemble.mixed_exclusion --rounds 40
 
 In each round a holder, a gateway, the leader or all replicas are killed or paused during a long
-hold, and each replica's time of day jumps by up to a month. 40 rounds try each fault on each kind
-of holder. No two claims (see mixed_holders.py) may overlap, and tokens must rise. Sessions and
-reservations last --timeout seconds.
+hold, and each replica's clock jumps to times that are up to a month wrong. 40 rounds try each fault
+on each kind of holder. Each client logs the intervals in which it surely held the lock. No two of
+them may overlap, and tokens must rise. Sessions and reservations last --timeout seconds.
 """
 
 import itertools
@@ -144,7 +144,7 @@ def mixed_contest(
     kinds: Sequence[str] = ("http", *KINDS),
     coord: Sequence[str] = COORD,
 ) -> Iterator[MixedContest]:
-    """Start three replicas, two gateways, and one worker for each kind of client."""
+    """Start three replicas, two gateways, and one worker for each entry of `kinds`."""
     ensemble = CoordEnsemble(folder, tick_ms=round(500 * timeout_s))
     jumping = preloaded("jumping_clock", folder)
     for replica in ensemble.processes.values():

@@ -26,9 +26,10 @@ with StallingDisk() as disk:
 
 
 def attachment(device):
-    """Return a number that identifies a loop device's current attachment, or None if it is free.
+    """Return a number that identifies a loop device's current use, or None if it is free.
 
-    The device number alone does not, because another test may take the device next.
+    The number changes each time a file is attached to the device. The device number alone would not
+    do, because another test may take the device next.
     """
     with suppress(OSError):
         return Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop").stat().st_ino

@@ -1,4 +1,7 @@
-"""The client reads the time only from `coord.host.clock`, which no test tool replaces."""
+"""The client reads the time from `coord.host.clock`, which freezegun and the like leave alone.
+
+The one exception is `asyncio_cancelling`, which must use the event loop's clock.
+"""
 
 import ast
 

@@ -170,7 +170,10 @@ def test_the_board_lists_a_dead_ensemble_and_shows_that_none_of_its_replicas_ser
 
 
 def board_shows(tmp_path, samples, answers):
-    """Check the board's answers an hour after 1970 began. `answers` maps a query to its series."""
+    """Check with promtool what the Grafana dashboard's queries return for constant `samples`.
+
+    `answers` maps each query to its expected series. The queries run at the Unix time 3600.
+    """
     queries = [
         {
             "expr": asked,

@@ -150,7 +150,7 @@ def test_the_table_of_lost_locks_quotes_the_clients_own_words():
 
 
 def test_each_command_that_installs_into_opt_coord_first_sets_a_umask_that_lets_the_replica_read():
-    """It does so in a subshell, so that the operator's own umask keeps protecting later files."""
+    """The umask is set in a subshell, so that the operator's own keeps protecting later files."""
     installs = re.compile(r"/opt/coord/bin/pip install|-m venv [^`\n]*/opt/coord|uv pip install")
     in_subshell = re.compile(r"\(\s*umask 022\b[^()]*\)")
     pages = {name: text for name, text in PAGES.items() if "/opt/coord" in text}

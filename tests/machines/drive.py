@@ -29,7 +29,7 @@ class Drive:
         self.lies = False
         """If true, the drive acknowledges flushes without making the data durable."""
         self.is_failing = False
-        """If true, the drive stops responding during its next flush of several pages."""
+        """If true, the drive stops responding during its next flush of more than three pages."""
         self.stopped = threading.Event()
 
     def serve(self, link: socket.socket) -> None:

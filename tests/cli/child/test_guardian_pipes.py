@@ -1,4 +1,7 @@
-"""`coord lock` treats the lock as lost unless its guardian process ends when it is asked to."""
+"""`coord lock` treats the lock as lost unless its guardian process ends when it is asked to.
+
+The guardian is the process that ends the command before the lock can be lost.
+"""
 
 import os
 

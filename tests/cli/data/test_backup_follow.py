@@ -1,4 +1,8 @@
-"""When `coord backup --follow` takes a backup, fetches entries, scrubs, and runs its hook."""
+"""When `coord backup --follow` takes a backup, fetches entries, scrubs, and runs its hook.
+
+A *scrub* searches the backup folder for damage. The *hook* is the user's `--hook` command, which
+usually copies the folder elsewhere.
+"""
 
 from types import SimpleNamespace
 
@@ -30,7 +34,7 @@ __all__ = ["backup_writer", "guarded", "with_super_user"]
 
 
 class ScriptedFollowing(Following):
-    """A `coord backup --follow` that only records each backup it would take, and the damage."""
+    """A `coord backup --follow` that takes no backup, but records which damage asked for one."""
 
     def __init__(self, backup_writer):
         super().__init__(None, backup_writer, 1e9, 7, None)
@@ -61,7 +65,10 @@ async def test_a_damaged_backup_is_replaced_unless_it_is_old_and_gone(
 async def test_damage_is_fetched_again_or_else_passed_by_a_backup(
     tmp_path, ends, backups, resumes_at
 ):
-    """The newest backup is at entry 5. The ensemble has the entries after 7."""
+    """`ends` has the last intact log entry before each damaged place in the backup folder.
+
+    The newest backup is at entry 5. The ensemble can still send the entries after 7.
+    """
 
     async def entries_after(stretch):
         return [b"entry"] if stretch.end.index >= 7 else None
@@ -241,7 +248,10 @@ async def test_a_replica_whose_log_lags_does_not_put_the_folder_ahead(
 async def test_a_follower_leaves_only_a_replica_that_does_not_keep_up(
     guarded, backup_writer, autojump_clock, capsys, fault
 ):
-    """Each replica in memory serves backups from the log of the fixture `guarded`."""
+    """The client of `coord backup --follow` moves on if its replica withholds entries or a sync.
+
+    All replicas in memory serve their entries from one stored log, the fixture `guarded`.
+    """
     await Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
     async with (
         ensemble() as servers,

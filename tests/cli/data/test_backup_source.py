@@ -82,7 +82,12 @@ async def test_no_other_replica_is_asked_during_a_slow_copy(servers, disks):
 
 @pytest.fixture(params=["own", "visited"])
 def sender(request, disks):
-    """The disk that the test lets work: that of the client's own replica 1, or of replica 2."""
+    """The stored tree of the replica that is to send the backup.
+
+    A test runs twice: with replica 1, where the client has its session, and with replica 2, which
+    the command reaches by an extra connection. The test flushes only this tree, so the checkpoints
+    of the other replicas hang.
+    """
     return disks[1 if request.param == "own" else 2]
 
 

@@ -69,7 +69,7 @@ class Operator:
 
 @pytest.fixture
 def level():
-    """The ensemble's format level."""
+    """The ensemble's format level, which decides its features: by default, the first with users."""
     return ACCESS_LEVEL
 
 

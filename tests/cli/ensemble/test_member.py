@@ -180,7 +180,10 @@ class OneMember:
 
 
 def answering(monkeypatch, *answers):
-    """Make NEW report these statuses in turn, repeating the last. Others report ensemble 1f."""
+    """Make the new member answer status queries with `answers` in turn, repeating the last.
+
+    All other replicas report that they belong to the ensemble 1f.
+    """
     left = list(answers)
 
     async def asked(place, _tls):

@@ -1,4 +1,8 @@
-"""`coord lock` on a virtual clock: the command never outlives the lock."""
+"""`coord lock`, mostly on a virtual clock: how it takes its lock, and ends its command.
+
+The *guardian* is a second process, which ends the command before the lock can be lost. *Leftovers*
+are processes that the command leaves running when it exits.
+"""
 
 import signal
 from math import inf
@@ -34,7 +38,7 @@ ENDED = "coord: ended process 8 (tar), which job had left running. Check for unf
 
 @pytest.fixture
 def noted_holding(autojump_clock, monkeypatch):
-    """The `Holding` of a `coord lock` whose deadlines use Trio's clock, which starts at 0."""
+    """The object that runs a `coord lock`, with deadlines on Trio's clock, which starts at 0."""
     monkeypatch.setattr(guardian, "clock", trio.current_time)
     options = {"data": "", "layout": "coord", "wait": True, "session_timeout": None}
     return Holding(hosts="a:1", path="/jobs/lock", command=(), what="lock", **options)
@@ -203,7 +207,10 @@ async def test_leftovers_that_the_guardian_has_ended_are_named(stage, monkeypatc
 
 async def test_leftovers_do_not_hide_that_the_command_has_obeyed_the_guardian(stage, monkeypatch):
     async def stand_still():
-        """Simulate a stall: the guardian's deadline passes, but the next is far off again."""
+        """Act as if `coord lock` had stalled, so that its guardian process ended the command.
+
+        The clock jumps past the old deadline. A deadline that is computed afterwards is far off.
+        """
         monkeypatch.setattr(guardian, "clock", lambda: trio.current_time() + TIMEOUT_S)
         monkeypatch.setattr(ScriptedGuardian, "loss", "no server confirmed it")
 

@@ -1,4 +1,7 @@
-"""Settings for another vendor's ZooKeeper image must be used, or else prevent the start."""
+"""How coord's container treats settings that were written for another vendor's ZooKeeper image.
+
+It applies a setting, reports it as ignored if that is harmless, or refuses to start.
+"""
 
 import os
 from pathlib import Path

@@ -48,7 +48,11 @@ async def change_meanwhile(zk):
 
 @pytest.fixture
 def kit(monkeypatch, tmp_path):
-    """Runs commands beside a folder `app` that changes one znode of /app, adds one, lacks one."""
+    """Runs commands against an ensemble in memory, from a directory with a folder `app`.
+
+    Compared with the children of the znode /app, the folder has one changed file and one new file,
+    and lacks one.
+    """
 
     async def znodes(zk):
         return {name: (await zk.get(f"/app/{name}")).data for name in await zk.get_children("/app")}

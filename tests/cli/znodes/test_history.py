@@ -1,4 +1,4 @@
-"""`coord history` on a followed backup's folder, and `revert` against a replica in memory."""
+"""`coord history` on a folder of `coord backup --follow`; `revert` on a replica in memory."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Finds the commands of `coord` that are for clients, and so run on every system."""
+"""Finds the commands of `coord` that run on every system, except the server `coord http`."""
 
 import click
 

@@ -117,7 +117,7 @@ class Shop:
 
 
 def asked(reader):
-    """Ask a reader process for its rate and its `is_stale`, and return the line that it prints."""
+    """Return a reader process's setting `rate` and whether it may be stale, as in "20 False"."""
     print(file=reader.stdin, flush=True)
     return reader.stdout.readline().strip()
 

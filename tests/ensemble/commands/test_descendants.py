@@ -154,7 +154,10 @@ if not os.fork():
     time.sleep(300)
 os.read(sent, 1)
 """
-"""A command that starts a background child, which at once signals coord's guardian process."""
+"""A command that starts a background child, which at once signals coord's guardian process.
+
+The guardian is the command's parent, which ends the command before the lock can be lost.
+"""
 SLOW_FORKS = "strace", "-fD", "-o/dev/null", "-etrace=clone", "-einject=clone:delay_exit=2000000"
 """strace delays the return of each fork by 2 s in the parent, so the child runs first."""
 

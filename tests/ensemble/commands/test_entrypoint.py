@@ -1,4 +1,7 @@
-"""The image's entry point, without a container engine, on folders that a real ZooKeeper wrote."""
+"""The container image's entry point, run without a container engine.
+
+Some tests give it data folders that a real ZooKeeper wrote.
+"""
 
 import json
 import os

@@ -20,7 +20,10 @@ from tests.support.commands import run_coord
 from tests.support.servers import CoordEnsemble
 
 SESSION_S = 15.0
-"""The session timeout. The margins scale with it: this gives the guardian 0.3 s to be scheduled."""
+"""The session timeout. The safety margins of `coord lock` are fractions of it.
+
+With 15 s, the guardian process, which ends the command, may be scheduled 0.3 s late.
+"""
 
 
 def holding(hosts, path, *command, elect=False, wait=False, **more):

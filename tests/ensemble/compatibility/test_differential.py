@@ -1,4 +1,7 @@
-"""coord answers random requests exactly as a real ZooKeeper does, apart from ids and times."""
+"""coord answers random requests as a real ZooKeeper does.
+
+The comparison leaves out ids, times and the differences that the manual lists.
+"""
 
 import pytest
 

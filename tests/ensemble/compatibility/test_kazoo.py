@@ -1,6 +1,7 @@
 """An unmodified kazoo program runs: recipes and watches.
 
-Its locks, elections, semaphores, counters and barriers: `client/flavours/test_beside_kazoo.py`.
+tests/client/flavours/test_beside_kazoo.py tests its locks, elections, semaphores, counters and
+barriers.
 """
 
 import queue
@@ -18,7 +19,7 @@ SECONDS = 60
 
 @pytest.fixture
 def connect(coord, base):
-    """A function that opens kazoo clients, which see `base`. They are closed after the test."""
+    """A function that opens kazoo clients, once the znode `base` exists. They end with the test."""
     with ExitStack() as stack:
         yield lambda **options: stack.enter_context(kazoo(coord.hosts, **options))
 

@@ -1,6 +1,7 @@
 """Takes the README's picture: the console of three real replicas, with a lock and an election.
 
-`python3 -m tests.ensemble.console.picture [FILE]` needs Chromium. FILE is docs/console.png.
+`python3 -m tests.ensemble.console.picture [FILE]` needs Chromium. The default FILE is
+docs/console.png.
 """
 
 import sys

@@ -128,7 +128,8 @@ def test_an_election_under_flexible_quorums_and_a_link_to_its_moment(page, site)
 def is_at_or_skips_to(page, stop):
     """Return whether the page shows this stop, or a click on "Skip ahead" has succeeded.
 
-    The story keeps playing, so it may reach the stop before the click.
+    A *stop* is a moment at which a simulated story pauses to explain something. The story keeps
+    playing, so it may reach the stop before the click.
     """
     return stop["title"] in page.texts(".stopped h2") or page.try_click("Skip ahead")
 

@@ -20,7 +20,8 @@ def test_acknowledged_writes_survive_flipped_bits(tmp_path):
 def frame_starts(data):
     """Return the offsets of the current frames in the bytes of a write-ahead file.
 
-    A current frame has the same secret and transaction number as the first one.
+    A frame is current, and not left from an earlier pass through the file, if its header has the
+    same secret and transaction number as the first frame's.
     """
     pages = range(0, len(data), PAGE_BYTES)
     return [at for at in pages if data[at + 8 : at + 24] == data[8:24]]

@@ -1,4 +1,4 @@
-"""Eight clients write and each replica has a watcher, while replicas are killed with SIGKILL.
+"""Several clients write and each replica has a watcher, while replicas are killed with SIGKILL.
 
 `python -m benchmarks kills` runs this for longer, and reports how long writes were interrupted.
 """

@@ -135,9 +135,9 @@ def test_each_reply_comes_when_a_replication_quorum_has_the_write_on_its_disks(c
 
 
 def test_a_write_waits_for_the_device_once_on_each_replica(cut):
-    """Each write costs a quorum one flush each.
+    """A write is flushed on a quorum of replicas, and on none of them twice.
 
-    A late replica may cover several writes with one.
+    A replica that lags may cover several writes with one flush.
     """
     logs = [TracedDisk.at(cut.ended, cut.traces[i], cut.data(i) / "log") for i in cut.ensemble.ids]
     counts = [sum(cut.begun < at for at, _ in log.flushes) for log in logs]

@@ -1,6 +1,7 @@
-"""A replica that a peer has refused stays out when it restarts while that peer is down.
+"""A replica whose data a peer has found outdated refuses to serve, also after a restart.
 
-Kubernetes restarts an exited replica like that.
+This *quarantine* must last even while that peer is down, because Kubernetes restarts an exited
+replica at any time.
 """
 
 import re

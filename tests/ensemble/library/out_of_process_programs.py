@@ -1,4 +1,7 @@
-"""Runs a small program that uses `out_of_process_lock`, and finds the helpers of a process."""
+"""Runs a small program that uses `out_of_process_lock`, and finds the helpers of a process.
+
+A *helper* is the child process that holds such a lock for the program.
+"""
 
 import os
 import signal

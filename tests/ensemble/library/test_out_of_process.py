@@ -63,7 +63,7 @@ def path(request):
 
 @pytest.fixture
 def lock(servers, path):
-    """Takes the test's lock with this process as the program."""
+    """A function that returns an `out_of_process_lock` on the test's path, for this process."""
     return partial(blocking.out_of_process_lock, path, hosts=servers.hosts, session_timeout=LONG_S)
 
 
@@ -402,7 +402,7 @@ def test_a_time_limit_ends_the_wait_for_servers(lock, limit, error):
 def test_the_wait_ends_if_the_helper_is_stopped_or_killed_at_its_start(
     lock, zk, path, monkeypatch, number
 ):
-    """The data are more than a pipe holds, so the program must not wait until they are read."""
+    """The lock's data exceed a pipe's buffer. Sending them to the helper must not block."""
     with zk.lock(path), ThreadPoolExecutor() as pool:
         entering = pool.submit(lock(b"x" * 300_000).__enter__)
         os.kill(helper_of(ME), number)

@@ -1,4 +1,7 @@
-"""The manual's long-running programs stop cleanly at SIGTERM, and continue after a lost claim."""
+"""The manual's long-running programs stop cleanly at SIGTERM.
+
+Its queue worker also continues after it has lost its claim on an entry of the queue.
+"""
 
 import re
 import signal

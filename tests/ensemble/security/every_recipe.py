@@ -1,4 +1,4 @@
-"""Uses every client recipe below a given path. It must run with every released client."""
+"""Uses most client recipes below a given path. It must run with every released client."""
 
 import sys
 

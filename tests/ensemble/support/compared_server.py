@@ -56,12 +56,10 @@ class Numbers:
         return self._seen[value]
 
     def header(self, zxid: int, *, is_own: bool) -> int:
-        """Return the number that replaces the zxid in a reply's header.
+        """Return the number that replaces a reply header's zxid. Check that zxids never fall.
 
-        Check that zxids never fall.
-
-        Without `is_own`, a new zxid gets the number of the previous reply, because only one of the
-        two compared servers spends a zxid on such a request.
+        `is_own` is false for a request on which only one of the two compared servers spends a zxid.
+        A new zxid then gets the number of the previous reply.
         """
         if zxid <= 0:
             return zxid

@@ -2,10 +2,10 @@
 
     python -m tests.ensemble.support.differential --seeds 1:50 --steps 400
 
-Ids and times are left out of the comparison. Several clients take turns, each at any server of its
-ensemble. In its turn a client syncs, to see the other clients' writes, and sends a batch of
-requests. All that it receives up to the last reply must be the same from both ensembles, in the
-same order.
+Ids and times are left out of the comparison. Several clients take turns, and may move between the
+servers of an ensemble. In its turn a client syncs, to see the other clients' writes, and sends a
+batch of requests. All that it receives up to the last reply must be the same from both ensembles,
+in the same order, except where that order is undefined.
 """
 
 import argparse

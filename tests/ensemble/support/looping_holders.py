@@ -6,6 +6,9 @@ The clients use Trio, asyncio or the blocking API, each in a thread of its own. 
 under the lock) that was paused tries to write when it resumes, and logs whether the guard and the
 fence refused that. Creating a file named trio, asyncio or threads makes one client of that kind run
 a body for three session timeouts.
+
+The guard is a check in a transaction that the lock's znode still exists. The fence is a znode that
+refuses fencing tokens older than the newest that it has seen.
 """
 
 import argparse
@@ -46,11 +49,17 @@ class BodyRun:
     token: int
     start: float
     end: float
-    """When the body finished, was cancelled, or last ran before its process was paused."""
+    """When the code under the lock finished, was cancelled, or last ran before a pause."""
     woke: float | None = None
-    """When the body resumed, if it was paused for longer than the client's safety margin."""
+    """When the code under the lock resumed after a pause, or None.
+
+    Only a pause counts that is longer than the client's safety margin, 5% of the session timeout.
+    """
     refused_by: tuple[str, ...] = ()
-    """Which checks refused the body's writes after its pause: "guard", "fence", or both."""
+    """Which checks refused the writes that the code under the lock tried after its pause.
+
+    "guard" checks that the lock's znode exists, and "fence" that no newer token was seen.
+    """
 
 
 def write_down(what: str, value: object) -> None:
@@ -130,7 +139,10 @@ class TrioHolder:
 
 
 async def is_refused(write: Callable[[], Awaitable[None]]) -> bool:
-    """Return whether a guard or fence refuses `write`. Retry after a lost connection."""
+    """Return whether `write` fails because the lock's znode is gone or its token is stale.
+
+    Retry after a lost connection.
+    """
     while True:
         try:
             await write()

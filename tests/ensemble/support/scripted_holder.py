@@ -1,8 +1,10 @@
-"""A process that holds a lock with `release_on_crash`, and obeys commands on its standard input.
+"""A process that holds a lock with `release_on_crash`, for tests that kill or disturb it.
 
     python -m tests.ensemble.support.scripted_holder URL LOCK [threads|daemon|asyncio|trio]
 
-It prints its log, "holds" once it has the lock, and "done" after each command.
+It prints its log, and "holds" once it has the lock. With `threads`, the default, it carries out
+commands from its standard input, and prints "done" after each. With `daemon`, any input makes it
+begin to exit. With `asyncio` or `trio`, it reads no input.
 """
 
 import asyncio  # noqa: TID251 - one of the flavours

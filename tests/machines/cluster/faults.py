@@ -132,8 +132,8 @@ class Replicas:
 def _victim(replicas: Replicas, holders: Holders, *, prefers_leader: bool) -> tuple[dict, int]:
     """Choose a replica to cut off; return its pod and the number of its holders' connections.
 
-    Only holders that use the manual's advised address count, and the replica must have one.
-    `prefers_leader` decides between the leader and the followers.
+    Only connections through the address that the manual advises count. The chosen replica has at
+    least one. `prefers_leader` decides between the leader and the followers.
     """
     counted = [(x, replicas.connections(x, holders.addresses[ADVISED])) for x in replicas.ready()]
     used = [(pod, count) for pod, count in counted if count]

@@ -177,7 +177,10 @@ def connect(cluster: Cluster) -> None:
 
 
 def monitor(cluster: Cluster) -> None:
-    """Check that Prometheus sees a healthy ensemble, whose first backup is rehearsed unasked."""
+    """Check that Prometheus sees a healthy ensemble, and a test restore of its first backup.
+
+    The backup's pod must start that restore by itself.
+    """
     with prometheus_for(cluster, "coord", is_secure=True) as prometheus:
         prometheus.expect("max by (job) (coord_backup_rehearsed_seconds) > 0", "job", ["coord"])
         expect_health(cluster, "coord", prometheus)

@@ -22,7 +22,7 @@ class Disks:
     def __init__(self, world: World) -> None:
         self._world = world
         self._users: set[tuple[str, str, str]] = set()
-        """The disk, the node and the pod's uid of each attachment."""
+        """The disk, the node and the pod's uid, for each disk that a pod is using."""
         self._lock = threading.Lock()
         world.write("POST", "/apis/storage.k8s.io/v1/storageclasses", STORAGE_CLASS)
 

@@ -40,7 +40,7 @@ def create_hub() -> None:
 
 
 def pod_address(node_number: int, count: int) -> str:
-    """Return the IP address of the cluster's `count`-th pod, on a node. None is used twice."""
+    """Return the IP address of the cluster's `count`-th pod, on a node. No address is reused."""
     return f"10.{200 + node_number}.{count // 250}.{count % 250 + 1}"
 
 
