@@ -1,8 +1,8 @@
 """Fixtures for the client's tests: a fake ensemble in memory on a virtual clock, and real servers.
 
-`python -m pytest tests/client --servers zookeeper` runs the tests against an ensemble of three real
-servers instead, and skips those that need a feature of the fake. It fails if no test has passed
-against the real servers. CI adds `--sample`.
+`python -m pytest tests/client --servers zookeeper` runs the tests that use `fake` or `real_server`
+against three real servers instead, and skips those that need a feature of the fake. It fails if no
+test has passed against the real servers. CI adds `--sample`.
 """
 
 import uuid

@@ -1,4 +1,4 @@
-"""`zk.changes` yields every change with its data, or says why it cannot."""
+"""`zk.changes` yields each change that the client may read, with its data, or says why not."""
 
 from contextlib import asynccontextmanager
 from functools import partial

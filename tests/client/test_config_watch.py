@@ -1,4 +1,7 @@
-"""`zk.config` always has valid settings from one whole release, even during an outage."""
+"""`zk.config` takes its settings from one whole release (version), and keeps the last valid ones.
+
+The tests also check what a named reader reports about the releases that it uses or refuses.
+"""
 
 from dataclasses import dataclass
 from datetime import timedelta

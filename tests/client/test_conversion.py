@@ -247,7 +247,7 @@ def refusal_of(codec, data, cls):
 
 
 class Host:
-    """A type whose hook a test makes in two threads at once."""
+    """A type whose cattrs conversion hook a test makes in two threads at once."""
 
 
 @pytest.mark.parametrize("kind", [list[Host], dict[str, Host]])

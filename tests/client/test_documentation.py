@@ -1,4 +1,4 @@
-"""Every public name has an example in its documentation, and the examples do what they say."""
+"""Public names have examples, the examples run, and the API reference is complete and current."""
 
 import enum
 import re
@@ -33,7 +33,8 @@ def test_every_public_name_has_an_example():
     """A class or function needs an example in its own docstring.
 
     A method may have it in its class's docstring instead, except that each method of `Client` needs
-    its own.
+    its own. A name from `coord.wire`, which the server shares, only has to appear in some example,
+    and not even that if users never meet it.
     """
     everywhere = [code for _, code in EXAMPLES]
     missing = []
@@ -141,8 +142,8 @@ def test_each_blocking_example_in_the_reference_runs_like_its_trio_original(exam
 async def test_examples_run(autojump_clock):
     """The examples in the client's docstrings run against an ensemble in memory.
 
-    No example may import the client: it would bypass the stand-in that the test provides, and try
-    to reach the hosts that it names.
+    Those of `ONLY_CODE` are only parsed. No example may import the client: it would bypass the
+    stand-in that the test provides, and try to reach the hosts that it names.
     """
     async with testing.ensemble(replicas=1) as shared:
         for number, (name, code) in enumerate(EXAMPLES):

@@ -70,7 +70,10 @@ def is_told(name, error):
 
 
 def calls(target, path):
-    """Yield the name and a ready call of each documented method, for each mix of arguments."""
+    """Yield the name and a ready call of the documented methods, for each mix of arguments.
+
+    A method is left out if it needs an argument for which the test has no values.
+    """
     for name in dir(type(target)):
         full, method = f"{type(target).__name__}.{name}", getattr(type(target), name)
         if full not in TEXTS or not callable(method):

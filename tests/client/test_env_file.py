@@ -1,6 +1,6 @@
-"""A client reads the file in COORD_ENV_FILE, and never ends up with other servers or logins.
+"""A client that names no servers takes them and its login from the file in COORD_ENV_FILE.
 
-For example, an environment variable that names other servers than the file is refused.
+An environment variable that names other servers or another login than the file is refused.
 """
 
 import os

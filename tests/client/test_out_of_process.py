@@ -1,4 +1,7 @@
-"""`out_of_process_lock` where it starts no helper. tests/ensemble/library has the other tests."""
+"""`out_of_process_lock` where it starts no helper process: under the test kit, or on an error.
+
+tests/ensemble/library has the other tests.
+"""
 
 import os
 import sys

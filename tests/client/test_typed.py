@@ -1,4 +1,4 @@
-"""`zk.typed` stores an object in a znode: reads validate it, updates apply exactly once.
+"""`zk.typed` stores an object in a znode: reads validate it, and no update is applied twice.
 
 A watch yields the object again after each change.
 """

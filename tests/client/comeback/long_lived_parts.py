@@ -1,8 +1,9 @@
 """A small program for each long-lived feature of the client, such as a leader, cache or watch.
 
 These *parts* are written for Trio, and `table` rewrites them for threads. A part calls `cell.begin`
-once it works. It returns once it has worked again after `cell.undone`, the event that the
-operator's mistake is undone. At that time the operator writes 2 to the watched znodes.
+once it works, or just before it begins to wait. It returns once it has worked again after
+`cell.undone`, the event that the operator's mistake is undone. At that time the operator writes 2
+to the watched znodes.
 """
 
 from coord.client import Backoff

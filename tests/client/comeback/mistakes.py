@@ -1,4 +1,7 @@
-"""An operator's mistakes, such as revoking a grant. Each is undone when its block ends."""
+"""An operator's mistakes, such as revoking a grant, each as a `with` block.
+
+The end of the block undoes the mistake, but brings no deleted znodes back.
+"""
 
 from contextlib import asynccontextmanager, suppress
 

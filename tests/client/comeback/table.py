@@ -1,7 +1,7 @@
 """Runs each of `long_lived_parts` through an operator's mistake, in each form of the client.
 
-A form is a flavour (Trio, asyncio, threads) with `connect` or `shared`. The clients for threads and
-asyncio use the test's own Trio loop, and so its clock.
+A form is `connect` with Trio, asyncio or threads, or `shared` with asyncio or threads. The clients
+for threads and asyncio use the test's own Trio loop, and so its clock.
 """
 
 import asyncio  # noqa: TID251  (one of the flavours)

@@ -17,7 +17,7 @@ with_three = pytest.mark.parametrize("servers", [3], indirect=True)
 def refuse_logins(servers, zk, count):
     """Disconnect `zk`, and refuse its next `count` logins.
 
-    Unlike dropping its password, this does not bar the session from being resumed.
+    Unlike dropping its password, this does not make the servers refuse to resume its session.
     """
     for _ in range(count):
         servers._plan("refuse", zk, OpCode.AUTH, client.AuthFailed.code)
@@ -39,7 +39,10 @@ async def test_the_session_of_a_refused_holder_is_neither_closed_nor_resumed(ser
 
 @pytest.mark.parametrize("auth", [SHOP, ["anonymous:", *SHOP]], ids=["digest", "handshake"])
 async def test_the_list_of_servers_knows_of_a_refused_login(servers, root, auth):
-    """`refuse_login` selects the log's advice, and stops the client from trying read-only mode."""
+    """The client's list of servers sets `refuse_login` after a server has refused its login.
+
+    That flag selects the advice in the log, and stops the client from trying read-only mode.
+    """
     async with servers.connect(auth=auth) as zk:
         await zk.sync()
         refuse_logins(servers, zk, 1)

@@ -1,4 +1,4 @@
-"""The client repeats a release that the servers have refused."""
+"""The client repeats the release of a lock or another hold if the servers have refused it."""
 
 from contextlib import asynccontextmanager, suppress
 

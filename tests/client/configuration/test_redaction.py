@@ -1,4 +1,8 @@
-"""A config reader's status report reveals no secret. Without secrets it has the full reasons."""
+"""A config reader's status report withholds the reasons of a refusal if they may quote a secret.
+
+Without secrets the report has the full reasons. A weak secret can still be guessed against the
+digest in the report.
+"""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""A validation problem keeps its file and key inside, but programs see a plain sentence."""
+"""The problems in `BadData`: each records a file and a key, but programs see a plain sentence."""
 
 import pickle
 from dataclasses import dataclass

@@ -1,4 +1,7 @@
-"""A duration such as "10s" works inside a tagged union of pydantic, but in no other union."""
+"""A duration such as "10s" works inside a tagged union of pydantic.
+
+An untagged choice between models, or between `timedelta` and a literal, needs ISO 8601 or seconds.
+"""
 
 import enum
 import json

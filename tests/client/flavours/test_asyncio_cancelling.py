@@ -1,7 +1,7 @@
 """asyncio code in a lost lock's block is ended even if it swallows its CancelledError.
 
-Its cleanup is not cut short, though. The tests' event loop has a virtual clock, so the time limits
-cost no real time.
+Its cleanup is cancelled only after `CLEANUP_SECONDS`, and not at all after a leader's resignation.
+The tests' event loop has a virtual clock, so the time limits cost no real time.
 """
 
 import asyncio
@@ -100,7 +100,7 @@ DROPPERS = [in_a_loop, once, in_a_task_group, in_a_group_of_anyio, in_a_task, wi
 
 
 def lose_soon(*holds):
-    """Lose the holds three turns of the loop later, when the body and its child tasks wait."""
+    """Lose the holds three turns of the loop later, when the tasks in their blocks are waiting."""
     loop = asyncio.get_running_loop()
     for each in holds:
         loop.call_soon(loop.call_soon, loop.call_soon, each.lose, "somebody says so")

@@ -1,6 +1,7 @@
-"""Curator's recipes and coord's exclude each other on one path.
+"""Curator's locks and elections and coord's exclude each other on one path.
 
-The tests need Curator installed.
+The tests also list the pairs of recipes that do not exclude each other. They need Curator
+installed.
 """
 
 import subprocess

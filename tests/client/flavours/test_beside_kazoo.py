@@ -1,4 +1,8 @@
-"""kazoo's recipes and coord's exclude each other on one path, with or without layout="kazoo"."""
+"""kazoo's recipes and coord's on one path, with or without layout="kazoo".
+
+Locks exclude each other, and counters and barriers are shared. The tests also list the pairs of
+recipes that do not exclude each other.
+"""
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta

@@ -1,4 +1,8 @@
-"""The state of a cache does not change while a thread or an asyncio task reads it."""
+"""A thread or an asyncio task can still read the znodes of a cache that it has just listed.
+
+A task sees one state between two awaits. A thread sees one state until it lists again, for half a
+second at most.
+"""
 
 import asyncio
 import threading

@@ -205,11 +205,12 @@ async def resigns_to(stage, term):
 class Seen:
     """The exception classes that a program has seen at the end of its hold; None for no error.
 
-    They come from the body's further work, from `held.check()`, and from the `with` block.
+    They come from the further work inside the hold's block, from `held.check()`, and from the
+    `with` block.
     """
 
     stopped_by: type | None = None
-    """The class of the exception that ended the body."""
+    """The class of the exception that ended the code inside the hold's `with` block."""
     check: type | None = None
     block: type | None = None
 

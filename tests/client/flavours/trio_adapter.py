@@ -102,7 +102,7 @@ class TrioAdapter:
 async def way(kind: str) -> AsyncIterator[Detour]:
     """Yield a `Detour` that makes a Trio test's calls from "threads" or from "asyncio".
 
-    The test must use the fixture `beside_threads`.
+    The test must use the fixture `beside_threads`, or otherwise make its clock wait for threads.
     """
     async with trio.open_nursery() as nursery:
         thread = ThisThread(Mailbox(trio.lowlevel.current_trio_token().run_sync_soon), nursery)

@@ -1,4 +1,4 @@
-"""An invalid argument is refused before anything is sent, and the error names it."""
+"""An invalid argument is refused, mostly before anything is sent, and the error names it."""
 
 import datetime
 import pickle

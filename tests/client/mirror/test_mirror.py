@@ -1,5 +1,8 @@
 """The mirror, the client's copy of a subtree, only shows states that the server really had.
 
+The exception is rule 6 of `mirror`: a state may omit new znodes that change faster than they can be
+read.
+
 A model of a server and a connection delivers requests, replies and events one by one, in any order
 that real ones could. One seed is one run.
 """

@@ -126,7 +126,8 @@ async def test_a_lost_request_came_after_a_ping_that_was_answered_before_it(atta
 async def test_a_lost_request_of_a_new_session_is_not_compared_with_older_zxids(attached, nursery):
     """A request that is lost before a new session's first reply has the zxid bound 0.
 
-    The session may be in a new ensemble, where the write has got a lower zxid than any seen before.
+    The client uses that bound to find out whether a lost write was applied. The session may be in a
+    new ensemble, where the write has got a lower zxid than any seen before.
     """
     connection, _theirs = attached
     connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1)))

@@ -1,4 +1,7 @@
-"""`release_on_crash` frees the locks of a dead process at once, and never those of a living one."""
+"""`release_on_crash` frees the locks of a dead process soon, and never those of a living one.
+
+In some cases, such as behind a proxy, the locks wait for the session timeout instead.
+"""
 
 import gc
 import os

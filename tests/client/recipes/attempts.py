@@ -1,4 +1,4 @@
-"""For tests that run every recipe: how to enter each, and a rival's znode that makes it wait."""
+"""For tests that run many recipes: how to enter each, and a rival's znode that makes it wait."""
 
 from collections.abc import Callable
 from contextlib import asynccontextmanager

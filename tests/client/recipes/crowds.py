@@ -97,7 +97,7 @@ class Crowd:
     block: Callable
     """A function of a client, the call's number and a timeout, which returns the recipe's block."""
     hold: float
-    """The seconds that a body takes."""
+    """The seconds for which each caller stays inside the recipe's `with` block."""
     entries: list[float] = attrs.Factory(list)
     inside: int = 0
     most_inside: int = 0
@@ -106,7 +106,7 @@ class Crowd:
     _numbers: count = attrs.Factory(count)
 
     async def call(self, zk: client.Client, timeout: float | None) -> bool:
-        """Enter the recipe once; return True if the body ran, and False after a timeout."""
+        """Try the recipe once; return True if it was entered, and False after a timeout."""
         began = trio.current_time()
         try:
             async with self.block(zk, next(self._numbers), timeout):
@@ -122,7 +122,7 @@ class Crowd:
         return True
 
     async def insist(self, zk: client.Client, timeout: float) -> None:
-        """Call the recipe again after each timeout, until the body has run."""
+        """Call the recipe again after each timeout, until it has been entered once."""
         while not await self.call(zk, timeout):
             pass
 

@@ -39,12 +39,12 @@ class Processes:
     loops: int = 0
     """The number of tasks in each process that call again as soon as a call ends."""
     cancelled: float = 0
-    """The share of calls that are cancelled from outside after `patience`."""
+    """The share of the calls of `rate` that are cancelled if they still wait after `patience`."""
     patience: float = inf
     deadline: float = inf
-    """The seconds after which each call is cancelled from outside, during its wait or its body."""
+    """The seconds after which each call is cancelled from outside, while it waits or holds."""
     aborted: float = 0
-    """The share of bodies that are cancelled at once, however long they have waited."""
+    """The share of the calls of `rate` that are cancelled as soon as they have the lock."""
     paths: int = 1
     """The number of locks over which the calls and the loops are spread."""
 
@@ -79,7 +79,7 @@ class Service:
     waits: dict[Processes, list[float]] = attrs.Factory(dict)
     """How long each counted call has waited before it entered."""
     finished_seconds: float = 0
-    """The total time of the counted bodies that were not cancelled, including their releases."""
+    """The total time of the counted holds that were not cancelled, including their releases."""
     lost_holds: int = 0
     _holds: int = 0
     _held: set[str] = attrs.Factory(set)
@@ -161,7 +161,7 @@ class Fairness:
     bytes_per_hold: float
     """The bytes that the clients have received, per hold."""
     finished: float
-    """The share of the locks' time that was spent in bodies that ran to completion."""
+    """The share of the locks' time that was spent in holds whose work ran to completion."""
     lost_holds: int
     """The number of holds lost. With limited bandwidth, each process also holds a leadership."""
 

@@ -1,4 +1,4 @@
-"""Every kind of hold, for the tests that run with each of them."""
+"""Locks, leases, claims and other holds (but no reservations), for tests that run with each."""
 
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
@@ -39,7 +39,7 @@ KINDS: dict[str, Take] = {
     "lease": lambda zk: zk.lease("/x", 10),
     "claim": lambda zk: zk.queue("/jobs").claim(),
 }
-"""A function for each kind of hold that has `check`, `seconds_left` and `lost`."""
+"""By name, a function that gives a hold's block. Each has `check`, `seconds_left` and `lost`."""
 
 
 @pytest.fixture

@@ -1,4 +1,7 @@
-"""Every recipe is cancelled at each of its checkpoints in turn, and leaves no znode behind."""
+"""Each recipe of `attempts.CASES` is cancelled at each checkpoint in turn, and leaves no hold.
+
+No ephemeral znode and no term of a lease may stay behind.
+"""
 
 from functools import partial
 
@@ -9,9 +12,9 @@ from tests.client.support import fault_injection
 from tests.client.support.cancelling import MISHAPS, cancelled_at, leaves_nothing, leaving_soon
 
 SOME = ["none", "the reply to the create is lost"]
-"""The faults that every recipe is tested with.
+"""The faults that each recipe of `CASES` is tested with while nobody else holds it.
 
-The other faults run only with the lock and the semaphore, which together cover all failure paths.
+The other faults run only with the lock and the semaphore, whose failure paths stand for the rest.
 """
 WHILE_ONE_WAITS = [
     "none",

@@ -287,7 +287,7 @@ async def test_closed_members_give_up_their_watch(fake, zk):
 
 
 async def test_a_member_registers_in_a_new_session_that_has_the_id_of_its_old_one(autojump_clock):
-    """A restored or replaced ensemble gives out the same ids again."""
+    """A restored or replaced ensemble gives out the same session ids again."""
     async with testing.ensemble(1) as old, testing.ensemble(1) as new:
         serving = old
 

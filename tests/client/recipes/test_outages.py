@@ -9,7 +9,10 @@ from coord.client import LockLost, testing
 from tests.support.pages import page
 
 TRUSTED = 1 - 0.06 - 1 / 3
-"""The share of the session timeout for which a holder trusts a proof that its session lives."""
+"""The share of the session timeout for which a holder trusts a proof that its session lives.
+
+A proof is a reply that shows that the session was alive when its request was sent.
+"""
 SURVIVED = TRUSTED - 1 / 6
 """The share of the session timeout that an outage may last without costing a lock.
 
@@ -18,7 +21,8 @@ This is the worst case, in which the outage begins just before the next proof of
 SURVIVED_BY_PINGS = {"sync": TRUSTED - 1 / 12, "ping": 1 - 0.06 - 1 / 12}
 """By `prove=`: the share of the session timeout that an outage may last if pings are proofs.
 
-It applies to a hold that is older than a sixth of the timeout.
+That is, the server's reply to a ping shows that the session lives. The share applies to a hold that
+is older than a sixth of the timeout.
 """
 RETRY_SECONDS = 1.0
 """The longest pause between a client's connection attempts while all servers refuse them."""
@@ -121,7 +125,7 @@ async def test_an_outage_that_outlasts_a_fresh_proof_always_costs_the_lock(autoj
 @pytest.mark.parametrize("prove", ["sync", "ping"])
 @pytest.mark.parametrize("phase", PHASES)
 async def test_a_holders_writes_never_shorten_the_bound(autojump_clock, timeout, prove, phase):
-    """Any write, even taking the lock, proves the session alive and delays the next proof."""
+    """A successful write, even taking the lock, shows the session alive, so it delays the ping."""
     async with (
         testing.ensemble(replicas=1) as servers,
         servers.connect(session_timeout=timeout, prove=prove) as zk,

@@ -14,7 +14,7 @@ from tests.client.recipes.crowds import Crowd, distant_clients
 from tests.client.support.waiting import enter, until_quiet
 
 BACKLOG = 16
-"""The number of entries that the work queue has at all times in the tests of claims."""
+"""The number of entries in the work queue in the tests of claims. Claimed ones are replaced."""
 
 
 @asynccontextmanager
@@ -43,7 +43,7 @@ each_recipe = pytest.mark.parametrize("recipe", RECIPES)
 
 
 class Setting(NamedTuple):
-    """The durations of a network round trip, a caller's timeout and a lock's body, in seconds."""
+    """In seconds: a network round trip, a caller's timeout, and how long a caller holds a lock."""
 
     trip: float
     timeout: float

@@ -1,4 +1,4 @@
-"""A call raises `Taken` only if the servers have shown another holder or waiter ahead of it.
+"""A call raises `Taken` only if the client knows of another holder or waiter ahead of it.
 
 If the client cannot tell, as in an outage, the call raises a plain timeout.
 """

@@ -1,4 +1,7 @@
-"""A lock serves each process as often as an ideal FIFO lock would, despite unequal demands."""
+"""A lock serves processes with unequal demands about as often as an ideal FIFO lock would.
+
+Under overload it serves less than that, but starves no process.
+"""
 
 from contextlib import asynccontextmanager
 

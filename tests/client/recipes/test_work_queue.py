@@ -1,4 +1,4 @@
-"""The work queue: no entry is lost or duplicated, has two workers at once, or finishes twice."""
+"""The work queue: no entry is lost or duplicated, has two claims at once, or finishes twice."""
 
 import random
 from functools import partial

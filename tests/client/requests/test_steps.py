@@ -1,5 +1,6 @@
-"""A lock's steps, a generator of waits, behave the same whether a task or callbacks run them.
+"""A lock's steps behave the same whether a Trio task or callbacks run them.
 
+The *steps* are a generator that takes or releases the lock, and yields whatever it has to wait for.
 The timers that the callbacks use are tested here too.
 """
 

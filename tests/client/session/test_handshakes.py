@@ -26,7 +26,7 @@ LISTS = ("a plain list", "near servers", "one name")
 class Server:
     """A simulated server: its delays, and the fake ensemble behind it.
 
-    Without one, it refuses sessions.
+    Without an ensemble, it refuses sessions.
     """
 
     ensemble: Fake | None

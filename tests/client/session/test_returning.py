@@ -1,4 +1,4 @@
-"""After a failover a client returns to a better server, and its program does not notice."""
+"""After a failover a client returns to a nearer server, and keeps its session and watches."""
 
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -36,7 +36,10 @@ def is_kept_out(hold):
 
 
 def take_turns_with_reservations(zk, path, hold):
-    """Queue `hold(body)` of another library between two reservations; each must wait its turn."""
+    """Queue another library's lock between two reservations; each of the three must wait its turn.
+
+    `hold` takes that lock, and calls the function that it is given while it holds it.
+    """
     entered = threading.Event()
     may_leave = threading.Event()
 

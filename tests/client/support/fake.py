@@ -3,7 +3,7 @@
 `Fake.open_stream` takes the place of `trio.open_tcp_stream`. A replica's real state machine
 (`fake_znodes`) executes the clients' requests; this module has the connections, the sessions and
 the faults, which the code calls mishaps. The methods that inject faults are in the base class
-`StagedEnsemble`, because `relay` offers the same ones over real servers.
+`StagedEnsemble`, because `relay` offers most of them over real servers.
 """
 
 from collections import Counter

@@ -266,7 +266,11 @@ async def test_a_contender_goes_on_if_its_session_is_refused_amid_a_pipeline(
 
 
 async def test_a_contender_takes_exact_twins_behind_a_writer_of_curators(fake, zk, nursery):
-    """Curator's writer would misread our usual twin znode as the queue's head, and wait for us."""
+    """Behind a writer of Curator's, a contender creates five znodes instead of three.
+
+    A twin is an extra znode that makes our contender visible to another library. Curator's writer
+    would misread our usual twin as the queue's head, and wait for us.
+    """
     fake.tree.put("/x", b"")
     fake.tree.put(f"/x/{KAZOOS.format(0)}", b"", owner=STRANGER)
     fake.tree.put(f"/x/_c_{UUID(int=1)}-__WRIT__{1:010d}", b"", owner=STRANGER)
@@ -350,7 +354,11 @@ async def test_a_resting_writer_rejoins_when_its_znode_is_deleted(fake, zk, othe
 
 
 async def test_no_writer_rests_for_ever_while_curator_takes_it_for_the_first(fake, zk, other):
-    """Curator's read/write lock misreads the twin znode of `lock`, but not of `write_lock`."""
+    """A waiter far back in the queue still replaces a znode that Curator would take for the head.
+
+    That znode is a twin, an extra znode that makes our contender visible to another library.
+    Curator's read/write lock misreads the twin of `lock`, but not that of `write_lock`.
+    """
     name = "_c_12345678-1234-4234-8234-123456789012-__WRIT__"
     room = Occupancy()
     async with trio.open_nursery() as nursery:

@@ -1,4 +1,7 @@
-"""Waiters abandoned by HTTP callers never block a free lock. Each client acts as a gateway."""
+"""Waiters that HTTP callers have abandoned are withdrawn, so they block a free lock only briefly.
+
+Each client acts as an HTTP gateway. On older servers, such a waiter expires instead.
+"""
 
 import math
 import random

@@ -1,4 +1,4 @@
-"""Behaviour of all holds: when a body may begin, how a loss is reported, and what a release ends.
+"""Holds of any kind: when their blocks begin, how a loss is reported, and what a release ends.
 
 A task may outlive the block of a hold, and the next holder may have entered by then. So once its
 block has ended, a hold reports that to every caller.

@@ -1,4 +1,4 @@
-"""Tasks of one client queue locally for a lock, and the log warns if they wait for each other."""
+"""Tasks of one client that want one lock keep their order, and the log names likely deadlocks."""
 
 from contextlib import asynccontextmanager, suppress
 

@@ -1,4 +1,7 @@
-"""Two recipes on one path exclude each other, or the later one raises an error."""
+"""Two recipes on one path exclude each other, or the later one raises an error.
+
+Only readers share a path, and so do the holders of a semaphore.
+"""
 
 from contextlib import suppress
 from functools import partial

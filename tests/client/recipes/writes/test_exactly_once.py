@@ -1,4 +1,7 @@
-"""A change of a counter or a value is applied exactly once, even if its reply is lost."""
+"""A change of a counter or a value is applied exactly once, even if its reply is lost.
+
+If the client cannot find out whether it was applied, it raises OutcomeUnknown.
+"""
 
 import os
 from functools import partial
@@ -108,7 +111,10 @@ async def test_an_outcome_that_was_in_doubt_for_too_long_is_unknown(fake):
 
 @pytest.fixture
 async def littered(fake, counter):
-    """A counter with many mark znodes that dead clients have left, and one unrelated child."""
+    """A counter with many mark znodes that dead clients have left, and one unrelated child.
+
+    A mark is a child that a change creates, to show after a lost reply that it was applied.
+    """
     await counter.add()
     for number in range(exactly_once.MARKS_MAX):
         fake.tree.put(f"/c/op-{number}", b"")
