@@ -75,7 +75,10 @@ Each worker collects all tests, and a container may see cores that it may not us
 
 
 def use_memory() -> None:
-    """Put the temporary files of this process and its children in /dev/shm, if that has room."""
+    """Put the temporary files of this process and its children in /dev/shm, if that has room.
+
+    A `TMPDIR` in the environment takes precedence.
+    """
     if "TMPDIR" in os.environ or not MEMORY.is_dir():
         return
     told = os.statvfs(MEMORY)
@@ -99,7 +102,7 @@ def pretend() -> None:
 
 
 def restore_interrupt_signals() -> None:
-    """Stop ignoring SIGINT and SIGQUIT, as `pytest &` does: child processes would inherit that."""
+    """Restore SIGINT and SIGQUIT if ignored, as in `pytest &`: children would ignore them too."""
     for name, handler in (("SIGINT", signal.default_int_handler), ("SIGQUIT", signal.SIG_DFL)):
         if hasattr(signal, name) and signal.getsignal(signal.Signals[name]) == signal.SIG_IGN:
             signal.signal(signal.Signals[name], handler)
@@ -143,7 +146,10 @@ def pytest_cmdline_main(config: pytest.Config) -> None:
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
-    """Start more workers than there are cores, because tests with real servers mostly wait."""
+    """Return the number of workers, at most `WORKERS_MAX`.
+
+    It is usually more than the cores, because tests with real servers mostly wait.
+    """
     if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ:
         return None
     cores = os.cpu_count() or 1
@@ -186,7 +192,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 class Scopes(LoadScopeScheduling):
-    """Gives each test file to one worker, and all tests that share real servers to one worker."""
+    """Gives each test file to one worker, and all tests that share real servers to one worker.
+
+    With `-m compiled`, the other tests are handed out singly.
+    """
 
     def _split_scope(self, nodeid: str) -> str:
         if self.config.getoption("--servers") or shares_servers(nodeid):

@@ -21,7 +21,7 @@ from tests.support.commands import run
 def classes(decorators):
     @decorators.frozen(order=True)
     class Point:
-        """Somewhere."""
+        """A sample class with a class variable, a validated field and a default."""
 
         UNIT: ClassVar[str] = "m"
         x: int = attrs.field(validator=attrs.validators.ge(0))

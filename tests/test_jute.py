@@ -108,7 +108,7 @@ TABLE: list[tuple[Any, str]] = [
 
 @pytest.mark.parametrize(("record", "data"), TABLE, ids=lambda x: type(x).__name__)
 def test_a_record_has_exactly_these_bytes_and_is_read_wherever_they_stand(record, data):
-    """Truncated bytes fail to decode. Surplus bytes fail only in `decode_all`."""
+    """Bytes that lack a required field fail to decode. Surplus bytes fail only in `decode_all`."""
     encoded = bytes.fromhex(data)
     assert jute.encode(record) == encoded
     assert jute.decode_all(type(record), encoded) == record

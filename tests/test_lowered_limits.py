@@ -12,7 +12,7 @@ from tests.operations.quotas import LIMITS, limited
 from tests.operations.shell import answers
 
 OVER = f"{limited('count=9')}; create /a/c xy; set {LIMITS} countHardLimit=1,byteHardLimit=6"
-"""Shell commands that fill /a with three znodes and ten bytes, then set its quota below that."""
+"""A `MachineShell` script that gives /a three znodes and ten bytes, then a quota below that."""
 
 test_a_quota = answers(
     ("what is there can be read", f"{OVER}; get /a/b", "child"),

@@ -1,4 +1,4 @@
-"""Each function of `consensus.checks` requires the right kind of quorum, by its definition."""
+"""The quorum checks of `consensus.checks` require the kind of quorum that their definitions say."""
 
 from itertools import combinations
 

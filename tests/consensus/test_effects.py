@@ -1,4 +1,4 @@
-"""A driver carries out every kind of effect, and sends nothing before its write is durable."""
+"""A node's effects, and how a driver holds back a message until the write it needs is durable."""
 
 import pytest
 

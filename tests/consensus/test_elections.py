@@ -36,7 +36,7 @@ def test_an_observer_drops_the_first_entry_of_a_failed_founding():
 @pytest.mark.rule("C5")
 @pytest.mark.parametrize("leader", [None, 2])
 def test_a_single_voter_with_a_new_disk_founds_nothing_beside_a_member_with_the_data(leader):
-    """Its file names it as the only voter, but the membership may have changed since."""
+    """The replica's configuration file names it as the only voter, but that may be outdated."""
     ensemble = SimulatedEnsemble(1, observers=1)
     ensemble.commit()
     if leader:
@@ -49,7 +49,10 @@ def test_a_single_voter_with_a_new_disk_founds_nothing_beside_a_member_with_the_
 
 
 def test_an_ensemble_is_relied_on_after_it_has_served_for_a_minute_and_while_it_serves():
-    """An ensemble without a quorum is not relied on, however old, so a replacement prevails."""
+    """`is_relied_on` says that clients may depend on an ensemble, so that no other replaces it.
+
+    That is never so for an ensemble without a quorum, however old.
+    """
     ensemble = SimulatedEnsemble(3, heartbeat_ms=1000, election_ms=5000)
     for running, is_relied_on in (3, False), (3, True), (1, False):
         ensemble.stop(*range(1, 4 - running))
@@ -71,7 +74,7 @@ def test_a_replica_that_was_cut_off_neither_raises_the_epoch_nor_deposes_the_lea
 
 
 def test_a_replica_without_an_election_quorum_does_not_raise_the_epoch():
-    """So with R=2 the old leader serves again, without an election, once one follower returns."""
+    """With a replication quorum of 2, the old leader then serves again once a follower returns."""
     ensemble = SimulatedEnsemble.agreed(5, FEW_REPLICATE)
     leader = ensemble.await_leader()
     epoch = ensemble.node(leader).epoch
@@ -116,7 +119,7 @@ def test_a_member_that_promised_a_later_epoch_is_taken_back_by_a_new_epoch_of_th
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_new_leader_is_elected_soon_after_the_old_one_closes_its_connections(seed):
-    """It takes under 80 ms, with an election timeout of 1 s, a loopback network and a 1 ms disk."""
+    """With a fast network and a 1 ms disk it takes under 80 ms, though the timeout is 1 s."""
     faults = Faults(delay_us=100, disk_us=1000)
     ensemble = SimulatedEnsemble(5, seed=seed, faults=faults, heartbeat_ms=100, election_ms=1000)
     ensemble.commit()

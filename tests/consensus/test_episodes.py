@@ -1,4 +1,7 @@
-"""An episode leaves the nodes as it found them, apart from indexes, epochs, clocks and counters."""
+"""An episode leaves the nodes as it found them, apart from indexes, epochs, clocks and counters.
+
+An episode is a series of steps that ends where it began, such as a link that breaks and returns.
+"""
 
 from collections.abc import Callable, Mapping
 from types import SimpleNamespace
@@ -50,7 +53,7 @@ def leaves_nothing(
 
 
 class EpisodeStage(SimulatedEnsemble):
-    """Three simulated voters. Each episode must end with the replica `first` as leader again."""
+    """Three simulated voters. A test's steps must end with the replica `first` as leader again."""
 
     def __init__(self, **plan):
         super().__init__(3, **plan)

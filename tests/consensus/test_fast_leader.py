@@ -1,4 +1,7 @@
-"""The fast path at the leader, one input at a time: when it opens and closes a window."""
+"""The fast path at the leader, one input at a time: when it opens and closes a window.
+
+A *window* is a period in which the voters commit by voting, without the leader.
+"""
 
 import pytest
 
@@ -13,9 +16,9 @@ LATER = make_epoch(5, 3)
 
 
 def leader() -> ScriptedNode:
-    """Return a leader with an open window.
+    """Return a leader that has opened a window, in which voters commit without the leader.
 
-    If it has voted, closing needs both peers' `FinalWord`.
+    If the leader has voted, it needs both peers' reports of their votes (`FinalWord`) to close it.
     """
     one = ScriptedNode(3, "simple L=3 R=2 F=2").lead()
     one.node.allow_windows()

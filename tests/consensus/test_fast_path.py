@@ -27,7 +27,7 @@ def test_without_fast_quorums_there_is_no_window() -> None:
 @pytest.mark.rule("W3")
 @pytest.mark.parametrize("writers", [2, 3])
 def test_colliding_writes_wait_no_longer_than_through_the_leader(writers: int) -> None:
-    """Two colliding writes are decided by votes, one after the other. Three close the window."""
+    """Two colliding writes are decided by votes, one after the other. Three need the leader."""
     ensemble = Clockwork(5, "simple L=3 R=3 F=4")
     meeting = ensemble.followers[:writers]
     applied = ensemble.leader.applied + writers
@@ -110,7 +110,7 @@ def nobody_joins_a_window_behind_its_end(scene: OpenedWindow) -> None:
 
 
 def an_earlier_window_takes_no_vote_back(scene: OpenedWindow) -> None:
-    """A voter keeps its votes in a window when an earlier window's `OpenWindow` arrives late."""
+    """A voter keeps its votes when the `OpenWindow` of an earlier voting period arrives late."""
     later = attrs.evolve(scene.opened, window=scene.opened.window + 1)
     scene.referee.hear(scene.leader, later)
     scene.tell(later)

@@ -53,7 +53,7 @@ def test_before_the_founding_voters_count_with_any_disk_and_any_ensemble_is_know
 
 @pytest.mark.rule("F6")
 def test_a_replaced_disk_may_not_stand_for_election():
-    """Its old and new disk would use the same epochs.
+    """Otherwise a replica's old disk and its new disk could both use the same epoch.
 
     A voter that is only being removed may still be a candidate until the change is complete.
     """

@@ -69,7 +69,7 @@ def test_a_damaged_entry_that_no_peer_has_gives_way_to_the_next_leaders_history(
 @pytest.mark.rule("C4", "M4")
 @pytest.mark.parametrize("count", [2, 4])
 def test_a_damaged_entry_that_cannot_have_been_committed_blocks_no_election(count):
-    """Half of the voters never had the entry, so no majority can have stored it.
+    """Half of all voters report that they never had the entry, so no majority has stored it.
 
     The running voters are a majority only together with the damaged one.
     """

@@ -70,9 +70,9 @@ class Moments:
         self._nobody = tuple([number_of(frozenset[int]())] * (count + 1))
         self._numbers: dict[tuple[bytes, tuple[int, ...]], int] = {}
         self._heard: dict[tuple[int, int, bool], int] = {}
-        """Caches the moment after a message, by (moment, message, writes are durable at once)."""
+        """Caches the state after a message, by (state, message, writes are durable at once)."""
         self._labels: dict[tuple[int, int], str | int] = {}
-        """The cause of each step between two moments: an action's name, or a message's number."""
+        """The cause of each step between two states: an action's name, or a message's number."""
         self._refused: set[tuple[RoleName, int, int]] = set()
         """Each (role, epoch, message of another epoch) in which the message changed nothing."""
         self.all: list[Moment] = []
@@ -82,7 +82,10 @@ class Moments:
         return self._met(replica, self._nobody)
 
     def hear(self, own: int, box: int, *, is_prompt: bool) -> tuple[int, ...]:
-        """Return the other moments that follow the moment `own` if one message of `box` arrives."""
+        """Return the other states that follow the replica's state `own` if one message arrives.
+
+        `box` is the number of the set of messages that may arrive.
+        """
         moment = self.all[own]
         replica: ExploredReplica | None = None
         reached: dict[int, None] = {}
@@ -99,7 +102,7 @@ class Moments:
         return tuple(reached)
 
     def act(self, own: int, means: Means) -> tuple[int, ...]:
-        """Return the moments that follow `own` by a flush, crash, election, proposal or read."""
+        """Return the states that follow `own` by a flush, crash, election, proposal or read."""
         moment = self.all[own]
         reached: dict[int, None] = {}
         for label, action in _actions(restored(moment.data), means):
@@ -109,7 +112,7 @@ class Moments:
         return tuple(reached)
 
     def label(self, before: int, after: int) -> str:
-        """Describe the step that took the replica from the moment `before` to `after`."""
+        """Describe the step that took the replica from the state `before` to `after`."""
         label = self._labels[before, after]
         if isinstance(label, str):
             return label
@@ -117,7 +120,7 @@ class Moments:
         return f"hears from {sender}: {words(message)}"
 
     def _hear(self, own: int, replica: ExploredReplica, letter: int, *, is_prompt: bool) -> int:
-        """Deliver a message to the replica at the moment `own`. Return the next moment.
+        """Deliver a message to the replica in the state `own`. Return the next state.
 
         A message of an old epoch, or of one not yet promised, is delivered once for each role and
         epoch of the replica. If that changes nothing, it is not delivered there again.

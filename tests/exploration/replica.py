@@ -37,7 +37,7 @@ def lowest(low: int, high: int) -> int:
 class ExploredReplica(NodeDriver):
     """A real `Node` with a disk in memory.
 
-    Each public method is one step that a search can take.
+    The steps that a search can take are methods: `hear`, `sync`, `crash`, `stand` and so on.
     """
 
     draw = staticmethod(lowest)

@@ -16,11 +16,14 @@ from tests.exploration.moments import Means, Moment, Moments
 from tests.exploration.stencil import record
 
 BITS = 24
-"""The bits of a state that hold the number of one replica's moment."""
+"""How many bits of the ensemble's state hold the number of one replica's own state."""
 MASK = (1 << BITS) - 1
 
 Steps = tuple[tuple[int, ...], tuple[int, ...]]
-"""The differences to a state's successors: those that change no `Facts`, and those that do."""
+"""The numbers to add to a state, which is an integer, to get its successors.
+
+The first group leaves unchanged what the safety rules compare (`Facts`). The second changes it.
+"""
 
 
 @attrs.frozen(kw_only=True)

@@ -1,8 +1,8 @@
-"""Deliberate bugs of the fast path, patched into the real code for random walks to find.
+"""Deliberate bugs of the fast path, patched into the real code for walks or tests to find.
 
 Each bug replaces a piece of a function's source. If that text is no longer in the code, the bug
 must be rewritten. Fast quorums that are too small are not among the bugs, because a leader would
-just wait for more final words.
+just wait for more voters to report their votes.
 """
 
 from collections.abc import Iterator
@@ -53,7 +53,8 @@ class WindowFault:
         self.seed = seed
         """A seed from which walks soon find the bug.
 
-        It is None if only a scripted test in `tests/consensus` finds the bug.
+        It is None if no walk is expected to find the bug. Scripted tests in `tests/consensus` find
+        most of those.
         """
         self.edits = edits
         self.weather = weather

@@ -1,4 +1,4 @@
-"""Reads and updates the lists of planted faults: a TOML file for each package, in this folder."""
+"""Reads and updates the lists of planted faults: the TOML files in this folder, one per subject."""
 
 import json
 import re

@@ -12,9 +12,9 @@ class SessionModel:
     variant: str
     """Macros of the model, with spaces between them."""
     timeout: int = 3
-    """The session timeout, in multiples of a replica's lease."""
+    """The session timeout, in leases: the time for which a leader lets a replica answer pings."""
     delay: int = 2
-    """The longest time that a report and its echo take together, in multiples of a lease."""
+    """The longest round trip of a replica's report of its sessions, in leases, like `timeout`."""
     goal: str = ""
     """A Promela condition.
 
@@ -54,8 +54,8 @@ CLEAN_AT_LENGTH = (
 REACHED = (SessionModel("MOVES LEADERS", goal="connection&&applied==own&&committed>own&&leads==2"),)
 """A state that the correct model must reach.
 
-In it, a deposed leader expires the session while the client's replica has not applied an abandoned
-ATTACH.
+In it, a deposed leader expires the session while the client's replica has not applied a handshake
+that the client has abandoned.
 """
 
 _OLD = "HOMES WITHDRAWS NO_HANDSHAKE_CUT PAUSE_UNCOUNTED NO_CONTACT SHORTENS"

@@ -1,7 +1,7 @@
 """spin finds no violation in the models of consensus, fast path and sessions, but finds their bugs.
 
-These tests search a few small instances of each kind. `python -m tests.models` searches all of
-them, and larger ones.
+These tests search a few small instances of each kind. `python -m tests.models` searches larger ones
+and all bugs. With `--quick` it searches all the small ones instead of the larger.
 """
 
 import pytest

@@ -21,7 +21,10 @@ class FastModel:
     entries: int = 1
     """The most entries that a log can have."""
     windows: int = 1
-    """The most windows in an epoch. If there are several epochs, the last has none."""
+    """The most windows (periods of voting without the leader) in an epoch.
+
+    If there are several epochs, the last has none.
+    """
     variant: str = ""
     """Macros of the model, with spaces between them."""
     file = Path(__file__).with_name("fast.pml")

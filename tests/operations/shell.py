@@ -18,7 +18,8 @@ A script such as `create /a x; set /a y 0; get /a` returns the reply to its last
 A prefix such as `2: ` chooses the connection. The default is 1, and a connection is opened when it
 is first used. DATA `null` is null, and `""` is empty. An ACL is a comma-separated list of
 `scheme:id:perms`; `:perms` is for everybody, and `""` is the empty list. A command that fails
-returns its error code.
+returns its error code. ATTACHMENT is the number of the session's connection: 1 at first, and one
+more after each `takeover`.
 """
 
 from collections.abc import Callable

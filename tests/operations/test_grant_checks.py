@@ -1,4 +1,4 @@
-"""With `access=closed`, each request needs a grant, and a team's own grants are enough for it."""
+"""With `access=closed`, requests for znodes need grants, and a team needs only its own."""
 
 import attrs
 import pytest

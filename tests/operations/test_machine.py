@@ -171,7 +171,7 @@ def random_request(rng: random.Random, depth: int = 0) -> tuple[OpCode, object]:
 
 
 def random_operations(seed: int, count: int = 150) -> list[bytes]:
-    """Return random writes of a few sessions, some with a wrong session id or attachment."""
+    """Return random writes of a few sessions, some with a wrong session or connection number."""
     rng = random.Random(seed)
     operations = [ATTACH] * 3
     for _ in range(count):

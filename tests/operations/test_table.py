@@ -1,4 +1,4 @@
-"""`coord.operations.table` has one row for each op code, and its lookups agree with the rows."""
+"""`coord.operations.table` has one row for each operation, and its lookups agree with the rows."""
 
 from collections import Counter
 

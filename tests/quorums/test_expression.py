@@ -1,4 +1,4 @@
-"""Quorum expressions: each operation is compared with brute force over all sets of six replicas."""
+"""Quorum expressions: their text, and their operations against brute force over six replicas."""
 
 import pytest
 from hypothesis import given

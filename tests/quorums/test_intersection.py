@@ -1,4 +1,4 @@
-"""A quorum system is accepted exactly when its quorums intersect."""
+"""A quorum system is refused if its quorums do not intersect, or are too many to check."""
 
 from itertools import product
 

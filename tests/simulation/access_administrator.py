@@ -18,7 +18,7 @@ class AccessAdministrator(SimulatedClient):
         super().__init__(world, 0, (CREDENTIAL,))
 
     def _work(self) -> None:
-        """Add any missing users, make one random access change, and schedule the next call."""
+        """If idle, add missing users and make a random access change. Schedule the next call."""
         if self.is_dead:
             return
         world = self._world

@@ -37,7 +37,7 @@ class Administrator(SimulatedClient):
 
     def __init__(self, world) -> None:
         self._asked: list[tuple[int, Configuration]] = []
-        """Each configuration that a request may bring about, after the version that it named."""
+        """Pairs of the version that a request named, and a configuration that it may produce."""
         self._outsiders: set[int] = set()
         super().__init__(world, 0, (CREDENTIAL,))
         self._look_after_machines()

@@ -78,7 +78,7 @@ class SimulatedCheckpoints(Checkpoints):
     ) -> bool:
         """Start a checkpoint if one is due.
 
-        It waits until the log write `handed_out` is durable.
+        The tree is flushed only once the log write with the number `handed_out` is durable.
         """
         life = self._life
         if life.host.disk.distrust:

@@ -34,7 +34,10 @@ bug.
 FOR_EVER = 1e6
 SOON_SECONDS = 0.3
 ATTEMPTS = 5
-"""The audit's tries at a fast failover. One can be slow if a replica finds old damage and stops."""
+"""How often the final check tries to see a dead process's lock pass on quickly.
+
+One try can be slow if a replica finds old damage and stops.
+"""
 
 
 class Crashing(Locking):
@@ -46,7 +49,7 @@ class Crashing(Locking):
         super().__init__(rng, counts)
         self._exported_until = 0.0
         self._auditor = None
-        """A user that runs in Trio.
+        """A `LibraryUser` that runs in Trio.
 
         The audit, which runs in Trio too, starts its clients from it.
         """

@@ -48,9 +48,9 @@ class Device:
     def __init__(
         self, path: Path, rng: random.Random, counts: Counter[str], cuts: Callable[[], bool]
     ) -> None:
-        """Each flush calls `cuts`.
+        """Each flush calls `cuts`, which returns True to cut the power.
 
-        It returns True to cut the power, or raises OSError for a full disk.
+        For a full disk, `cuts` raises OSError.
         """
         path.mkdir()
         self.path = path

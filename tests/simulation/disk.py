@@ -112,7 +112,7 @@ class HostDisk(SimulatedDisk):
         self.hidden: list[LogEntry] = []
         """The entries from the first damaged one on, which the last start hid from the replica."""
         self.new_chains: list[int] = []
-        """The chains of the entries that became durable, until `Invariants` is notified of them."""
+        """The checksums (*chains*) of newly durable entries, until `Invariants` is notified."""
         self.unreadable: set[int] = set()
         self._writes: deque[int] = deque()
         """The writes under way, each by the number of its last transaction."""

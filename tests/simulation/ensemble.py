@@ -35,14 +35,14 @@ QUIET = Plan(
     faults=Faults(delay_us=1000, disk_us=2000),
 )
 NOBODY = 255
-"""The origin of the tests' writes.
+"""The id of a replica that does not exist, which the tests' writes name as their sender.
 
-Replicas skip these, because the origin's first write is missing.
+The state machine skips these writes, because that sender's first write is missing.
 """
 
 
 class SimulatedEnsemble(World):
-    """`voters` running replicas.
+    """A running simulated ensemble with the given number of voters.
 
     Keyword arguments override fields of the fault-free plan `QUIET`.
     """
@@ -122,7 +122,7 @@ class SimulatedEnsemble(World):
 
     @contextmanager
     def stuck_disk(self, number: int) -> Iterator[None]:
-        """Hold back the log writes and disk jobs that a replica starts until the block ends."""
+        """Make a replica's new log writes and disk jobs wait until the `with` block ends."""
         host = self.hosts[number]
         waiting: list[Callable[[], None]] = []
 

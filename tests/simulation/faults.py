@@ -1,4 +1,7 @@
-"""Injects the faults of a run. Each kind has a method, which is called at random intervals."""
+"""Injects crashes, partitions, disk faults and the like into a run, at random intervals.
+
+Faults that have a probability instead, such as lost messages, are injected where they happen.
+"""
 
 from collections.abc import Callable
 
@@ -139,7 +142,7 @@ class Nemesis:
     def _mutiny(self) -> None:
         """Cut the leader off and break its links, so that the others start an election.
 
-        Mend it soon.
+        The partition ends after at most 0.8 s.
         """
         leader = self.world.leader
         if leader is None or self.world.network.cut:

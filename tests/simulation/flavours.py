@@ -27,7 +27,7 @@ class TimelineClock(trio.abc.Clock):
     def __init__(self, timeline: Timeline) -> None:
         self.timeline = timeline
         self.scope = trio.CancelScope()
-        """Cancelled at the first failure."""
+        """The scope of the run's tasks, which is cancelled at the first failure."""
         self.failure: BaseException | None = None
         self._is_woken = False
 
@@ -49,7 +49,7 @@ class TimelineClock(trio.abc.Clock):
         return 0
 
     def wake(self) -> None:
-        """Return to Trio after this event, for it may have woken a task."""
+        """Return to Trio after the timeline's current event, which may have woken a task."""
         self._is_woken = True
 
     def fail(self, error: BaseException) -> None:

@@ -1,5 +1,9 @@
 """Checks what clients see against a model, which applies each entry when the first replica does.
 
+An *attachment* is the number of a session's current connection, which rises with each reconnect.
+A session that has lost its password or grant is *barred*: it can neither write nor be resumed, but
+keeps its ephemeral nodes until it expires.
+
 20. The writes of one attachment are applied as its connection sent them: each once, in order, none
     left out, and none that was not sent. None takes effect after a newer attachment.
 21. The reply to a write reports what the write did: its zxid, its error, its result.
@@ -28,9 +32,10 @@
 36. The reply to closeSession shows a state without the session's ephemeral nodes.
 37. A replica's recent changes are the model's, restricted to those that the reader was allowed to
     read at the time of the change, and may still read.
-38. A session ends at one moment. Once its end has deleted one of its ephemeral nodes, no reply
-    shows, lists or counts another, and no write meets one. No client gets "expired" before that,
-    except the client of a barred session.
+38. To clients, the ephemeral nodes of an ended session vanish together, even if the replicas delete
+    them in several steps. Once the first is deleted, no reply shows, lists or counts another, and
+    writes act as if all were gone. A client learns that its session has expired only after all are
+    deleted, unless the session is barred.
 
 Users and grants have the numbers 42 to 45: see `access`.
 """
@@ -66,7 +71,7 @@ SESSION_MOVED = -118
 
 
 def promised_until_us(sent_us: int, timeout_ms: int) -> int:
-    """Return the time before which a session must not time out, if this request succeeds."""
+    """Return until when a session must last if its request, sent at `sent_us`, succeeds."""
     return sent_us + timeout_ms * MS - timeout_ms * DRIFT_PPM_MAX // 1000 - SLACK_US
 
 
@@ -129,7 +134,7 @@ class ObservedHistory:
         self.bars: dict[int, tuple[int, int]] = {}
         """For each session barred (evicted) after losing access: the zxid and time of the bar."""
         self._banned: set[int] = set()
-        """Local sessions that a handshake at another replica has ended before any upgrade."""
+        """Local sessions (known to only one replica) that a handshake elsewhere has ended."""
         self._given_up: set[int] = set()
         self._logins: dict[int, Login] = {}
         """The login of each session, as recorded in the log."""
@@ -139,7 +144,10 @@ class ObservedHistory:
         self.seen_zxid = 0
         """The greatest zxid that any client has seen."""
         self.sessions: dict[int, tuple[int, int]] = {}
-        """Maps each live session to (attachment, timeout in ms)."""
+        """Maps each live session to (attachment, timeout in ms).
+
+        The attachment is the number of the session's current connection, or `BARRED` if evicted.
+        """
         self.ended_us: dict[int, int] = {}
         """Maps each expired session to the time at which a replica first applied its expiry."""
         self.held_until_us: dict[int, int] = {}
@@ -301,7 +309,7 @@ class ObservedHistory:
             self._world.counts["session barred"] += 1
 
     def _upgrade(self, request: UpgradeRequest) -> None:
-        """Make a local session global. Its current connection becomes its attachment 1."""
+        """Make a local session global. Its current connection gets the number 1."""
         session = request.session_id
         self.sessions.setdefault(session, (1, request.timeout_ms))  # a barred session stays barred
         if self.lives(session):
@@ -411,7 +419,7 @@ class ObservedHistory:
             self._met(44)
 
     def expiring(self, session: int, timeout_ms: int, *, back_for_ms: int, away_ms: int) -> None:
-        """Check invariant 33 when a leader proposes to expire a session.
+        """Check that a leader expires no session because of its own pause (invariant 33).
 
         The leader's last pause took `away_ms`, and ended `back_for_ms` ago.
         """
@@ -448,7 +456,7 @@ class ObservedHistory:
             self._world.counts["access: ping at a replica without the bar"] += barred_us < sent_us
 
     def check_expired(self, session: int) -> None:
-        """Check that a session reported as expired has no ephemeral nodes left, or was barred."""
+        """Check that a session reported as expired has no ephemeral nodes left, or was evicted."""
         is_gone = not self.model.ephemerals(session) or session in self.bars
         require(is_gone, f"38: session {session} is said to have expired, and has znodes")
 

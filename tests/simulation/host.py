@@ -12,9 +12,9 @@ from tests.simulation.real_storage import FileDisk
 from tests.simulation.replica_process import ReplicaProcess
 
 ROUND_US = 200
-"""The duration of one round of a replica's loop.
+"""The duration of one turn (*round*) of a replica's loop.
 
-Input that arrives meanwhile waits for the next.
+Input that arrives meanwhile waits for the next round.
 """
 
 

@@ -1,5 +1,7 @@
 """The invariants of consensus and storage, which are checked across the ensemble at every step.
 
+A *chain* is a checksum over an entry and all entries before it.
+
  1. Log matching: (epoch, index) names one entry, and one chain of entries before it. If voters
     append without the leader, only the chain names the entry.
  2. Only an epoch's owner leads it, and not again after a restart.
@@ -66,7 +68,7 @@ def require(condition: bool, rule: str) -> None:
 class Invariants:
     def __init__(self, counts: Counter[str]) -> None:
         self.entries: dict[int, LogEntry] = {}
-        """Every entry ever handed to a disk, by its chain."""
+        """Every entry ever handed to a disk, by its chain (a checksum over the log up to it)."""
         self.sequence: list[LogPosition] = []
         """The applied entries of the ensemble: `sequence[i]` is the position after entry i + 1."""
         self.digests: list[int] = []

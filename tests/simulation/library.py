@@ -83,7 +83,7 @@ PROGRAMS = (
 )
 CHANGE_SECONDS = 5
 LAG_US = 150 * MS
-"""How late replies come on a lagging line.
+"""The delay of replies while a client's network lags.
 
 It exceeds the client's safety margin for a lease or session.
 """
@@ -302,7 +302,7 @@ class LibraryWorld(World):
         self.counts.update(f"seeds: {name}" for name, has in COMBINATIONS.items() if has(plan))
 
     def plan_lockouts(self) -> None:
-        """Enforce grants. Call this before the first replica starts."""
+        """Enforce grants, for the faults of `lockouts`. Call this before any replica starts."""
         self.has_lockouts = self.refusals.has_lockouts = True
         self.genesis = jute.encode(jute.decode_all(Settings, self.genesis).with_access("closed"))
 
@@ -457,7 +457,7 @@ class LibraryRun(Run):
         administrator.die()
 
     async def _add_user(self, operator: LibraryUser) -> None:
-        """Create the user for the lockouts, and meanwhile restart replicas and mend partitions.
+        """Create the user that `lockouts` will lock out. Meanwhile restart and reconnect replicas.
 
         Replicas may already crash or be cut off, and no `Nemesis` repairs that yet.
         """
@@ -484,7 +484,7 @@ class LibraryRun(Run):
                 users.start_soon(flavour.run, partial(self._report, skipping.work, user))
 
     def _cut_power(self) -> None:
-        """Cut the power of one host or of all, so that every run has at least one power cut."""
+        """Cut the power of one running host or of all, even if no random fault would do so."""
         world = self.world
         living = world.living
         for number in world.random.sample(living, min(len(living), world.random.choice((1, 1, 9)))):

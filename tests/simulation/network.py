@@ -48,7 +48,7 @@ class QueuedEnd(LinkEnd):
         self.other: QueuedEnd
         self.queue: list[bytes] = []
         self.backlog: list[bytes] = []
-        """The bulk messages that wait for the end of a congestion."""
+        """The bulk messages (such as entries and snapshots) that wait for a congestion to end."""
         self.channel = OrderedChannel(life.host.world.timeline)
         self._sent_packets = self._lost_packets = 0
 
@@ -95,10 +95,10 @@ class SimulatedNetwork:
         """
         self.held_until: dict[tuple[int, int], int] = {}
         self.congested_until: dict[tuple[int, int], int] = {}
-        """By (sender, receiver): the time until which bulk messages wait."""
+        """By (sender, receiver): the time until which bulk messages, such as entries, wait."""
         self.starved_until: dict[int, int] = {}
         """For each replica, the time until which it gets no log entries. It still gets all other
-        messages, so it falls behind but keeps its lease."""
+        messages, so it falls behind, but may go on answering its clients' pings."""
         self.distance_us: dict[tuple[int, int], int] = {}
         """By (sender, receiver): a fixed delay, as between sites."""
         self.slow_us: dict[int, int] = {}
@@ -268,7 +268,11 @@ class SimulatedNetwork:
         return (self._fixed_us(one, other) + self._fixed_us(other, one)) / 1000
 
     def _is_spared(self, here: int, there: int, frame: bytes) -> bool:
-        """Randomly lose, duplicate or delay a message. Return whether it is still sent normally."""
+        """Randomly lose, duplicate or delay a message. Return whether it is still sent normally.
+
+        Only messages whose tag is in `HARDY` are affected: those of consensus, forwarded writes and
+        read barriers.
+        """
         world = self._world
         faults = self._world.faults
         tag = frame[0]
@@ -343,7 +347,10 @@ class SimulatedNetwork:
     # ------------------------------------------------------------------------- congestion
 
     def congest(self, here: int, there: int, duration_us: int) -> None:
-        """Hold back the bulk messages from one replica to another, also on their next links."""
+        """Hold back the bulk messages from one replica to another, also on their next links.
+
+        These are entries, forwarded writes, snapshots and the like. Heartbeats still pass.
+        """
         timeline = self._world.timeline
         until = timeline.now + duration_us
         if until > self.congested_until.get((here, there), 0):

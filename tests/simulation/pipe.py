@@ -59,7 +59,10 @@ class ClientPipe(ConnectionEnd):
         super().flush()
 
     def note_attachment(self) -> None:
-        """Register this connection's session and attachment with the history, before it writes."""
+        """Register this connection with the history, before any of its writes is applied.
+
+        The key is its session, and its number among that session's connections (the *attachment*).
+        """
         connection = self.connection
         if not self._is_noted and connection is not None and connection.session_id:
             self._is_noted = True

@@ -15,10 +15,10 @@ SMALL = Limits(
 """Limits of consensus that are so small that a run of a few seconds reaches each of them."""
 
 TINY = Budget(session=2, entry=1, counted=2)
-"""A budget so small that the end of most sessions takes several entries."""
+"""A work limit so small that deleting a session's ephemeral znodes often takes several entries."""
 
 TIMEOUT_TICKS = (2, 2, 3, 5)
-"""The session timeouts that simulated clients ask for."""
+"""The session timeouts that simulated clients ask for, in ticks."""
 CONGESTION_TICKS_MAX = 20
 
 SIZES = (1, 2, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7)
@@ -100,17 +100,17 @@ class Faults:
     """
 
     loss: float = 0.0
-    """Share of messages between replicas that are lost."""
+    """Share of the messages that are lost, among those of consensus, forwarding and barriers."""
     duplicates: float = 0.0
-    """Share of messages that arrive twice, the second time late."""
+    """Share of the messages in `network.HARDY` that arrive twice, the second time late."""
     stragglers: float = 0.0
-    """Share of messages that are delayed, so that later ones overtake them."""
+    """Share of the messages in `network.HARDY` that are delayed, so that later ones overtake."""
     delay_us: int = 500
     """Mean delay of a message."""
     disk_us: int = 500
     """Mean time of a durable write."""
     crash_in_effects: float = 0.0
-    """Chance of a crash at each boundary between two effects."""
+    """Chance of a crash between any two effects of a replica, such as sends and disk writes."""
     cut_in_flush: float = 0.0
     """Chance of a power cut during each flush of a real file."""
     crash: int = 0
@@ -143,7 +143,7 @@ class Faults:
     blackout: int = 0
     """A replica is paused and cut off, and its clients keep their connections."""
     late_expiry: float = 0.0
-    """Chance that a leader is deposed just as it expires the session of a client in a blackout."""
+    """Chance that a leader is deposed just as it expires a session of a cut-off replica."""
 
 
 @attrs.frozen
@@ -180,15 +180,15 @@ class Plan:
     """Whether a round does the smallest step of a real checkpoint, and not a whole transaction."""
     budget: Budget = BUDGET
     busy_ms: int = 10
-    """A round's time limit for applying.
+    """The time limit for applying entries in one turn (*round*) of a replica's loop.
 
-    No time passes in a round, so with 0 it applies one entry.
+    No simulated time passes in a round, so only 0 has an effect: a round then applies one entry.
     """
     deletions_kept: int = 0
     sleeps: bool = False
     """Whether a host sleeps until its replica is due, like the real loop, or wakes every tick."""
     has_feeds: bool = False
-    """Whether all watchers are served like a crowd: events go out in slices, and entries wait."""
+    """Whether replicas send watch events as if to very many watchers: a few in each round."""
     has_files: bool = False
     """Whether replicas run the real `coord.storage` on simulated devices, not a model of it."""
     sites: str = ""
@@ -401,7 +401,10 @@ def lossy_leader_plan(seed: int) -> Plan:
 
 
 def draw_protocol_plan(seed: int) -> Plan:
-    """Return the plan of a seed's `protocol` run. Every sixth seed has an idle crowd."""
+    """Return the plan of a seed's `protocol` run.
+
+    Two seeds in 25 have a lossy leader. Of the others, every sixth has many nearly idle clients.
+    """
     if seed % 25 in (12, 13):
         return lossy_leader_plan(seed)
     return idle_crowd_plan(seed) if seed % 6 == 5 else with_congestion(draw_plan(seed))

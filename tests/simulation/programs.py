@@ -1,5 +1,8 @@
 """The programs that clients run on the real client library, and their numbered invariants.
 
+A *hold* is a client's possession of a lock, an election or a lease. Its *body* is the code in the
+`with` block, which the library cancels if the hold is lost.
+
 50. A lock, an election or a lease has one holder: when a body begins, no other body runs that obeys
     its cancellation, and no other hold reports that it has time left. No client can stop a body
     that ignores its cancellation: 52 protects the data from such a body.
@@ -111,9 +114,9 @@ class Locking(Program):
         self._token = 0
         self._holds: list[client.Held | client.Lease] = []
         self._heeding: set[int] = set()
-        """Tokens of the bodies that run and can be cancelled."""
+        """The tokens of the holders whose `with` blocks are running and can be cancelled."""
         self._late: list[client.Held | client.Lease] = []
-        """The holds whose bodies are running and ignore their cancellation."""
+        """The holds whose `with` blocks are running and ignore their cancellation."""
         self._written: dict[str, bool] = {}
         """Whether each write to the ledger was acknowledged or refused, where that is known."""
 
@@ -417,7 +420,7 @@ class Tailing(Program):
 def _includes(newer: dict[str, bytes], older: dict[str, bytes]) -> bool:
     """Whether no number in `newer` is below that in `older`.
 
-    Flags are empty, so they may vanish.
+    The znodes that `Caching` creates and deletes as flags have empty data, so they may vanish.
     """
     return all(newer.get(name, b"") >= number for name, number in older.items())
 

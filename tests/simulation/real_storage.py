@@ -37,8 +37,8 @@ FIRST_STAMPED_SEED = 1000
 PINNED = (710070, 820003, 820229)
 """Tests and known bugs rely on rare events in these seeds, and in those below FIRST_STAMPED_SEED.
 
-In these runs the log skips the transaction that writes its stamp, because the additional pages
-would change the random draws of a power cut.
+In these runs the log skips the transaction that marks the start of its write-ahead file (the
+*stamp*), because the additional pages would change the random draws of a power cut.
 """
 
 

@@ -42,7 +42,7 @@ class ReplicaProcess(VirtualProcess):
         self.dirty: list[QueuedEnd] = []
         """The link ends that have frames to send or must be closed, in the order of their use."""
         self._checked_persist = self._checked_operation = 0
-        """The number of the last Persist, and of the next operation, at the last output."""
+        """How far the checks have come: the last checked log write, and the next operation."""
         self._last_round_ms = self._back_ms = clock.now_ms()
         self._away_ms = 0
         self._crash_share = world.faults.crash_in_effects

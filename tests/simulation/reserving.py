@@ -3,7 +3,7 @@
 The invariants in programs.py apply: a lock has one holder (50), and fencing tokens rise (51). Two
 `with` blocks that resume one ticket count as two holders, but share their token. In addition:
 
-80. A reservation is granted only at the head of the queue, and no other body begins while it holds.
+80. A reservation is granted only at the head of the queue, and no other holder enters meanwhile.
 81. Unless it is released, a reservation lasts for every TTL that it was granted, even if clocks
     jump.
 82. A reservation expires at most `LATE` after its TTL, plus the time in which no leader could work.

@@ -26,7 +26,7 @@ class SessionEnds:
     def observe(self, machine: StateMachine) -> None:
         """Record the sessions that have ended.
 
-        `machine` is of the first replica to apply an entry.
+        `machine` is the state machine of the first replica that has applied the newest entry.
         """
         for session in sorted(self._living.difference(machine.expirable)):
             self._history.ended(session)

@@ -1,10 +1,10 @@
 """Checks each `Taken` error against the znodes that the servers had during the call.
 
 60. `Taken` is true: during the call, the servers had a znode of another client, or one of this
-    client that had not been released or withdrawn. After a lockout, the znodes of the client's
-    ended session count too: the servers keep them until its timeout, so that its lock has no second
-    holder. A znode whose delete the servers have refused also counts: it blocks every client until
-    its own client repeats the delete.
+    client that had not been released or withdrawn. After a client has lost its password or grant (a
+    *lockout*), the znodes of the client's ended session count too: the servers keep them until its
+    timeout, so that its lock has no second holder. A znode whose delete the servers have refused
+    also counts: it blocks every client until its own client repeats the delete.
 
 A caller passes a unique label as the recipe's data, so the check needs no record of the client's
 znodes. A znode without a label, such as those of `reserving`, counts as another client's.
@@ -43,7 +43,7 @@ class Call:
     released_at: float = math.inf
     """The moment at which the call began to release its hold, or gave up waiting."""
     session: Session | None = None
-    """In a run with lockouts, the client's session when the call's znode was created."""
+    """The client's session when the call's znode was created. Set only in runs of `lockouts`."""
 
     @property
     def is_left_to_expire(self) -> bool:

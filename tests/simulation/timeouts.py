@@ -1,4 +1,4 @@
-"""The `timeouts` run: callers of every recipe that queues time out, or are cancelled at any step.
+"""The `timeouts` run: callers that wait for a lock or a queue's entry time out, or are cancelled.
 
 Each client has several callers at once. The invariants 50, 51, 55 and 59 of programs.py apply,
 and so does 60 of taken_checker.py. In addition:
@@ -209,7 +209,7 @@ class Impatient(Queueing):
             self._tokens["exclusive"] = token
 
     async def _outstay(self, user, session_seconds: float) -> None:
-        """Lose the session but keep the body running, as a thread would.
+        """Lose the session but stay in the lock's `with` block, as a thread would.
 
         Meanwhile the client's other callers queue for the lock again.
         """

@@ -41,7 +41,10 @@ Draw = tuple[OpCode, Any]
 
 class Workload:
     def __init__(self, rng: random.Random, *, syncs: int, lock: str = LOCK) -> None:
-        """`syncs` is the number of syncs for 100 other requests. Each closes a fast-path window."""
+        """`syncs` is the number of syncs for 100 other requests.
+
+        A sync interrupts the fast path, on which voters commit without the leader.
+        """
         self._random = rng
         self._lock = lock
         self._written = 0

@@ -147,10 +147,11 @@ class World:
         return self.random.randint(low, high)
 
     def expiring(self, leader: int, session: int) -> None:
-        """Inject faults when a leader proposes to expire a session, above all the dozing client's.
+        """Perhaps inject a fault when a leader proposes to expire a session.
 
-        The leader is cut off before its proposal reaches another replica. Its successor lets the
-        client resume the session, and the old leader's expiry arrives late.
+        This always happens for `dozing`, a client that the run keeps silent on purpose. The leader
+        is then cut off before its proposal reaches another replica. Its successor lets the client
+        resume the session, and the old leader's expiry arrives late.
         """
         if self.faults.late_expiry:
             self._depose_at_expiry(leader, session)

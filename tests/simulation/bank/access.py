@@ -36,7 +36,7 @@ def a_watch_outlives_its_grant(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a removed user's session expires at once, instead of being barred until its timeout."""
+    """Bug: a removed user's session expires at once, instead of lasting until its timeout."""
     kept = ReplicaProcess.__init__
 
     def initialise(life: ReplicaProcess, host: object) -> None:

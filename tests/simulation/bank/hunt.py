@@ -202,8 +202,9 @@ def _run_of(bug: Bug) -> type[Run]:
 def _plan_of(seed: int, bug: Bug) -> Plan:
     """Return the simulation plan with which to search for a bug.
 
-    Most bugs of liveness, of `Rounds` or of late handshakes run with the seed's ordinary plan. The
-    other bugs do not need the log to wait for checkpoints, so their plans turn that off.
+    The bugs of liveness, of `Rounds` and of late handshakes run with the seed's ordinary plan, and
+    some bugs have their own in `PLANS`. The other bugs do not need the log to wait for checkpoints,
+    so their plans turn that off.
     """
     if bug is disks.writes_are_reported_durable_while_in_flight:
         return draw_plan(seed)
@@ -221,9 +222,9 @@ def _focused_plan(seed: int, bug: Bug) -> Plan:
     """Return a plan without most features that a bug does not need.
 
     Most bugs in access control, reservations or shards use the seed's plan. Others run without
-    users and sites, and hosts wake on every tick. Only bugs in the deletion of a session's
-    ephemeral znodes get a tiny work budget, which spreads that deletion over several rounds.
-    No plan has the additions of `combinations`.
+    users and sites. In a `protocol` run, their hosts also wake on every tick, and only bugs in the
+    deletion of a session's ephemeral znodes get a tiny work budget, which spreads that deletion
+    over several rounds. No plan has the additions of `combinations`.
     """
     if bug is access.pings_at_a_lagging_replica_do_not_count:
         return access_only_plan(seed)

@@ -65,7 +65,7 @@ def _rewrite_entries(patch: pytest.MonkeyPatch, rewrite) -> None:  # type: ignor
 
 
 def a_batch_is_applied_twice(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a resent bundle of writes is not recognized as a duplicate, and is applied again."""
+    """Bug: writes that a replica resends are not recognized as duplicates, and apply again."""
 
     def rewrite(machine: StateMachine, payload: bytes) -> bytes:
         changed = bytearray(payload)
@@ -138,7 +138,8 @@ def a_leader_takes_its_own_pause_for_silence(patch: pytest.MonkeyPatch) -> None:
 def a_deposed_leader_gives_leases(patch: pytest.MonkeyPatch) -> None:
     """Bug: a deposed leader keeps renewing leases.
 
-    Its followers then answer pings for sessions that the new leader has expired.
+    A lease allows a replica to answer pings. So the followers answer pings for sessions that the
+    new leader has expired.
     """
     patch.setattr(Node, "contact_ms", property(lambda node: node._state.now_ms))
 

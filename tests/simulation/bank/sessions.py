@@ -11,7 +11,7 @@ from tests.simulation.plan import Faults, Plan, idle_crowd_plan
 
 
 def a_late_handshake_silences_a_lagging_replica(patch: pytest.MonkeyPatch) -> None:
-    """Bug: the leader ignores pings at a replica that lacks the session's newest ATTACH.
+    """Bug: the leader ignores pings at a replica that lacks the session's newest handshake.
 
     The client may have abandoned that handshake, and still be connected to the lagging replica.
     """
@@ -28,8 +28,9 @@ def a_late_handshake_silences_a_lagging_replica(patch: pytest.MonkeyPatch) -> No
 def connections_outlive_a_pause_without_a_lease(patch: pytest.MonkeyPatch) -> None:
     """Bug: after a pause, a replica measures its time without a lease only from when it woke.
 
-    So it keeps its connections. The leader's lease renewals then overtake a session's EXPIRE, and
-    the replica answers pings of the expired session.
+    The lease is the leader's permission to answer pings, and a replica that lacks it for long must
+    close its connections. With the bug it keeps them. The leader's lease renewals then overtake a
+    session's EXPIRE, and the replica answers pings of the expired session.
     """
     kept = Clients.take_time
 

@@ -1,4 +1,4 @@
-"""Holders that die while the fault lasts, each with a waiter behind it (invariants 95 to 97)."""
+"""Lock holders that a liveness run kills, each with a waiter behind it (invariants 95 to 97)."""
 
 import math
 import random
@@ -20,9 +20,9 @@ SHARDS = 2
 """The number of shards. The waiter counts as having entered when it owns all of them."""
 DEFAULT_SESSION_S = 10
 STEP_S = 6
-"""A doomed holder may be forced to reconnect within this time after the fault begins.
+"""The longest duration of each of two steps that lead to a holder's death.
 
-It dies within the same time after that.
+The first begins with the fault, and may end in a forced reconnect. The second ends in the death.
 """
 
 
@@ -52,7 +52,10 @@ class DyingHolders:
         self._random = random.Random(f"deaths {world.plan.seed}")
         self._successions: list[Succession] = []
         self.bounded_from = 0.0
-        """The earliest time from which invariants 95 and 96 count a wait; `inf` suspends them."""
+        """The earliest time from which the wait for a dead holder's lock counts against its bound.
+
+        `inf` suspends that check (invariants 95 and 96).
+        """
         self.stalls_ended_at: list[float] = []
         self.longest_s = 0.0
         """The longest time that the waiter has waited, as invariants 95 and 96 count it."""
@@ -62,7 +65,7 @@ class DyingHolders:
         return all(each.has_passed for each in self._successions)
 
     async def start(self, nursery: trio.Nursery, has_fault: trio.Event, faulty: set[int]) -> None:
-        """Start a doomed holder for each recipe, and the waiter.
+        """For each recipe, start a holder that will be killed. Then start the waiter.
 
         Return when all holders have locks.
 
@@ -115,7 +118,7 @@ class DyingHolders:
             self._world.clock.fail(Violation(f"90: {name} has lost its lock before its death"))
 
     def _cause_of_loss(self, succession: Succession) -> str | None:
-        """Return the excuse for a doomed holder's losing its lock before its death, or None.
+        """Return the excuse for a holder's losing its lock before the run has killed it, or None.
 
         Each excuse is a case that the manual's promise to living holders does not cover.
         """

@@ -24,7 +24,10 @@ RESTART_S = (0.3, 1.0)
 SETTLE_S = 2
 """No large write begins for this long after a restart."""
 APART_S = 6
-"""The least time between the fault and the planned stop, in either order."""
+"""The least time between the fault's start and a replica's planned restart, in either order.
+
+A run that provokes a known limit of coord may ignore it.
+"""
 
 
 class FaultInjector:
@@ -36,7 +39,7 @@ class FaultInjector:
         self._hanging: set[int] = set()
 
     async def inject(self, nursery: trio.Nursery) -> None:
-        """Inject the fault and make the planned stop. Return after the time that the plan gives."""
+        """Inject the fault, and restart a replica gracefully. Return after the plan's duration."""
         rng = self._random
         await trio.sleep(rng.uniform(0, 4))
         if self.plan.meets in (Limit.RESTART_AS_A_FAULT_BEGINS, Limit.RESTART_DURING_A_LARGE_WRITE):
@@ -111,7 +114,7 @@ class FaultInjector:
             await trio.sleep(STALL_EVERY_S)
 
     async def _restart_one(self, nursery: trio.Nursery) -> None:
-        """Make the planned stop between two large writes, which would delay resuming a session."""
+        """Restart a replica between large writes, because those would delay resuming a session."""
         async with self._programs.lines_in_use:
             await self._stop_and_start(nursery)
             await trio.sleep(SETTLE_S)
@@ -146,7 +149,8 @@ class FaultInjector:
 
         That is checked for the leader or, if `number` leads, for every possible successor.
 
-        The faulty replica is never stopped, because the ensemble must cope with it by itself.
+        A replica that hangs, stalls or has slow links is never stopped, because the ensemble must
+        cope with it by itself.
         """
         world = self.world
         if number in self._hanging or world.machines[number].extra_us or world.leader is None:

@@ -62,7 +62,7 @@ class HandOvers:
         return (self._world.plan.leader_sites + site).index(site)
 
     def _are_lines_equal(self) -> bool:
-        """Whether the lines between sites differ only in length, and no link has a fault."""
+        """Whether the lines between sites differ only in delay, and no fault drops packets."""
         tcp = self._world.tcp
         if tcp.cuts or tcp.losses or tcp.small_mtus:
             return False

@@ -1,4 +1,4 @@
-"""A line narrows as a burst of writes begins, and an operator works on the ensemble meanwhile.
+"""A line between sites loses bandwidth (*narrows*) in a burst of writes, while an operator works.
 
 The line joins the leader's site and a site with programs, and stays narrow. The replicas behind it
 lag, while the others commit quickly. The operator does one of two things:
@@ -25,7 +25,7 @@ CATCH_UP_S = 120
 
 class NarrowLine(FaultInjector):
     async def inject(self, nursery: trio.Nursery) -> None:
-        """Narrow a line, write a burst, and restart or change members.
+        """Throttle a line between sites, write a burst, and restart or change members.
 
         Return when all have caught up.
         """
@@ -104,7 +104,7 @@ class NarrowLine(FaultInjector):
         world.excuses["92, a change would leave only quorums that lag"] += bool(refusal)
 
     def _are_all_current(self) -> bool:
-        """Whether `coord status --strict` would exit with 0."""
+        """Whether all replicas serve and none is behind, as `coord status --strict` demands."""
         replicas = [host.life.replica for host in self.world.hosts.values()]
         return all(each.serves and not each.lag.is_behind for each in replicas)
 

@@ -27,7 +27,10 @@ from tests.simulation.liveness.story import Story
 
 TIMEOUT_S = 10
 MOMENTS = 7
-"""The holders in a cell. A prime spreads them evenly over the time between two pings or writes."""
+"""The number of holders of each kind in one outage.
+
+A prime spreads them evenly over the time between two pings or writes.
+"""
 WRITE_EVERY_S = TIMEOUT_S / 18
 
 KINDS = ("all-pause", "one-pauses", "dropped", "refused")

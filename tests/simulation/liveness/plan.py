@@ -9,7 +9,7 @@ The class of faults, which `docs/operating/sites.md` also states:
   every program meanwhile. With a narrow line, the restarts or a change of members come during it.
 
 Seeds 10 to 19, 30 to 39 and so on have a `Recurrence` instead, which may stop all writes. Their
-only programs are a writer, the doomed holders and their waiter.
+only programs are a writer, the holders that the run kills, and their waiter.
 
 Seeds 50 to 59 and 90 to 99 of each hundred have a `DiskStall` instead, with all programs.
 
@@ -82,9 +82,9 @@ class Fault(Enum):
     SLOW_LINKS = "slow links"
     """Every packet to or from the leader's machine is delayed by SLOW_LINKS_MS."""
     ONE_SERVER = "programs with one server"
-    """Some programs know only the address of the replica that the planned stop restarts."""
+    """Some programs know only the address of one replica, which the run restarts gracefully."""
     NARROW_LINE = "narrow line"
-    """A line of the leader's site narrows as a `Burst` begins, so that replicas fall far behind."""
+    """A line of the leader's site loses bandwidth in a burst of writes, so replicas lag far."""
     FOLLOWER_STALLS = "a follower keeps stalling"
     LEADER_STALLS = "the leader keeps stalling"
     BREAKING_LINK = "a link keeps breaking"
@@ -102,7 +102,10 @@ RECURRING_FAULTS = (
     *(Fault.FOLLOWER_STALLS, Fault.LEADER_STALLS, Fault.LONG_PACKETS) * 2,
     *(Fault.FOLLOWER_STALLS, Fault.BREAKING_LINK, Fault.CRASH_LOOP, Fault.NONE),
 )
-"""A seed's last digit picks a fault from this list if its tens digit is odd, else from FAULTS."""
+"""A seed's last digit picks a fault from this list if its tens digit is odd, else from FAULTS.
+
+The seeds with stalled disks or a lossy leader ignore that choice.
+"""
 STALLED = ("a follower's", "the leader's", "a quorum's", "all", "all")
 RELINK_S = 2
 """Two replicas that have lost their link commit again within this time."""
@@ -112,7 +115,10 @@ DURATIONS_MS = {
     Fault.SLOW_LINKS: 45_000,
     Fault.ONE_SERVER: 0,
 }
-"""How long a run continues after each of these faults has begun. For other faults it is 14 s."""
+"""How long a run continues after each of these faults has begun. The default is 14 s.
+
+Recurring faults, narrow lines, stalled disks and a lossy leader have their own durations.
+"""
 
 
 @attrs.frozen(kw_only=True)
@@ -165,11 +171,11 @@ class LivenessPlan(Plan):
     loss: float
     has_tls: bool
     crowd: int
-    """The number of extra connections at a replica that is stopped. They lengthen its drain."""
+    """The number of extra connections at a replica that is stopped. They slow its shutdown."""
     timeout_s: int
     """The session timeout of the holders that die, and the time to live of their reservation."""
     holder_sites: str = "AB"
-    """The site of each group of living holders. All other programs run in A and B."""
+    """The site of each group of lock holders that the run does not kill, one letter for each."""
     prove: str | None = None
     """The holders' `prove` option, unless the fault needs another value. None is the default."""
     narrowing: Burst | None = None
@@ -180,7 +186,7 @@ class LivenessPlan(Plan):
     has_users: bool = False
     """Whether access is closed, and each program logs in."""
     session_s: int | None = None
-    """The session timeout of the programs that are not killed. None is the client's default."""
+    """The session timeout of the programs in `programs.py`. None is the client's default."""
 
     @property
     def combinations(self) -> list[str]:
@@ -197,7 +203,10 @@ class LivenessPlan(Plan):
 
     @property
     def passing_s(self) -> float:
-        """The longest that a dead holder may keep its lock under a minor fault (invariant 95)."""
+        """The longest that a dead holder may keep its lock under a minor fault (invariant 95).
+
+        A fault is minor if writes still commit, and outages take at most a fifth of the time.
+        """
         return 3 * self.timeout_s + 2 * self.tick_ms / 1000
 
     @property

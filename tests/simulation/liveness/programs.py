@@ -2,7 +2,8 @@
 
 In each of the plan's `holder_sites`, some programs hold a leadership and seldom or never write. In
 A and in B, another program keeps writing. While disks stall, the plan's busy holders also start
-short locks, without awaiting the earlier ones.
+short locks, without awaiting the earlier ones. A run with a recurring fault has none of these
+programs.
 """
 
 import math
@@ -59,7 +60,10 @@ class Programs:
         self.silent_until: dict[Machine, float] = {}
         """For each machine whose connection was cut: the time by which it must have noticed."""
         self.lines_in_use = trio.Lock()
-        """A large write holds this lock until all replicas have it. So does the planned stop."""
+        """The lock that keeps large writes and a replica's planned restart apart.
+
+        A large write holds it until all replicas have that write.
+        """
         self.longest_s = 0.0
         """The longest that a small write has taken."""
         self.is_over = trio.Event()
@@ -98,7 +102,7 @@ class Programs:
         require(not limit.cancelled_caught, f"92: programs have not started after {START_S} s")
 
     async def finish(self) -> None:
-        """Let every program write once more, and wait for that."""
+        """Tell the programs to end, and wait for that. Most of them write once more first."""
         async with self.lines_in_use:  # a holder's write must not wait behind a large one
             self.is_over.set()
         while self._working:  # noqa: ASYNC110 - invariant 92 bounds the wait

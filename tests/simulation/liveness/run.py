@@ -2,9 +2,9 @@
 
 Under the lasting faults that `plan` states:
 
-90. No hold is lost. `dying_holders` names the causes for which a doomed holder may lose its own.
+90. No hold is lost. `dying_holders` names the exceptions, for holders that will be killed.
 91. No program's session expires.
-92. Every write of a program is answered within the plan's bound. At the end every program writes.
+92. Every write of a program is answered within the plan's bound. At the end most write again.
 93. No election but a hand-over begins while data keep arriving in both directions between the
     leader and a replication quorum: see `elections`.
 94. While a line is narrow, every holder's watch shows each change within WATCH_BOUND_S.
@@ -21,8 +21,8 @@ Under the recurring faults too, with T as the dead holder's session timeout (see
 
 While disks stall:
 
-98. Every replica keeps its lease, unless packets are lost or writes still commit and the leader
-    hands over.
+98. Every replica keeps its lease (the leader's permission to answer pings), unless packets are lost
+    or writes still commit and the leader hands over.
 
 While the leader's links lose packets:
 
@@ -30,8 +30,9 @@ While the leader's links lose packets:
 
 Always:
 
-100. Each hand-over has a cause that exists in the run. If all lines are equal, no leader is
-     replaced for narrow, slow or lossy links: see `hand_overs`.
+100. Each hand-over has a cause that exists in the run. If the lines differ only in delay, no leader
+     is replaced for narrow or lossy links, and for slow ones only by a replica that is nearer to a
+     quorum: see `hand_overs`.
 
 The invariants of the replicas, 1 to 5 and 7 to 14, and of sessions, 29 and 33, are checked as well.
 """

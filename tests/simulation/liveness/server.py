@@ -150,7 +150,7 @@ class ServerLife(ReplicaProcess):
         super().__init__(host)
 
     async def serve(self) -> None:
-        """Run the mesh's tasks. When they are cancelled, the process hangs for good."""
+        """Listen, and dial the other replicas. If that is cancelled, the process hangs for good."""
         try:
             with self.tasks:
                 async with trio.open_nursery() as nursery:

@@ -1,4 +1,8 @@
-"""Each excuse and each known limit of the liveness run has a seed or a story that shows it."""
+"""Each excuse and each known limit of the liveness run has a seed or a story that shows it.
+
+An *excuse* is an exception that an invariant's check allows. A *limit* is a combination of faults
+that coord does not survive. A *story* is a run whose programs and faults are scripted.
+"""
 
 import attrs
 import pytest
@@ -129,9 +133,9 @@ def test_a_story_fails_only_if_it_meets_its_limit(limit):
 
 
 def test_far_holders_outlast_the_same_large_writes_with_pings(monkeypatch):
-    """The manual names `prove="ping"` as the remedy.
+    """The manual advises `prove="ping"` for far holders that lose locks during large writes.
 
-    It promises no bound on writes under this load.
+    It promises no bound on the duration of writes under this load, so the test relaxes that bound.
     """
     monkeypatch.setattr(LivenessPlan, "bound_s", 120)
     run = holders_beside_large_writes(Limit.FAR_HOLDER, prove="ping")
