@@ -24,7 +24,7 @@ client = "127.0.0.1:2181"
 
 
 class FollowedFolder:
-    """A followed backup's folder with two backups and three logs, in which /a goes from 0 to 9.
+    """A followed backup's folder with two backups and several logs, in which /a goes from 0 to 9.
 
     Its methods run `coord backup check` and `coord restore` on it, in this process.
     """

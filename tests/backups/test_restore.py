@@ -1,4 +1,7 @@
-"""Founding a new ensemble from the folder of the last survivor, or from a backup."""
+"""Founding a new ensemble from the folder of the last survivor, or from a backup.
+
+The first is called a *rescue*, and the second a *restore*.
+"""
 
 import io
 import itertools

@@ -1,6 +1,7 @@
 """Java flags that affect who may connect, when they are set in ZooKeeper's shell scripts.
 
-coord obeys such a flag silently only if Java would certainly receive it, and warns otherwise.
+coord obeys such a flag silently only if ZooKeeper's server would certainly receive it. If that is
+uncertain, coord warns.
 """
 
 import shutil

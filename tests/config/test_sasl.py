@@ -1,4 +1,4 @@
-"""SASL logins with DIGEST-MD5 and Kerberos. Most use pure-sasl, the library that kazoo uses."""
+"""SASL logins with DIGEST-MD5 and Kerberos. Some use pure-sasl, the library that kazoo uses."""
 
 import sys
 from types import SimpleNamespace

@@ -1,4 +1,7 @@
-"""While grants are enforced, the console shows a user only granted paths and their ancestors."""
+"""While grants are enforced, the console shows a user the granted paths and their ancestors.
+
+A grant is a user's right to read or write a subtree. Every user also sees /zookeeper/config.
+"""
 
 import pytest
 

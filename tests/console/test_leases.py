@@ -1,4 +1,7 @@
-"""The console finds and shows unexpired leases, although they have no ephemeral znode."""
+"""The console finds and shows unexpired leases, although they have no ephemeral znode.
+
+A *lease* (`zk.lease`) is a lock that lasts a fixed time from each renewal.
+"""
 
 import json
 from datetime import UTC, datetime

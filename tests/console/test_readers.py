@@ -1,4 +1,7 @@
-"""The console's list of configuration readers agrees with what the client library reports."""
+"""The console's list of configuration readers agrees with what the client library reports.
+
+A *reader* is a program that follows a configuration, and reports which version of it is in use.
+"""
 
 import json
 

@@ -112,7 +112,7 @@ def test_a_replica_that_hears_only_a_failing_candidate_soon_reports_no_stall_any
 
 @pytest.mark.costly
 def test_short_pauses_of_the_leader_do_not_hide_a_stall():
-    """Each pause of the leader ends all leases, but is too short to cause an election."""
+    """Each pause of the leader interrupts all replicas' service, but causes no election."""
 
     async def story(run):
         world = run.world

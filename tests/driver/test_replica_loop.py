@@ -129,7 +129,11 @@ async def test_a_sleeping_loop_stops_at_once(autojump_clock):
 
 
 def test_requests_are_served_at_the_time_after_the_wait(monkeypatch):
-    """A process that was paused during the wait must not trust its expired lease."""
+    """A process that was paused during the wait must not trust its expired lease.
+
+    A replica's *lease* is the time for which the leader promises not to expire the sessions of that
+    replica's clients.
+    """
     replica = GatheringReplica()
     loop = loop_of(replica)
     times_ms = [1000]

@@ -1,4 +1,4 @@
-"""Reading a history skips the writes that cannot affect the queried znodes, and no others."""
+"""Reading a history may skip only those writes that cannot affect the queried znodes."""
 
 import pytest
 

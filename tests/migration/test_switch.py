@@ -1,4 +1,7 @@
-"""The switch to the new ensemble holds clients back for less than their session timeouts."""
+"""The switch to the new ensemble holds clients back only briefly, or else it is cancelled.
+
+The limit is at most half of the session timeout of any client that owns an ephemeral znode.
+"""
 
 import resource
 import socket

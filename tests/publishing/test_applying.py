@@ -1,4 +1,4 @@
-"""`coord config apply` brings a subtree into line with a folder, and overwrites no other change."""
+"""`coord config apply` brings a subtree into line with a folder, and notices concurrent changes."""
 
 import os
 

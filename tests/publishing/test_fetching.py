@@ -1,4 +1,7 @@
-"""`coord config fetch` brings a folder into line with a subtree, and loses no local change."""
+"""`coord config fetch` brings a folder into line with a subtree.
+
+It does not overwrite a file that is saved while it runs.
+"""
 
 import os
 import shutil

@@ -1,4 +1,7 @@
-"""`coord config apply --wait` succeeds only once every reader uses the new configuration."""
+"""`coord config apply --wait` succeeds only once every reader uses the new configuration.
+
+A *reader* is a program that follows a configuration, and reports which version of it is in use.
+"""
 
 from contextlib import AsyncExitStack
 

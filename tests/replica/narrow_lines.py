@@ -1,8 +1,8 @@
 """An in-memory ensemble with low-bandwidth links, so that a burst of writes makes replicas lag.
 
-A *narrow line* is a network path with a limited bandwidth. Entries and snapshots wait in the
-sender's backlog for as long as the line needs to carry them. All other messages overtake them, as
-on real sockets.
+A *narrow line* is a network path with a limited bandwidth. Bulk messages, such as entries,
+snapshots and forwarded writes, wait in the sender's backlog for as long as the line needs to carry
+them. Control messages, such as heartbeats, overtake them, as on real sockets.
 """
 
 from functools import partial

@@ -194,7 +194,11 @@ class Served:
         return client
 
     def pass_time(self, duration_ms: int, *, is_led: bool = False) -> None:
-        """Advance the clock and tick. With `is_led`, a leader also renews the replica's lease."""
+        """Advance the clock and tick. With `is_led`, a leader also renews the replica's lease.
+
+        A replica's *lease* is the time for which the leader promises not to expire the sessions of
+        that replica's clients.
+        """
         now_ms = self.clients.now_ms + duration_ms
         if is_led:
             self.clients.lease.echo(now_ms)
@@ -202,7 +206,7 @@ class Served:
         self.clients.tick()
 
     def commit(self, more: Sequence[bytes] = ()) -> None:
-        """Apply one entry with the bundles in `more`, then this replica's pending writes."""
+        """Apply one entry: the encoded batches of writes in `more`, then the pending writes."""
         bundles = list(more)
         while (bundle := self.clients.origin.take_bundle()) is not None:
             bundles.append(bundle)
@@ -210,7 +214,7 @@ class Served:
             self.machine.apply(encode_entry(1000, bundles), self.replies)
 
     def pass_barrier(self) -> None:
-        """Answer the waiting syncs, as if the leader had confirmed their read barrier."""
+        """Answer the waiting syncs, as if the leader had confirmed that this replica is current."""
         barriers = self.clients.barriers
         barriers.confirmed(barriers.ask(0), 5)
         for slot, body in barriers.passed(5):

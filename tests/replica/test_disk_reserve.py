@@ -26,7 +26,10 @@ CHECK = r.CheckRequest("/a", -1)
 
 
 def space(free: float, reusable: float = 0.0, unflushed: float = 0.0, total: int = TIB) -> Space:
-    """Return a measurement of a disk. The first three arguments are multiples of its reserve."""
+    """Return a measurement of a disk. The first three arguments are multiples of its reserve.
+
+    The *reserve* is the free space below which a disk counts as nearly full.
+    """
     reserve = Space(total, 0, 0, 0).reserve_bytes
     return Space(total, int(free * reserve), int(reusable * reserve), int(unflushed * reserve))
 

@@ -239,6 +239,9 @@ def test_a_replica_without_a_lease_does_not_use_the_fast_path(offering, is_known
 
     A successful reply would promise the client that its session lives. If the replica was paused in
     the middle of a round, only its clock shows that the lease has ended.
+
+    A replica's *lease* is the time for which the leader promises not to expire the sessions of that
+    replica's clients.
     """
     ensemble, home, client = offering
     ensemble.network.hold(home, ensemble.leader, 2_000_000)

@@ -52,7 +52,7 @@ def file_of(frame) -> str:
 
 
 def way_of(request: bytes) -> TracedCalls:
-    """Trace a request through a follower of three, from a real socket and back to it."""
+    """Trace a request from a real socket through a follower of three replicas, and back."""
     ensemble = VirtualEnsemble(3, "majority", Conditions(travel_ms=lambda _from, _to: 1.0))
     follower = ensemble.running[ensemble.followers[0]]
     ours, theirs = socket.socketpair()

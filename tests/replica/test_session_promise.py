@@ -131,7 +131,7 @@ class Holder:
 
 
 def lag(ensemble: ServedEnsemble, replica: int) -> None:
-    """Stop the leader's entries from reaching a replica, which still keeps its lease."""
+    """Stop the leader's entries from reaching a replica, which still gets heartbeats."""
     ensemble.network.congest(ensemble.leader, replica, FOR_EVER_US)
 
 

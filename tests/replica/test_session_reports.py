@@ -1,7 +1,8 @@
 """How the leader learns which sessions are alive, and how it renews the replicas' leases.
 
 Each replica sends the leader *reports* that list the sessions it has heard from. The leader's
-reply, an *echo*, renews that replica's lease.
+reply, an *echo*, renews that replica's *lease*: the time for which the leader promises not to
+expire the sessions of that replica's clients.
 """
 
 import attrs

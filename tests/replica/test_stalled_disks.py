@@ -1,4 +1,4 @@
-"""While the disks of a quorum stall, nobody begins an election, so every lease lasts."""
+"""While the disks of a quorum stall, nobody begins an election, so clients stay connected."""
 
 from contextlib import ExitStack, contextmanager
 

@@ -1,4 +1,4 @@
-"""A replica's status in which all figures differ, so that tests notice if two are swapped."""
+"""A replica's status with mostly distinct figures, so that tests notice if two are swapped."""
 
 import json
 
@@ -30,7 +30,7 @@ def command(name, status):
 
 @pytest.fixture(scope="module")
 def status():
-    """The status of a single replica with two clients, with a different value for each figure."""
+    """The status of a single replica with two clients, with made-up values for its figures."""
     ensemble = ServedEnsemble.led(1)
     owner, watcher = ensemble.client(1), ensemble.client(1)
     owner.create("/e", b"data", flags=1)

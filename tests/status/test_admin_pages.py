@@ -1,4 +1,4 @@
-"""Each admin command has ZooKeeper's fields."""
+"""The admin commands answer with ZooKeeper's JSON fields."""
 
 import json
 

@@ -123,7 +123,7 @@ def test_a_stalled_leader_is_logged_as_silent(quiet):
 
 @pytest.mark.parametrize("voters", [3, 5])
 def test_a_follower_that_nobody_asked_before_an_election_is_not_silent(voters):
-    """Followers exchange no messages, so a follower's silence is no reason for a warning.
+    """Followers send each other no heartbeats, so a follower's silence is no reason to warn.
 
     With five voters, the election even ends before one of the followers has answered.
     """

@@ -1,4 +1,4 @@
-"""Each four-letter word shows each figure under ZooKeeper's name for it."""
+"""The four-letter words answer in ZooKeeper's formats, which monitoring tools can parse."""
 
 import json
 import re

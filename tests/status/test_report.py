@@ -9,7 +9,7 @@ from tests.status.rows import row_of
 
 
 def test_a_leader_sends_each_key_that_is_parsed():
-    """Otherwise a key that is mistyped in the parser would look like one that old releases lack."""
+    """A key mistyped in the parser would go unnoticed, like one that old releases lack."""
 
     class Asked(dict):
         def __contains__(self, key):

@@ -1,4 +1,4 @@
-"""What `coord status` says of starved replicas and slow disks."""
+"""What `coord status` says of slow disks, and of replicas that are starved of processor time."""
 
 import re
 

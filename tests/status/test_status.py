@@ -13,7 +13,7 @@ from tests.status.rows import reports, row_of
 
 
 def test_committed_entries_that_no_majority_has_yet_are_exported():
-    """With a replication quorum of 1, each committed write counts until a majority has it."""
+    """With a replication quorum of 1, `coord_majority_lag` counts commits that no majority has."""
     ensemble = ServedEnsemble.led(3, "simple L=3 R=1")
     leader = ensemble.leader
     client = ensemble.client(leader)

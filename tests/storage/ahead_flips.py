@@ -1,4 +1,4 @@
-"""Flip each bit of `log/ahead` in turn on one of three replicas, and start all of them again.
+"""Flip one bit of `log/ahead` at a time on one of three replicas, and start all of them again.
 
 python -m tests.storage.ahead_flips [--sample BITS] [--rest BITS] [--seed N]
 

@@ -2,10 +2,10 @@
 
 python -m tests.storage.power_cuts CUTS SEED
 
-A write is one transaction with one flush at its end. Until that flush is complete, any of its pages
-may be on the disk, one of them only in part. The next start must find the state before the write or
-after it. After the flush it must find the state after it, because the write may have been
-acknowledged. Of several small writes in flight at once, it must find a prefix.
+A write is an LMDB transaction, or a small record (a frame) in the write-ahead file. Until its flush
+is complete, any of its pages may be on the disk, one of them only in part. The next start must find
+the state before the write or after it. After the flush it must find the state after it, because the
+write may have been acknowledged. Of several small writes in flight at once, it must find a prefix.
 """
 
 import random
@@ -237,7 +237,8 @@ if __name__ == "__main__":
 def lagging_mark(log, folder):
     """Close the log after the block, and reset its flush mark to what it was before the block.
 
-    The log then has no proof that the block's writes were flushed, as after a power cut.
+    The *flush mark* is the file `log/flushed`, which records the log's last flushed write. After
+    the reset, the log has no proof that the block's writes were flushed, as after a power cut.
     """
     mark = (folder / "log" / FLUSHED).read_bytes()
     yield

@@ -61,7 +61,7 @@ def opened_log(path: Path) -> DurableLog:
 def begin_frames(log: DurableLog) -> None:
     """Make the log's next small write go to the write-ahead file, as a frame.
 
-    This opens that file, and commits the transaction with the stamp, which must precede frames.
+    This opens that file, and commits the LMDB transaction which records that frames may follow.
     """
     log.write_ahead()
     log.write([])

@@ -28,7 +28,7 @@ create /secret hidden digest:ann:hash:31,world:anyone:1; create /null null; crea
 container /box; create /box/in x; ttl:5 /fading 60000 x
 create:1 /mine alive; 2: create:1 /app/theirs alive; setacl /app world:anyone:31
 """
-"""A script that creates every kind of znode, changes some, and gives two sessions ephemerals."""
+"""A script that creates znodes of many kinds, changes some, and gives two sessions ephemerals."""
 
 
 class Logged:

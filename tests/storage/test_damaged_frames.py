@@ -1,7 +1,8 @@
 """A damaged frame in `log/ahead` loses only its entries, which peers can send again.
 
-Each frame repeats the hard state. So promises are lost only if the last flushed frame is damaged,
-and then the log refuses to open.
+A *frame* is one small log write in that write-ahead file. Each frame repeats the hard state, such
+as the promised epoch. So promises are lost only if the last flushed frame is damaged, and then the
+log refuses to open.
 """
 
 import shutil

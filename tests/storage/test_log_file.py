@@ -1,4 +1,7 @@
-"""The flush mark and the transaction numbers of the log's file, when they are damaged."""
+"""The flush mark and the transaction numbers of the log's file, when they are damaged.
+
+The *flush mark* is the file `log/flushed`, which records the log's last flushed write.
+"""
 
 from contextlib import closing
 

@@ -1,4 +1,6 @@
-"""The state machine behaves the same on the real tree as on dicts, and wastes no disk space.
+"""The state machine behaves the same on the real tree as on dicts.
+
+Further tests check how far checkpoints grow the tree's file on a nearly full disk.
 
 To run more seeds, set TREE_SEEDS to their number.
 """

@@ -1,4 +1,7 @@
-"""A large tree serves reads during its scrub at the start, but never from an unchecked page."""
+"""A large tree serves reads during its scrub at the start, but never from an unchecked page.
+
+The *scrub* checks every page of the tree's file for damage.
+"""
 
 import mmap
 import random

@@ -1,4 +1,7 @@
-"""Converting ZooKeeper's data to a coord backup keeps zxids, sessions and kinds of znodes."""
+"""Converting ZooKeeper's data to a coord backup keeps zxids and the kinds of znodes.
+
+It also keeps the sessions that own ephemeral znodes.
+"""
 
 import io
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""Exporting a coord backup gives a ZooKeeper snapshot with the same znodes."""
+"""Exporting a coord backup as a ZooKeeper snapshot: what each znode becomes, and progress."""
 
 import io
 

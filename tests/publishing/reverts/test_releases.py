@@ -1,4 +1,7 @@
-"""Tests how the transactions in a history are grouped into the release that a revert undoes."""
+"""Tests how the transactions in a history are grouped into the release that a revert undoes.
+
+A *release* is one published version of a configuration. It may take several transactions.
+"""
 
 import pytest
 

@@ -19,7 +19,7 @@ LEASE_OVER_MS = 1001
 
 @pytest.fixture
 def served() -> Served:
-    """A replica that has the znode /a, and has lacked a lease for long enough to be read-only."""
+    """A replica that has the znode /a, and has lacked a leader for long enough to be read-only."""
     served = Served()
     served.attached().create("/a", b"old")
     served.commit()
@@ -38,7 +38,7 @@ def greeted(served: Served, session_id: int = 0, password: bytes = b"") -> Serve
 def reader_of(served: Served, mode: str) -> ServedClient:
     """Return a client that would accept read-only mode, but has a normal, writable session.
 
-    The replica must still have its lease. `mode` is its setting for local sessions.
+    The replica must not have lost its leader yet. `mode` is its setting for local sessions.
     """
     served.clients.admission.local.mode = mode
     client = served.client()

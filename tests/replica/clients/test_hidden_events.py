@@ -1,6 +1,8 @@
-"""If an ACL has hidden a watch event from a client, it gets a late event or is disconnected.
+"""How a client catches up after an ACL has hidden a watch event from it.
 
-The rules are those of `coord.replica.clients.hidden_events`.
+A one-shot watch that the hidden event has used up fires late, once the client may read again. In
+some cases the replica disconnects the client instead. The rules are those of
+`coord.replica.clients.hidden_events`.
 """
 
 from struct import unpack_from

@@ -1,4 +1,8 @@
-"""A session whose password or grant is revoked is blocked, and expires after its full timeout."""
+"""A session whose password or grant is revoked is blocked, and expires after its full timeout.
+
+A *grant* is a user's right to read or write a subtree. A blocked session is disconnected and cannot
+be resumed, but keeps its ephemeral znodes until it expires.
+"""
 
 import pytest
 

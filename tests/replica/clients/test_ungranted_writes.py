@@ -1,4 +1,7 @@
-"""A connection that keeps writing without a grant is slowed down, and keeps its session."""
+"""A connection that keeps writing without a grant is slowed down, and keeps its session.
+
+A *grant* is a user's right to read or write a subtree.
+"""
 
 import pytest
 

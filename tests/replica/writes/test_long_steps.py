@@ -1,6 +1,6 @@
 """Work that takes many entries, such as deleting a large session's znodes or counting a quota.
 
-The leader finishes that work, and all clients are served meanwhile.
+The leader finishes that work, and requests that do not depend on it are served meanwhile.
 """
 
 from functools import partial

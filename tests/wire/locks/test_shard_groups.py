@@ -1,4 +1,7 @@
-"""`coord locks` and the console count a group's shards, and name those without an owner."""
+"""`coord locks` and the console count a group's shards, and name those without an owner.
+
+The workers of a group (`zk.run_shards`) divide its shards among themselves, with a lock for each.
+"""
 
 import pytest
 import trio

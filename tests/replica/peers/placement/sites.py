@@ -12,7 +12,7 @@ TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
 
 
 class Sites(ServedEnsemble):
-    """An ensemble with one replica per letter of `sites`. The last voter is the first leader."""
+    """An ensemble with one replica per letter of `sites`. It begins with the last voter leading."""
 
     def __init__(self, sites="ABC", preferred="AB", quorums="majority", delays=REGIONS, **plan):
         plan |= {"sites": sites, "leader_sites": preferred, "sleeps": True}

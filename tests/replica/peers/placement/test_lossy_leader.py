@@ -1,4 +1,8 @@
-"""A leader whose own links lose packets hands over, and no other loss moves a leader."""
+"""When packet loss makes a leader hand over, and when the leader stays.
+
+The leader hands over if its own links lose packets and a suitable successor has clean links. Loss
+on all links moves no leader.
+"""
 
 import attrs
 import pytest
