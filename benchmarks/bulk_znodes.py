@@ -7,13 +7,13 @@ from tests.support.servers import ProcessEnsemble
 PARENTS = [b"/bulk%d" % number for number in range(4)]
 DEPTH = 250
 UNDER_WAY_BYTES = 1 << 20
-"""The limit on one connection's bytes in flight. Large values get fewer requests in flight."""
+"""Roughly the most bytes in flight on a connection. Large values get fewer requests in flight."""
 
 
 def write_znodes(
     ensemble: ProcessEnsemble, replica: int, count: int, size: int = workloads.VALUE_BYTES
 ) -> None:
-    """Create `count` znodes of `size` bytes each, through one replica."""
+    """Create `count` znodes (rounded down to a multiple of 4) of `size` bytes, via one replica."""
     connections = [LoadSession(ensemble.address(replica)) for _ in PARENTS]
     for connection, path in zip(connections, PARENTS, strict=True):
         Load([Pipeline(connection, workloads.parent(path), 1)]).run_out()

@@ -4,8 +4,8 @@
     python -m benchmarks ensemble --secure --against zookeeper
     python -m benchmarks ensemble --secure --against plain --rows get 8x100
 
-All ensembles start together. After a warm-up the rounds alternate between them, so that background
-load affects them equally. Every figure is the median of the rounds.
+All ensembles run at the same time. After a warm-up the rounds alternate between them, so that
+background load affects them equally. Every figure is the median of the rounds.
 """
 
 import argparse
@@ -108,7 +108,7 @@ class Figures:
 
 
 def log_syncs(ensemble: ProcessEnsemble) -> int | None:
-    """Count the log syncs of all servers so far."""
+    """Count the log syncs of all servers so far; return None if a server reports no count."""
     key = SYNC_COUNTERS[ensemble.kind]
     counts = [ensemble.metrics(i).get(key) for i in ensemble.ids]
     return None if None in counts else sum(int(float(count or 0)) for count in counts)
@@ -303,7 +303,7 @@ def chosen(names: Iterable[str], words: Collection[str] | None) -> list[str]:
 def run(
     ensembles: Mapping[str, ProcessEnsemble], options: argparse.Namespace
 ) -> list[dict[str, object]]:
-    """Measure every row on every ensemble in turn; print and return the table."""
+    """Measure the selected rows on each ensemble in turn; print and return the table."""
     loads = chosen(LOADS, options.rows)
     shapes = [SHAPES[shape] for shape in chosen(SHAPES, options.rows)]
     rows = [Row(load, *shape, options.client) for load in loads for shape in shapes]
@@ -336,7 +336,7 @@ def run(
 
 
 def delay_ms(text: str) -> float:
-    """Parse a delay from the command line, and return milliseconds, which is the default unit."""
+    """Parse a delay from the command line, and return it in ms. A bare number means ms."""
     try:
         delay = 1000 * seconds_of(text, "ms")
     except ValueError as wrong:

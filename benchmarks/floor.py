@@ -3,8 +3,8 @@
     python -m benchmarks floor --disk-ms 2
 
 Four C processes, a client and three replicas, exchange the messages of one write. Each replica
-flushes one page, and they do nothing else: see floor.c. Whatever the 1x1 rows of `ensemble` take
-beyond this time is the servers' own overhead.
+flushes one page, and they do nothing else: see floor.c. The benchmark `ensemble` times the same
+write in its row `set 1x1`. What it takes beyond this time is the servers' own overhead.
 """
 
 import argparse

@@ -29,7 +29,7 @@ FILES = ("/shop/rate", "/shop/limit")
 
 
 def take_locks(session: LoadSession, count: int) -> None:
-    """Send the creates and deletes of `count` locks in pipelined batches."""
+    """Send the creates and deletes of at least `count` locks, in pipelined batches of 250."""
     frames = []
     for number in range(AT_ONCE):
         path = f"/locks/{os.urandom(16).hex()}__lock__{number:010}"
@@ -46,7 +46,7 @@ def take_locks(session: LoadSession, count: int) -> None:
 
 
 def revertible(ensemble: CoordEnsemble, locks: int, megabytes: int, releases: int) -> int:
-    """Publish versions of a configuration, run the load, and count those that can be restored."""
+    """Publish versions of a configuration, add a tree and locks, and count restorable versions."""
     with client.blocking.connect(ensemble.hosts) as zk:
         zxids = []
         zk.put_many(dict.fromkeys(FILES, b""))

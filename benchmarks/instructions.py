@@ -41,13 +41,13 @@ from tests.support.servers import CoordEnsemble
 SLOWER = 60
 """The factor by which the replicas' clocks are slowed: a little more than callgrind slows them."""
 WARM_UP = 200
-"""The number of writes that are made before the counting starts."""
+"""The least number of writes (or locks) before the counting starts."""
 GRANTS_OF_A_USER = 10
 SUPER = b"super:benchmark"
 LOADS = ("set", "create", "lock")
 
 Repeat = Callable[[int], None]
-"""A function that makes each client write the given number of times."""
+"""A function that makes each client write, or take its lock, the given number of times."""
 
 
 class Profiled:
@@ -118,7 +118,7 @@ def add_user(session: LoadSession, number: int, *paths: str) -> bytes:
 
 
 def set_up(ensemble: CoordEnsemble, users: int) -> bytes:
-    """Create the keys and users. Return the credential for the benchmark's clients."""
+    """Create the znodes and users. Return the clients' credential, which is empty without users."""
     if not users:
         prepare(ensemble)
         return b""
@@ -204,7 +204,7 @@ def lockers(ensemble: CoordEnsemble, _load: str, clients: int, login: bytes) -> 
 def measure(
     ensemble: CoordEnsemble, profiled: Profiled, load: str, clients: int, writes: int, login: bytes
 ) -> None:
-    """Count the instructions per write of one load, and print them as a row of the table."""
+    """Count the instructions per write or lock of one load, and print them as a table row."""
     before = -(-WARM_UP // clients)
     times = -(-writes // clients)
     with (lockers if load == "lock" else writers)(ensemble, load, clients, login) as repeat:

@@ -1,9 +1,9 @@
 """A load generator: closed loops over many connections in one thread, every reply checked.
 
 `workloads` provides the requests already encoded. Each turn of the loop reads what one connection
-has received, checks it, and sends as many new requests as were answered, with one call each way.
-That is cheap enough to drive servers on two cores from plain Python. The benchmark's `loader`
-column shows the generator's own processor time.
+has received, checks it, and sends as many new requests as were answered, in a single call. That is
+cheap enough to drive servers on two cores from plain Python. The `loader` column of the `ensemble`
+benchmark shows the generator's own processor time.
 """
 
 import contextlib
@@ -370,7 +370,7 @@ class KnownReplies:
         self._learned = 0
 
     def learn(self, replies: bytes, first: int) -> None:
-        """Cache replies that have passed the check. `first` is the first's index in the batch."""
+        """Cache replies that have passed the check. They begin at index `first` of the batch."""
         place = first % self._number * self.size
         room = len(self._replies) - place
         self._replies[place : place + len(replies[:room])] = replies[:room]

@@ -45,7 +45,7 @@ SETTLE_S = SESSION_S / 5
 Until then, a coord client may still count its lock's validity from when it was only waiting.
 """
 AFTERMATH_S = 0.8 * SESSION_S
-"""The wait after an outage. Even after the shortest, it covers the session timeout and a tick."""
+"""The wait after an outage. Outage and wait together exceed a session timeout and a tick."""
 
 
 class Fate(NamedTuple):

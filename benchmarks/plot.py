@@ -1,4 +1,4 @@
-"""Draws SVG plots of the `ensemble` benchmark's table and of the `uses` benchmark's goodput."""
+"""Draws SVG plots of the `ensemble` benchmark's table, and of the `overload` row of `uses`."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path

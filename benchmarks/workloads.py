@@ -2,7 +2,7 @@
 
 A reply is correct if its xid is the next one, its error is 0, its length is the expected one, and
 one characteristic piece of its body has the expected bytes. That piece is the value read, the path
-created, or the dataLength of the new Stat.
+created, or the dataLength of the new Stat. The reply to a delete has no body.
 """
 
 import itertools
@@ -15,7 +15,7 @@ import attrs
 KEYS = 1000
 VALUE_BYTES = 100
 REQUESTS = 1000
-"""The requests in a batch: ten times the deepest pipeline, so that xids in flight all differ."""
+"""The requests in a batch: more than any pipeline has in flight, so that their xids all differ."""
 CHILD_DIGITS = 9
 
 CREATE = 1

@@ -3,10 +3,10 @@
     python -m benchmarks drill
     python -m benchmarks drill --rows follower-hung all-hung --installation /opt/coord
 
-Each row of the table is one fault. It gets three new replicas on the files of `coord init
---secure`, each with its own disk and network card. Clients for Trio, asyncio and threads use them,
-beside kazoo, a gateway, `coord elect`, `coord backup --follow` and an operator's commands. Every
-kind of client first connects to the sick replica, which is the one that the fault hits.
+A row of the table tests one kind of fault; the row `none` has no fault. Each row gets three new
+replicas on the files of `coord init --secure`, each with its own disk and network card. Clients for
+Trio, asyncio and threads use them, beside kazoo, a gateway, `coord elect`, `coord backup --follow`
+and an operator's commands. Most clients begin at the sick replica, the one that the fault hits.
 
 --installation names a virtual environment with `coord[server]`. Its servers, commands and client
 library then run instead of this checkout's. --patience multiplies the time limits, the session

@@ -61,7 +61,8 @@ class Clients(ExitStack):
     def start(self) -> None:
         """Start all client programs, and return when each has made progress.
 
-        Raises RuntimeError if one is not connected to the replica that the fault will hit.
+        Raises RuntimeError if a program that should use the replica that the fault will hit has too
+        few connections to it.
         """
         servers = self._servers
         followed = str(servers.folder / "followed")
@@ -129,7 +130,8 @@ class Clients(ExitStack):
     def await_progress(self, since: float, seconds: float) -> list[str]:
         """Wait until each client has done each of its jobs once after the time `since`.
 
-        Return the names of the jobs that have not worked within `seconds`.
+        Give up `seconds` after `since`, or when a program exits. Return the names of the jobs that
+        have not worked by then.
         """
         while idle := idle_since(self.notebook.read(), self.activities, since):
             if time.monotonic() > since + seconds or self.exited:

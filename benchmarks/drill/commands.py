@@ -1,6 +1,6 @@
 """Runs an operator's commands, such as `coord status`, during the drill.
 
-Each command gets the addresses of all replicas, and first tries the one that the fault hits.
+Each command gets the addresses of all replicas. The replica that the fault hits is listed first.
 """
 
 import itertools

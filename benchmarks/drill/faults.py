@@ -1,6 +1,7 @@
 """The faults that the drill injects, such as a killed replica or a hung disk.
 
-Each fault is a context manager. It yields a (replica, cause) pair for each replica that it hits.
+Each fault is a context manager. It yields a set with a (replica, cause) pair for each replica that
+is faulty during the block.
 """
 
 import signal
@@ -35,7 +36,7 @@ PERIOD_S = 0.1
 
 
 class Stage(NamedTuple):
-    """Everything that a fault can act on: the plan, servers, disks and clients of one row."""
+    """Everything that a fault can act on: the plan, servers, disks and clients of a drill row."""
 
     plan: Plan
     servers: Servers

@@ -48,7 +48,10 @@ class Note(NamedTuple):
 
     @property
     def worked_after(self) -> float:
-        """The latest time at or after which this note proves that its client was working."""
+        """The note proves that its client was working at this time or later.
+
+        For a long-lived lock that is the time of the note, and otherwise the start of the call.
+        """
         return self.at if self.event in LASTING_HOLDS else self.since
 
 

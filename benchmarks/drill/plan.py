@@ -15,7 +15,7 @@ LOCKS = f"{ROOT}/locks"
 PERMITS = f"{LOCKS}/permits"
 SETTING = f"{ROOT}/setting"
 PERMIT_COUNT = 9
-"""The semaphore's size: one permit for each client without shards, so `rival` gets none."""
+"""The semaphore's size. The application holds all permits, so the `rival` program must wait."""
 FLAVOURS = ("trio", "asyncio", "threads")
 
 
@@ -36,7 +36,7 @@ class Role(NamedTuple):
     replica: int
     is_busy: bool = False
     is_idle: bool = False
-    """Whether the client only keeps its long-lived locks and watches the setting."""
+    """Whether the client only keeps its long-lived locks and watches the configuration znode."""
     has_shards: bool = False
 
 

@@ -1,7 +1,8 @@
 """Scrapes the servers' metrics, and asks promtool which alerts would fire if the fault lasted.
 
-A rule waits for up to ten minutes, and a fault of the drill lasts for seconds. So the scrapes are
-repeated in promtool's time: each gauge goes through its values, and each counter keeps its rate.
+The alerts for the drill's faults fire only after up to ten minutes, but a fault lasts for seconds.
+So the scrapes are repeated in promtool's simulated time: each gauge goes through its values, and
+each counter keeps its rate.
 """
 
 import http.client

@@ -22,7 +22,7 @@ from tests.support.stalling_disks import disk_at
 NOTICE_S = 30
 """The longest extension of a fault while the drill waits for alerts and status to report it."""
 HAND_OVER_S = 120
-"""How long a faulty leader may take to hand over.
+"""How long a faulty leader may take to hand its leadership to a healthy replica.
 
 A busy leader needs a pause in the writes to confirm its packet loss, and may need several.
 """
@@ -32,7 +32,10 @@ A busy leader needs a pause in the writes to confirm its packet loss, and may ne
 def _staged(
     row: Row, folder: Path, python: Path, patience: float
 ) -> Iterator[tuple[Stage, Signals]]:
-    """Start the servers and clients of a row; yield them, and the alerts of the idle servers."""
+    """Start the servers and clients of a row, and yield them.
+
+    If the row lets the servers idle first, also yield the alerts that fired then.
+    """
     with ExitStack() as stack:
         servers = Servers(folder, python, Network(stack))
         disks = {each: stack.enter_context(disk_at(servers.data_folder(each))) for each in REPLICAS}

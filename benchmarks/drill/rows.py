@@ -8,16 +8,16 @@ from benchmarks.drill.verdict import Expected
 WELL = Expected(statuses={0})
 NOT_SERVING = Expected(statuses={1})
 LIMPING = Expected(statuses={0, 1, 4})
-"""The expectation for a starved or lossy replica, which allows several exit statuses.
+"""Allows several exit statuses of `coord status` if a replica is short of CPU or loses packets.
 
-Whether such a replica answers `coord status` in time, with a valid lease, is a matter of chance.
+Whether such a replica answers in time, and may serve clients just then, is a matter of chance.
 """
 REPLACED = LIMPING._replace(moves_leader=True)
 HUNG = Expected(statuses={1, 4})
 """The expectation for a hung disk, which allows two exit statuses of `coord status`.
 
-A replica with a hung disk falls behind after 4 MiB of writes. Even without the bulk writer, the
-clients write that much if the fault lasts long.
+A replica with a hung disk falls behind after 4 MiB of writes. Even without the bulk writer (the
+client that writes large values), the clients write that much if the fault lasts long.
 """
 NO_WRITES = Expected(statuses={1}, stops_writes=True)
 
@@ -30,8 +30,8 @@ class Row(NamedTuple):
     seconds: float = 15
     """The minimum duration of the fault.
 
-    Within 15 s, a session or a reservation can expire, a replica reports its hung disk, and the
-    bulk writer exceeds what a replica can apply without its disk.
+    Within the default of 15 s, a session or a reservation can expire, and a replica reports its
+    hung disk. The client that writes large values exceeds what a replica can apply without a disk.
     """
     idle_s: float = 0
     """How long the servers run without clients at first. They must then raise no alert."""

@@ -17,7 +17,7 @@ runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)
 """
 """A script that runs a module with `random.shuffle` disabled, so addresses keep their order.
 
-That order can also occur by chance. Steering a client to the sick replica with a firewall would not
+That order can also occur by chance. Steering a client to the faulty replica by a firewall would not
 work: the client would soon return to its own first choice. The repository comes last on `sys.path`,
 so that `coord` is imported from the installation under test.
 """

@@ -45,7 +45,7 @@ class Expected(NamedTuple):
     """The exit statuses that `coord status` may have once the fault has lasted for a while."""
     stops_writes: bool = False
     moves_leader: bool = False
-    """Whether the faulty leader must hand over, by itself or on the advice of `coord status`."""
+    """Whether the faulty leader must be replaced, by itself or on the advice of `coord status`."""
 
 
 class Run(NamedTuple):
@@ -77,7 +77,7 @@ class Record(NamedTuple):
     signals: Sequence[Signals]
     """The observations of alerts and status. None may mislead; the last must report each fault."""
     has_sick_leader: bool
-    """Whether the sick replica leads at the end of a fault that should move the leader."""
+    """Whether no healthy replica took over in time, after a fault that should move the leader."""
     trees: Mapping[int, Tree]
     restored: Tree
 

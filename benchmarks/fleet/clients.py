@@ -42,7 +42,7 @@ PING = frame(f.PING_XID, f.PING, b"")
 
 @attrs.frozen
 class Team:
-    """The servers' addresses, the `name:password` and the znode that one team's clients use."""
+    """A group of clients with one login: the servers' addresses, `name:password` and a znode."""
 
     addresses: list[tuple[str, int]]
     login: str
@@ -123,7 +123,10 @@ class JavaLikeClient:
             self.reconnect()
 
     def reconnect(self) -> None:
-        """Disconnect, and retry within 1 s. Wait 1 s longer each time all servers have failed."""
+        """Disconnect, and try the next server after a random pause of up to 1 s.
+
+        The attempt that completes a round over all servers waits 1 s more.
+        """
         if self._socket is not None:
             del self._loop.handlers[self._descriptor]
             self._socket.close()

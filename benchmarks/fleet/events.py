@@ -27,7 +27,7 @@ WRITERS = 100
 
 @attrs.frozen
 class Finding:
-    """One line of the report."""
+    """One line of the fleet benchmark's report: a name, a value, and whether it is a failure."""
 
     name: str
     value: float | str
@@ -128,7 +128,7 @@ def kill(fleet: Fleet) -> Iterator[Finding]:
 
 
 def flood(fleet: Fleet) -> Iterator[Finding]:
-    """100 connections of another team write without awaiting replies."""
+    """100 connections of another user write without awaiting replies."""
     servers = fleet.servers
     with (
         client.blocking.connect(servers.client_config(FLEET)) as zk,

@@ -1,4 +1,4 @@
-"""Three servers with TLS, and two teams. Each team has its own user and subtree."""
+"""Three servers with TLS, and two groups of clients (teams), each with its own user and subtree."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -19,7 +19,7 @@ OFFENDER = "shop"
 
 
 class FleetServers:
-    """Adds two teams' users to a running ensemble, and provides their clients' settings."""
+    """Adds two users to a running ensemble, and provides their clients' settings."""
 
     def __init__(self, ensemble: SecureEnsemble) -> None:
         self.ensemble = ensemble

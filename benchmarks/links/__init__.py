@@ -3,9 +3,9 @@
     python -m benchmarks links
     python -m benchmarks links --rows loss --systems majority zookeeper --writes 3
 
-Sites A, B and C have 2, 2 and 1 servers, with TLS and TCP's CUBIC. Each site has a writer, and
-clients that idly lead elections ("leaders"). All use coord's client at its defaults. Each row gives
-each system new servers.
+Sites A, B and C have 2, 2 and 1 servers, with TLS and TCP's CUBIC. Each site has one or more
+writers, and clients that idly lead elections ("leaders"). Both kinds use coord's client at its
+defaults. A system gets new servers for each row. ZooKeeper runs only `loss` and `cut`.
 
     loss     1 % of the packets are lost, and a program writes 900 kB every 10 s
     cut      the link between A and B is cut
@@ -13,7 +13,8 @@ each system new servers.
     restart  a replica restarts under clients that know only it
 
 It needs Linux and root, and takes about 10 minutes. The exit status is 1 if a leader in A or B
-loses its term with coord, the servers hold a needless election, or a replica does not catch up.
+loses its term with coord, coord's servers hold an election in `loss` or `wipe`, or the wiped
+replica does not catch up.
 """
 
 import argparse

@@ -38,7 +38,7 @@ CUT_WRITERS = 4
 """The writers in each site while a link is cut. Each client tries the servers in its own order."""
 CATCH_UP_PATIENCE_S = 300.0
 SETTLE_S = 3.0
-"""The quiet time before a disturbance."""
+"""The seconds for which servers and clients settle before the benchmark disturbs them."""
 
 Figures = dict[str, float]
 
@@ -206,7 +206,7 @@ def restart(trial: Trial) -> Figures:
 
 @attrs.frozen
 class Situation:
-    """A row of the benchmark."""
+    """One row of `links`: the function that runs it, its delays, and what counts as a failure."""
 
     run: Callable[[Trial], Figures]
     delays: Delays

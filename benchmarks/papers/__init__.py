@@ -2,8 +2,8 @@
 
     python -m benchmarks papers B1 B3 --plot slides
 
-The real replica code runs with simulated time, links and disks, so the figures are the same on
-every machine. B5, B6 and B9 run once more with real processes.
+The comparisons are named B1 to B9. The real replica code runs with simulated time, links and disks,
+so those figures are the same on every machine. B5, B6 and B9 run once more with real processes.
 """
 
 import argparse

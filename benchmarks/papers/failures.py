@@ -61,7 +61,7 @@ def kill(ensemble: VirtualEnsemble, count: int, election: int) -> FailOver | Non
 
 
 def leader_killed() -> Finding:
-    """B8: measure the failover time for each size of the election quorum, with 7 voters."""
+    """B8: measure the failover time of 7 voters, with election quorums of 4, 5 and 6."""
     rows, computed, measured = [], [], []
     for election in range(VOTERS // 2 + 1, VOTERS):
         replication = VOTERS + 1 - election

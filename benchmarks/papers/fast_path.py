@@ -1,5 +1,7 @@
 """B9: the latency that the fast path saves by skipping the leader, also when writes collide.
 
+On the fast path, a follower sends its client's write directly to all voters.
+
 The figures follow from "Fast Flexible Paxos" (2020): two writes are offered to all voters at once,
 each voter takes the one that comes first, and a fast quorum has to agree.
 """
@@ -24,7 +26,7 @@ FAST = {
 
 
 def ensemble_of(voters: int, quorums: str, chance_ms: float = 0.0) -> VirtualEnsemble:
-    """Return a simulated ensemble whose leader reopens the fast path soon after each collision."""
+    """Return a simulated ensemble that resumes the fast path soon after two writes collide."""
     chance = random.Random(1)
     around = Conditions(
         travel_ms=lambda _from, _to: LINK_MS + chance.uniform(0, chance_ms), window_pause_ms=400
@@ -45,7 +47,7 @@ def messages(voters: int, quorums: str, dead: int = 0) -> int:
 def agreement(voters: int, fast: int, *, own: int = 0) -> float:
     """Return the probability that a fast quorum votes for the same one of two colliding writes.
 
-    `own` voters always vote for each write. The others vote for whichever arrives first.
+    Each write has `own` voters that always vote for it. The others vote for the first to arrive.
     """
     others = voters - 2 * own
     return 2 * sum(comb(others, count) for count in range(fast - own, others + 1)) / 2.0**others

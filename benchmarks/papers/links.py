@@ -26,7 +26,7 @@ FLEXIBLE = {
     5: {1: (24.1, 390), 2: (34.4, 285), 3: (34.2, 287)},
     8: {1: (26.3, 370), 2: (36.5, 269), 3: (36.7, 269), 4: (37.3, 264), 5: (37.8, 259)},
 }
-"""(latency in ms, writes a second) by number of replicas and R, from figure 4 of the paper."""
+"""The paper's figure 4: (latency in ms, writes a second) by voters and replication quorum size."""
 EXTRA_MS = 20.0
 """The mean of the random part of a round trip's delay."""
 SLOWER_MS = 100.0
@@ -129,7 +129,7 @@ def with_smaller_quorums(voters: int, found: Mapping[int, ClientPace]) -> Iterat
 
 
 def smaller_quorums() -> Finding:
-    """B2: measure latency and throughput for each replication quorum size, at constant delays."""
+    """B2: measure replication quorums from 1 to a majority, on links of constant delay."""
     rows: list[Figures] = []
     for voters, paper in FLEXIBLE.items():
         found = {size: pipelined(voters, simple(voters, size)) for size in paper}
@@ -169,7 +169,7 @@ def reply_wait(voters: int, replication: int) -> float:
 
 
 def waited(voters: int, quorums: str, count: int = 150) -> float:
-    """Measure the wait for a quorum that `reply_wait` computes, with one write at a time."""
+    """Measure a leader's mean wait for a quorum, in multiples of a reply's mean random delay."""
     chance = random.Random(1)
 
     def travel_ms(sender: int, receiver: int) -> float:
@@ -226,7 +226,7 @@ def harmless(voters: int, quorums: str) -> int:
 
 
 def slow_followers() -> Finding:
-    """B4: measure how many slow followers each replication quorum size tolerates, of 10 voters."""
+    """B4: count the slow followers that 10 voters tolerate, with replication quorums 6, 5 and 2."""
     rows = []
     for size, quorums in ((6, "majority"), (5, simple(10, 5)), (2, simple(10, 2))):
         found = harmless(10, quorums)

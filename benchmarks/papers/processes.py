@@ -25,8 +25,8 @@ SECONDS = 1.0
 SETTLED_S = 3.0
 """The time after connecting during which writes are not measured.
 
-A client that connects reads first, which closes the fast path's window. The next window opens after
-a second.
+A client that connects reads first. That suspends the fast path, on which writes skip the leader,
+and it resumes after a second.
 """
 WRITES = 40
 KEY = workloads.text(workloads.key(0)) + workloads.text(workloads.value(0)) + b"\xff" * 4

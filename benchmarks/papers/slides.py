@@ -45,7 +45,7 @@ COLOURS = ("#0b6fa4", "#c2571a", "#4b8b3b", "#7a5195")
 
 
 def draw(findings: Iterable[Finding], folder: Path) -> None:
-    """Write each drawing for which there are curves as an SVG file."""
+    """Write an SVG file into `folder` for each slide for which the findings have curves."""
     curves: dict[str, dict[str, Points]] = {}
     for finding in findings:
         for (slide, label), points in finding.curves.items():

@@ -8,8 +8,8 @@ Programs in each site name all servers. They live through the ensemble's first s
 leader, a rolling restart and an outage of A's servers, and are measured after each. In the end the
 leader is moved to A by hand, and new programs name only their own site's servers.
 
-It needs Linux and root, and takes about 13 minutes. The exit status is 1 if coord does not keep
-the leader that was placed by hand.
+It needs Linux and root, and takes about 13 minutes. The exit status is 1 if coord's leader has left
+site A after it was placed there by hand.
 """
 
 import argparse

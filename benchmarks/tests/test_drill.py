@@ -1,4 +1,7 @@
-"""Each row of the drill passes, and a drill that is stopped cleans up. Two rows always run."""
+"""Each row of the drill passes, and a drill that is stopped cleans up.
+
+All tests but those of two rows have the mark `release`.
+"""
 
 import signal
 import sys

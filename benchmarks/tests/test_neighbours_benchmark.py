@@ -1,4 +1,4 @@
-"""Every row of the `neighbours` benchmark runs to its end."""
+"""Every row of the `neighbours` benchmark runs to its end on coord, at a small size."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""`benchmarks sites` delays packets between sites, and detects a needless election."""
+"""`benchmarks sites` delays packets between sites, and fails if coord's leader leaves site A."""
 
 import socket
 import time

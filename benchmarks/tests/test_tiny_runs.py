@@ -1,4 +1,7 @@
-"""Each benchmark's command runs to its end at a tiny size. These tests check no figure."""
+"""Runs benchmarks at a tiny size, to check that they reach their end. Speed is not checked.
+
+Benchmarks that need root, or that another test file runs, are left out.
+"""
 
 import shutil
 import sys
@@ -71,7 +74,7 @@ def test_start():
 
 
 def test_storage(tmp_path):
-    """As at the default size, the tree is too large to be scrubbed when it is opened."""
+    """As at the default size, the tree is too large to be verified when it is opened."""
     options = command("storage", "--nodes 20000 --seconds 0", BATCH=2000)
     assert "transfer of 20,000 nodes" in run_python(*options, "--data", str(tmp_path))
     assert (tmp_path / "tree.1/data.mdb").stat().st_size > CHECKED_BYTES_MAX

@@ -8,10 +8,10 @@
     python -m benchmarks uses --secure --rows overload --plot overload.svg
 
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
-nothing, are there for orientation. A system that is not installed is skipped. The rounds of a rate
-alternate between the systems and a baseline ("plain calls": only the writes that a lock needs), and
-each figure is the median of the rounds. The exit status is 1 when a measurement fails, as for two
-holders or a lost lock. --secure skips etcd, PostgreSQL, Redis and HTTP.
+nothing, are there for orientation. A system that is not installed is skipped. A rate is the median
+of several rounds, which alternate between the systems. Most rates also have a baseline ("plain
+calls": only the writes that a lock needs). The exit status is 1 when a measurement fails, as for
+two holders or a lost lock. --secure skips etcd, PostgreSQL, Redis and HTTP.
 """
 
 import argparse
@@ -170,7 +170,7 @@ def reported(name: str, count: int, found: Mapping[str, Figure | str]) -> dict[s
 
 
 def draw(table: Sequence[Mapping[str, Any]], file: Path) -> None:
-    """Plot the goodput curves of the row named `overload` to an SVG file."""
+    """Plot the lock acquisitions a second of the row named `overload` to an SVG file."""
     # Imported late: matplotlib starts threads, and the clients are forks of this process.
     from benchmarks import plot
 

@@ -18,7 +18,11 @@ from tests.support.servers import kazoo
 TIMEOUT_S = 10
 """The session timeout, or the lock's TTL, of a holder that the benchmark is going to kill."""
 LASTING_S = 3600
-"""The default TTL of a lock. etcd's client leaves a lease behind for each; none may expire."""
+"""The default TTL of a lock.
+
+It is long because etcd's client leaves a lease behind for each lock, which must not expire during
+the benchmark.
+"""
 SESSION_S_MAX = 40
 """The default session timeout, long enough for a thousand clients on a busy machine."""
 

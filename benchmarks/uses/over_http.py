@@ -27,7 +27,7 @@ from tests.support.gateways import GatewayProcess
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 
 WAITING: Final = 5000
-"""Concurrent long polls in the `memory` benchmark. Not scaled: one user may have only 6,000."""
+"""The concurrent long polls of `memory`. --scale has no effect: a user may have only 6,000."""
 BURST: Final = 500
 WARM_UP_LOCKS: Final = 50
 

@@ -108,7 +108,10 @@ def _next_load(crew: ClientProcesses, seconds: float) -> tuple[float, float]:
 
 
 def goodput(stage: Setup, processes: int) -> Figure:
-    """Return the lower goodput at 2 and 10 times overload, in % of the library's own capacity."""
+    """Measure a lock's acquisitions a second at 2 and at 10 times overload; return the lower rate.
+
+    The unit is per cent of the rate that the same library reaches without timeouts.
+    """
     seconds = LENGTH * stage.seconds
 
     def part(number: int, report: Report) -> None:

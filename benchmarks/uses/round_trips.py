@@ -63,7 +63,7 @@ async def _one_set(zk: Client, _other: Client, path: str, _count: int) -> float:
 
 
 def entering(block: Block) -> Measure:
-    """Measure the round trips from requesting a lock or permit until the `with` body starts."""
+    """Measure the round trips from requesting a lock or permit until its `with` block starts."""
 
     async def timed(zk: Client, _other: Client, path: str, _count: int) -> float:
         began = now()

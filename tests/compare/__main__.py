@@ -4,14 +4,15 @@
     python -m tests.compare HEAD~3 stories:0:2000 library:100:120 tests/client/session
 
 A workload is KIND:A:B, which runs the seeds A to B - 1, or a path of tests. KIND is `stories`
-(tests/compare/stories.py), or a run of `python -m tests.simulation`. Of the tests, only those in
-virtual time run, and those with the mark `costly` only if you name their file. Each side runs its
-own tests and simulations, but the work tree's stories.
+(tests/compare/stories.py), or a kind of run of `python -m tests.simulation`. Of the tests, only
+those in virtual time run, and those with the mark `costly` only if you name their file. Each side
+runs its own tests and simulations, but the work tree's stories.
 
 Each seed or test gives a trace. The trace has a line, with the virtual time, for all bytes that a
 client or a server sends, each close, each log line of the client, and the outcome.
 
-The exit status is 0 if all traces are equal, 1 if any differ, and 2 if a workload cannot run.
+The exit status is 1 if a trace differs or only the revision has it, 2 if a workload cannot run, and
+otherwise 0.
 """
 
 import argparse

@@ -69,7 +69,7 @@ class Checkout:
         """Record a workload's traces in a subprocess while the block runs; yield their file.
 
         The file is complete after the block. Its name is a hash of the checkout's files and the
-        workload, so an existing file is reused.
+        workload, so an existing file is reused, unless coverage is measured.
         """
         digest = self._digest.copy()
         digest.update(workload.encode())

@@ -25,7 +25,7 @@ class Verdict(Enum):
 def paired(
     old: Iterable[Trace], new: Iterable[Trace]
 ) -> Iterator[tuple[Trace | None, Trace | None]]:
-    """Match traces by name. Those of a simulation are large, so only unmatched ones are kept."""
+    """Pair traces by name. Only unpaired ones stay in memory, because traces can be large."""
     olds: dict[str, Trace] = {}
     news: dict[str, Trace] = {}
     for before, after in zip_longest(old, new):

@@ -1,4 +1,4 @@
-"""A story of a session's pings, proofs of life, logins, server changes and end, under faults."""
+"""A story of a client's session under faults: pings, locks, logins, server changes and its end."""
 
 from collections import Counter
 from functools import partial

@@ -14,7 +14,7 @@ An episode ends where it began: a link breaks and comes back, a session opens an
 The checks:
 
 1. After each run, every field equals that of the new object. The new object is the subject before
-   the first run, unless the test passes `new=`. The walk finds the fields by itself, at any depth.
+   the first run, unless the test passes `new=`. The check finds the fields itself, at any depth.
 2. Both runs return equal results.
 3. No container grows from the first run to the second, not even in a field that may differ.
 
@@ -285,7 +285,7 @@ def twice(
     may_differ: Reasons = NO_FIELDS,
     may_grow: Reasons = NO_FIELDS,
 ) -> Result:
-    """Run the episode twice with the module's checks, and return its result."""
+    """Run `episode(subject)` twice, assert that it leaves no state, and return its result."""
     __tracebackhide__ = True
     check = EpisodeCheck(subject if new is None else new, may_differ, may_grow)
     for _ in range(2):

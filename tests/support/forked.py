@@ -1,8 +1,8 @@
 """Starts replicas quickly, by forking them from a process that has already imported coord.
 
 In a test, a replica spends most of its processor time on imports. Python's forkserver does them
-only once. Commands, benchmarks, replicas under strace and `test_commands` start `coord serve` in
-the ordinary way.
+only once. Only a plain `python -m coord serve` under pytest is forked. Any other command line, such
+as one with strace, starts in the ordinary way.
 """
 
 import ctypes

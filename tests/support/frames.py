@@ -138,7 +138,10 @@ class FieldReader:
 
 
 def read_multi(body: bytes) -> list[tuple[int, int, object]]:
-    """The results of a multi as (type, error, value): a path, (path, stat), a stat or None."""
+    """Decode a multi's reply into (op code, error, value) for each operation.
+
+    The value is a path, (path, stat), a stat, (data, stat), a list of children, or None.
+    """
     reader = FieldReader(body)
     results: list[tuple[int, int, object]] = []
     while True:

@@ -119,7 +119,7 @@ def greeting(
 
 
 class Probe(FrameConnection):
-    """A connection with a session.
+    """A raw ZooKeeper client: one connection with a session.
 
     `call` sends a request and returns its reply; notifications that come first go to `events`.
     A reply with another xid than the oldest outstanding one fails the test.

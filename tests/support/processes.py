@@ -1,7 +1,7 @@
 """Reserves loopback ports, starts and signals server processes, and waits with time limits.
 
-Every process dies with the thread that started it (PR_SET_PDEATHSIG). Start servers from the main
-thread, so that nothing outlives a test run that was itself killed.
+A process dies with the thread that started it (PR_SET_PDEATHSIG), or with the forkserver if it is a
+forked replica. So nothing outlives a test run that was killed. Start servers from the main thread.
 """
 
 import contextlib

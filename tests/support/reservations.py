@@ -19,6 +19,9 @@ async def first_and_waiting(zk, path, name):
 
 
 def stay_at_level(monkeypatch, level):
-    """Make the test kit's ensembles start at a format level, and never raise it."""
+    """Make the test kit's ensembles start at a format level, and never raise it.
+
+    The format level is the version of the rules by which replicas apply log entries.
+    """
     for module in ("client.testing.servers", "replica.peers.reconfiguration", "replica.replica"):
         monkeypatch.setattr(f"coord.{module}.FORMAT_LEVEL", level)

@@ -29,9 +29,9 @@ WORDS = "ruok,srvr,stat,mntr,conf,envi,isro,cons,wchs,dump,wchc,wchp,dirs,hash,c
 PATIENT_MS = 30_000
 """The tick and the election timeout of *patient* servers, for tests that are not about timers.
 
-A process can then stall for up to 15 s without a lease expiring or the leader changing. Every
-client gets a session timeout of at least 60 s, whatever it asks for. Replicas still notice a killed
-leader at once, because its connections close.
+A process can then stall for up to 15 s without a change of leader, and without a replica losing its
+lease (its permission to serve). Every client gets a session timeout of at least 60 s, whatever it
+asks for. Replicas still notice a killed leader at once, because its connections close.
 """
 
 # Functional tests run a few short requests: no time for the optimising compiler to pay off.
@@ -68,7 +68,7 @@ class ProcessEnsemble(ABC):
     """
 
     kind: str
-    """What the servers are: coord or zookeeper."""
+    """The name of the servers' system, such as coord, zookeeper or etcd."""
     mode_s = PATIENCE_S
     """How long `mode` waits for an answer."""
 
@@ -164,7 +164,7 @@ class ProcessEnsemble(ABC):
         return processes.four_letter_word(self.address(replica), word, seconds)
 
     def mode(self, replica: int) -> str | None:
-        """Return the role that `srvr` reports (standalone, leader, follower, observer), or None."""
+        """Return the mode that `srvr` reports, such as leader or follower; None if it has none."""
         if not self.processes[replica].running:
             return None
         lines = self.ask(replica, "srvr", self.mode_s).splitlines()
@@ -240,7 +240,7 @@ class ProcessEnsemble(ABC):
 
 
 class ZooKeeperEnsemble(ProcessEnsemble):
-    """Apache ZooKeeper as Debian packages it; one server runs standalone."""
+    """Apache ZooKeeper as Debian packages it. An ensemble of size 1 runs standalone."""
 
     kind = "zookeeper"
     mode_s = ANSWER_S
@@ -272,7 +272,8 @@ class ZooKeeperEnsemble(ProcessEnsemble):
     def command(self, replica: int) -> Sequence[str]:
         """Write a server's zoo.cfg and myid, and return its command line.
 
-        The server's entry in `spare_ports` is its election port.
+        A single server runs standalone, and gets no myid. With several servers, each one's entry in
+        `spare_ports` is its election port.
         """
         folder = self.folder / str(replica)
         data = folder / "data"
@@ -326,7 +327,8 @@ class CoordEnsemble(ProcessEnsemble):
     def serves(self, replica: int) -> bool:
         """Return whether a replica has a role, and also reports that it serves clients.
 
-        A replica reports its role one heartbeat before it gets its lease.
+        A replica reports its role one heartbeat before it gets its lease, which is the time-limited
+        permission to serve clients.
         """
         return super().serves(replica) and self.metrics(replica).get("zk_coord_serving") == "1"
 

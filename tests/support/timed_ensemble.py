@@ -54,9 +54,9 @@ class Conditions:
     heartbeat_ms: int = 400
     """The heartbeat interval. It is longer than in a real ensemble, to save processor time."""
     window_pause_ms: int = 60_000
-    """The longest pause after a collision before the next fast-path window opens.
+    """The longest time for which the fast path stays off after writes have collided.
 
-    See `coord.consensus.fast_path`.
+    On the fast path, a write skips the leader: see `coord.consensus.fast_path`.
     """
 
 

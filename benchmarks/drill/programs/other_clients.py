@@ -137,7 +137,7 @@ class Caller:
 
 
 def read_backup(plan: Plan) -> None:
-    """Record each published setting when it appears in the files of `coord backup --follow`."""
+    """Record when each new configuration value appears in the files of `coord backup --follow`."""
     notebook = Notebook(plan.folder, "backup")
     offsets: dict[Path, int] = {}
     while True:

@@ -1,4 +1,4 @@
-"""The drill's clients without locks: they publish the setting, or write small or large values."""
+"""The drill's clients without locks: they publish a configuration, or write other znodes."""
 
 import itertools
 import json

@@ -1,1 +1,1 @@
-"""Plugins of pytest that make every test repeatable, and watch it for hangs, leaks and skips."""
+"""Plugins of pytest that select and seed the tests, and watch them for hangs, leaks and skips."""

@@ -1,4 +1,7 @@
-"""Makes tests repeatable: `--seed` fixes each test's random values, whichever tests ran before."""
+"""Makes tests repeatable: `--seed` fixes each test's random values, whichever tests ran before.
+
+A test with real servers keeps the real `os.urandom`.
+"""
 
 import gc
 import os

@@ -129,7 +129,7 @@ def is_sampled(item: pytest.Item) -> bool:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Leave out the files without a selected test, because every worker would import them."""
+    """Leave out files that can have no selected test, because every worker would import them."""
     if not (collection_path.match("test_*.py") and collection_path.is_relative_to(ROOT)):
         return None
     file = collection_path.relative_to(ROOT).as_posix()

@@ -18,7 +18,10 @@ from trio._core import _run
 from coord.host.clock import monotonic
 
 STEP_S = 0.05
-"""Trio sleeps at most this long. So a longer gap between two readings of its clock is a stall."""
+"""Trio's longest sleep in a test without real servers.
+
+A longer gap between two readings of its clock is therefore a stall.
+"""
 
 SystemClock = _run.SystemClock
 """Trio's original default clock, for the tests that are about that clock."""
