@@ -1,4 +1,7 @@
-"""Measure locks per second, and a baseline of *plain calls*: only the writes that a lock needs.
+"""Measure locks per second, and a baseline of *plain calls*.
+
+Where each thread or task has its own lock, the plain calls are one create and one delete for each
+lock. Where processes share one lock, the plain calls are one write for each handover.
 
 The baseline is not an upper bound. A thread's plain write starts a Trio task and a lock does not,
 so the lock may be faster.

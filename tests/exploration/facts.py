@@ -8,8 +8,9 @@
 6. Durability: a promise, `Prepare` or acknowledgement reports only what is on the sender's disk.
 7. Reads: a confirmed barrier covers all that was committed anywhere when it was asked for.
 
-`ExploredReplica` checks rules 2, 6 and 7 whenever it acts. It also checks that a disk's hard state
-never goes back, and runs with the consensus modules' own assertions.
+`ExploredReplica` checks rules 2, 6 and 7 whenever it acts, and rule 3 for the entries that it
+applies. Its disk checks that the hard state never goes back. The consensus modules' own assertions
+run too.
 """
 
 from collections.abc import Sequence

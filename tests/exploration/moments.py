@@ -122,8 +122,11 @@ class Moments:
     def _hear(self, own: int, replica: ExploredReplica, letter: int, *, is_prompt: bool) -> int:
         """Deliver a message to the replica in the state `own`. Return the next state.
 
-        A message of an old epoch, or of one not yet promised, is delivered once for each role and
-        epoch of the replica. If that changes nothing, it is not delivered there again.
+        A message of another epoch than the replica's is delivered until one delivery changes
+        nothing. The message is then skipped in all states with the same role and epoch. That does
+        not apply to a `Prepare` or `Heartbeat` of a higher epoch.
+
+        A `Heartbeat` whose `beat` is 1 is never delivered.
         """
         sender, message = record(letter)
         if isinstance(message, Heartbeat) and message.beat == 1:
@@ -206,7 +209,8 @@ def _actions(replica: ExploredReplica, means: Means) -> Iterable[tuple[str, Acti
 def _epochs_seen(replica: ExploredReplica, highest: int) -> tuple[int, ...]:
     """Return the epochs above which the replica may be a candidate: 0, and the highest promised.
 
-    With 0 it outbids only its own promise. Epochs between the two act like one of them.
+    With 0, the replica outbids only the epochs that it has promised or seen. If that already
+    outbids `highest`, only 0 is returned. Epochs between the two act like one of them.
     """
     own = epoch_above(max(replica.node.epoch, replica.node._state.seen_epoch), replica.id)
     return (0,) if own > highest else (0, highest)

@@ -124,7 +124,7 @@ class ExploredReplica(NodeDriver):
         self._perform()
 
     def forget_cost(self) -> None:
-        """Reset this replica's counts of events, so that the founding does not count as one."""
+        """Reset this replica's counts of events, so that the bounds exclude the founding."""
         self.cost = NOTHING
 
     def _start(self) -> None:

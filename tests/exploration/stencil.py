@@ -42,7 +42,10 @@ _numbers_by_id: dict[int, int] = {}
 
 
 def number_of(record: Any, key: Hashable | None = None) -> int:
-    """Intern an immutable record, and return its number. Equal records get the same number."""
+    """Intern an immutable record, and return its number. Equal records get the same number.
+
+    If `key` is given, it is compared in place of the record.
+    """
     number = _numbers.setdefault(record if key is None else key, len(_records))
     if number == len(_records):
         _records.append(record)
@@ -74,7 +77,8 @@ _RECORDS = (
 _HUBS = (Node, NodeState, Journal, EntryLog, Effects, SimulatedDisk, Replication)
 """The classes of which a replica has one instance with many references to it.
 
-A key omits those references. A `Replication` holds only objects of its leader.
+A key omits those references, and `key_of` writes each instance's attributes once. It leaves out
+`Replication` altogether, which holds only objects that its leader also holds.
 """
 _PARTS = (
     FollowerRole, CandidateRole, LeaderRole,

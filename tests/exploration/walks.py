@@ -230,7 +230,8 @@ class Walk:
     def _rest(self) -> None:
         """Run without faults until all replicas have caught up.
 
-        Fail if they do not, unless data is lost.
+        Fail after 500 rounds of delivery, unless a replica still lacks entries or votes that its
+        disk has lost.
         """
         self._cut = 0
         for _ in range(500):

@@ -44,7 +44,10 @@ ANSWERED = f"""{IS_OLD}
 
 
 class WindowFault:
-    """A deliberate bug: a description, and edits as (function or property, right, wrong text)."""
+    """A deliberate bug: its description, and the edits of the source that cause it.
+
+    An edit is (function or property, correct text in its source, wrong text to put there).
+    """
 
     def __init__(
         self, what: str, seed: int | None, *edits: tuple[Any, str, str], **weather: Any

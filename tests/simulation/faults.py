@@ -219,10 +219,13 @@ class Nemesis:
             self._hold_forwards(followers, leader)
 
     def _hold_forwards(self, followers: list[int], leader: int) -> None:
-        """Hold back the writes of all followers but the last, while many clients reconnect.
+        """Delay the writes that followers forward to the leader, while many clients reconnect.
 
-        Those clients give up their handshakes, and resume elsewhere. The last follower then lags,
-        and so misses what the late handshakes do to its clients' sessions.
+        The last follower is spared, unless it is the only one. Handshakes are among the delayed
+        writes, so clients give up on them and resume their sessions elsewhere.
+
+        When the delay ends, `_lag` may inject a second fault: it makes the last follower lag. That
+        follower then misses what the late handshakes do to its clients' sessions.
         """
         world = self.world
         duration_us = self._ticks_us(2, CONGESTION_TICKS_MAX / 2)

@@ -29,7 +29,11 @@ def test_a_founded_tree_is_zookeepers_and_rows_that_are_not_there_may_be_deleted
 
 @pytest.mark.parametrize("level", [2, 6])
 def test_settings_of_a_level_that_was_never_released_are_refused(level):
-    """Under the rules of level 1, the logged writes of local sessions would fail at a restart."""
+    """Format levels 2 to 6 were never released, and coord no longer has their rules.
+
+    A restart would replay their logs by the rules of level 1. Those rules reject the writes of
+    local sessions, so the replica would lose writes that had succeeded.
+    """
     tree = DataTree(DictStore())
     genesis.found(tree, Settings(level, b"", b"", None, ttl_nodes=False))
     with pytest.raises(genesis.NewerReleaseError, match=f"level {level}, of an unreleased"):

@@ -29,7 +29,10 @@ def terms(fake):
 
 @pytest.fixture
 def suspensions():
-    """A list of seconds for which the process was suspended. Only `sleeper` counts them."""
+    """A list to which a test appends seconds, to simulate a process suspended for that long.
+
+    Only the clock of the client `sleeper` jumps ahead by those seconds.
+    """
     return []
 
 
