@@ -27,7 +27,10 @@ __all__ = ["followed"]
 
 @pytest.mark.parametrize("zeros", [0, 99])
 def test_a_follower_goes_on_after_a_crash_in_the_middle_of_a_record(followed, zeros):
-    """The last record may be cut off, or a power cut may have left zeros in its place."""
+    """A followed backup can be continued after its writer has crashed in the middle of a record.
+
+    The last record may be cut off, or a power cut may have left zeros in its place.
+    """
     log = max(followed.writer.folder.glob("*.log"))
     before = log.read_bytes()
     followed.replica.run("set /a 6")
@@ -83,9 +86,10 @@ def test_a_bounded_number_of_backups_is_kept_with_the_log_since_the_oldest(follo
 
 
 def test_a_folder_has_one_writer_and_is_no_copy_of_one_that_was_begun_before(followed):
-    """The numbers in a new folder's file names begin at the current time, so none repeats.
+    """A backup folder refuses a second writer, and numbers its files from the current time on.
 
-    Otherwise a tool that copies the folder elsewhere would overwrite an earlier folder's files.
+    If a new folder repeated an earlier folder's file names, a tool that copies both to one place
+    would overwrite the earlier files.
     """
     assert followed.writer.newest.number > followed.path.stat().st_ctime - 1
     with pytest.raises(FollowedBackupError, match="another process"):

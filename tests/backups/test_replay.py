@@ -84,8 +84,9 @@ def test_a_missing_moment_is_refused_and_the_folder_stays_empty(followed):
 def test_the_periods_of_a_restored_ensemble_are_listed_beside_those_of_the_old(followed):
     """One followed backup holds the logs of an ensemble and of its restored successor.
 
-    The new log begins shorter, and grows past the index at which the old one ended. Its entry at
-    that index must not be checked against the old log's chain.
+    It lists a restorable period for each. The new log begins shorter, and grows past the index at
+    which the old one ended. Its entry at that index must not be checked against the old log's
+    chained checksum.
     """
     folder, made = followed.writer.folder, config(followed.path)
     with min(folder.glob("*.backup")).open("rb") as file:
@@ -135,7 +136,10 @@ def test_an_ensemble_that_was_founded_by_mistake_does_not_hide_the_old_one(follo
 
 
 def test_a_backup_by_a_clock_that_is_behind_is_not_taken_for_older(followed):
-    """The leader's clock dates the writes, but a replica with another clock may date the backup."""
+    """A restore to a given time skips a backup that is dated earlier but contains later writes.
+
+    The leader's clock dates the writes, but a replica with another clock may date the backup.
+    """
     followed.replica.flush()
     with followed.writer.backup() as file:
         file.writelines(Backup.begin(followed.replica.storage.tree, TIME_MS + 1500))

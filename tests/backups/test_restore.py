@@ -232,7 +232,10 @@ def test_a_rescue_that_cannot_apply_the_log_releases_the_folder(survivor, start,
 
 
 def test_the_disk_of_a_replica_without_a_vote_is_never_the_last_one(tmp_path):
-    """The disk of a replica that does not vote may lack committed entries."""
+    """`rescue_last_disk` does not rescue a non-voter's folder, even if all voters lost their disks.
+
+    The disk of a replica that does not vote may lack committed entries.
+    """
     replica = StoredReplica(tmp_path, voters=(2, 3))
     replica.flush()
     replica.storage.close()

@@ -11,7 +11,11 @@ from tests.consensus.memberships import MEMBERS
 
 
 def test_a_log_that_names_an_unsafe_system_is_not_followed():
-    """The quorum sizes L=4 and R=3 always intersect among six voters, but not among seven."""
+    """A stored configuration is refused if its election and replication quorums need not intersect.
+
+    Election quorums of L=4 and replication quorums of R=3 always intersect among six voters, but
+    not among seven.
+    """
     members = tuple(attrs.evolve(MEMBERS[0], id=number) for number in range(1, 8))
     settings = NodeSettings(id=1, disk_id=101, members=members, quorums="majority")
     Membership((Configuration(7, b"", "simple L=4 R=3", members[:6]),), settings)

@@ -43,7 +43,10 @@ def test_a_log_that_lost_its_newest_configuration_knows_the_one_before(bench):
 
 
 def test_after_a_restart_the_configuration_before_the_newest_is_known(bench):
-    """The tree is older than both configurations, and an election may truncate the newest one."""
+    """A restarted replica also finds the second newest configuration in its log.
+
+    It needs that one if an election truncates the newest. The tree's checkpoint has neither.
+    """
     bench.lead(1 << 16, 1)
     bench.journal.commit(1)
     bench.store()

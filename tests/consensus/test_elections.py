@@ -36,7 +36,10 @@ def test_an_observer_drops_the_first_entry_of_a_failed_founding():
 @pytest.mark.rule("C5")
 @pytest.mark.parametrize("leader", [None, 2])
 def test_a_single_voter_with_a_new_disk_founds_nothing_beside_a_member_with_the_data(leader):
-    """The replica's configuration file names it as the only voter, but that may be outdated."""
+    """A wiped replica founds no new ensemble while another member still has the data.
+
+    Its configuration file names it as the only voter, but that may be outdated.
+    """
     ensemble = SimulatedEnsemble(1, observers=1)
     ensemble.commit()
     if leader:
@@ -74,7 +77,11 @@ def test_a_replica_that_was_cut_off_neither_raises_the_epoch_nor_deposes_the_lea
 
 
 def test_a_replica_without_an_election_quorum_does_not_raise_the_epoch():
-    """With a replication quorum of 2, the old leader then serves again once a follower returns."""
+    """Replicas that are too few for an election do not raise the epoch.
+
+    So the old leader serves again once one follower returns: here two of five replicas can commit,
+    but an election needs four.
+    """
     ensemble = SimulatedEnsemble.agreed(5, FEW_REPLICATE)
     leader = ensemble.await_leader()
     epoch = ensemble.node(leader).epoch

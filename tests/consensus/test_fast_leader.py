@@ -154,7 +154,11 @@ def test_a_window_that_decides_many_entries_resets_the_pause():
 
 @pytest.mark.rule("L6", "F8")
 def test_a_sync_just_after_a_collision_waits_for_what_a_follower_has_committed():
-    """Nodes 2 and 3 commit a write for which the leader has received no acknowledgement."""
+    """A read barrier covers an entry that a follower has committed before the leader.
+
+    Three fast-path writes collide, so the leader proposes the next write itself. Nodes 2 and 3
+    store it, but their acknowledgements to the leader are lost.
+    """
     ensemble = Ensemble()
     ensemble.create(voters="1,2,3,4,5", quorums="simple L=3 R=3 F=4")
     for step in ensemble.timeout, ensemble.timeout, ensemble.allow_windows:

@@ -27,7 +27,10 @@ def test_without_fast_quorums_there_is_no_window() -> None:
 @pytest.mark.rule("W3")
 @pytest.mark.parametrize("writers", [2, 3])
 def test_colliding_writes_wait_no_longer_than_through_the_leader(writers: int) -> None:
-    """Two colliding writes are decided by votes, one after the other. Three need the leader."""
+    """Two concurrent fast-path writes are decided by votes alone, while three need the leader.
+
+    The first writer has applied them all after two or three message delays, respectively.
+    """
     ensemble = Clockwork(5, "simple L=3 R=3 F=4")
     meeting = ensemble.followers[:writers]
     applied = ensemble.leader.applied + writers
@@ -134,7 +137,10 @@ def test_a_vote_that_becomes_durable_late_counts_in_its_own_window_only() -> Non
 
 @pytest.mark.rule("W4")
 def test_a_voter_that_joins_again_votes_for_the_offers_that_it_missed() -> None:
-    """A payload that was offered twice also gets two votes, and may be decided twice."""
+    """When its leader reopens the fast path, a voter votes for the undecided writes offered to it.
+
+    A payload that was offered twice also gets two votes, and may be decided twice.
+    """
     scene = OpenedWindow()
     opened = scene.opened
     journal = scene.voter.node._journal
@@ -315,7 +321,10 @@ def test_a_voter_that_has_lost_a_vote_tells_the_others() -> None:
 
 
 def test_a_leader_that_heard_no_votes_asks_for_them() -> None:
-    """Every offer and vote to the leader is lost, as if its links broke each time."""
+    """The leader still applies a fast-path write that the followers have decided without it.
+
+    Every offer and vote to the leader is lost, as if its links broke each time.
+    """
     ensemble = Clockwork(3, "simple L=3 R=1 F=2")
     ensemble.pass_time(130)
     leader = ensemble.leader

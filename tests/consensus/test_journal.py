@@ -55,7 +55,10 @@ def test_history_and_epoch_are_adopted_in_one_transaction(bench):
 
 @pytest.mark.rule("J2", "J3", "J4", "log 3")
 def test_only_the_promised_epoch_is_adopted_and_committed_entries_are_never_dropped(bench):
-    """Also, no entry is appended before the adoption, and no epoch is promised twice."""
+    """The journal adopts a leader's log only for the promised epoch, and keeps committed entries.
+
+    It also refuses to append between a promise and that adoption, or to promise an epoch twice.
+    """
     made = bench.lead(1 << 16, 3)
     bench.journal.commit(3)
     bench.journal.promise(2 << 16)
@@ -174,9 +177,10 @@ def test_the_journal_reads_the_same_whatever_its_disk_has_stored_so_far(seed):
 
 
 def test_a_log_is_whole_without_votes_that_its_disk_has_lost(bench):
-    """Lost votes need no repair, because no peer may have them.
+    """Fast-path votes that the disk has lost do not make the log count as damaged.
 
-    The journal only notes that votes are missing, until entries fill their places.
+    They are not fetched from peers, because possibly no peer has them. The journal only notes that
+    votes are missing, until entries fill their places.
     """
     bench.lead(1 << 16, 3)
     for payload in b"one", b"other":

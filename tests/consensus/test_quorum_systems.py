@@ -68,9 +68,10 @@ def reads(ensemble):
 
 
 def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():
-    """Two replicas commit.
+    """Three slow disks among five stall no commit if the replication quorum is two.
 
-    The slow ones get each entry at once, up to the limit of bytes in flight.
+    The slow replicas stay close behind, because they get each entry at once, up to the limit of
+    bytes in flight.
     """
     faults = Faults(delay_us=500, disk_us=500)
     ensemble = SimulatedEnsemble.agreed(5, "simple L=4 R=2", faults=faults)
@@ -113,7 +114,10 @@ def test_proposals_are_refused_beyond_the_limits_of_uncommitted_and_unflushed_en
 
 
 def test_a_follower_applies_nothing_that_the_leaders_disk_lacks():
-    """A read at the leader would miss the entry, although the follower's disk alone is a quorum."""
+    """A follower whose weight alone is a quorum applies no entry that the leader's disk lacks.
+
+    Otherwise a read at the leader would miss an entry that the follower has applied.
+    """
     ensemble = SimulatedEnsemble.agreed(3, "weighted 1=1 2=2 3=1 R=2")
     leader = ensemble.await_leader()
     assert leader != 2

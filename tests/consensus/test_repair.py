@@ -87,7 +87,10 @@ def test_a_damaged_entry_that_cannot_have_been_committed_blocks_no_election(coun
 
 @pytest.mark.rule("M3")
 def test_lost_entries_are_not_appended_to_another_history():
-    """The lost entries arrive after a later leader's history has replaced the entry before them."""
+    """A replica does not append repaired entries from a peer if they no longer continue its log.
+
+    The lost entries arrive after a later leader's history has replaced the entry before them.
+    """
     bench = Bench()
     entries = bench.lead(1 << 16, 5)
     bench.store()

@@ -112,7 +112,10 @@ def test_a_replica_that_hears_only_a_failing_candidate_soon_reports_no_stall_any
 
 @pytest.mark.costly
 def test_short_pauses_of_the_leader_do_not_hide_a_stall():
-    """Each pause of the leader interrupts all replicas' service, but causes no election."""
+    """A commit stall is reported once, although the leader's process is paused repeatedly.
+
+    The followers' disks hang. Each pause interrupts all replicas' service, but causes no election.
+    """
 
     async def story(run):
         world = run.world

@@ -121,9 +121,10 @@ def test_a_client_that_comes_back_during_the_drain_is_turned_away_once_at_most(a
 
 @pytest.mark.parametrize("moves_share", [0, 0.6])
 def test_the_drain_spares_a_group_only_if_most_of_its_clients_come_back(moves_share):
-    """A draining replica stops disconnecting clients if most have no other replica to go to.
+    """A draining replica stops disconnecting a group of clients if most of them reconnect to it.
 
-    Here the oldest clients are those that come back, so the drain must not sample only them.
+    Such clients have no other replica to go to. The replica decides by a sample. Here the oldest
+    clients are those that reconnect to it, so it must not sample only them.
     """
     ensemble = led()
     own, other = ensemble.followers

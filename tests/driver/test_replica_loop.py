@@ -50,7 +50,10 @@ def loop_of(replica):
 
 
 async def test_output_of_a_tick_is_sent_before_the_next_tick():
-    """The loop does not sleep while a write waits to be batched: no socket would wake it."""
+    """The loop does not sleep while a write waits to be batched.
+
+    No socket event would wake the loop to send that write.
+    """
     replica = GatheringReplica()
     loop = loop_of(replica)
 

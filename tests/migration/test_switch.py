@@ -128,7 +128,10 @@ async def test_each_znode_that_is_written_late_is_reported_once(autojump_clock):
 
 
 async def test_a_session_is_not_waited_for_longer_than_clients_wait(autojump_clock):
-    """A move to a silent server must time out, or it would block every later switch."""
+    """Moving a session to a new server that never answers times out, here within 6 s.
+
+    Otherwise it would block every later attempt to switch the clients to the new ensemble.
+    """
     with trio.fail_after(6), socket.create_server(("127.1", 0)) as silent:
         relay = ClientRelay([], [silent.getsockname()])
         relay.sessions[OWNER] = OldSession(b"", 10_000, 0)

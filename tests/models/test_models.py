@@ -64,7 +64,11 @@ def test_the_correct_model_reaches_the_states_that_it_is_about():
 
 
 def test_no_read_is_stale_if_it_intersects_every_replication_quorum():
-    """With L=1 and R=3, a majority cannot prove who leads (I5), but no read is stale (I4)."""
+    """Reads are never stale if the replicas that confirm them intersect every replication quorum.
+
+    Here any one replica elects, three commit, and two confirm a read. Those two cannot prove who
+    leads (invariant I5 of broadcast.pml), but no read is stale (I4).
+    """
     found = searched(SizedModel(counted(1, 3, 2), epochs=2, variant=("READS_ONLY",)))
     assert found.broken is None
     assert found.is_complete

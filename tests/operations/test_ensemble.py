@@ -62,9 +62,10 @@ def test_the_configuration_node_names_the_servers_for_clients():
     ],
 )
 def test_zookeepers_own_classes_get_two_ports_and_a_host_for_clients(peer, client, line, level):
-    """Format level 1 must keep its old text, which repeats the peer port.
+    """A server's line in /zookeeper/config has two different peer ports, and no wildcard host.
 
-    The text is part of the replicated state, which replicas compare with each other.
+    ZooKeeper's Java classes parse these lines. Format level 1, the rules of coord's first release,
+    must keep its old text, because the text is replicated state that replicas compare.
     """
     member = EnsembleMember(9, 1, MemberRole.OBSERVER, peer, client)
     settings = attrs.evolve(SETTINGS, format_level=level)

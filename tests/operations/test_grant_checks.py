@@ -247,7 +247,10 @@ def codes_of(connection, opcode):
     "opcode", sorted({*table.LAYOUTS, *table.ANSWERS} - OF_THE_OWN_SESSION), ids=lambda o: o.name
 )
 def test_every_operation_rejects_a_client_without_a_grant_despite_open_acls(opcode, stranger):
-    """Every new op code must be added to ON_THE_SECRET or OF_THE_OWN_SESSION."""
+    """With closed access, each operation fails with NoAuth for a client without a grant.
+
+    Those in OF_THE_OWN_SESSION are exempt. A new op code must be added there or to ON_THE_SECRET.
+    """
     shell = MachineShell()
     machine = shell.server.machine
     connection = shell.connection(stranger)

@@ -295,7 +295,10 @@ def test_apply_handles_every_request_that_check_accepts(requests):
 
 @pytest.mark.parametrize(("level", "time_ms"), [(1, 9), (7, 4)])
 def test_the_time_of_the_state_follows_a_clock_that_is_set_back_by_the_newer_rules(level, time_ms):
-    """At format level 1 the state's time never goes back, so that it equals the first release's."""
+    """The state machine's time goes back with the log entries' times, except at format level 1.
+
+    That level keeps the rules of coord's first release, in which the time never goes back.
+    """
     machine = founded(attrs.evolve(SETTINGS, format_level=level))
     for entry_ms in (9, 4):
         machine.apply(batch.encode_entry(TIME_MS + entry_ms, []), RecordingAudience())

@@ -107,7 +107,10 @@ def test_a_replica_that_has_caught_up_but_gets_no_lease_is_soon_no_longer_called
 def test_writes_are_quick_unless_the_leader_is_busy_or_its_queue_holds_a_second_of_them(
     waiting, is_busy, is_quick
 ):
-    """In this test the leader takes one write every 100 ms, and applies it 100 ms later."""
+    """`WritePace` calls writes quick only if the leader is not busy and its queue is short.
+
+    In this test the leader takes one write every 100 ms, and applies it 100 ms later.
+    """
     node = SimpleNamespace(last_index=0, has_current_quorum=True)
     pace = WritePace(node, 0)
     said = []

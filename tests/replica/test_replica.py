@@ -272,7 +272,8 @@ def test_a_large_write_goes_through_the_leader_and_the_fast_path_resumes(offerin
 def test_a_leader_that_learns_of_fast_decisions_last_ends_no_lease():
     """A follower keeps its lease although it is ahead of the leader for as long as writes go on.
 
-    On the fast path, followers can learn that an entry is committed before the leader does.
+    On the fast path, followers can learn that an entry is committed before the leader does. The
+    *lease* is the leader's promise not to expire the sessions of that follower's clients.
     """
     ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
     home, slow = ensemble.followers

@@ -91,7 +91,10 @@ def test_damage_is_noticed_wherever_it_is():
 @pytest.mark.parametrize("has_isal", [True, False])
 @given(st.binary(max_size=300), st.binary(max_size=300))
 def test_checksums_are_those_of_zlib_with_isal_and_without(has_isal, first, second):
-    """Otherwise records written with isal would look damaged on a machine without it."""
+    """A record's CRC-32 equals zlib's, whether or not the faster library isal is installed.
+
+    Otherwise records written with isal would look damaged on a machine without it.
+    """
     if has_isal:
         pytest.importorskip("isal")
     with pytest.MonkeyPatch.context() as patch:

@@ -41,10 +41,7 @@ def test_a_znode_that_is_young_by_the_monotonic_clock_is_not_reaped():
 
 
 def test_behind_many_that_only_seem_to_be_due_others_have_their_turn():
-    """49 znodes only seem due, because the clock was set.
-
-    They must not hide the one that is due.
-    """
+    """An expired TTL znode is found even behind 49 that only look expired after a clock jump."""
     tree = founded()
     for ttl_ms in (99, *range(1, 50)):
         create(tree, b"/%d" % ttl_ms, NodeKind.TTL, ttl_ms=ttl_ms)

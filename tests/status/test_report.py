@@ -9,7 +9,11 @@ from tests.status.rows import row_of
 
 
 def test_a_leader_sends_each_key_that_is_parsed():
-    """A key mistyped in the parser would go unnoticed, like one that old releases lack."""
+    """A leader's status has each key that `Report` reads, except "address" and "fault".
+
+    The parser tolerates missing keys, since old releases lack some. So a mistyped key would
+    otherwise go unnoticed.
+    """
 
     class Asked(dict):
         def __contains__(self, key):

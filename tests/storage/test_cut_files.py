@@ -97,9 +97,10 @@ def test_a_power_cut_while_the_write_ahead_file_is_created_is_no_damage(start, t
 
 @pytest.mark.parametrize("gone", [["ahead", "flushed"], ["ahead"]])
 def test_a_folder_without_the_write_ahead_file_needs_no_mark(served, tmp_path, gone):
-    """The old data that a rescue keeps has neither `log/ahead` nor `log/flushed`.
+    """Without `log/ahead`, a missing or empty `log/flushed` is no reason to refuse a data folder.
 
-    A start there creates a new flush mark, which a power cut may leave empty.
+    `log/flushed` records the log's last flushed write. The old data that `coord rescue` keeps has
+    neither file. A start there creates `log/flushed`, which a power cut may leave empty.
     """
     copy = cut_copy(served[0], tmp_path / "data", {"log/flushed": EMPTIED})
     for name in gone:

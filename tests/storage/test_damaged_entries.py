@@ -57,7 +57,10 @@ def test_entries_that_arrive_again_replace_all_behind_them(path, start):
 
 
 def test_a_truncation_removes_damaged_entries_too(path, start):
-    """A truncation may come without new entries, as when fast-path votes are dropped."""
+    """Truncating the log also removes a damaged entry after the cut, even if nothing is appended.
+
+    Such a truncation happens, for example, when fast-path votes are dropped.
+    """
     spoil(path, 10)
     hard = HardState(1, 1, 8, 0, position_after(ENTRIES[7]))
     start(may_lack_tree=True).log.write([persist(hard=hard, truncate_after=8)])

@@ -24,9 +24,9 @@ def tree(open_tree):
 
 @pytest.fixture
 def bounds(tree):
-    """The tree's `NameBounds`, once they know the greatest child name of each parent.
+    """A `NameBounds`, the cache of each parent's greatest child name, filled for all parents.
 
-    They look that name up after two reads of missing children.
+    It looks that name up after two reads of missing children.
     """
     with tree.file.environment.read() as transaction:
         bounds = NameBounds(transaction, tree.file.nodes)

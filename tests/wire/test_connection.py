@@ -111,7 +111,10 @@ def test_a_refusal_is_of_zeros():
 
 @pieces
 def test_requests_behind_the_handshake_are_kept_until_the_session_exists(pieces):
-    """Java clients send auth and setWatches without waiting for the response."""
+    """The server keeps requests that arrive behind the handshake until it accepts the session.
+
+    Java clients send auth and setWatches without waiting for the response.
+    """
     server = ServerConnection()
     behind = [bytes([n]) * 8 for n in range(3)]
     stream = _frame(CONNECT) + b"".join(map(encode_frame, behind))

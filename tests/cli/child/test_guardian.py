@@ -72,7 +72,12 @@ KILL = signal.SIGKILL
     ],
 )
 def test_each_signal_is_sent_once_and_in_time(monkeypatch, inputs, signals, status):
-    """With a grace period of 5 s, and a process group that refuses signals, as under sudo."""
+    """With a grace period of 5 s, SIGTERM comes 5 s before the lock's deadline, SIGKILL 1 s before.
+
+    The guardian sends SIGKILL at once if its input ends, and nothing after "done". `inputs` maps
+    times to what it reads from `coord lock`. Here the process group refuses all signals, as under
+    sudo.
+    """
 
     def take(seconds):
         assert 0 < seconds <= 1, "a machine that wakes from sleep must be noticed"

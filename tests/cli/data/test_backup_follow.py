@@ -65,9 +65,11 @@ async def test_a_damaged_backup_is_replaced_unless_it_is_old_and_gone(
 async def test_damage_is_fetched_again_or_else_passed_by_a_backup(
     tmp_path, ends, backups, resumes_at
 ):
-    """`ends` has the last intact log entry before each damaged place in the backup folder.
+    """Damaged log entries in the backup folder are fetched again if the ensemble still has them.
 
-    The newest backup is at entry 5. The ensemble can still send the entries after 7.
+    Otherwise a new backup is taken, unless the newest one already covers the damage. `ends` has the
+    last intact entry before each damaged place. The newest backup is at entry 5, and the ensemble
+    can still send the entries after 7.
     """
 
     async def entries_after(stretch):

@@ -33,7 +33,10 @@ __all__ = ["with_super_user"]
 @pytest.mark.parametrize("wrong", ["zks://a", "a/app", "_zookeeper._tcp.a"])
 @pytest.mark.parametrize("sides", [("--from", "--hosts"), ("--hosts", "--from")])
 def test_migrate_refuses_ensembles_with_tls_or_a_chroot(wrong, sides):
-    """The switch would leave the clients of such an ensemble without servers or znodes."""
+    """`coord migrate` refuses a connection string with TLS, a chroot or an SRV name, on any side.
+
+    Moving the clients of such an ensemble would leave them without servers or znodes.
+    """
     done = CliRunner().invoke(migrate, [sides[0], wrong, sides[1], "b"])
     assert done.exit_code == 2
     assert ("without TLS" if "zks" in wrong else "their own chroots") in done.output

@@ -70,7 +70,11 @@ def test_the_table_has_each_replicas_role_and_lag(monkeypatch):
 
 
 def test_the_table_calls_replicas_behind_by_their_own_word_or_their_leaders(monkeypatch):
-    """Replica 2 runs an older release, and replica 3 has only just learned that it lags."""
+    """`coord status` shows a replica as behind if the replica itself or its leader reports that.
+
+    Replica 2 runs an older release, and reports no lag. Replica 3 has only just learned that it
+    lags, so the leader's larger figure is shown.
+    """
     members = {f"client_{number}": f"c{number}:2181" for number in (1, 3)}
     lags = {"peer_2_lag_ms": "12500", "peer_3_lag_ms": "61000", "far_behind": "2 3"}
     rows = [

@@ -45,7 +45,10 @@ def noted_holding(autojump_clock, monkeypatch):
 
 
 async def test_lock_keeps_nothing_of_a_command_that_has_ended():
-    """This test runs in real time, because an autojump clock would not wait for the command."""
+    """After its command has ended, `coord lock` keeps no state of it and no ephemeral znode.
+
+    This test runs in real time, because an autojump clock would not wait for the command.
+    """
     options = {"data": "me", "layout": "coord", "wait": True, "session_timeout": None}
     holding = Holding(**RUNNING, what="lock", **options)
     async with testing.ensemble(replicas=1) as servers, servers.connect(session_timeout=40) as zk:

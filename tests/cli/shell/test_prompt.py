@@ -28,7 +28,10 @@ __all__ = ["autojump_clock", "fake", "shell"]
 
 @pytest.fixture
 def asking(nursery):
-    """A shell prompt without a terminal. Use real time: an autojump clock outruns its threads."""
+    """A shell prompt without a terminal.
+
+    Tests must use it in real time, because an autojump clock would not wait for its threads.
+    """
     shell = Shell(nursery, COMMANDS, "one:1", output.Output(as_json=False, colours=False))
     with create_app_session(DummyInput(), DummyOutput()):
         yield prompt.Prompt(shell, None)

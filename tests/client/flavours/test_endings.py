@@ -184,7 +184,7 @@ async def resigns(_stage, term):
 
 
 async def is_resigned(stage, term):
-    """End the term by a `resign()` from another thread. With Trio, call it directly."""
+    """End a leadership by calling `term.resign()`: from another thread, or directly with Trio."""
     if stage.detour is None:
         term.resign()
     else:

@@ -23,7 +23,7 @@ def servers():
 
 @pytest.fixture
 def zk(servers):
-    """A client for threads. It has no instrument, so its reads run without a Trio task."""
+    """A client for threads. With no `Instrument` (monitoring hook), its reads need no Trio task."""
     reach = servers.open_stream
     with blocking.connect(servers.hosts, open_stream=reach, session_timeout=40) as connected:
         yield connected

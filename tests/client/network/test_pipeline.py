@@ -85,8 +85,9 @@ async def test_a_reply_out_of_turn_is_not_taken_for_that_of_another_request(atta
 async def test_a_lost_request_is_ordered_after_all_replies_except_pings(attached):
     """A lost request's zxid bound comes from the replies before it, but not from a ping's reply.
 
-    The client uses that bound to find out whether a write was applied. A server may answer a ping
-    before a write that it has already applied, so the ping's zxid could be too high.
+    If the request was applied, its zxid is above that *bound*. The client uses this to find out
+    whether a write was applied. A server may answer a ping before a write that it has already
+    applied, so the ping's zxid could be too high.
     """
     connection, theirs = attached
     answered, lost = (Pending(OpCode.DELETE, DeleteRequest("/a", -1)) for _ in range(2))
@@ -107,8 +108,8 @@ async def test_a_lost_request_is_ordered_after_all_replies_except_pings(attached
 async def test_a_lost_request_came_after_a_ping_that_was_answered_before_it(attached, nursery):
     """A ping that was answered before a request was sent does raise the request's zxid bound.
 
-    The client uses that bound to find out whether a lost write was applied. The reply to a login
-    has no zxid, and leaves the bound alone.
+    If a request whose reply is lost was applied, its zxid is above that *bound*. The reply to a
+    login has no zxid, and leaves the bound alone.
     """
     connection, theirs = attached
     nursery.start_soon(connection.run)
@@ -126,8 +127,8 @@ async def test_a_lost_request_came_after_a_ping_that_was_answered_before_it(atta
 async def test_a_lost_request_of_a_new_session_is_not_compared_with_older_zxids(attached, nursery):
     """A request that is lost before a new session's first reply has the zxid bound 0.
 
-    The client uses that bound to find out whether a lost write was applied. The session may be in a
-    new ensemble, where the write has got a lower zxid than any seen before.
+    The client assumes that the request, if it was applied, has a zxid above that *bound*. The
+    session may be in a new ensemble, where a write can get a lower zxid than any seen before.
     """
     connection, _theirs = attached
     connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1)))

@@ -65,7 +65,10 @@ async def test_cancelling_its_scope_ends_the_body_and_the_term(timed, zk):
 
 @pytest.mark.parametrize("quietly", [False, True])
 async def test_a_lease_outlives_its_session(timed, zk, quietly):
-    """The lease stays held even if a renewal is the first request to meet the expiry."""
+    """A lease (a lock for a fixed time, which is renewed) stays held when its session expires.
+
+    With `quietly`, the client learns of the expiry only from a later request, such as a renewal.
+    """
     async with zk.lease("/l", TERM) as lease:
         for _ in range(3):
             timed.expire(zk.session.id, quietly=quietly)

@@ -287,7 +287,10 @@ async def test_closed_members_give_up_their_watch(fake, zk):
 
 
 async def test_a_member_registers_in_a_new_session_that_has_the_id_of_its_old_one(autojump_clock):
-    """A restored or replaced ensemble gives out the same session ids again."""
+    """A group member registers again in a new session, even if that has the old session's id.
+
+    A restored or replaced ensemble can give out the same session ids again.
+    """
     async with testing.ensemble(1) as old, testing.ensemble(1) as new:
         serving = old
 

@@ -61,7 +61,8 @@ class Network:
 async def phases_that_lose(outage, timeout, seconds, *, prove="sync", age=1 / 6):
     """Return those of `PHASES` at which an outage of `seconds` makes the client lose its lock.
 
-    The lock has been held for `age` session timeouts before the phase begins.
+    A *phase* sets when the outage begins: after the lock has been held for `age + phase / 12`
+    session timeouts.
     """
     lost = []
     async with testing.ensemble(replicas=1) as servers:
@@ -125,7 +126,11 @@ async def test_an_outage_that_outlasts_a_fresh_proof_always_costs_the_lock(autoj
 @pytest.mark.parametrize("prove", ["sync", "ping"])
 @pytest.mark.parametrize("phase", PHASES)
 async def test_a_holders_writes_never_shorten_the_bound(autojump_clock, timeout, prove, phase):
-    """A successful write, even taking the lock, shows the session alive, so it delays the ping."""
+    """A holder's writes do not shorten the outage that its lock would survive.
+
+    A successful write, even the one that takes the lock, delays the next ping. So it must count as
+    proof that the session is alive.
+    """
     async with (
         testing.ensemble(replicas=1) as servers,
         servers.connect(session_timeout=timeout, prove=prove) as zk,

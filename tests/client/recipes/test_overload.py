@@ -60,7 +60,10 @@ async def zk(fake, zk):
 
 
 async def with_supply(zk, recipe):
-    """Return the recipe's block. For claims, `zk` replaces each entry that is claimed."""
+    """Return a function that gives the `async with` block of the named recipe.
+
+    For "claim", `zk` first fills the work queue, and then adds an entry for each one claimed.
+    """
 
     @asynccontextmanager
     async def claimed(*call):

@@ -361,7 +361,10 @@ async def test_a_holder_of_the_same_client_is_proof_without_a_request(fake, zk):
 
 
 async def test_a_holder_of_the_same_client_is_proof_at_the_moment_of_the_refusal(zk):
-    """`Taken` comes at once: a thread's later check could find that the holder has left."""
+    """An attempt without waiting raises `Taken` directly if the same client holds the lock.
+
+    If a calling thread looked for the holder only afterwards, the holder might already have left.
+    """
     async with zk.lock("/a"):
         (line,) = zk._lines._lines
         with pytest.raises(client.Taken):

@@ -41,7 +41,11 @@ async def until_registered(zk):
 
 
 def block(name, /, *arguments, **options):
-    """Return two functions for the recipe `name`: one gives a holder's block, one enters it too."""
+    """Return two functions of a client for the recipe `name`, such as "lock".
+
+    The first returns the recipe's context manager, for the client that is in the way. The second
+    enters the recipe, with a time limit if one is given.
+    """
     return (
         lambda zk: getattr(zk, name)(*arguments, **options),
         lambda zk, **limit: enter(getattr(zk, name)(*arguments, **options, **limit)),

@@ -28,13 +28,13 @@ def queue(zk):
 
 
 def names(fake):
-    """Return the queue's entries, each as BUCKET/NAME."""
+    """Return the queue's entries, each as BUCKET/NAME. A bucket is a parent znode of entries."""
     buckets = fake.tree.names("/q/entries")
     return [f"{each}/{name}" for each in buckets for name in fake.tree.names(f"/q/entries/{each}")]
 
 
 def taken(fake):
-    """Return the names of the claims' znodes, without the znodes that stand for buckets."""
+    """Return the names of the claims' znodes in /q/taken, without the other znodes there."""
     return [name for name in fake.tree.names("/q/taken") if "-" in name]
 
 

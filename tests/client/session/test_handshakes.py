@@ -348,7 +348,8 @@ async def test_after_a_real_expiry_the_new_session_is_opened_at_the_last_server(
 async def test_a_local_session_ends_when_another_replica_says_so(autojump_clock, caplog):
     """The client believes any replica that calls its local session expired.
 
-    That replica has banned the session's writes, although the client's last replica still knows it.
+    A local session is known to one replica only, which may still consider it alive. But the replica
+    that reports the expiry has made sure that no more writes of the session are applied.
     """
     async with testing.ensemble() as kit:
         for replica in kit.replicas:

@@ -68,7 +68,7 @@ async def answer_of(queries, path):
 
 
 def with_free(free_bytes):
-    """Return the `Space` of a volume with a 32 MiB reserve, whose tree has many free pages."""
+    """Return the `Space` of a 256 MiB volume, with 150 MiB of reusable pages in the tree's file."""
     return Space(256 * MIB, free_bytes, 150 * MIB, 0)
 
 

@@ -237,7 +237,10 @@ def test_a_hung_tree_volume_beside_a_healthy_log_volume_is_reported(servers, sta
 
 
 def wait_for_new_proofs(holders):
-    """Wait until each holder's deadline has advanced. `holders` are `seconds_left` functions."""
+    """Wait until each lock holder has had its session confirmed again, which extends its deadline.
+
+    `holders` are the holders' `seconds_left` functions. Fails if a lock is lost.
+    """
     deadlines = {left: left() + time.monotonic() for left in holders}
     wait_for(
         lambda: all(

@@ -79,7 +79,10 @@ def hosts(tmp_path_factory):
 
 
 def test_a_dask_task_keeps_its_lock_while_another_task_keeps_the_gil(hosts, tmp_path):
-    """The task's ordinary lock is lost meanwhile, which shows that the GIL was kept."""
+    """An `out_of_process_lock` survives while another Dask task in the same process holds the GIL.
+
+    An ordinary `zk.lock` of the same task is lost meanwhile, which shows that the GIL was held.
+    """
     pytest.importorskip("distributed")
     (tmp_path / "job.py").write_text(DASK)
     printed = run_python(str(tmp_path / "job.py"), COORD_HOSTS=hosts)

@@ -126,7 +126,11 @@ print(fork(in_child))
 
 
 def test_another_fork_hook_can_wait_for_work_that_begins_during_the_fork():
-    """Python calls this hook after coord's, because it is registered earlier."""
+    """A fork hook may wait for another thread to enter `delaying_forks`, without a deadlock.
+
+    coord's own hook keeps threads out during a fork, but only for `WAIT_SECONDS`. Python calls the
+    test's hook after coord's, because the test's is registered earlier.
+    """
     hook = "import os; os.register_at_fork(before=lambda: (start(600), print(began.wait(60))))"
     assert printed("forks.WAIT_SECONDS = 0.2; fork()", first=hook) == "True"
 

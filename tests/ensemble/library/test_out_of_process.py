@@ -274,7 +274,11 @@ def test_the_end_of_the_block_reports_a_loss_that_no_check_has_seen(lock, zk, pa
 
 
 def test_after_a_loss_the_znode_stays_until_the_block_ends(servers, lock, zk, path):
-    """The server pauses until the helper gives up, but not until the session expires."""
+    """While its session lives, a lock that counts as lost excludes rivals until its block ends.
+
+    The server is paused until the helper process gives the lock up for lost, but not until the
+    session expires.
+    """
     with ExitStack() as stack:
         held = stack.enter_context(lock(session_timeout=2 * SHORT_S))
         with servers.paused(1):
@@ -426,7 +430,10 @@ def test_a_helper_with_a_pulse_may_wait_for_longer_than_a_silent_one(lock, zk, p
 
 
 def test_forks_in_another_thread_do_not_stall_the_start(program):
-    """Each fork lives until the test ends, and keeps all descriptors of its moment open."""
+    """The lock's helper process starts although another thread of the program keeps forking.
+
+    Each forked child lives until the test ends, and keeps its inherited file descriptors open.
+    """
     code = """
         def fork_often():
             for _ in range(40):

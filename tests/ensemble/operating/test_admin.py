@@ -156,9 +156,9 @@ def _firing(names):
 
 
 def steady(ensemble, voters):
-    """Wait until `voters` replicas serve and count as votes at one leader; return that scrape.
+    """Wait until `voters` replicas serve, and the only leader counts that many voters.
 
-    With 0, wait until no replica serves or leads.
+    With 0, wait until no replica serves or leads. Returns the scraped metrics that showed this.
     """
 
     def scrape():

@@ -59,7 +59,10 @@ def test_members_and_quorums_change_while_the_leader_is_killed(tmp_path):
 
 
 def test_three_of_five_disks_are_lost_for_good_and_replaced(tmp_path):
-    """Too few voters are left for an election meanwhile, so ZooKeeper would stop for ever."""
+    """With a replication quorum of two, the leader keeps committing and takes three new disks in.
+
+    Too few voters are left for an election meanwhile, so ZooKeeper would stop for ever.
+    """
     five = ChangingEnsemble(tmp_path, 5, 5, quorums="simple L=4 R=2")
     with five as ensemble, LoadUnderKills(ensemble) as storm:
         leader, (_, *dead) = ensemble.leader(), ensemble.followers()

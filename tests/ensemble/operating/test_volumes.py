@@ -124,7 +124,10 @@ def test_old_data_are_put_back(hosts):
 
 
 def refused_start(hosts, host):
-    """Start a replica that exits because of a quarantine; return the key that it names."""
+    """Start a replica that refuses its folder as quarantined; return the key that lifts this.
+
+    The replica prints that key as the value for COORD_LIFT_QUARANTINE.
+    """
     hosts.run(host, START, "tail --pid $(< /etc/coord.pid) --sleep-interval 0.02 -f /dev/null")
     return re.search(r"COORD_LIFT_QUARANTINE=(\S+)", hosts.run(host, "tail -n 1 coord.journal"))[1]
 

@@ -193,7 +193,10 @@ def test_throttled_clients_are_read_from_up_to_their_own_limit_while_nothing_com
 @pytest.mark.parametrize("size", [1, 1000, LARGE, 1_000_000])
 @pytest.mark.parametrize("count", [16, 50])
 def test_flooders_are_paused_first_and_leave_room_for_busy_clients(served, count, size):
-    """No tick and no round runs during the flood, so the bytes must be counted as they arrive."""
+    """A replica stops reading from clients that flood it with writes, but still reads from others.
+
+    Neither its timers nor its loop run during the flood, so it must count the bytes as they arrive.
+    """
     flooders = [served.attached() for _ in range(count)]
     busy = [served.attached() for _ in range(12)]
     frame = put(1, bytes(size))

@@ -12,7 +12,10 @@ FOURTH = "server.4=p4:1:1001:participant;c4:1"
 
 
 def test_a_client_that_reads_the_configuration_at_its_event_sees_the_new_one(ensemble):
-    """Curator's EnsembleTracker reads in this way, on the connection that sent the reconfig."""
+    """A client that rereads /zookeeper/config at the watch event sees its own reconfig's result.
+
+    Curator's EnsembleTracker reads in this way, on the connection that sent the reconfig.
+    """
     client = superuser(ensemble, ensemble.followers[0])
     client.get("/zookeeper/config", watch=True)
     client.replies()
@@ -47,9 +50,10 @@ def test_a_client_is_cut_whose_change_was_sent_or_answered_when_the_leader_is_lo
 
 
 def test_a_client_is_cut_whose_change_was_on_a_link_that_is_replaced(ensemble):
-    """This must hold even if the new link and the leader's next message arrive in one round.
+    """A follower disconnects a client if the peer link that forwarded its reconfig is replaced.
 
-    The replica then never sees a time without a leader.
+    The request may have been lost. This must hold even if the new link and the leader's next
+    message arrive in one round of the loop, so that the follower never lacks a leader.
     """
     leader, follower = ensemble.leader, ensemble.followers[0]
     client = superuser(ensemble, follower)

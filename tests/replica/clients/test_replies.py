@@ -27,7 +27,10 @@ def test_writes_of_an_earlier_process_of_this_replica_answer_nobody(served, clie
 
 
 def test_reads_behind_a_clients_last_write_see_the_whole_entry(served, client, other):
-    """This lets a client that waits for a lock see a release that the same entry contains."""
+    """Reads pipelined behind a client's last write see all writes of the same log entry.
+
+    So a client that waits for a lock sees a release that was batched into that entry.
+    """
     client.create("/mine")
     client.exists("/other", watch=True)
     client.get("/other")

@@ -318,7 +318,10 @@ def test_a_replica_is_refused_if_its_disk_has_lost_progress_that_it_reported(sai
 
 
 def test_a_new_disk_is_not_compared_with_the_old_disks_progress():
-    """A new, empty disk is no older copy. Its disk id alone decides whether it may vote."""
+    """A peer with a new, empty disk may link, although it has less of the log than it had reported.
+
+    Such a disk is no outdated copy of the old one. Its disk id alone decides whether it may vote.
+    """
     met = Meeting()
     met.links.rollback_detector.hear(met.accept(hello(2, 1)).peer, ack(0x701, 41))
     new = hello(2, 1, progress=DiskProgress(0, 0, 0), disk_id=5)

@@ -297,9 +297,9 @@ def test_a_restarted_sender_may_reuse_the_number_of_a_complete_transfer(leader):
 
 
 def test_a_waiting_offer_goes_with_its_link(leader):
-    """When a second sender's link is lost, the receiver drops that sender's waiting offer.
+    """A snapshot's receiver forgets a second sender's offer when its link to that sender is lost.
 
-    While an offer waits, the receiver gives up on a stalled transfer sooner.
+    Otherwise it would give up early on the stalled first transfer, in favour of that offer.
     """
     receiver = Receiver(leader)
     receiver.hear(1, OFFER)

@@ -253,7 +253,10 @@ async def test_a_waiter_reads_the_znode_ahead_once_for_each_write(fake, zk, nurs
 async def test_a_contender_goes_on_if_its_session_is_refused_amid_a_pipeline(
     fake, zk, other, nursery, opcode, error
 ):
-    """The refused request has not run, and the replies to those behind it are lost."""
+    """A waiter still gets the lock if one of its pipelined requests fails with a session error.
+
+    The refused request has not run, and the replies to those behind it are lost.
+    """
     came = []
     async with other.lock("/x"):
         fake.cut()  # so that the holder sets its own watches now

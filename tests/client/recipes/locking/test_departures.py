@@ -25,14 +25,17 @@ async def gateways(autojump_clock):
 
 
 async def ask(zk, holder, wait, ttl=60):
-    """Return the granted reservation, or None."""
+    """Request /x as an HTTP gateway does; return the reservation (a lock with a TTL), or None."""
     outcome = await zk._reservations.take_for_caller("/x", holder, ttl, b"", wait=wait)
     return outcome if isinstance(outcome, Granted) else None
 
 
 @asynccontextmanager
 async def slow_gateways(count, write_s, *, are_reads_slow=True, jitter=0.0):
-    """Yield clients whose writes take `write_s`, on their own links or between the replicas."""
+    """Yield `count` clients whose writes are slowed by network delays of `write_s / 2` each way.
+
+    With `are_reads_slow` the delays are on the clients' links, and otherwise between the replicas.
+    """
 
     def delay(sender, receiver, _data):
         is_between_replicas = isinstance(sender, int) and isinstance(receiver, int)
