@@ -69,7 +69,10 @@ def _is_within(path: str, top: str) -> bool:
 
 @attrs.frozen
 class Rules:
-    """The access mode, passwords and grants that are in force from `zxid` on."""
+    """The access mode, passwords and grants that are in force from `zxid` on.
+
+    Grants are enforced only in the mode "closed", not in "open" or "warn".
+    """
 
     zxid: int = 0
     mode: str = "open"

@@ -37,7 +37,10 @@ class Administrator(SimulatedClient):
 
     def __init__(self, world) -> None:
         self._asked: list[tuple[int, Configuration]] = []
-        """Pairs of the version that a request named, and a configuration that it may produce."""
+        """For each requested change: the configuration version it is based on, and a result.
+
+        A change can have two possible results, and then has two entries.
+        """
         self._outsiders: set[int] = set()
         super().__init__(world, 0, (CREDENTIAL,))
         self._look_after_machines()
@@ -82,7 +85,11 @@ class Administrator(SimulatedClient):
         return {(each.id, each.disk.disk_id) for each in hosts if not each.disk.is_damaged}
 
     def _outstanding_changes(self) -> list[tuple[int, Configuration]]:
-        """Return the requested changes that may still apply: their version is not outdated."""
+        """Return the requested changes of members or quorums that may still take effect.
+
+        A request names the configuration version that it is based on, and is void once there is a
+        newer one.
+        """
         version = self._world.history.configuration_zxid
         self._asked = [each for each in self._asked if each[0] >= version]
         return self._asked
@@ -94,7 +101,7 @@ class Administrator(SimulatedClient):
         return any(self._world.counts[f"change: one {what}"] for what in ("joins", "leaves"))
 
     def _work(self) -> None:
-        """Request a random change unless one is in progress, and schedule the next call."""
+        """Request a random `reconfig` unless a request is unanswered. Schedule the next call."""
         if self.is_dead:
             return
         world = self._world
@@ -167,7 +174,8 @@ class Administrator(SimulatedClient):
     def _quorums(self, voters: list[int]) -> str:
         """Draw a quorum system for `voters`.
 
-        It may have fast quorums if the run began with some.
+        It may have fast quorums, with which voters commit without the leader, if the run began with
+        some.
         """
         text = draw_quorums(self._world.random, voters)
         return with_fast(random.Random(text), text, voters) if self._world.plan.is_fast else text

@@ -17,7 +17,7 @@ CHUNK_RECORDS = 8
 
 
 class SimulatedCheckpoints(Checkpoints):
-    """Does the driver's work for checkpoints and snapshot transfers, on the in-memory disk model.
+    """Flushes a replica's tree, trims its log and transfers snapshots, on the in-memory disk.
 
     `FileCheckpoints` does the same with real files.
     """
@@ -33,7 +33,7 @@ class SimulatedCheckpoints(Checkpoints):
         """The bytes applied but not yet flushed, and the part that the running flush covers."""
         self._is_flushing = False
         self._waiting: tuple[int, TreeImage] | None = None
-        """The log write that must be durable first, and the tree image that is flushed after it."""
+        """A waiting checkpoint: the log write that must be durable first, and the tree's copy."""
 
     def recovered(self) -> RecoveredState:
         disk = self._life.host.disk
@@ -107,7 +107,10 @@ class SimulatedCheckpoints(Checkpoints):
         self._life.host.world.counts[exercised(11)] += 1
 
     def install(self) -> tuple[LogPosition, Store]:
-        """Switch to the tree that the log now names, and drop a waiting flush of the old tree."""
+        """Load the tree of a newly installed snapshot, and return its log position and content.
+
+        A checkpoint of the old tree that has not begun is dropped.
+        """
         disk = self._life.host.disk
         image = disk.check_fit()
         made = list(disk.images)  # keep newer trees: the log is about to name a received one
@@ -169,7 +172,10 @@ class Export:
 
 
 class Import:
-    """A snapshot that is being received. It is durable after `finish`; the log names it later."""
+    """A snapshot that is being received.
+
+    It is durable after `finish`, and becomes the replica's tree only with a later log write.
+    """
 
     def __init__(self, life, name: str) -> None:
         self.name = name

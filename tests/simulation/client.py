@@ -32,7 +32,10 @@ class SimulatedClient:
         self.number = number
         self.team = team
         self._shown = NOBODY
-        """The team user and password that this client authenticates with, after `_credentials`."""
+        """The user and password of coord's access control with which this client logs in.
+
+        The client sends them after `_credentials`, which serve only ZooKeeper's ACLs.
+        """
         self._credentials = credentials
         """The credentials that the client sends on each connection, before any request."""
         self._who = frozenset(Id("digest", digest_id(each)) for each in credentials)
@@ -110,7 +113,10 @@ class SimulatedClient:
         )
 
     def _take_password(self) -> bool:
-        """Usually switch to the team's newest password. Return False if the team has none yet."""
+        """Usually switch to the newest password of this client's user (`team`).
+
+        Return False if the client needs a password and its user has none yet.
+        """
         world = self._world
         if self._shown == NOBODY and not world.faults.access:
             return True
@@ -287,7 +293,8 @@ class SimulatedClient:
     def _check_event(self, told: Notification) -> None:
         """Check that the grants allowed this watch event.
 
-        Change feeds and setWatches can deliver an event after its zxid, so later grants count too.
+        An event may be sent after its zxid, by setWatches or by a replica that sends only a few
+        events at a time. Then the grants at later zxids count too.
         """
         access = self._world.history.access
         event = told.event

@@ -1,5 +1,8 @@
 """A workload whose lock holders use `release_on_crash`, and then die or lose their connections.
 
+With that option, the servers end a session as soon as its process dies, unless the session was
+*exported* for another process to resume.
+
 The invariants of `programs` apply, above all 50: a lock has one holder. In addition:
 
 70. An exported session outlives its process for as long as its client could rely on it.
@@ -26,17 +29,17 @@ MISHAPS = (
     "deafness",
 )
 FATES = DEATHS + MISHAPS
-"""The faults that can hit a holder.
+"""The faults that can hit a lock's holder: its process dies, or only its connection fails.
 
-After one of `MISHAPS` the holder cannot reconnect at once, because a quick reconnect would hide a
-bug.
+After the latter (`MISHAPS`) the holder cannot reconnect at once, because a quick reconnect would
+hide a bug.
 """
 FOR_EVER = 1e6
 SOON_SECONDS = 0.3
 ATTEMPTS = 5
 """How often the final check tries to see a dead process's lock pass on quickly.
 
-One try can be slow if a replica finds old damage and stops.
+One try can be slow if a replica finds earlier damage on its disk and stops.
 """
 
 
@@ -49,9 +52,10 @@ class Crashing(Locking):
         super().__init__(rng, counts)
         self._exported_until = 0.0
         self._auditor = None
-        """A `LibraryUser` that runs in Trio.
+        """One of the simulated users that run in Trio, not in asyncio.
 
-        The audit, which runs in Trio too, starts its clients from it.
+        The final check (`audit`), which runs in Trio too, creates its clients as copies of this
+        one.
         """
 
     @asynccontextmanager

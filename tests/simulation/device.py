@@ -48,9 +48,10 @@ class Device:
     def __init__(
         self, path: Path, rng: random.Random, counts: Counter[str], cuts: Callable[[], bool]
     ) -> None:
-        """Each flush calls `cuts`, which returns True to cut the power.
+        """Create the device's folder at `path`.
 
-        For a full disk, `cuts` raises OSError.
+        Each flush calls `cuts`, which returns True to cut the power, or raises OSError for a full
+        disk.
         """
         path.mkdir()
         self.path = path
@@ -303,9 +304,9 @@ class Devices:
     @classmethod
     @contextmanager
     def mounted(cls, replace: Callable[[object, str, object], None]) -> Iterator["Devices"]:
-        """Provide devices during a block.
+        """Yield a `Devices` in a temporary folder, and route flushes to it during the block.
 
-        `replace` must patch a module's attribute for that time.
+        `replace` is a function like `monkeypatch.setattr`, whose patches the caller must undo.
         """
         with tempfile.TemporaryDirectory(prefix="coord-simulation-", dir=MEMORY) as folder:
             devices = cls(Path(folder).resolve())

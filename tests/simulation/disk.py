@@ -1,4 +1,4 @@
-"""A model of a replica's disk: the log, its hard state, and trees. Stored data can rot.
+"""A model of a replica's disk: the log, its epochs and commit index, and trees. Data can rot.
 
 A write is *under way* until it is durable and the replica has been notified of that. Only then can
 it be read. A crash keeps a prefix of the writes under way: none, some or all.
@@ -34,12 +34,20 @@ class SimulatedDisk(MemoryDisk):
 
     @property
     def appended_index(self) -> int:
-        """The index of the log's last entry, not counting the fast path's votes stored after it."""
+        """The index of the last entry that came from a leader's log.
+
+        With fast quorums, a voter may store further entries that it has accepted directly from
+        other replicas (*votes*, as in Fast Paxos). They do not count here.
+        """
         return min(self.last_index, self.hard.votes.behind.index or self.last_index)
 
     @property
     def last(self) -> LogPosition:
-        """The position of the last stored entry, which may be a vote of the fast path."""
+        """The position of the last stored entry, or the log's base if it has no entries.
+
+        With fast quorums, that entry may be one that this voter has accepted without the leader, as
+        in Fast Paxos.
+        """
         return position_after(self.entries[-1]) if self.entries else self.base
 
     @property
@@ -112,7 +120,7 @@ class HostDisk(SimulatedDisk):
         self.hidden: list[LogEntry] = []
         """The entries from the first damaged one on, which the last start hid from the replica."""
         self.new_chains: list[int] = []
-        """The checksums (*chains*) of newly durable entries, until `Invariants` is notified."""
+        """The checksums of the newly durable entries that `Invariants` has not been told of yet."""
         self.unreadable: set[int] = set()
         self._writes: deque[int] = deque()
         """The writes under way, each by the number of its last transaction."""
@@ -173,7 +181,10 @@ class ReplicaDisk(HostDisk):
         self.distrust = False
         """Whether the current tree is damaged, so that the leader must send a snapshot instead."""
         self.configuration = b""
-        """The encoded configuration at the log's base or later; b"" if none had to be saved."""
+        """The encoded configuration, saved apart from the log for a start without a sound tree.
+
+        It is that at the trimmed log's start or a later one; b"" if none had to be saved.
+        """
         self._trees_made = 1
 
     # --------------------------------------------------------------------- from start to crash
@@ -268,9 +279,9 @@ class ReplicaDisk(HostDisk):
         return self.base.index == 0 or bool(self.configuration)
 
     def flush(self, name: str, image: TreeImage) -> None:
-        """Store a checkpoint of the tree `name`.
+        """Store `image` as the checkpoint of the tree `name`, unless that tree has been replaced.
 
-        Its index must be in the durable log (invariant 11).
+        The checkpoint's last applied entry must be in the durable log (invariant 11).
         """
         if name == self.tree:
             known = self.base.index <= image.point.index <= self.last_index
@@ -278,7 +289,10 @@ class ReplicaDisk(HostDisk):
             self.images[name] = image
 
     def check_fit(self) -> TreeImage:
-        """Return the current tree, after checking that it fits the log (invariant 10)."""
+        """Return the current tree, after checking that the log has its last applied entry.
+
+        That entry may also be the last one that was trimmed (invariant 10).
+        """
         image = self.images[self.tree]
         point = image.point
         require(self.base.index <= point.index <= self.last_index, "10: the tree is beside the log")

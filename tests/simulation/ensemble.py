@@ -62,9 +62,9 @@ class SimulatedEnsemble(World):
         return ensemble
 
     def applied_first(self, entry: LogEntry) -> None:
-        """Record an applied entry.
+        """Record an entry that a replica has applied before any other.
 
-        Only configurations go to the history: no client sent the writes.
+        Only configurations go on to the checker of clients' replies, as no client sent the writes.
         """
         self.applied[entry.payload] = entry.index
         if entry.kind == EntryKind.CONFIGURATION:
@@ -183,9 +183,9 @@ class SimulatedEnsemble(World):
     def configuration(
         self, voters: Iterable[int], quorums: str = "", learners: Iterable[int] = ()
     ) -> Configuration:
-        """Return the leader's configuration with these members.
+        """Return a copy of the leader's configuration that has exactly these voters and learners.
 
-        New ones get their current disks.
+        A new member is listed with the id of the disk that its machine has now.
         """
         now = self.node(self.await_leader()).configuration
         roles = dict.fromkeys(learners, MemberRole.LEARNER)

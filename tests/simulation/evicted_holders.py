@@ -77,7 +77,7 @@ class Evicting(Locking):
             return False
 
     async def _work_under(self, user, held) -> None:
-        """Hold the lock long enough to be evicted, and to overlap with a premature successor."""
+        """Hold the lock long enough to lose access meanwhile, and to notice a second holder."""
         self._holder = f"team-{user.number}"
         self._heeding.add(held.token)
         try:

@@ -19,7 +19,7 @@ class Nemesis:
         self.random = world.random
         self.is_on = True
         self._spare = self._draw_spare()
-        """The replicas whose disks may be lost or damaged: both quorums exist without them."""
+        """The replicas whose disks may be lost: the others can still elect and replicate."""
         faults = world.faults
         self._every(faults.crash, self._crash)
         self._every(faults.bounce, self._bounce)
@@ -187,7 +187,7 @@ class Nemesis:
     def _dial_too(self) -> None:
         """Open a second link between two replicas.
 
-        Both must keep the link that was greeted last.
+        Both must then keep the same one: the link whose handshake came last.
         """
         one = self._leader_or_any().id
         other = self._any().id
@@ -237,9 +237,10 @@ class Nemesis:
         world.timeline.after(duration_us, self._lag, followers[-1])
 
     def _lag(self, victim: int) -> None:
-        """Hold back what any leader sends to a replica, so that its lag outlasts a hand-over.
+        """Hold back entries and other bulk messages to `victim`, so that it lags under any leader.
 
-        Usually one replica lags at a time: a session cannot expire while nothing commits.
+        Heartbeats still pass. Usually one replica lags at a time: a session cannot expire while
+        nothing commits.
         """
         world = self.world
         lagging = {there for here, there in world.network.congested_until if here == world.leader}
@@ -253,7 +254,8 @@ class Nemesis:
     def _blackout(self) -> None:
         """Cut a replica off for about a session timeout, and pause it for the first part of that.
 
-        Its clients keep their connections. Under congestion, the replica often lags afterwards.
+        Its clients keep their connections. In a run with congested links, its entries are often
+        held back too, so that it lags afterwards.
         """
         self._count("blackout")
         world = self.world

@@ -1,8 +1,9 @@
 """Trio and asyncio on the simulated timeline, in one thread, so that a run replays exactly.
 
-The flavour for threads (`client.blocking`) cannot run here: its callers are real threads that wait
-on real locks and the real clock, and the system decides their order. It shares `client.bridge` with
-the flavour for asyncio, which does run.
+The client library has one *flavour* for each of Trio, asyncio and threads. That for threads
+(`client.blocking`) cannot run here: its callers are real threads that wait on real locks and the
+real clock, and the system decides their order. It shares `client.bridge` with the flavour for
+asyncio, which does run.
 """
 
 import asyncio  # noqa: TID251 - programs of the workload are written with it
@@ -22,7 +23,7 @@ SECOND = 1_000_000
 
 
 class TimelineClock(trio.abc.Clock):
-    """Trio's clock. While all of Trio's tasks wait, it runs the events of the timeline."""
+    """Trio's clock in simulated time. While all tasks wait, it runs the simulation's events."""
 
     def __init__(self, timeline: Timeline) -> None:
         self.timeline = timeline
@@ -49,7 +50,7 @@ class TimelineClock(trio.abc.Clock):
         return 0
 
     def wake(self) -> None:
-        """Return to Trio after the timeline's current event, which may have woken a task."""
+        """Let Trio's tasks run after the current simulated event, which may have woken one."""
         self._is_woken = True
 
     def fail(self, error: BaseException) -> None:
@@ -67,7 +68,7 @@ class TimelineClock(trio.abc.Clock):
 
 
 class TimelineLoop(asyncio.AbstractEventLoop):
-    """An event loop of asyncio whose callbacks are events of the timeline."""
+    """An event loop of asyncio whose callbacks run as events of the simulation, in its time."""
 
     def __init__(self, clock: TimelineClock) -> None:
         self._clock = clock
@@ -110,7 +111,10 @@ class TimelineLoop(asyncio.AbstractEventLoop):
 
 
 class SameThread(TrioThread):
-    """A `TrioThread` without a thread: Trio and asyncio share one here, and no caller blocks it."""
+    """Replaces the background thread in which the asyncio client runs Trio.
+
+    Here Trio and asyncio share one thread, so calls from Trio's own thread are allowed.
+    """
 
     def check_caller(self) -> None:
         pass

@@ -117,10 +117,10 @@ class Sent:
 
     @property
     def login(self) -> Login:
-        """Return the login that the replica has accepted for this connection.
+        """Return the user and password that the replica has accepted for this connection.
 
-        Only the replica knows whether authentication came before the password's removal. Invariant
-        43 in access.py checks its decision.
+        Only the replica knows whether authentication came before the password's removal.
+        `AccessHistory.check_login` checks that it has accepted the password that was sent.
         """
         return (logins_among(self.caller.identities) or [NOBODY])[0]
 
@@ -137,9 +137,9 @@ class ObservedHistory:
         """Local sessions (known to only one replica) that a handshake elsewhere has ended."""
         self._given_up: set[int] = set()
         self._logins: dict[int, Login] = {}
-        """The login of each session, as recorded in the log."""
+        """The user and password with which each session has logged in, according to the log."""
         self.configuration: Configuration | None = None
-        """The newest configuration that any replica has applied, without its predecessor."""
+        """The newest configuration that any replica has applied; in a joint phase, the new one."""
         self.configuration_zxid = 0
         self.seen_zxid = 0
         """The greatest zxid that any client has seen."""
@@ -155,11 +155,11 @@ class ObservedHistory:
         self.ending: dict[int, bool] = {}
         """Maps each ended session that still has ephemeral nodes to whether some were deleted."""
         self._announced: set[int] = set()
-        """The ended sessions that were found to have too many ephemeral nodes for one step."""
+        """The ended sessions that have too many ephemeral nodes to delete in one operation."""
         self._begun_zxids: dict[int, int] = {}
         """For each session that ends in several steps: the zxid that deleted its first nodes."""
         self._swept_zxids: dict[int, int] = {}
-        """For each session that was in `ending`: the zxid that deleted its last ephemeral node."""
+        """For each session whose ephemeral nodes outlasted its end: the zxid of the last delete."""
         self._deleted = 0
         """The number of ephemeral nodes that the current entry has deleted."""
         self._world = world
@@ -200,9 +200,9 @@ class ObservedHistory:
                 n += 1
 
     def _configure(self, configuration: Configuration) -> None:
-        """Apply a configuration.
+        """Apply a configuration entry to the model.
 
-        The first creates the tree; a later one takes a zxid if it differs.
+        The first one creates the initial znodes. A later one uses up a zxid if it changes anything.
         """
         if self.configuration is None:
             self.model.found()
@@ -309,7 +309,10 @@ class ObservedHistory:
             self._world.counts["session barred"] += 1
 
     def _upgrade(self, request: UpgradeRequest) -> None:
-        """Make a local session global. Its current connection gets the number 1."""
+        """Register a session that only its replica knew with the whole ensemble.
+
+        Its current connection gets the number 1.
+        """
         session = request.session_id
         self.sessions.setdefault(session, (1, request.timeout_ms))  # a barred session stays barred
         if self.lives(session):
@@ -335,7 +338,11 @@ class ObservedHistory:
         self.answered(session, world.timeline.now, timeout_ms)
 
     def unbarred(self) -> list[int]:
-        """Return live sessions due for eviction: they lost a password or an ephemeral's grant."""
+        """Return the live sessions that the servers have yet to evict.
+
+        Their password was removed, or they own an ephemeral node that their user may no longer
+        write.
+        """
         return [
             session
             for session in filter(self.lives, self.sessions)
@@ -360,9 +367,9 @@ class ObservedHistory:
         self._sweep(session)
 
     def give_up(self, session: int) -> None:
-        """Exempt a session from invariant 29.
+        """Allow a session to end before its timeout, as an exception to invariant 29.
 
-        Its real client has closed it, or has died with `release_on_crash`.
+        Its real client has closed it, or has died after asking for that with `release_on_crash`.
         """
         self._given_up.add(session)
         self.held_until_us.pop(session, None)
@@ -379,7 +386,7 @@ class ObservedHistory:
             self._check_expiry(session)
 
     def _sweep(self, session: int) -> None:
-        """Delete as many ephemeral nodes of an ended session as the budget of one step allows."""
+        """Delete as many of an ended session's ephemeral nodes as one operation's limit allows."""
         budget = self._world.plan.budget
         paths = self.model.ephemerals(session)
         room = budget.entry if session in self._announced else budget.session
@@ -461,7 +468,10 @@ class ObservedHistory:
         require(is_gone, f"38: session {session} is said to have expired, and has znodes")
 
     def check_shown(self, path: str, zxid: int) -> None:
-        """Check that a Stat shown at `zxid` reveals no znode of an ended session (invariant 38)."""
+        """Check that a read of `path` at `zxid` shows no partly deleted session (invariant 38).
+
+        Neither the znode nor a child may belong to a session whose first ephemeral node is gone.
+        """
         state = self.model.at(path, zxid)
         children = [self.model.at(f"{path.rstrip('/')}/{name}", zxid) for name in state.children]
         for owner in {each.owner for each in (state, *children)}:

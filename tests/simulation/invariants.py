@@ -1,6 +1,8 @@
 """The invariants of consensus and storage, which are checked across the ensemble at every step.
 
-A *chain* is a checksum over an entry and all entries before it.
+A *chain* is a checksum over an entry and all entries before it. A *fast quorum* commits without
+the leader, as in Fast Paxos. A *Hello* is a link's first message. A *read barrier* is the index
+that a leader confirms for a `sync`, like Raft's ReadIndex.
 
  1. Log matching: (epoch, index) names one entry, and one chain of entries before it. If voters
     append without the leader, only the chain names the entry.
@@ -83,7 +85,7 @@ class Invariants:
         self._established: set[int] = set()
         self._seen: dict[object, tuple[int, int, int, int]] = {}
         self._requests: dict[tuple[int, int], tuple[int, int]] = {}
-        """The state when each read barrier was requested, by replica and token.
+        """The state when each read barrier (Raft's ReadIndex) was requested, by replica and token.
 
         It is the last applied index, and the newest epoch that had a leader.
         """
@@ -131,7 +133,10 @@ class Invariants:
         return entry
 
     def opened(self, point: LogPosition, digest: int) -> None:
-        """Check that a tree read from disk is the state that all had at `point` (invariant 12)."""
+        """Check that a tree read from disk equals every replica's state after the entry `point`.
+
+        This is invariant 12.
+        """
         if point.index:
             require(point.index <= len(self.sequence), "12: a tree knows what nobody applied")
             require(self.sequence[point.index - 1] == point, "12: a tree is of another history")
@@ -169,7 +174,11 @@ class Invariants:
             self._met(6)
 
     def barrier(self, life, receiver: int, frame: bytes) -> None:
-        """Record a request for a read barrier, or check the reply to one (invariant 16)."""
+        """Record a request for a read barrier (Raft's ReadIndex), or check the reply to one.
+
+        The reply must cover every entry applied before the request, and must not come from a leader
+        that was deposed by then (invariant 16).
+        """
         message = decode(frame)
         if isinstance(message, BarrierRequest):
             now = len(self.sequence), max(self._leaders, default=0)
@@ -199,7 +208,10 @@ class Invariants:
             self._observe_leader(life, now_us)
 
     def ended(self, life) -> None:
-        """Add up a process's counts of fast-path windows, when the process or the run ends."""
+        """Add a replica process's statistics to the run's counts, when it or the run ends.
+
+        They are about its *windows*, the periods in which voters commit without the leader.
+        """
         self._seen.pop(life, None)
         for name in ("committed", "by_votes", "collisions", "settled"):  # compiled: no vars()
             self._counts[f"windows: {name}"] += getattr(life.node.window_counts, name)

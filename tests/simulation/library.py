@@ -90,7 +90,10 @@ It exceeds the client's safety margin for a lease or session.
 
 
 def draw_library_plan(seed: int) -> Plan:
-    """Draw the plan of a `library` run. It is small and short: real files and clients are slow."""
+    """Draw the settings of a run with the real client library and real files.
+
+    The run is small and short, because both are slow.
+    """
     rng = random.Random(f"library {seed}")
     voters = rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 4))
     ids = range(1, voters + 1)
@@ -139,7 +142,7 @@ def draw_library_plan(seed: int) -> Plan:
 
 
 class StreamPipe(ClientPipe):
-    """A simulated connection with the stream that a real client reads and writes."""
+    """A simulated connection to a replica, which the real client library uses as a Trio stream."""
 
     def __init__(self, line: "ClientLine", life) -> None:
         line.world.pipes_made += 1
@@ -298,11 +301,14 @@ class LibraryWorld(World):
         self.session_ends = SessionEnds(self)
         self.refusals = TakenChecker(self.counts, self.excuses)
         self.renewed_at = 0.0
-        """When a write to the term of a lease was last applied, in seconds."""
+        """When a write that takes or renews a client's `zk.lease` was last applied, in seconds."""
         self.counts.update(f"seeds: {name}" for name, has in COMBINATIONS.items() if has(plan))
 
     def plan_lockouts(self) -> None:
-        """Enforce grants, for the faults of `lockouts`. Call this before any replica starts."""
+        """Turn on access control, so that an operator can lock the clients out (see lockouts.py).
+
+        Call this before any replica starts.
+        """
         self.has_lockouts = self.refusals.has_lockouts = True
         self.genesis = jute.encode(jute.decode_all(Settings, self.genesis).with_access("closed"))
 
@@ -333,8 +339,8 @@ class LibraryWorld(World):
     def applied_first(self, entry: LogEntry) -> None:
         """Pass a newly applied entry to the checkers.
 
-        The history gets only configurations, because it knows no writes of real clients. The
-        programs check those.
+        The model of the tree (`history`) gets only configurations, because it does not know what
+        real clients have sent. The clients' programs check their own writes.
         """
         self.refusals.apply(entry)
         if entry.kind == EntryKind.CONFIGURATION:
@@ -457,9 +463,10 @@ class LibraryRun(Run):
         administrator.die()
 
     async def _add_user(self, operator: LibraryUser) -> None:
-        """Create the user that `lockouts` will lock out. Meanwhile restart and reconnect replicas.
+        """Create the user whose password and grant an operator will later remove for a while.
 
-        Replicas may already crash or be cut off, and no `Nemesis` repairs that yet.
+        Meanwhile restart and reconnect replicas: they may already crash or be cut off, and the
+        fault injector, which would repair that, has not started yet.
         """
 
         async def restart() -> None:

@@ -1,4 +1,4 @@
-"""The log and its writers as `Rounds` sees them, on a simulated disk."""
+"""The log and the threads that flush it, simulated for the replica's real main loop (`Rounds`)."""
 
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -135,9 +135,9 @@ class Model:
         self.nodes: dict[str, ModelZnode] = {}
         self.pasts: dict[str, list[ZnodeState]] = {}
         self.triggers: dict[str, list[Trigger]] = {}
-        """The triggers of each path, oldest first."""
+        """For each path, the changes that fire watches, oldest first."""
         self.changes: list[tuple[str, Trigger]] = []
-        """The triggers of all paths, in order."""
+        """All changes that fire watches, in order, each with its path."""
         self._dirty: dict[str, None] = {}
         self._events: list[tuple[str, Trigger]] = []
         self._session = 0
@@ -169,7 +169,7 @@ class Model:
         return NOTHING
 
     def first_trigger(self, path: str, after: int, events: frozenset[int]) -> Trigger | None:
-        """Return the first trigger of `path` after the zxid `after` whose type is in `events`."""
+        """Return the first change of `path` after the zxid `after` whose event is in `events`."""
         found = None
         for trigger in reversed(self.triggers.get(path, ())):
             if trigger.zxid <= after:
@@ -222,7 +222,10 @@ class Model:
         self._settle()
 
     def reap(self, path: str, mzxid: int, pzxid: int) -> None:
-        """Delete an empty container or TTL znode, if it still has this `mzxid` and `pzxid`."""
+        """Delete an empty container or TTL znode, if it still has this `mzxid` and `pzxid`.
+
+        A container stays if it holds data and has had a setData.
+        """
         node = self.nodes.get(path)
         if node is None or not (node.is_container or node.ttl_ms) or node.children:
             return
@@ -232,7 +235,7 @@ class Model:
             self._settle()
 
     def _settle(self) -> None:
-        """Add the states and triggers of the current operation to the model's past."""
+        """Add the current operation's new znode states and watch events to the model's past."""
         for path in self._dirty:
             self.pasts.setdefault(path, []).append(self._state(path))
         for path, trigger in self._events:

@@ -30,13 +30,17 @@ NAMES = (
 STRANGER = b"is not a member"
 """Part of the refusal of a link to a replica that was removed, or not yet known to have joined."""
 OVERTAKEN = b"less progress than it has reported"
-"""Part of the refusal of a link whose Hello was overtaken by newer messages on another link."""
+"""Part of the refusal of a link whose first message (Hello) reports an outdated disk state.
+
+That happens if newer messages on another link have overtaken it.
+"""
 RIVAL = b"two processes run with the same id"
 """Part of the refusal of a link to a replica with a new disk, while its old process seems alive."""
 HARDY = frozenset(MESSAGES) | {130, 133, 134}
 """The tags of the messages that may be lost, duplicated or reordered.
 
-These are all messages of consensus, and Forward, BarrierRequest and BarrierReply.
+These are all messages of consensus, forwarded writes, and the request and reply of a read barrier
+(Raft's ReadIndex).
 """
 
 
@@ -202,7 +206,10 @@ class SimulatedNetwork:
     # ---------------------------------------------------------------------------- messages
 
     def carry(self, end: QueuedEnd) -> None:
-        """Check the frames queued at a link's end, and send them through the current faults."""
+        """Check a link end's queued frames against the invariants, and send them.
+
+        The current faults may drop, delay or duplicate them.
+        """
         frames = end.queue
         end.queue = []
         if not end.is_open:

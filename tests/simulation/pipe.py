@@ -59,7 +59,7 @@ class ClientPipe(ConnectionEnd):
         super().flush()
 
     def note_attachment(self) -> None:
-        """Register this connection with the history, before any of its writes is applied.
+        """Register this connection with the checker of replies, before its writes are applied.
 
         The key is its session, and its number among that session's connections (the *attachment*).
         """

@@ -12,7 +12,7 @@ from coord.quorums import Counting, QuorumError, parse
 SMALL = Limits(
     message=1500, in_flight=4000, tail=2500, uncommitted=20_000, history=6000, apply=4000
 )
-"""Limits of consensus that are so small that a run of a few seconds reaches each of them."""
+"""Size limits for messages and buffers of consensus, so small that a short run reaches them."""
 
 TINY = Budget(session=2, entry=1, counted=2)
 """A work limit so small that deleting a session's ephemeral znodes often takes several entries."""
@@ -78,7 +78,10 @@ def draw_quorums(rng: random.Random, voters: Sequence[int]) -> str:
 
 
 def with_fast(rng: random.Random, text: str, voters: Sequence[int]) -> str:
-    """Usually add a fast quorum to the quorum system `text`, if its kind can have one."""
+    """Usually add a fast quorum to the quorum system `text`, if its kind can have one.
+
+    A fast quorum is a set of voters that can commit without the leader, as in Fast Paxos.
+    """
     system = parse(text, voters)
     if rng.random() < 0.3 or len(voters) < 2:
         return text
@@ -100,11 +103,11 @@ class Faults:
     """
 
     loss: float = 0.0
-    """Share of the messages that are lost, among those of consensus, forwarding and barriers."""
+    """Share of the messages of consensus, forwarded writes and syncs that are lost."""
     duplicates: float = 0.0
-    """Share of the messages in `network.HARDY` that arrive twice, the second time late."""
+    """Share of the messages of consensus, forwarded writes and syncs that arrive again later."""
     stragglers: float = 0.0
-    """Share of the messages in `network.HARDY` that are delayed, so that later ones overtake."""
+    """Share of the messages of consensus, forwarded writes and syncs that later ones overtake."""
     delay_us: int = 500
     """Mean delay of a message."""
     disk_us: int = 500
@@ -129,19 +132,25 @@ class Faults:
     client_cut: int = 0
     client_death: int = 0
     change: int = 0
-    """The administrator changes a member, a disk or the quorums, or a replica's address changes."""
+    """Mean milliseconds between changes of members, disks or quorums; 0 for none.
+
+    Half as often, a replica also restarts at another address.
+    """
     second_link: int = 0
-    """A replica dials a peer to which it already has a link."""
+    """Mean milliseconds until a replica dials a peer to which it has a link already; 0: never."""
     access: int = 0
     """Mean milliseconds between changes of a user, password, grant or access mode; 0 for none."""
     slow_links: int = 0
     """Mean milliseconds until another replica's links become the slow ones; 0 for never."""
     lossy_leader: int = 0
-    """The links of the present leader become the ones that lose packets."""
+    """Mean milliseconds until packet loss moves to the present leader's links; 0 for no loss."""
     congestion: int = 0
-    """Entries, forwarded writes and snapshots wait, while control messages pass."""
+    """Mean milliseconds between congestions, in which heartbeats pass but entries do not.
+
+    Forwarded writes and snapshots wait too. 0 means never.
+    """
     blackout: int = 0
-    """A replica is paused and cut off, and its clients keep their connections."""
+    """Mean milliseconds until a replica is paused and cut off while its clients stay; 0: never."""
     late_expiry: float = 0.0
     """Chance that a leader is deposed just as it expires a session of a cut-off replica."""
 
@@ -175,9 +184,15 @@ class Plan:
     writes_at_once: int = 1
     """The most log writes that may be under way at once."""
     memtable_bytes_max: int = 0
-    """Above this size, the log waits for a running checkpoint; 0: a size that no run reaches."""
+    """Above this many unflushed bytes of the tree, log writes wait for a running checkpoint.
+
+    0 stands for a size that no run reaches.
+    """
     checkpoints_in_slices: bool = False
-    """Whether a round does the smallest step of a real checkpoint, and not a whole transaction."""
+    """Whether each turn of a replica's loop does only the smallest step of a real checkpoint.
+
+    Otherwise it does a whole transaction of the checkpoint.
+    """
     budget: Budget = BUDGET
     busy_ms: int = 10
     """The time limit for applying entries in one turn (*round*) of a replica's loop.
@@ -188,7 +203,10 @@ class Plan:
     sleeps: bool = False
     """Whether a host sleeps until its replica is due, like the real loop, or wakes every tick."""
     has_feeds: bool = False
-    """Whether replicas send watch events as if to very many watchers: a few in each round."""
+    """Whether replicas spread watch events over several turns of their loop.
+
+    A real replica does that only for very many watchers.
+    """
     has_files: bool = False
     """Whether replicas run the real `coord.storage` on simulated devices, not a model of it."""
     sites: str = ""
@@ -245,7 +263,10 @@ DISRUPTIONS = ("crash", "bounce", "cut", "clog", "unlink", "second_link", "mutin
 
 
 def with_placement(plan: Plan) -> Plan:
-    """Enable automatic leader placement, with shortened delays, for a third of the seeds."""
+    """For a third of the seeds, give replicas sites, and speed up automatic leader transfers.
+
+    The leadership then moves to a preferred site, or away from a replica with slow links.
+    """
     rng = random.Random(f"placement {plan.seed}")
     if rng.random() > 1 / 3:
         return plan
@@ -265,9 +286,9 @@ def with_placement(plan: Plan) -> Plan:
 
 
 def with_disk_waits(plan: Plan) -> Plan:
-    """Draw the memtable's limit and whether checkpoints are sliced.
+    """Draw the limit on the tree's unflushed bytes, and whether checkpoints go in small steps.
 
-    In many seeds the log then has to wait for a checkpoint.
+    In many seeds, log writes then have to wait for a checkpoint.
     """
     rng = random.Random(f"disk waits {plan.seed}")
     return attrs.evolve(
@@ -280,8 +301,8 @@ def with_disk_waits(plan: Plan) -> Plan:
 def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) -> Plan:
     """Draw the configuration and fault rates of a run from its seed.
 
-    `may_be_fast` allows quorums that commit without the leader. `may_place` allows automatic leader
-    placement.
+    `may_be_fast` allows quorums that commit without the leader. `may_place` allows sites and slow
+    links, which make the leadership move by itself.
     """
     rng = random.Random(f"plan {seed}")
     # These features have their own generators, so that they do not change a seed's other draws.
@@ -328,7 +349,10 @@ def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) ->
 
 
 def with_congestion(plan: Plan) -> Plan:
-    """Add congestion for a third of the seeds, and let their faults last at least 10 ticks."""
+    """Add congestion for a third of the seeds, and let their faults last at least 10 ticks.
+
+    On a congested link, entries, forwarded writes and snapshots wait while heartbeats pass.
+    """
     if plan.seed % 9 not in (3, 6, 8) or len(plan.replicas) == 1:
         return plan
     rng = random.Random(f"congestion {plan.seed}")
@@ -401,9 +425,10 @@ def lossy_leader_plan(seed: int) -> Plan:
 
 
 def draw_protocol_plan(seed: int) -> Plan:
-    """Return the plan of a seed's `protocol` run.
+    """Return the settings of a seed's `protocol` run, which has simulated clients and disks.
 
-    Two seeds in 25 have a lossy leader. Of the others, every sixth has many nearly idle clients.
+    In two seeds of 25, the leader's links lose packets. Of the others, every sixth has many nearly
+    idle clients.
     """
     if seed % 25 in (12, 13):
         return lossy_leader_plan(seed)

@@ -41,9 +41,12 @@ class Program:
     """The workload of one run. Each client repeats `step`; in the end a new client runs `audit`."""
 
     outlasts_refusals = True
-    """Whether a seed may add the faults of `lockouts`."""
+    """Whether this workload survives an operator's removing its password or grant for a while.
+
+    Only then may a seed add those faults: see lockouts.py.
+    """
     refusals: tuple[type[Exception], ...] = ()
-    """The errors that the faults of `lockouts` cause; empty in a run without those faults."""
+    """The errors to tolerate while the clients' password or grant is removed; else empty."""
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         self.rng = rng
@@ -104,9 +107,10 @@ class Program:
 
 
 class Locking(Program):
-    """Clients take one lock, and write znodes (the ledger) under its guard.
+    """Clients take one lock, and create znodes (the *ledger*) while they hold it.
 
-    Some holders stall and lose the lock, and their late writes must be refused.
+    Each write has a *guard*, a check that fails once the lock is lost. Some holders stall and lose
+    the lock, and their late writes must be refused.
     """
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
@@ -118,7 +122,7 @@ class Locking(Program):
         self._late: list[client.Held | client.Lease] = []
         """The holds whose `with` blocks are running and ignore their cancellation."""
         self._written: dict[str, bool] = {}
-        """Whether each write to the ledger was acknowledged or refused, where that is known."""
+        """By path: whether a holder's create was acknowledged or refused, where that is known."""
 
     def take(self, zk: client.Client):
         return zk.lock("/lock", prove=self.rng.choice(("ping", "sync")))
@@ -168,7 +172,10 @@ class Locking(Program):
             self._heeding.remove(held.token)
 
     async def _linger(self, user) -> None:
-        """Under congestion, often hold on for several timeouts, in which a replica may lag."""
+        """In a run with congested links, often keep the lock for several session timeouts.
+
+        That gives the holder's replica time to fall far behind.
+        """
         world = user.line.world
         if world.faults.congestion and self.rng.random() < 0.4:
             self._counts["a holder lingers"] += 1
@@ -177,9 +184,9 @@ class Locking(Program):
                 await user.flavour.sleep(0.3)
 
     async def _outstay(self, user, held, duration: float) -> None:
-        """Cut the holder off until its hold has expired, and ignore the cancellation.
+        """Cut the holder off until its lock has expired, but stay in its `with` block.
 
-        The next holder sends a write under this hold's guard, which must be refused.
+        The next holder then sends a write that is conditional on this lock, which must be refused.
         """
         self._late.append(held)
         user.line.silence(duration + 1.2)
@@ -251,7 +258,7 @@ class Electing(Locking):
 
 
 class Fencing(Locking):
-    """Like `Locking`, but `zk.fence` protects the writes by their tokens, instead of a guard."""
+    """Like `Locking`, but a write is refused if its fencing token is outdated (`zk.fence`)."""
 
     async def protect(self, zk: client.Client, held, transaction) -> None:
         await zk.fence("/fence").admit(held.token, transaction)
@@ -312,7 +319,10 @@ class Adding(Program):
 
 
 class Caching(Program):
-    """Each client writes rising numbers to its own znodes, toggles a flag, and caches all."""
+    """Each client writes to a subtree, and checks its own `zk.cache` of the whole subtree.
+
+    It writes rising numbers to its own znodes, and creates and deletes one more.
+    """
 
     outlasts_refusals = False  # a refusal ends the cache's block
 
@@ -372,14 +382,18 @@ class Caching(Program):
 
 
 class Tailing(Program):
-    """Each client writes transactions that leave a znode behind, and reads all clients' changes."""
+    """Each client writes transactions, and follows those of all clients with `zk.changes`.
+
+    Each transaction leaves a znode behind, from which the final check knows what readers must have
+    got.
+    """
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
         self._streams: dict[object, client.ChangeStream] = {}
         self._since: dict[object, int] = {}
         self._read: list[tuple[int, client.ChangeSet]] = []
-        """Each write that a reader got, paired with the zxid after which it must be the next."""
+        """Each transaction that a reader got, as (the zxid it had read up to, the transaction)."""
 
     async def step(self, user, zk: client.Client) -> None:
         await zk.ensure_path("/tail")
@@ -418,9 +432,9 @@ class Tailing(Program):
 
 
 def _includes(newer: dict[str, bytes], older: dict[str, bytes]) -> bool:
-    """Whether no number in `newer` is below that in `older`.
+    """Whether no znode's number in the cache contents `newer` is below that in `older`.
 
-    The znodes that `Caching` creates and deletes as flags have empty data, so they may vanish.
+    The znodes that `Caching` creates and deletes have empty data, so they may vanish.
     """
     return all(newer.get(name, b"") >= number for name, number in older.items())
 
@@ -432,7 +446,7 @@ class Released:
 
 
 class Releasing(Program):
-    """The first client publishes releases of a configuration subtree, some of them invalid.
+    """The first client publishes versions (*releases*) of a configuration subtree, some invalid.
 
     All clients read it with `zk.config`, and the other clients take a lock inside the subtree.
     """
@@ -440,9 +454,9 @@ class Releasing(Program):
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
         self._releases: list[tuple[int, dict[str, int]]] = []
-        """Each release that was sent, even if it was lost on its way."""
+        """Each version of the configuration that was sent, even if it was lost on its way."""
         self._latest: tuple[int, dict[str, int]] | None = None
-        """The last valid release that was applied."""
+        """The last valid version of the configuration that was applied."""
         self._writers = 0
 
     async def work(self, user, zk: client.Client) -> None:
@@ -487,9 +501,10 @@ class Releasing(Program):
             serial, files = await self._publish(zk, serial, files)
 
     async def _publish(self, zk: client.Client, serial: int | None, before: dict[str, int]):
-        """Publish a release that deletes a file, or also sets and adds some, in one transaction.
+        """Publish the next version of the configuration in one transaction.
 
-        A release with a negative serial is invalid.
+        It deletes a file (a znode), or sets and adds some, or both. A version with a negative
+        serial is invalid. Return the new serial and files.
         """
         number = int(self.new_name())
         files = dict(before)

@@ -35,7 +35,7 @@ JOURNALED = CheckpointLimits(pages=2, records=4, piece_bytes=300, turn=2)
 """Checkpoint limits so small that a checkpoint writes a journal, and takes several transactions."""
 FIRST_STAMPED_SEED = 1000
 PINNED = (710070, 820003, 820229)
-"""Tests and known bugs rely on rare events in these seeds, and in those below FIRST_STAMPED_SEED.
+"""Seeds whose exact runs tests and known bugs rely on, besides those below FIRST_STAMPED_SEED.
 
 In these runs the log skips the transaction that marks the start of its write-ahead file (the
 *stamp*), because the additional pages would change the random draws of a power cut.
@@ -153,7 +153,7 @@ class FileDisk(HostDisk):
 
 
 class SimulatedWriter:
-    """Runs the jobs of the flusher's thread, in order, each after a simulated delay."""
+    """Replaces the thread that writes checkpoints: runs its jobs in order, each after a delay."""
 
     def __init__(self, host) -> None:
         self._host = host

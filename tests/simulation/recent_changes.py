@@ -1,4 +1,7 @@
-"""Checks a replica's answers to CHANGES against the model (invariant 37 of `history`)."""
+"""Checks a replica's list of recent changes, which `zk.changes` reads, against the model.
+
+It must hold exactly the model's changes that the reader may see (invariant 37 of `history`).
+"""
 
 from collections import defaultdict
 

@@ -1,4 +1,4 @@
-"""A replica's process from start to end: the real replica and `Rounds`, wired as in the server."""
+"""A replica's process from start to end: the real replica and main loop, wired as in the server."""
 
 from coord import jute
 from coord.consensus.effects import Persist
@@ -20,7 +20,7 @@ from tests.simulation.network import QueuedEnd
 from tests.simulation.real_storage import FileCheckpoints
 
 GATHER_US = 1000
-"""The delay until the next round, while the replica gathers writes or has work left."""
+"""The delay until the next turn of a replica's loop, while it batches writes or has work left."""
 HAND_OVERS = {
     "is preferred": "hand-over for a site",
     "links are slow": "hand-over for links",
@@ -31,7 +31,7 @@ HAND_OVERS = {
 
 
 class ReplicaProcess(VirtualProcess):
-    """One process of a replica, which may crash between any two effects."""
+    """One process of a replica, which may crash between any two sends or disk writes."""
 
     def __init__(self, host) -> None:
         self.host = host
@@ -42,7 +42,7 @@ class ReplicaProcess(VirtualProcess):
         self.dirty: list[QueuedEnd] = []
         """The link ends that have frames to send or must be closed, in the order of their use."""
         self._checked_persist = self._checked_operation = 0
-        """How far the checks have come: the last checked log write, and the next operation."""
+        """The numbers of the last checked log write, and of the next operation to check."""
         self._last_round_ms = self._back_ms = clock.now_ms()
         self._away_ms = 0
         self._crash_share = world.faults.crash_in_effects
@@ -156,7 +156,7 @@ class ReplicaProcess(VirtualProcess):
     # --------------------------------------------------------------------------- the loop
 
     def boundary(self) -> None:
-        """Mark a point between two effects, at which the process may randomly crash."""
+        """Perhaps crash the process here, between two effects such as sends and disk writes."""
         if self._crash_share and self.host.world.chance(self._crash_share):
             raise Crash
 
@@ -198,7 +198,10 @@ class ReplicaProcess(VirtualProcess):
         self.boundary()
 
     def _check_expiries(self, count: int) -> None:
-        """Check each session expiry among the last `count` proposed operations (invariant 33)."""
+        """Check each session expiry among the last `count` operations that this replica proposed.
+
+        None may be caused by the leader's own pause (invariant 33).
+        """
         machine = self.clients.machine
         now_ms = self.host.clock.now_ms()
         for operation, _slot in list(self.clients.origin.pending)[-count:] if count else ():

@@ -1,5 +1,8 @@
 """A run that mixes reservations and `zk.lock` on one path, while clocks jump and replicas pause.
 
+A reservation is a lock that lasts for a TTL instead of a session. Its *ticket* is the id with
+which any client can resume it in a `with` block.
+
 The invariants in programs.py apply: a lock has one holder (50), and fencing tokens rise (51). Two
 `with` blocks that resume one ticket count as two holders, but share their token. In addition:
 
@@ -56,11 +59,15 @@ class ExpiryBounds:
     latest: int = 0
     asks: int = 0
     delays: Counter[str] = attrs.Factory(Counter)
-    """How much of `latest` is due to each cause of a late expiry."""
+    """By cause, such as a new leader: how far the latest allowed expiry has been put off."""
 
 
 class Witness(Audience):
-    """Checks reservations from applied requests, replies and events, not from server state."""
+    """Checks the grants and expiries of reservations (locks with a TTL).
+
+    It replays the log on its own state machine, and judges by the requests, replies and watch
+    events, not by the servers' records.
+    """
 
     def __init__(self, world: LibraryWorld) -> None:
         self._world = world
@@ -72,7 +79,7 @@ class Witness(Audience):
         self._requests: dict[tuple[int, int, int], object] = {}
         self._multis: set[tuple[int, int, int]] = set()
         self._withdrew: set[int] = set()
-        """The tokens of waiters that have deleted their znodes at their timeout."""
+        """The fencing tokens of the waiters that have timed out and deleted their own znodes."""
         self._events: Counter[tuple[int, int]] = Counter()
         """Counts the watch events of the current write, by event type and fencing token."""
         self._leaders = 0
@@ -205,7 +212,11 @@ class Witness(Audience):
 
 
 class Reserving(Locking):
-    """A workload that locks, reserves, or resumes a reservation from a redelivered ticket."""
+    """A workload whose clients take one lock by `zk.lock` or by a reservation with a TTL.
+
+    Several clients may try to resume the same reservation by its id (*ticket*), as if a queue had
+    delivered one job twice.
+    """
 
     outlasts_refusals = False
 
@@ -263,9 +274,10 @@ class Reserving(Locking):
             self.require(more <= 0, f"85: {held.token} counts on {more // MS} ms too much")
 
     async def _write(self, zk: client.Client, held) -> None:
-        """Write under the lock, and check that an earlier holder can no longer write.
+        """Write under the lock, then check that holders that have lost it can no longer write.
 
-        Holders of one ticket share a fencing token, so only the order of events distinguishes them.
+        Clients that resume the same reservation share its fencing token. So "earlier holder" cannot
+        mean a lower token here: it means one that had stalled before this write began.
         """
         earlier = list(self._late)
         if await self._is_written(zk, held):

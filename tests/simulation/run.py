@@ -38,7 +38,11 @@ class Run:
         self._recover()
 
     def _recover(self) -> None:
-        """End the faults, require that the ensemble works again, and check invariant 32."""
+        """End the faults, and require that the ensemble works again.
+
+        In the end every replica must hold the model's tree, and no session of a dead client
+        (invariant 32).
+        """
         world = self.world
         world.trace("calm")
         world.calm()

@@ -17,7 +17,7 @@ PROMISING = {*WRITES, OpCode.PING, OpCode.SYNC}
 
 
 class SessionEnds:
-    """Notifies the history of each session that an applied entry has ended."""
+    """Reports each session that an applied entry has ended, to check that it did not end early."""
 
     def __init__(self, world) -> None:
         self._history = world.history
@@ -34,7 +34,7 @@ class SessionEnds:
 
 
 class ConnectionTap:
-    """Reads a real client's connection, and reports each session renewal to the history."""
+    """Reads a real client's connection, and records each successful renewal of its session."""
 
     def __init__(self, world) -> None:
         self._world = world
@@ -74,7 +74,7 @@ class ConnectionTap:
 
 
 def _frames(buffer: bytearray, data: bytes) -> Iterator[bytes]:
-    """Yield the frames that `data` completes. A four-letter word reads as an endless frame."""
+    """Yield the frames that `data` completes. A four-letter word yields none."""
     buffer += data
     while len(buffer) >= (end := 4 + int.from_bytes(buffer[:4])):
         yield bytes(buffer[4:end])

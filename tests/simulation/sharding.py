@@ -1,4 +1,6 @@
-"""A run of `run_shards` workers that start and stop, under the faults of a `reservations` run.
+"""A run of `run_shards` workers that start and stop, while replicas crash and clocks jump.
+
+`run_shards` divides named shards among the live workers. The faults are those of reserving.py.
 
 87. No shard has two holders: when work on a shard begins, no other work on it runs that obeys its
     cancellation, no other hold of it has time left, and the same worker is not still working on it.
@@ -40,7 +42,9 @@ class Running:
 
 
 class Sharding(Program):
-    """Each client is a worker. Its work finishes a batch, fails, hangs, or loses the network.
+    """Each client is a `run_shards` worker, whose work on a shard sometimes goes wrong.
+
+    The work may raise, hang or lose the network, and otherwise writes once when told to stop.
 
     Health checks fail now and then, and those of some workers for good. In some runs, the first two
     workers have the same name.
@@ -103,7 +107,10 @@ class Sharding(Program):
         return False
 
     def _are_fair(self, owners: dict[str, int]) -> bool:
-        """Whether the shards have the owners that invariant 89 demands."""
+        """Whether every shard has a healthy owner, and the shares differ by at most one.
+
+        Of healthy workers with the same name, exactly one must own shards (invariant 89).
+        """
         shares = Counter(owners.values())
         healthy = self._healthy_in_the_end
         return (

@@ -1,7 +1,8 @@
 """Two new workers that try a lock once, and skip the job if it is taken. They run after the faults.
 
 Their calls begin before the first session, during reconnects, and while a release is still unsent.
-Invariant 60 of taken_checker.py applies. In addition:
+A *single try* is a call that does not wait for a holder. It may raise `Taken` only if another
+contender was there (invariant 60 of taken_checker.py). In addition:
 
 61. Without faults, exactly one of several simultaneous single tries at a free lock or lease
     succeeds. While that caller holds it, all others get `Taken`.
@@ -69,9 +70,9 @@ class Skipping:
         self._group = GROUPS[world.plan.seed % len(GROUPS)]
         self._exclusive = [each for each in self._group if each not in ("read_lock", "upgrade")]
         self._callers = 1 if "member" in self._group else self._rng.choice((1, 2, 3))
-        """The number of tasks of each worker.
+        """The number of each worker's tasks that contend at once.
 
-        A client can join a group only once under one name.
+        It is 1 for `zk.member`, because a client can join a group only once under one name.
         """
         self._arrivals: Counter[str] = Counter()
 
@@ -110,7 +111,7 @@ class Skipping:
     async def _follow_own_release(self, user, zk: client.Client, timeout: float) -> None:
         """Release a lock during a disconnect, then try it again while the release is still unsent.
 
-        The disconnect lasts longer than a block waits for its release.
+        The disconnect lasts longer than the end of a `with` block waits for the release.
         """
         await self._call(zk, self._rng.choice(self._exclusive), 5, partial(self._disconnect, user))
         user.line.lag(self._rng.choice((0, 1)))

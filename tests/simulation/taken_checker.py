@@ -1,4 +1,4 @@
-"""Checks each `Taken` error against the znodes that the servers had during the call.
+"""Checks that a lock call raises `Taken` only if the servers had a rival's znode during the call.
 
 60. `Taken` is true: during the call, the servers had a znode of another client, or one of this
     client that had not been released or withdrawn. After a client has lost its password or grant (a
@@ -41,9 +41,12 @@ class Call:
     zk: client.Client
     label: bytes
     released_at: float = math.inf
-    """The moment at which the call began to release its hold, or gave up waiting."""
+    """When the call began to release its lock, or gave up waiting, as an event number."""
     session: Session | None = None
-    """The client's session when the call's znode was created. Set only in runs of `lockouts`."""
+    """The client's session when the call's znode was created.
+
+    Set only in runs in which an operator removes the clients' password or grant.
+    """
 
     @property
     def is_left_to_expire(self) -> bool:
@@ -56,7 +59,7 @@ class Contender:
 
     path: str
     call: Call | None = None
-    """The call that created this znode; None if the znode's data has no label."""
+    """The call that created this znode; None if the znode's data do not identify a call."""
     deleted_at: float = math.inf
     is_delete_refused: bool = False
 
@@ -67,7 +70,11 @@ class Contender:
         return min(self.deleted_at, self.call.released_at) if is_own else self.deleted_at
 
     def excuse(self, zk: client.Client, began: int) -> str:
-        """Name the exception by which this znode justifies a `Taken`; "" if it needs none."""
+        """Name the special case of invariant 60 by which this znode justifies a `Taken` error.
+
+        Such a znode cannot be traced to a call, or is one that the client `zk` had released before
+        its call began. Return "" for an ordinary rival's znode.
+        """
         if self.call is None:
             return "60, a znode without a label"
         is_released = self.call.zk is zk and self.call.released_at < began
@@ -77,7 +84,11 @@ class Contender:
 
 
 class TakenChecker(Audience):
-    """Applies the log to a tree of its own, and notes when each contender was deleted."""
+    """Checks that a lock call raises `Taken` only if a rival's znode existed during the call.
+
+    It applies the log to a tree of its own, and notes when each holder's or waiter's znode is
+    deleted.
+    """
 
     def __init__(self, counts: Counter[str], excuses: Counter[str]) -> None:
         self.has_lockouts = False
@@ -114,7 +125,7 @@ class TakenChecker(Audience):
 
     @contextmanager
     def checking(self, zk: client.Client, folder: str = "/") -> Iterator[Call]:
-        """Check a `Taken` from the block, whose recipe keeps its znodes below `folder`."""
+        """If the block raises `Taken`, check that a rival had a znode below `folder` meanwhile."""
         began = next(self._moments)
         call = Call(zk, b"<call %d>" % len(self._calls))
         self._calls[call.label] = call

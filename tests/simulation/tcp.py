@@ -9,7 +9,7 @@ The model moves *bursts* of segments, not single packets, so a short message cos
 3. A sender has at most a congestion window in flight, which follows CUBIC (RFC 9438). A socket
    takes no more bytes while its send buffer is full, and reports when it has room again.
 4. A cut drops all packets in one direction. The other direction then gets no acknowledgements, and
-   stops after one retransmission timeout. A cut never heals.
+   stops after one retransmission timeout. A cut lasts until a test clears `TcpNetwork.cuts`.
 5. A connection takes a round trip to open. TLS takes another, which the server's process answers.
 6. Where long packets vanish, as with a wrong MTU, a stream stops at its first full segment.
 7. A machine that is offline loses all its packets. Each stream goes on at its first retransmission
@@ -82,7 +82,7 @@ class TcpNetwork:
         rng: random.Random,
         counts: Counter[str],
     ) -> None:
-        """`lines` has a line for each sending and receiving site."""
+        """`lines` maps each (sending site, receiving site) to the network path between them."""
         self.clock = clock
         self.timeline = clock.timeline
         self.lines = lines
@@ -90,7 +90,7 @@ class TcpNetwork:
         self.counts = counts
         self.cuts: set[tuple[Machine, Machine]] = set()
         self.small_mtus: set[tuple[Machine, Machine]] = set()
-        """The (sender, receiver) pairs between which long packets vanish (rule 6)."""
+        """The (sender, receiver) pairs between which full-size packets vanish: a wrong MTU."""
         self.losses: dict[tuple[Machine, Machine], float] = {}
         """Overrides the line's share of lost packets for some (sender, receiver) pairs."""
         self.sockets: dict[int, Socket] = {}
@@ -111,7 +111,7 @@ class TcpNetwork:
         return (one, other) not in self.cuts and (other, one) not in self.cuts
 
     def cut(self, senders: Iterable[Machine], receivers: Iterable[Machine]) -> None:
-        """Drop every packet from `senders` to `receivers`, for the rest of the run (rule 4)."""
+        """Drop every packet from `senders` to `receivers`, until a test clears `cuts`."""
         self.cuts.update(product(senders, receivers))
         for each in self.sockets.values():
             limit_ms = each.options.get(TCP_USER_TIMEOUT)
@@ -126,7 +126,7 @@ class TcpNetwork:
                 each.other.end()
 
     def drop_long_packets(self, machine: Machine, others: Iterable[Machine]) -> None:
-        """Drop full-size packets between `machine` and `others`, in both directions (rule 6)."""
+        """Drop full-size packets between `machine` and `others`, both ways, as a wrong MTU does."""
         for other in others:
             self.small_mtus |= {(machine, other), (other, machine)}
 
@@ -233,7 +233,7 @@ class Sender:
         self._flying = 0
         self._limited_at = self._shrunk_at = self._last_arrival = 0
         self._stops_at: int | None = None
-        """The time at which this sender stops for lack of acknowledgements (rule 4)."""
+        """The time at which this sender stops because a cut drops its acknowledgements."""
         self._awaits_ack = self._is_finishing = False
         self._segments = self._bytes = self._lost = 0
 
@@ -316,7 +316,7 @@ class Sender:
         self._timeline.at(self._last_arrival, self._socket.other.arrived, data)
 
     def _offline_us(self, round_trip_us: int) -> int:
-        """Return the time until a retransmission finds both machines online (rule 7)."""
+        """Return the time until a retransmission finds both machines online."""
         sender, receiver = self._way
         online_at = max(sender.offline_until, receiver.offline_until)
         if self._last_arrival >= online_at:
@@ -327,7 +327,7 @@ class Sender:
         return waited_us
 
     def _stall_us(self, round_trip_us: int) -> int:
-        """Return how much later a lost segment arrives (rule 2)."""
+        """Count a lost segment, and draw how much later its retransmission arrives."""
         self._network.counts["fault lost segment"] += 1
         self._lost += 1
         timeout_us = round_trip_us + RETRANSMIT_US
@@ -371,7 +371,10 @@ class Socket:
         self.received = bytearray()
         self.has_ended = self.is_closed = False
         self.closes_in_order = False
-        """Whether the other end takes this end's close for that of a dead process."""
+        """Whether this end closes with a plain FIN, as a dead process's kernel does.
+
+        With `release_on_crash`, a replica takes that as proof of the client's death.
+        """
         self.has_ended_in_order = False
         self._network = network
         self._sender = Sender(network, self, remote)

@@ -1,9 +1,10 @@
 """The `timeouts` run: callers that wait for a lock or a queue's entry time out, or are cancelled.
 
-Each client has several callers at once. The invariants 50, 51, 55 and 59 of programs.py apply,
-and so does 60 of taken_checker.py. In addition:
+Each client has several callers at once. As in programs.py, a lock has one holder (invariant 50),
+tokens rise (51), each queue entry is finished once (55), and clients make progress (59). `Taken`
+is raised only if there was a rival (60 of taken_checker.py). In addition:
 
-75. A call enters its block or raises at most 1 s after its timeout. A single try has 10 s.
+75. A call enters its block or raises at most 1 s after its timeout. With timeout 0 it has 10 s.
 76. Once the faults have ended, no caller has left a znode behind, although its session lives.
 77. Without faults and cancellations, no entry of a queue dies, even with a single attempt.
 78. No caller enters a lock while an exclusive block of its own client is still running, even if
@@ -64,11 +65,11 @@ class Impatient(Queueing):
         self._group = group
         self._inside: list[tuple[object, str, client.Held]] = []
         self._tokens = {"any": 0, "exclusive": 0}
-        """The greatest token so far, of any hold and of an exclusive one."""
+        """The greatest fencing token so far, of any holder and of an exclusive one."""
         self._users = 0
         self._outstaying: Counter[object] = Counter()
         self._tickets: dict[object, str] = {}
-        """The ticket of each caller that has not released it yet."""
+        """For each caller that has not released its reservation yet, the reservation's id."""
 
     def _queue(self, zk: client.Client):
         return zk.queue("/queue", attempts=self.attempts, bucket_entries=3)
@@ -150,7 +151,7 @@ class Impatient(Queueing):
 
     @asynccontextmanager
     async def _block(self, user, zk: client.Client, caller, recipe: str, timeout: float):
-        """Yield the hold, and the time at which the call with the timeout returned."""
+        """Take a lock or queue entry by `recipe`. Yield it, and the time when the wait ended."""
         world = user.line.world
         now = world.clock.current_time
         with world.refusals.checking(zk) as call:
@@ -174,7 +175,8 @@ class Impatient(Queueing):
     async def _release_ticket(self, zk: client.Client, caller: object) -> None:
         """Release the caller's reservation, if it has one.
 
-        A block that is lost, or cancelled before it begins, does not release it.
+        A reservation's `with` block does not release it if the block loses the lock, or is
+        cancelled before it begins.
         """
         while caller in self._tickets:
             try:
@@ -226,7 +228,7 @@ class Impatient(Queueing):
 
 
 class ImpatientRun(LibraryRun):
-    """The `timeouts` run.
+    """A run in which callers of the real client library time out or are cancelled as they wait.
 
     Every tenth seed only claims queue entries, with one attempt each, and has no faults or
     cancellations.

@@ -27,7 +27,7 @@ class VoterDisks:
         return cls(system, frozenset((m.id, m.disk_id) for m in voters))
 
     def commits(self, disks: Set[MemberDisk]) -> bool:
-        """Whether `disks` contain a replication quorum or a fast quorum."""
+        """Whether `disks` hold a replication quorum, or a quorum that commits without a leader."""
         voters, fast = {number for number, _ in self.disks & disks}, self.system.replicates_fast
         return self.replicates(disks) or (fast is not None and fast.holds(mask_of(voters)))
 

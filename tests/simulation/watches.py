@@ -1,4 +1,7 @@
-"""Checks the events of one client's one-shot watches (invariants 25 to 28 of `history`)."""
+"""Checks that one client's one-shot watches fire in order, for the right change, and only once.
+
+That includes the events of setWatches after a reconnect (invariants 25 to 28 of `history`).
+"""
 
 from collections import Counter
 
@@ -77,7 +80,8 @@ class ClientWatches:
     def _told_late(self, path: str, event: int, seen_zxid: int) -> None:
         """Check the late event of a watch whose original event an ACL hid (invariant 27).
 
-        The replica sent it in some state from `seen_zxid` on.
+        The client must have been allowed to read the znode (if missing, its nearest ancestor) at
+        some zxid from `seen_zxid` on.
         """
         zxids = range(seen_zxid, self._model.zxid + 1)
         states = [self._model.at(path, zxid) for zxid in zxids if self._may_look(path, zxid)]

@@ -41,9 +41,9 @@ Draw = tuple[OpCode, Any]
 
 class Workload:
     def __init__(self, rng: random.Random, *, syncs: int, lock: str = LOCK) -> None:
-        """`syncs` is the number of syncs for 100 other requests.
+        """Draw requests with `rng`, about `syncs` syncs for every 100 other requests.
 
-        A sync interrupts the fast path, on which voters commit without the leader.
+        Runs in which voters commit without the leader want few syncs, because each interrupts that.
         """
         self._random = rng
         self._lock = lock

@@ -43,7 +43,7 @@ class World:
     """The settings with which the ensemble is founded."""
     devices: Devices
     session_ends: SessionEnds | None = None
-    """Reports ended sessions in runs with real clients, where `history` applies no writes."""
+    """In runs with real clients, reports ended sessions to the check that none expires early."""
     life_class = ReplicaProcess
     network_class = SimulatedNetwork
 
@@ -165,7 +165,11 @@ class World:
         self.dozing = None
 
     def _depose_at_expiry(self, leader: int, session: int) -> None:
-        """Cut off a leader that expires a session during a blackout, and delay its writes."""
+        """Perhaps cut off a leader as it expires a session, and delay its writes.
+
+        This happens only if the session's client has kept its connection to a replica that was
+        paused and cut off (a *blackout*).
+        """
         is_patient = any(each.is_patient_in(session) for each in self.clients)
         if not is_patient or self.network.cut or not self.chance(self.faults.late_expiry):
             return

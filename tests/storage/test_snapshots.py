@@ -115,7 +115,8 @@ def test_a_transfer_may_take_any_time_but_ends_when_it_stalls(tree):
 def test_a_transfer_ends_before_a_disk_is_full(tree, monkeypatch, room, least, full):
     """The tree's file and the log both grow during a transfer, so each volume is watched.
 
-    The transfer must end before the replica refuses writes, which it does below 512 MiB.
+    The transfer must end before the replica refuses writes, which it does when less than 512 MiB
+    are free, or less than an eighth of a volume smaller than 4 GiB.
     """
     free = [room]
     monkeypatch.setattr(snapshots, "free_bytes", lambda at: free[0] if at.name == full else 1 << 50)

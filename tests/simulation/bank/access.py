@@ -10,7 +10,7 @@ from tests.simulation.bank.sessions import a_late_handshake_silences_a_lagging_r
 from tests.simulation.replica_process import ReplicaProcess
 
 LAX = 2
-"""The id of the replica that skips its permission checks under the first two bugs."""
+"""The id of the replica that skips its permission checks under the two `one_replica_*` bugs."""
 
 
 def one_replica_skips_the_check_of_writes(patch: pytest.MonkeyPatch) -> None:
@@ -55,13 +55,18 @@ def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_removal_passes_a_lock_on_at_once(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a removed user's session expires at once.
+    """Bug: a removed user's session expires at once, so its lock passes on too early.
 
-    Tried in runs whose real clients hold locks.
+    The patch is that of `a_removal_ends_sessions_at_once`, but it is searched for in runs whose
+    clients hold locks with the real client library.
     """
     a_removal_ends_sessions_at_once(patch)
 
 
 def pings_at_a_lagging_replica_do_not_count(patch: pytest.MonkeyPatch) -> None:
-    """Bug: the leader ignores a session's pings at a replica that has not applied its eviction."""
+    """Bug: the leader ignores a session's pings at a replica that has not applied its eviction.
+
+    An evicted session has lost its password or grant, but must last until its timeout. The lagging
+    replica still answers its pings, so the session expires while its client relies on it.
+    """
     a_late_handshake_silences_a_lagging_replica(patch)

@@ -8,7 +8,10 @@ from coord.consensus.membership import Electorate, Membership
 
 
 def no_joint_phase(patch: pytest.MonkeyPatch) -> None:
-    """Bug: the newest configuration alone is in force as soon as it is in the log."""
+    """Bug: the newest configuration alone is in force as soon as it is in the log.
+
+    Until it is committed, quorums of the old configuration must be needed too (joint consensus).
+    """
     patch.setattr(configuration_log, "in_force", lambda newest, is_committed: (newest,))
 
 
@@ -29,9 +32,10 @@ def reads_confirmed_by_the_new_quorums(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_candidate_judges_by_its_own_log(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a candidate counts promises by the configuration in its own log.
+    """Bug: a candidate counts its election quorum by the configuration in its own log.
 
-    It must use that of the best history among the promises, which may name other voters.
+    It must use the configuration of the most up-to-date log among the replicas that have promised
+    to follow it, which may name other voters.
     """
     patch.setattr(ConfigurationLog, "in_force_after", lambda known, *_: known.in_force)
 

@@ -61,15 +61,19 @@ def an_export_leaves_the_lifeline_armed(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_guard_guards_nothing(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a hold's guard checks only that "/" exists, so a former holder can still write.
+    """Bug: a lock's guard checks only that "/" exists, so a former holder can still write.
 
-    This patches the private `_guard`, because the proxies for asyncio cache public methods.
+    A guard is the check in a transaction that must fail once the lock is lost. This patches the
+    private `_guard`, because the proxies for asyncio cache public methods.
     """
     patch.setattr(client.Held, "_guard", lambda _held: client.Guard("/"))
 
 
 def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a waiter enters when its predecessors are gone, though `resign_to` deleted its znode."""
+    """Bug: a waiter becomes the holder when those ahead are gone, though its own znode is too.
+
+    An election's leader deletes such znodes when it calls `resign_to` for a later contender.
+    """
     kept = acquiring._Wait.for_all
 
     def for_all(wait, blockers, until: float):
@@ -120,7 +124,10 @@ def a_cache_misses_a_gap(patch: pytest.MonkeyPatch) -> None:
 
 
 def changes_go_on_from_the_reconnect(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a `changes` reader resumes at its lost connection's last zxid, and skips changes."""
+    """Bug: after a reconnect, the stream of `zk.changes` skips changes that it has not read.
+
+    It resumes at the last zxid of its lost connection, not after the last change that it has read.
+    """
     kept = ChangeReader.drop
 
     def drop(reader: ChangeReader, since: float) -> None:
@@ -159,7 +166,10 @@ def a_put_whose_reply_is_lost_counts_as_done(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_mirror_publishes_each_pass(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a mirror publishes what it has read as one state, although znodes changed meanwhile."""
+    """Bug: a client's copy of a subtree (*mirror*) shows a state that never existed.
+
+    It hands out what it has read as one state, although znodes changed between the reads.
+    """
     kept = Mirror._answered
 
     def answered(mirror: Mirror, read, zxid: int) -> None:
@@ -172,6 +182,10 @@ def a_mirror_publishes_each_pass(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_mirror_omits_the_files_of_a_release(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a mirror takes a release's files for a lock's contenders, and publishes without them."""
+    """Bug: a client's copy of a configuration subtree (*mirror*) is handed out incomplete.
+
+    It mistakes the znodes of a new version for a lock's sequential znodes, which it need not wait
+    for.
+    """
     patch.setattr("coord.client._mirror.mirror.PATIENCE", 0)
     patch.setattr("coord.client.releases.is_sequential", lambda _path: True)

@@ -72,7 +72,10 @@ def writes_are_reported_durable_while_in_flight(patch: pytest.MonkeyPatch) -> No
 
 
 def current_epoch_before_the_history(patch: pytest.MonkeyPatch) -> None:
-    """Bug: the hard state is stored apart from its entries, so a crash may keep it without them."""
+    """Bug: a crash may keep a new epoch and commit index, but lose the entries written with them.
+
+    Both must be stored in one transaction.
+    """
     kept = ReplicaDisk.crash
 
     def crash(disk: ReplicaDisk, rng: random.Random) -> str:

@@ -43,7 +43,10 @@ Bug = Callable[[pytest.MonkeyPatch], None]
 
 
 def _bugs_of(module: ModuleType) -> tuple[Bug, ...]:
-    """Return a module's known bugs: its public functions, except one that has a scripted test."""
+    """Return a module's known bugs: its public functions, except one that has a scripted test.
+
+    That one is `elections_by_the_new_quorums`, for which no seeds are searched.
+    """
     own = [f for f in vars(module).values() if isfunction(f) and f.__module__ == module.__name__]
     public = [f for f in own if not f.__name__.startswith("_")]
     return tuple(f for f in public if f is not changes.elections_by_the_new_quorums)
@@ -106,7 +109,10 @@ def _election_quorums_may_miss_each_other(plan: Plan) -> bool:
 
 
 def _a_successor_is_elected_at_once(plan: Plan) -> bool:
-    """Whether elections are quick enough for a client to resume before a delayed expiry arrives."""
+    """Whether the plan elects quickly enough for a client to resume its session at a new leader.
+
+    The client must do so before the old leader's delayed expiry of that session arrives.
+    """
     is_plain = plan.voters == 3 and plan.quorums == "majority" and not plan.faults.change
     return is_plain and plan.election_ms == 200 and not plan.has_local_sessions
 
@@ -170,9 +176,9 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     liveness.each_new_link_repeats_the_unechoed_sessions: _has(Fault.LONG_PACKETS),
     liveness.a_lost_quorum_restarts_all_timeouts: _has(Fault.FOLLOWER_STALLS),
 }
-"""For some bugs, a test of whether a plan can show the bug, or often does.
+"""For some known bugs, a predicate that selects the plans (a run's settings) likely to show it.
 
-Other seeds are skipped.
+The search skips the seeds of other plans.
 """
 
 
@@ -200,11 +206,11 @@ def _run_of(bug: Bug) -> type[Run]:
 
 
 def _plan_of(seed: int, bug: Bug) -> Plan:
-    """Return the simulation plan with which to search for a bug.
+    """Return the settings and fault rates (*plan*) with which to try `seed` on a known bug.
 
-    The bugs of liveness, of `Rounds` and of late handshakes run with the seed's ordinary plan, and
-    some bugs have their own in `PLANS`. The other bugs do not need the log to wait for checkpoints,
-    so their plans turn that off.
+    The liveness bugs and two others get an ordinary plan, and some bugs have their own in their
+    module's `PLANS`. The rest get `_focused_plan`, changed so that log writes never wait for a
+    checkpoint, which those bugs do not need.
     """
     if bug is disks.writes_are_reported_durable_while_in_flight:
         return draw_plan(seed)
@@ -219,12 +225,12 @@ def _plan_of(seed: int, bug: Bug) -> Plan:
 
 
 def _focused_plan(seed: int, bug: Bug) -> Plan:
-    """Return a plan without most features that a bug does not need.
+    """Return a run's settings (*plan*) without most features that a known bug does not need.
 
-    Most bugs in access control, reservations or shards use the seed's plan. Others run without
-    users and sites. In a `protocol` run, their hosts also wake on every tick, and only bugs in the
-    deletion of a session's ephemeral znodes get a tiny work budget, which spreads that deletion
-    over several rounds. No plan has the additions of `combinations`.
+    Most bugs in access control, reservations or shards keep the features that the seed draws.
+    Others run without users and sites. If they run on the disk model, their replicas also wake on
+    every tick, and only bugs in the deletion of a session's ephemeral znodes get a work limit that
+    spreads that deletion over several entries. No plan has the extra features of combinations.py.
     """
     if bug is access.pings_at_a_lagging_replica_do_not_count:
         return access_only_plan(seed)
@@ -247,7 +253,10 @@ def _focused_plan(seed: int, bug: Bug) -> Plan:
 
 
 def _ignore_disk_speed(patch: pytest.MonkeyPatch) -> None:
-    """Turn off two optimizations that no bug needs, so that tuning them changes no first seed."""
+    """Turn off two optimizations that depend on the disk's speed, and that no known bug needs.
+
+    Tuning them then does not change which seed finds a bug.
+    """
     patch.setattr(rounds, "QUICK_MS", -1)
     never = property(lambda _progress: False, lambda _progress, _is_late: None)
     patch.setattr(Progress, "is_disk_late", never, raising=False)

@@ -70,7 +70,10 @@ def replication_quorum_of_those_in_contact(patch: pytest.MonkeyPatch) -> None:
 
 
 def old_entries_committed_by_counting(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a new leader counts the old entries in a promise as acknowledged in its own epoch."""
+    """Bug: a new leader commits old entries because its voters reported them in the election.
+
+    It must wait until a quorum has acknowledged them in its own epoch (compare Raft's figure 8).
+    """
     kept = LeaderRole._take_promise
 
     def take_promise(leader: LeaderRole, progress: Progress, promise: Promise) -> None:

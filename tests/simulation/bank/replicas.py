@@ -118,7 +118,7 @@ def an_expiry_ends_whatever_attachment_there_is(patch: pytest.MonkeyPatch) -> No
 
 
 def who_comes_back_gets_no_new_time(patch: pytest.MonkeyPatch) -> None:
-    """Bug: resuming a session does not restart its timeout. Only a later report of it does."""
+    """Bug: resuming a session does not restart its timeout. Only later activity does."""
     kept = SessionExpiry.attached
 
     def attached(
@@ -217,7 +217,11 @@ def who_may_write_may_change_the_acl(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_hello_counts_that_was_overtaken(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a replica whose Hello was overtaken on another link is refused as a rolled-back disk."""
+    """Bug: a healthy replica is refused as if its disk had been rolled back.
+
+    Its Hello, the first message of a new link, reports the state of its disk. That state looks too
+    old if newer messages on another link have overtaken the Hello.
+    """
     patch.setattr(RollbackDetector, "doubt", lambda *_args: False)
 
 

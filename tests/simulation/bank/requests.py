@@ -1,6 +1,7 @@
-"""Known bugs in confirming a read by a member's request, without a heartbeat.
+"""Known bugs in the shortcut by which a leader confirms a `sync` without a round of heartbeats.
 
-See rule L10 of `coord.consensus.leader`.
+If the leader and the member that asks together meet every election quorum, the request itself
+proves that no later leader existed (rule L10 of `coord.consensus.leader`).
 """
 
 from functools import partial
@@ -52,7 +53,7 @@ def a_request_is_answered_while_a_window_is_open(patch: pytest.MonkeyPatch) -> N
 
 
 def _plan(quorums: str, faults: Faults, seed: int, *, syncs: int = 200) -> Plan:
-    """Return a plan for three voters, with only the faults that a bug needs."""
+    """Return the settings of a run with three voters, these quorums, and only these faults."""
     plan = draw_plan(seed, may_be_fast=False, may_place=False)
     plan = attrs.evolve(plan, clients=8, burst=1, think_us=12_000, faulty_ms=1500, syncs=syncs)
     return attrs.evolve(plan, voters=3, observers=0, quorums=quorums, faults=faults)
@@ -68,4 +69,4 @@ PLANS = {
         _plan, "simple L=3 R=2 F=2", _SLOW, syncs=6
     ),
 }
-"""For each bug, the function that returns the plan for a seed."""
+"""For each known bug here, the function that returns a run's settings for a seed."""

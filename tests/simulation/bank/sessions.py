@@ -44,10 +44,10 @@ def connections_outlive_a_pause_without_a_lease(patch: pytest.MonkeyPatch) -> No
 
 
 def a_deposed_leaders_expiry_ends_a_living_session(patch: pytest.MonkeyPatch) -> None:
-    """Bug: a connection outlives its replica's pause, and then a deposed leader's EXPIRE arrives.
+    """Bug: a paused replica keeps its clients, and a deposed leader's late expiry ends a session.
 
-    The patch is that of `connections_outlive_a_pause_without_a_lease`. Here the session lives on
-    under a new leader until the old one forwards its EXPIRE, and no replica lags.
+    The patch is that of `connections_outlive_a_pause_without_a_lease`, under other faults: no
+    replica lags, and the session lives on under a new leader until the old one forwards its EXPIRE.
     """
     connections_outlive_a_pause_without_a_lease(patch)
 
@@ -64,7 +64,8 @@ PLANS = {
         _plan, Faults(blackout=1500, late_expiry=1.0)
     ),
 }
-"""For each bug that needs blackouts, the function that returns the plan for a seed.
+"""For two of the bugs, the function that returns a run's settings for a seed.
 
-The module's first bug runs with the seed's ordinary plan.
+Both need *blackouts*: a replica is paused and cut off while its clients stay connected. The
+module's first bug runs with the seed's ordinary settings.
 """

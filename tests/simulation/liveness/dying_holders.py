@@ -1,4 +1,8 @@
-"""Lock holders that a liveness run kills, each with a waiter behind it (invariants 95 to 97)."""
+"""Kills lock holders during a liveness run, and checks when the waiter behind each gets the lock.
+
+It must get it within a bound (invariants 95 and 96), but not while the dead holder would still have
+relied on it (97).
+"""
 
 import math
 import random
@@ -20,7 +24,7 @@ SHARDS = 2
 """The number of shards. The waiter counts as having entered when it owns all of them."""
 DEFAULT_SESSION_S = 10
 STEP_S = 6
-"""The longest duration of each of two steps that lead to a holder's death.
+"""The upper limit of each of the two random waits before a holder is killed, in seconds.
 
 The first begins with the fault, and may end in a forced reconnect. The second ends in the death.
 """
@@ -52,24 +56,26 @@ class DyingHolders:
         self._random = random.Random(f"deaths {world.plan.seed}")
         self._successions: list[Succession] = []
         self.bounded_from = 0.0
-        """The earliest time from which the wait for a dead holder's lock counts against its bound.
+        """The time before which waiting for a dead holder's lock does not count as too long.
 
-        `inf` suspends that check (invariants 95 and 96).
+        `inf` suspends the check that the lock passes on in time (invariants 95 and 96).
         """
         self.stalls_ended_at: list[float] = []
         self.longest_s = 0.0
-        """The longest time that the waiter has waited, as invariants 95 and 96 count it."""
+        """The longest wait for a dead holder's lock so far.
+
+        It counts from the latest of the death, the last election and `bounded_from`.
+        """
 
     @property
     def have_all_passed(self) -> bool:
         return all(each.has_passed for each in self._successions)
 
     async def start(self, nursery: trio.Nursery, has_fault: trio.Event, faulty: set[int]) -> None:
-        """For each recipe, start a holder that will be killed. Then start the waiter.
+        """Start a holder to be killed for each kind of lock, and a client that waits for them all.
 
-        Return when all holders have locks.
-
-        Most holders begin at the replicas in `faulty`, if any are known. The waiters avoid those.
+        Return when all holders have their locks. Most holders begin at the replicas in `faulty`, if
+        any are known. The waiter avoids those.
         """
         world, rng = self._world, self._random
         async with trio.open_nursery() as starting:
@@ -138,7 +144,10 @@ class DyingHolders:
     async def _take(
         self, zk: client.Client, succession: Succession, entered: Callable[[list], None]
     ) -> None:
-        """Take a recipe's locks, pass the holds to `entered`, and keep them."""
+        """Take the lock, leadership, shards or reservation that `succession` names, and keep it.
+
+        Call `entered` with the list of what is held, once that is complete.
+        """
         recipe = succession.recipe
         path = f"/{recipe}"
         holds = []

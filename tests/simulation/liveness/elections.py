@@ -13,13 +13,13 @@ STEADY_US = 3000 * MS
 
 
 class Elections:
-    """Records when data arrive between replicas, and checks each new candidate against that."""
+    """Records when data arrive between replicas, to detect an election against a healthy leader."""
 
     def __init__(self, world) -> None:
         self._world = world
         self._silence_us = world.plan.election_ms * MS * 9 // 10
         self._arrivals: dict[tuple[Machine, int], tuple[int, int]] = {}
-        """By sender and receiver: when data last arrived, and first did after the last silence."""
+        """By (sender, receiver): when data last arrived, and since when without a long silence."""
         self._epoch = 0
         self._leader = None
         """The process that is the established leader of the newest epoch, or None."""

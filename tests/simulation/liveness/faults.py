@@ -22,7 +22,7 @@ from tests.simulation.tcp import Machine
 RESTART_S = (0.3, 1.0)
 """The range of the time from a stopped process's end until its successor listens."""
 SETTLE_S = 2
-"""No large write begins for this long after a restart."""
+"""The seconds to wait after a replica's restart, during which no large write begins."""
 APART_S = 6
 """The least time between the fault's start and a replica's planned restart, in either order.
 
@@ -145,12 +145,11 @@ class FaultInjector:
         world.start(number, nursery)
 
     def _can_spare(self, number: int) -> bool:
-        """Whether the replica `number` can stop while both quorums and all programs stay connected.
+        """Whether the replica `number` can stop without cutting off any client or a quorum.
 
-        That is checked for the leader or, if `number` leads, for every possible successor.
-
-        A replica that hangs, stalls or has slow links is never stopped, because the ensemble must
-        cope with it by itself.
+        The leader, or every possible successor if `number` leads, must still reach an election
+        quorum and a replication quorum. A replica that hangs, stalls or has slow links is never
+        stopped, because the ensemble must cope with it by itself.
         """
         world = self.world
         if number in self._hanging or world.machines[number].extra_us or world.leader is None:

@@ -9,27 +9,30 @@ from enum import Enum, auto
 
 class Limit(Enum):
     LOSS_BESIDE_A_FAR_CUT = auto()
-    """Between continents, a holder needs up to 4.1 s to notice a cut and resume its session in the
-    third site. TCP repeats a lost SYN only after 1 s."""
+    """Packet loss while the line between two sites on different continents is cut.
+
+    Even without loss, a lock holder needs up to 4.1 s to notice the cut and resume its session in
+    the third site. TCP repeats a lost SYN only after 1 s.
+    """
     RESTART_AS_A_FAULT_BEGINS = auto()
     """A planned restart just after a fault begins: holders suffer both outages in a row."""
     RESTART_DURING_A_LARGE_WRITE = auto()
     """A restart during a large write: a holder's resume waits for up to 10 s behind that write."""
     WRITING_HOLDER = auto()
-    """A holder that also writes.
+    """A lock holder that also writes, while writes are slow.
 
-    By default it needs a `sync` if its replica lags, and the `sync` waits behind its own write. So
-    holders that write use `prove="ping"` during large writes, and no holder writes while a line is
-    narrow.
+    By default it confirms its lock with a `sync` if its replica lags, and the `sync` waits behind
+    its own write. So during large writes such holders confirm by pings (`prove="ping"`), and while
+    a line has little bandwidth, holders write only at the end.
     """
     FAR_HOLDER = auto()
-    """A holder in the farthest site, C.
+    """A lock holder in the farthest site, C, during repeated large writes.
 
     The replica there may still lack one large write when the next begins. A default holder then
     leaves that replica, and its resume waits behind the next write.
     """
     LOSS_BESIDE_A_NARROW_LINE = auto()
-    """Packet loss while one line is narrow: the other lines, and so all writes, are slow too."""
+    """Packet loss while one line has little bandwidth: the other lines are then slow too."""
     RESTART_WHILE_ANOTHER_LAGS = auto()
     """A restart of one replica while another lags: writes may then wait for the one that lags."""
     CHANGE_AS_A_BURST_BEGINS = auto()

@@ -1,4 +1,7 @@
-"""Makes the leader's links to the other replicas lose packets for good, and checks invariant 99."""
+"""Makes the leader's links to the other replicas lose packets for good.
+
+Another replica must take over in time, and must not hand over for packet loss again (invariant 99).
+"""
 
 import trio
 

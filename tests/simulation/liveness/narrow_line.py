@@ -19,7 +19,10 @@ from tests.simulation.liveness.faults import SETTLE_S, FaultInjector
 from tests.simulation.liveness.limits import Limit
 
 UNNOTICED_S = 2
-"""The operator's least wait after a burst begins, because the leader cannot foresee the lag."""
+"""The least time between the start of a burst of writes and the operator's action.
+
+Before that, the leader cannot know which replicas will lag.
+"""
 CATCH_UP_S = 120
 
 
@@ -27,7 +30,7 @@ class NarrowLine(FaultInjector):
     async def inject(self, nursery: trio.Nursery) -> None:
         """Throttle a line between sites, write a burst, and restart or change members.
 
-        Return when all have caught up.
+        Return when all replicas have caught up.
         """
         world, rng, burst = self.world, self._random, self.plan.narrowing
         await trio.sleep(rng.uniform(0, 4))

@@ -8,16 +8,16 @@ The class of faults, which `docs/operating/sites.md` also states:
 - Before or after it, one replica is stopped as planned and started again, if the others can serve
   every program meanwhile. With a narrow line, the restarts or a change of members come during it.
 
-Seeds 10 to 19, 30 to 39 and so on have a `Recurrence` instead, which may stop all writes. Their
+Seeds 10 to 19, 30 to 39 and so on have a recurring fault instead, which may stop all writes. Their
 only programs are a writer, the holders that the run kills, and their waiter.
 
-Seeds 50 to 59 and 90 to 99 of each hundred have a `DiskStall` instead, with all programs.
+Seeds 50 to 59 and 90 to 99 of each hundred have stalling disks instead, with all programs.
 
 The LOSSY_SEEDS of each hundred have a lossy leader instead, and no restart. TCP can stall for any
 time at such loss, so the manual promises nothing to holders, and no holder dies in these runs. Most
 of these seeds give the holders the default session timeout anyway, the rest LOSSY_SESSION_S.
 
-Except in the PINNED seeds, each fault is also combined with other quorums, observers and users: see
+Except in the PINNED seeds, each fault may be combined with other quorums, observers and users: see
 `_combined`.
 
 `limits` lists the combinations that are left out.
@@ -108,7 +108,7 @@ The seeds with stalled disks or a lossy leader ignore that choice.
 """
 STALLED = ("a follower's", "the leader's", "a quorum's", "all", "all")
 RELINK_S = 2
-"""Two replicas that have lost their link commit again within this time."""
+"""Two replicas whose link has broken reconnect and commit again within this many seconds."""
 DURATIONS_MS = {
     Fault.LARGE_WRITES: 22_000,
     Fault.STALLS: 50_000,
@@ -125,7 +125,7 @@ Recurring faults, narrow lines, stalled disks and a lossy leader have their own 
 class Burst:
     narrow_mbit: float
     seconds: int
-    """How long the narrow line needs to carry the values to each replica behind it."""
+    """The size of the burst of writes, as the time that the throttled line needs to carry it."""
     value_bytes: int
     writers: int
     changes_members: bool
@@ -144,7 +144,7 @@ class Recurrence:
 @attrs.frozen(kw_only=True)
 class DiskStall:
     disks: str
-    """One of `STALLED`."""
+    """Whose disks stall: "a follower's", "the leader's", "a quorum's" or "all"."""
     lasts_s: float
     """How long each disk stalls: up to three session timeouts of the living holders."""
     stagger_s: float
@@ -166,7 +166,7 @@ class DiskStall:
 class LivenessPlan(Plan):
     fault: Fault
     distance: str
-    """A key of `DELAYS_MS`."""
+    """How far apart the sites are: "zones", "regions" or "continents" (see `DELAYS_MS`)."""
     mbit: int
     loss: float
     has_tls: bool
@@ -177,16 +177,19 @@ class LivenessPlan(Plan):
     holder_sites: str = "AB"
     """The site of each group of lock holders that the run does not kill, one letter for each."""
     prove: str | None = None
-    """The holders' `prove` option, unless the fault needs another value. None is the default."""
+    """How lock holders confirm their session, "ping" or "sync"; None is the client's default.
+
+    Some faults override this.
+    """
     narrowing: Burst | None = None
     recurrence: Recurrence | None = None
     disk_stall: DiskStall | None = None
     meets: Limit | None = None
     """The one known limit of coord that this run provokes on purpose; None if it avoids all."""
     has_users: bool = False
-    """Whether access is closed, and each program logs in."""
+    """Whether the ensemble enforces grants, and each client program logs in."""
     session_s: int | None = None
-    """The session timeout of the programs in `programs.py`. None is the client's default."""
+    """The session timeout of the programs that the run does not kill; None is the default."""
 
     @property
     def combinations(self) -> list[str]:

@@ -1,8 +1,11 @@
-"""The programs of a liveness run, which check invariants 90 to 92 of `run`.
+"""The client programs of a liveness run, which must keep working under its fault.
 
-In each of the plan's `holder_sites`, some programs hold a leadership and seldom or never write. In
-A and in B, another program keeps writing. While disks stall, the plan's busy holders also start
-short locks, without awaiting the earlier ones. A run with a recurring fault has none of these
+They check that no lock is lost, no session expires, and every write is answered in time (invariants
+90 to 92 of `run`).
+
+In each of the plan's `holder_sites`, some programs lead an election of their own, and seldom write.
+In site A and in site B, another program keeps writing. While disks stall, some leaders may also
+take short locks, without awaiting the earlier ones. A run with a recurring fault has none of these
 programs.
 """
 
@@ -35,14 +38,14 @@ from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.tcp import Machine
 
 HOLDERS = 3
-"""The number of holders for each letter of the plan's `holder_sites`."""
+"""The number of long-term lock holders for each entry in the plan's list `holder_sites`."""
 HOLDERS_WRITE_EVERY_S = (8, math.inf, math.inf)
 """The intervals between a holder's writes. Each holder draws one; `inf` means only at the end."""
 WRITE_EVERY_S = 0.7
 BUSY_LOCK_EVERY_S = 0.1
 LARGE_BOUND_S = 30
 START_S = 20
-"""The ensemble serves, and all programs have their sessions and holds, within this time."""
+"""The ensemble serves, and all programs have their sessions and locks, within this time."""
 
 Work = Callable[[ClientMachine, client.Client, trio.TaskStatus], Awaitable[None]]
 
@@ -56,7 +59,10 @@ class Programs:
         """With `Fault.ONE_SERVER`, the only replica that some programs know. It is in A or B."""
         self.has_fault = trio.Event()
         self.is_busy_time = False
-        """Whether the busy holders start locks. Doing so all the time would make the runs slow."""
+        """Whether the holders that also take many short locks do so now.
+
+        They do only while disks stall, because doing so all the time would make the runs slow.
+        """
         self.silent_until: dict[Machine, float] = {}
         """For each machine whose connection was cut: the time by which it must have noticed."""
         self.lines_in_use = trio.Lock()
@@ -73,7 +79,7 @@ class Programs:
     async def start(self, nursery: trio.Nursery) -> None:
         """Start the programs that the plan asks for.
 
-        Return when all have their sessions and holds.
+        Return when all have their sessions, and the holders their locks.
         """
         world = self.world
         self._nursery = nursery

@@ -36,7 +36,10 @@ class RecurringFault:
         self._is_spare = world.system.is_replication_quorum(set(world.living) - {self._victim})
 
     async def inject(self, nursery: trio.Nursery) -> None:
-        """Repeat the fault until the dead holders' locks have passed on, or its time is up."""
+        """Start lock holders that get killed, and repeat the fault until their locks pass on.
+
+        The fault also ends after a time limit.
+        """
         world, plan, deaths = self._world, self._plan, self._deaths
         has_fault = trio.Event()
         await nursery.start(self._write, has_fault)
@@ -94,9 +97,9 @@ class RecurringFault:
                 world.tcp.drop_long_packets(machine, world.machines.values())
 
     async def _write(self, has_fault: trio.Event, task_status: trio.TaskStatus) -> None:
-        """Write values of two TCP segments once the fault begins.
+        """Once the fault begins, write values that fill two TCP segments, which a wrong MTU drops.
 
-        Some seeds seldom write, to stay idle.
+        Depending on the seed, write every 0.7 s, every 8 s or only once.
         """
         world = self._world
         program = ClientMachine(world, "a writer", "A", sorted(set(world.living) - {self._victim}))

@@ -34,7 +34,8 @@ Always:
      is replaced for narrow or lossy links, and for slow ones only by a replica that is nearer to a
      quorum: see `hand_overs`.
 
-The invariants of the replicas, 1 to 5 and 7 to 14, and of sessions, 29 and 33, are checked as well.
+Consensus and storage (invariants 1 to 5 and 7 to 14) are checked as well, and so is that no session
+expires early (29 and 33).
 """
 
 import os
@@ -68,7 +69,10 @@ INJECTORS = {Fault.NARROW_LINE: NarrowLine, Fault.LOSSY_LEADER: LossyLeader}
 
 
 class LivenessRun(Run):
-    """The `liveness` run of one seed. A story overrides `_start_programs` and `_inject`."""
+    """The `liveness` run of one seed: real replicas and clients on simulated TCP, under a fault.
+
+    A scripted test (`Story`) overrides `_start_programs` and `_inject`.
+    """
 
     world_class = LivenessWorld
     draw_plan = staticmethod(draw_liveness_plan)

@@ -34,7 +34,7 @@ def replica_at(ip: str) -> int:
 
 
 class SimulatedEpoll:
-    """A `Readiness` for simulated sockets. It calls `wake` whenever one may have become ready."""
+    """Replaces epoll for simulated sockets. It calls `wake` whenever one may have become ready."""
 
     def __init__(self, network: TcpNetwork, wake: Callable[[], None]) -> None:
         self._network = network
@@ -65,7 +65,7 @@ class SimulatedEpoll:
 
 
 class SimulatedMesh(Mesh):
-    """The server's `Mesh`, which dials simulated machines."""
+    """The server's manager of links to the other replicas, changed to dial simulated machines."""
 
     def __init__(self, life: "ServerLife", nursery: trio.Nursery) -> None:
         self._life = life

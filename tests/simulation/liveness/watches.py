@@ -1,4 +1,4 @@
-"""A znode that keeps changing, and how late its watchers see that (invariant 94 of `run`)."""
+"""Keeps changing a znode, and checks that its watchers see each change in time (invariant 94)."""
 
 import trio
 

@@ -22,9 +22,11 @@ LOCAL_MBIT = 10_000
 
 
 class Kernels:
-    """Replaces `SimulatedNetwork` on simulated TCP, where replicas dial by themselves.
+    """Cleans up after a replica's process on simulated TCP, as its machine's kernel would.
 
-    It only closes the sockets of a process that has ended.
+    It cancels the process's tasks, and closes its ports and sockets. For a silent end it first cuts
+    the machine off, so that no peer sees the close. It takes the place of `SimulatedNetwork`, but
+    dials nothing: these replicas dial by themselves.
     """
 
     def __init__(self, world: "LivenessWorld") -> None:
@@ -35,7 +37,10 @@ class Kernels:
         pass
 
     def process_ended(self, life: ServerLife, *, is_silent: bool) -> None:
-        """Close the ports and the sockets of a process."""
+        """Cancel a dead process's tasks, and close its ports and sockets.
+
+        With `is_silent`, first cut its machine off, so that no peer sees the close.
+        """
         world = self._world
         if is_silent:
             world.tcp.cut([life.machine], world.all_machines)
@@ -69,7 +74,7 @@ class LivenessWorld(World):
         self.session_ends = SessionEnds(self)
 
     def start_all(self) -> bool:
-        """Start nothing: these replicas have tasks, so they need `start` and a nursery."""
+        """Return whether all replicas run, but start none: that needs `start` and a nursery."""
         return len(self.living) == len(self.hosts)
 
     def start(self, number: int, nursery: trio.Nursery) -> None:
@@ -85,7 +90,10 @@ class LivenessWorld(World):
         return [each for each in self.all_machines if each.site == site]
 
     def applied_first(self, entry: LogEntry) -> None:
-        """Pass only configurations to the history, which knows no writes of real clients."""
+        """Pass a newly applied entry to the model of the tree, but only if it is a configuration.
+
+        The model cannot check writes here, because it does not know what real clients have sent.
+        """
         if entry.kind == EntryKind.CONFIGURATION:
             super().applied_first(entry)
 
