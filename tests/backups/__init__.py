@@ -1,1 +1,1 @@
-"""Tests of `coord.backups`: backup files, followed backups, restores and rescues."""
+"""Tests of `coord.backups`: full and continuous backups, restores, and rescues of a lost quorum."""

@@ -1,4 +1,7 @@
-"""A followed backup, as `coord backup --follow` writes it, of a replica in this process."""
+"""Writes a continuous backup of an in-process replica, as `coord backup --follow` does.
+
+Such a *followed backup* is a folder of full backups and of the log entries after them.
+"""
 
 import pytest
 
@@ -14,7 +17,7 @@ from tests.storage.survivors import StoredReplica, StoredShell
 
 
 class Followed:
-    """A replica on real storage, and the folder of its followed backup.
+    """A replica on real storage, and the folder that `coord backup --follow` would keep for it.
 
     The test decides when to add a backup (`back_up`) or the new log entries (`add_log`).
     """
@@ -48,7 +51,7 @@ class Followed:
         self.writer = FollowedWriter(self.path / "archive")
 
     def at(self, **moment):
-        """Restore the followed backup to a `zxid` or `time_ms`, and return the data of /a.
+        """Restore the backup folder to a `zxid` or `time_ms`, and return the data of the znode /a.
 
         Without either, the newest state is restored.
         """
@@ -67,7 +70,7 @@ class Followed:
 
 @pytest.fixture
 def followed(tmp_path):
-    """A followed backup with a backup in which /a is 0, and a log that sets /a to 1, 2, ... 5.
+    """A continuous backup: a full backup in which /a is 0, and a log that sets /a to 1, ... 5.
 
     The writes are one second apart.
     """

@@ -1,4 +1,4 @@
-"""A followed backup with several backups and logs, and ways to damage its files."""
+"""A sample folder of `coord backup --follow`, and helpers that damage its files."""
 
 import shutil
 from contextlib import closing
@@ -24,7 +24,7 @@ client = "127.0.0.1:2181"
 
 
 class FollowedFolder:
-    """A followed backup's folder with two backups and several logs, in which /a goes from 0 to 9.
+    """A folder of `coord backup --follow`: two backups and logs, in which /a goes from 0 to 9.
 
     Its methods run `coord backup check` and `coord restore` on it, in this process.
     """

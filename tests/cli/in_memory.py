@@ -14,7 +14,7 @@ SUPER = [("digest", "super:secret")]
 
 
 class KitCommands:
-    """Runs commands against ensembles in memory, with a new ensemble for each session.
+    """Runs `coord` commands in memory, with a new ensemble each time that a command connects.
 
     The ensembles are deterministic, so the same preparation always gives the same state.
     """
@@ -27,13 +27,19 @@ class KitCommands:
         Each session uses the next one, and the last one is repeated.
         """
         self.inspect = None
-        """An async function of a client, run after each session. `found` gets its result."""
+        """An optional async function that gets the client after a command's work on the ensemble.
+
+        Its result is stored in `found`.
+        """
         self.found = None
         for module in ("ensemble.reconfiguration", "znodes.reviewing"):
             monkeypatch.setattr(f"coord.cli.{module}.run_connected", self._run_connected)
 
     def run(self, command, words, typed=""):
-        """Return the exit status, and the lines of standard output, then of standard error."""
+        """Run a command; return its exit status, and its lines of stdout and then of stderr.
+
+        Lines that end in the prompt "[y/N] " are left out.
+        """
         done = CliRunner().invoke(command, words, typed, catch_exceptions=False)
         lines = (done.stdout + done.stderr).splitlines()
         return done.exit_code, [line for line in lines if not line.endswith("[y/N] ")]

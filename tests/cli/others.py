@@ -1,4 +1,4 @@
-"""Stands in for the other replicas that `coord restore` and `coord rescue` ask."""
+"""Fakes the status replies that `coord restore` and `coord rescue` get from other replicas."""
 
 from click.testing import CliRunner
 

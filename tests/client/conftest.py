@@ -41,7 +41,7 @@ SESSION_SECONDS = 40
 """The session timeout at real servers: long enough for a session to outlast a machine's stall."""
 
 MET = "servers"
-"""The key of the user property that marks a test as having run against the `--servers` ensemble."""
+"""The key in pytest's `user_properties` under which a test records the value of `--servers`."""
 
 MEMORY = "memory"
 KINDS = ("coord", "zookeeper")
@@ -187,7 +187,7 @@ def three_servers(request, tmp_path_factory) -> Iterator[ProcessEnsemble]:
 
 @pytest.fixture(scope="session")
 def real_server(request, tmp_path_factory) -> Iterator[ProcessEnsemble | None]:
-    """One real server that all tests share, or the three of `--servers`; None for `MEMORY`."""
+    """One real server that the tests share, or the three of `--servers`; None if in memory."""
     kind: str = request.param
     if kind == MEMORY:
         yield None

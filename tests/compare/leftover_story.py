@@ -33,7 +33,10 @@ async def reservation(zk, path):
 
 @asynccontextmanager
 async def unclaimed_ticket(zk, path):
-    """Reserve a lock and hand the ticket back, as when a thread is interrupted as it arrives."""
+    """Reserve a lock, and afterwards withdraw the reservation as if it had never been used.
+
+    The client does that when a thread is interrupted just as its reservation is granted.
+    """
     ticket = await zk.reserve(path, 60, timeout=1)
     try:
         yield ticket

@@ -1,4 +1,4 @@
-"""Bridges the renames in `tests/` after release 0.15, since this tool also runs in old trees."""
+"""Lets this tool run in checkouts of release 0.15, whose test modules have other names."""
 
 import re
 from collections import Counter
@@ -14,7 +14,10 @@ __all__ = ["Fake", "make_clients_switch", "rename_counts"]
 
 
 def rename_counts(counts: Counter[str]) -> None:
-    """Rename the old keys in a simulation run's counters, which its summary has a hash of."""
+    """Rename the counters "premise N" of an older simulation to "invariant N exercised".
+
+    A run's summary includes a hash of its counters, so the old names would look like a difference.
+    """
     for key in list(counts):
         if old := re.fullmatch(r"premise (\d+)", key):
             counts[f"invariant {old[1]} exercised"] = counts.pop(key)

@@ -1,4 +1,7 @@
-"""The fake servers of a story. They may misbehave as real ones never do, as in replies to pings."""
+"""Fake servers for the random scenarios that compare two revisions of the client.
+
+They can delay and split replies, refuse requests, and answer pings as no real server would.
+"""
 
 from functools import partial
 

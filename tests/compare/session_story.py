@@ -54,7 +54,7 @@ class SessionStory(Story, client.Instrument):
         )
 
     def _draw_steps(self):
-        """Draw a few kinds of steps for this story. With all, harsh ones would hide the rest."""
+        """Choose a few kinds of calls and faults for this run: harsh ones would mask the rest."""
         uses = [self.lock, self.lock, self.read, self.write, self.watch, self.other_hold]
         uses += [self.log_in, self.hurry]
         faults = [self.slow, self.narrow, self.mute, self.throttle, self.other_pings, self.pause]
@@ -86,7 +86,10 @@ class SessionStory(Story, client.Instrument):
         return trio.current_time() + self.slept
 
     def _part(self, name):
-        """Return a part of the session loop, or the loop itself in release 0.13, which has none."""
+        """Return the named component of the client's session loop.
+
+        In release 0.13 the loop has no components, so return the loop itself.
+        """
         return getattr(self.loop, name, self.loop)
 
     def _look(self):

@@ -1,4 +1,4 @@
-"""The base class of stories: a seed, an autojump clock, fake servers, and recorded steps."""
+"""The base class of stories: seeded random scenarios of a client, with each step recorded."""
 
 import os
 import random

@@ -17,7 +17,7 @@ class Trace:
     outcomes: list[str] = attrs.Factory(list)
     has_failed: bool = False
     is_repeatable: bool = True
-    """False if threads, TLS or real time took part, so that the lines depend on chance."""
+    """False if threads, TLS or real time took part. Then only the outcomes are compared."""
 
     def compared(self) -> list[str]:
         lines = self.lines if self.is_repeatable else ["(threads, TLS or real time take part)"]

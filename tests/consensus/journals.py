@@ -1,4 +1,4 @@
-"""A real `Journal` on a disk in memory, and helpers that make entries for it."""
+"""A node's real `Journal` (its log and epochs) on a disk in memory, and sample entries."""
 
 import attrs
 
@@ -60,7 +60,7 @@ class Bench:
 
 
 def with_new_disk(bench: Bench) -> None:
-    """Give the journal two entries. The second, uncommitted, gives replica 3 the new disk 33."""
+    """Append two entries. The second is an uncommitted change of replica 3's disk id to 33."""
     bench.lead(1 << 16, 1)
     bench.journal.commit(1)
     members = (*MEMBERS[:2], attrs.evolve(MEMBERS[2], disk_id=33))

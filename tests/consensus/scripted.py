@@ -100,7 +100,7 @@ class ScriptedNode:
         return taken
 
     def wait(self, duration_ms: int, answering: Container[int] = ()) -> None:
-        """Let time pass. The peers in `answering` answer heartbeats, and have the whole log."""
+        """Advance the clock. The peers in `answering` answer heartbeats, and have the whole log."""
         for _ in range(duration_ms // 10):
             self.now_ms += 10
             self.node.tick(self.now_ms)

@@ -231,7 +231,7 @@ class Ensemble:
             self.replicas[one].run()
 
     def damage(self, node: str, *, after: str) -> None:
-        """Restart a node whose disk has lost the entries after an index."""
+        """Delete the log entries after the index `after` from a node's disk, and restart it."""
         replica = self.replicas[int(node)]
         del replica.disk.entries[int(after) :]
         replica.start()
@@ -250,12 +250,12 @@ class Ensemble:
         leader.run()
 
     def allow_windows(self, node: str) -> None:
-        """Let the leader use the fast path."""
+        """Let the leader `node` use the fast path, on which voters commit writes without it."""
         self.replicas[int(node)].node.allow_windows()
         self.replicas[int(node)].run()
 
     def offer(self, node: str, payload: str) -> None:
-        """Offer a write to all voters from any `node`, while a fast-path window is open."""
+        """Send a write from `node` straight to all voters, while the fast path is open."""
         self.replicas[int(node)].node.offer(payload.encode())
         self.replicas[int(node)].run()
 

@@ -48,6 +48,9 @@ class QueueStage:
         return self.visitor.told("locks")["queues"][0]
 
     def ages(self):
-        """For each contender of the first queue: (holds, least age, most age), ages in seconds."""
+        """Return (holds the lock, least age, most age) for each contender of the first lock shown.
+
+        The console gives a contender's age as a range. Here it is in whole seconds.
+        """
         shown = self.queue()["contenders"]
         return [(each["holds"], *(ms // 1000 for ms in each["age_ms"])) for each in shown]

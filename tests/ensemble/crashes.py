@@ -265,7 +265,7 @@ def reset_at_the_client(site):
 def reset_at_the_replica(site, events=1):
     """Make the replica get a TCP reset when it sends watch events to the holders.
 
-    Many `events` need several sends. Then the second send finds the reset, instead of a read.
+    Many `events` need several sends. Then the replica notices the reset in a send, not in a read.
     """
     before = connections(site)
     with filtered(f"ip saddr {NEAR} => reject with tcp reset"):

@@ -76,7 +76,7 @@ class Contest:
 
     @contextmanager
     def stopped(self, process: ServerProcess, worker: ServerProcess, kind: str) -> Iterator[None]:
-        """Pause `process` during the block, once a client of `worker` has begun a long hold."""
+        """Pause `process` during the block, once a client of `worker` has the lock for a while."""
         wanted = worker.folder / kind
         wanted.touch()
         wait_for(lambda: not wanted.exists(), f"a long body of a client for {kind}")
@@ -144,7 +144,7 @@ def contest(ensemble: ProcessEnsemble, timeout_s: float) -> Iterator[Contest]:
 
 
 def late(bodies: Sequence[BodyRun]) -> list[BodyRun]:
-    """Return the holds whose process was paused, and resumed after the next hold had begun."""
+    """Return the critical sections that were paused, and resumed after the next had begun."""
     return [body for body, after in pairwise(bodies) if (body.woke or 0) > after.start]
 
 

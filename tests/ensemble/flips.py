@@ -70,7 +70,8 @@ class Flipping:
     def round(self, spoil: Callable[[Path], str] | None = None) -> None:
         """Stop a replica, damage one of its files, restart it, and check the result.
 
-        `spoil`, if given, damages `log/ahead`. Otherwise bits flip in that file or in an LMDB file.
+        `spoil`, if given, damages the write-ahead file `log/ahead`. Otherwise random bytes change
+        in that file or in an LMDB file.
         """
         ensemble, draw = self.ensemble, self.random
         self.write()
@@ -106,7 +107,7 @@ class Flipping:
             raise
 
     def _meanwhile(self, victim: int) -> int:
-        """While `victim` is down, maybe write or kill another replica. Return its id, or 0."""
+        """While `victim` is down, maybe write, or kill a second replica; return that id, or 0."""
         if self.random.random() < 0.2:
             other = self.random.choice([i for i in self.ensemble.ids if i != victim])
             self.ensemble.kill(other)

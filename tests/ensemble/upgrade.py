@@ -1,4 +1,4 @@
-"""An ensemble of an earlier release is upgraded under load, replica by replica."""
+"""Upgrades an ensemble of an earlier release under load, replica by replica, and checks it."""
 
 import shutil
 import socket
@@ -94,7 +94,10 @@ class OldEnsemble(CoordEnsemble):
 
 
 def _has_newest_rules(ensemble: CoordEnsemble, replica: int) -> bool:
-    """Return whether /zookeeper/config lists a separate election port, as from format level 7."""
+    """Return whether a replica applies log entries by the rules of format level 7 or later.
+
+    From that level on, /zookeeper/config lists a separate election port.
+    """
     with Probe(ensemble.address(replica)) as probe:
         first = (probe.get("/zookeeper/config")[0] or b"").decode().splitlines()[0]
     _host, port, election_port, *_rest = first.split(":")
@@ -110,7 +113,7 @@ def _is_upgraded(ensemble: CoordEnsemble, replica: int) -> bool:
 
 
 def _has_newest_level(release: Path) -> bool:
-    """Return whether an unpacked release has the current format level, so an upgrade keeps it."""
+    """Return whether an old release applies log entries by the current rules (`FORMAT_LEVEL`)."""
     declaration = f"FORMAT_LEVEL: Final = {FORMAT_LEVEL}\n"
     return any(declaration in source.read_text() for source in release.glob("coord/state/*.py"))
 
@@ -151,7 +154,7 @@ def _obeys(ensemble: CoordEnsemble, replica: int) -> bool:
 def _end_a_large_session(ensemble: CoordEnsemble, replica: int) -> None:
     """Close a session that owns many deeply nested ephemeral znodes, and check that they go.
 
-    Newer format levels apply this differently from older ones.
+    Newer releases apply such a close by other rules than older ones, and replicas must agree.
     """
     chain = [f"/deep-{replica}" + "/a" * depth for depth in range(COUNTED_DEPTH + 3)]
     creates = [frames.create_body(f"{chain[-1]}/{n}", b"", frames.EPHEMERAL) for n in range(MANY)]

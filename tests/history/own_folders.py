@@ -26,7 +26,7 @@ ANY_TIME = WantedState()
 
 
 class OwnFolder:
-    """A history folder with a state machine that records into it.
+    """A folder of past znode versions, with a state machine that records its changes there.
 
     The caller must install `machine` as the shell's state machine.
     """
@@ -46,7 +46,7 @@ class OwnFolder:
         self.fleeting = ShareWriter(self.folder, FLEETING, self.bounds.segment)
 
     def run(self, script):
-        """Run a script, write its changes to the history, and return the last zxid."""
+        """Run a script of requests, write its changes to the history; return the last zxid."""
         self.shell.run(script)
         self.write(self.unwritten.take())
         return self.machine.zxid
@@ -114,7 +114,7 @@ def _text(data):
 
 @pytest.fixture
 def own(tmp_path):
-    """A history whose connection 1 is logged in as Ann, and whose connection 2 is anonymous."""
+    """A state machine that records znode history. Its client 1 is Ann; client 2 is anonymous."""
     made = OwnFolder(tmp_path, MachineShell())
     made.shell.server.machine = made.machine
     made.run("login ann; 2: whoami")

@@ -29,7 +29,10 @@ def manual() -> dict[str, str]:
 
 
 def make_disks(root: Path, work: Path, wheel: Path | None) -> None:
-    """Install coord by chroot, which is many times faster than in an emulated guest."""
+    """Build the virtual machine's disk images, with coord installed on the root disk.
+
+    The installation runs in a chroot, which is many times faster than an emulated guest.
+    """
     home = root / "root"
     collect_wheels(home / "wheels", wheel, "--python-version=3.11")
     shutil.copy(HERE / "guest.sh", home)

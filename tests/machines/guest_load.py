@@ -33,7 +33,7 @@ async def tree(zk: client.Client) -> None:
 
 
 async def writes(zk: client.Client) -> None:
-    """Print the name of each acknowledged znode, until this program is killed."""
+    """Create sequential znodes until killed, and print the name of each acknowledged one."""
     while True:
         with suppress(client.ZooKeeperError):
             try:

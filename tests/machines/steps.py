@@ -22,7 +22,10 @@ def run(*words: str | Path, **options) -> None:
 
 
 def run_alone(script: str, work: Path) -> str:
-    """Run a script in new network and pid namespaces. Return the lines of its result file `met`."""
+    """Run a shell script in new network and pid namespaces, and return its summary.
+
+    The summary is the lines that the script has written to the file `met`, joined by commas.
+    """
     (work / script).write_text(PRELUDE + (HERE / script).read_text())
     run("unshare", "--net", "--pid", "--kill-child", "--mount-proc", "bash", script, cwd=work)
     return ", ".join((work / "met").read_text().splitlines())

@@ -32,7 +32,7 @@ class CheckerError(Exception):
 
 
 class PromelaModel(Protocol):
-    """A file in Promela with its sizes, quorums and switches."""
+    """A Promela file, with the macros that set its sizes, its quorums and its variant."""
 
     @property
     def file(self) -> Path: ...

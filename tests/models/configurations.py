@@ -1,4 +1,4 @@
-"""The searches of `broadcast.pml`: quorum systems and sizes, and broken variants that must fail."""
+"""The instances of the consensus model `broadcast.pml` that spin checks, correct and broken."""
 
 from collections.abc import Callable, Set
 from pathlib import Path
@@ -20,7 +20,7 @@ class Quorums:
     election: Test
     replication: Test
     barrier: Test
-    """Whether the answers of a set of replicas confirm a read."""
+    """Tests whether the heartbeat replies of a set of replicas let the leader confirm a read."""
 
 
 def written(text: str, members: tuple[int, ...] = (1, 2, 3)) -> Quorums:
@@ -58,9 +58,9 @@ class SizedModel:
     variant: tuple[str, ...] = ()
     """Further macros to define, which select a variant of the model."""
     goal: str = ""
-    """A Promela condition.
+    """A Promela condition that the model must be able to reach; "" for none.
 
-    A state in which it holds fails an assertion, and so is shown reachable.
+    A state that meets the condition fails an assertion, so spin's report proves it reachable.
     """
     file = Path(__file__).with_name("broadcast.pml")
 
@@ -83,7 +83,7 @@ class SizedModel:
         return {f"{r.upper()}_{age}": str(self._table(getattr(quorums, r))) for r in roles}
 
     def _table(self, test: Test) -> int:
-        """Return an integer whose bit `mask` is set if that set of replicas passes `test`."""
+        """Encode a quorum test as a truth table in one integer, with a bit for each replica set."""
         table = 0
         for mask in range(1 << self.replicas):
             members = {1 + bit for bit in range(self.replicas) if mask >> bit & 1}
@@ -102,7 +102,7 @@ ALL_REPLICATE = written("simple L=1 R=3")
 GRID = written("grid [[1,2],[3,4]]", (1, 2, 3, 4))
 THREE = written("majority")
 SWAPPED = written("majority", (2, 3, 4))
-"""THREE after a reconfiguration that replaces replica 1 with replica 4."""
+"""Majority quorums of the replicas 2, 3 and 4: `THREE` after replica 4 has replaced replica 1."""
 
 
 def taken_in(test: Test) -> Test:

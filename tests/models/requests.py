@@ -1,4 +1,9 @@
-"""The model searches for reads that a follower's request confirms (rule L10 of `leader`)."""
+"""Model checks of reads that a leader confirms without a round of heartbeats.
+
+By rule L10 of `coord.consensus.leader`, a follower's request for a read barrier can replace the
+heartbeats. The request must name the leader's epoch, and the follower and the leader together must
+intersect every election quorum.
+"""
 
 from typing import Any
 
@@ -74,4 +79,4 @@ BROKEN = (
         4,
     ),
 )
-"""Variants with a bug in reads that a request confirms. The search must find each."""
+"""Model variants that wrongly confirm a read without heartbeats. spin must find each bug."""

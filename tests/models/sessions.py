@@ -1,4 +1,7 @@
-"""The searches of `sessions.pml`: which events may happen, and which rules a variant leaves out."""
+"""The instances of `sessions.pml` that spin checks, to show that no session expires early.
+
+An instance chooses which events may happen. A broken variant also leaves out a rule.
+"""
 
 from pathlib import Path
 
@@ -10,15 +13,18 @@ from tests.models.checker import Fault
 @attrs.frozen
 class SessionModel:
     variant: str
-    """Macros of the model, with spaces between them."""
+    """Space-separated macros of `sessions.pml`. Each enables a kind of event or plants a bug."""
     timeout: int = 3
-    """The session timeout, in leases: the time for which a leader lets a replica answer pings."""
+    """The session timeout, in units of the time for which a leader lets a replica answer pings."""
     delay: int = 2
-    """The longest round trip of a replica's report of its sessions, in leases, like `timeout`."""
-    goal: str = ""
-    """A Promela condition.
+    """The longest round trip of a replica's report of its live sessions to the leader.
 
-    An expiry while it holds fails an assertion, and so is shown reachable.
+    The unit is one lease: the time for which the leader lets a replica answer pings.
+    """
+    goal: str = ""
+    """A Promela condition under which a session must be able to expire; "" for none.
+
+    Such an expiry fails an assertion, so spin's report proves that it is reachable.
     """
     file = Path(__file__).with_name("sessions.pml")
 
@@ -41,7 +47,7 @@ CLEAN = (
     SessionModel("MOVES WRITES", delay=5),
     SessionModel("MOVES TIMEOUTS RESTARTS", delay=5),
 )
-"""Small instances of the correct model, in which the invariant must hold."""
+"""Small instances of the correct model, in which no session may expire early."""
 
 CLEAN_AT_LENGTH = (
     SessionModel(EVERYTHING, delay=2),
@@ -87,7 +93,10 @@ BROKEN = (
     _fault("rule 9: resuming shortens the timeout", "MOVES TIMEOUTS SHORTENS"),
     _fault("a write overtakes the reports", "WRITES OVERTAKES"),
 )
-"""Variants with the rules of release 0.7, or without one rule. Each must expire a session early."""
+"""Broken variants of the model. In each, spin must find a session that expires early.
+
+A variant has the expiry rules of release 0.7, or lacks one of the current rules.
+"""
 
 CAUGHT_IN_THE_CODE = {
     "HOMES": [

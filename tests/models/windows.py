@@ -1,4 +1,7 @@
-"""The searches of `fast.pml`: quorum systems and sizes, and broken variants that must fail."""
+"""The instances of `fast.pml` that spin checks: correct ones, and broken ones that must fail.
+
+That model covers the fast path, on which voters commit a write without the leader.
+"""
 
 from pathlib import Path
 
@@ -12,9 +15,10 @@ from tests.models.checker import Fault
 @attrs.frozen
 class FastModel:
     quorums: str
-    """The quorum system's text.
+    """The quorum system in coord's syntax, such as `simple L=2 R=2 F=3`.
 
-    Bare sizes such as `L=2 R=2 F=2` give one that coord would refuse.
+    L, R and F are the sizes of election, replication and fast quorums. Bare sizes such as `L=2 R=2
+    F=2` skip coord's parser, so they can describe an unsafe system.
     """
     replicas: int = 3
     epochs: int = 2
@@ -26,7 +30,7 @@ class FastModel:
     If there are several epochs, the last has none.
     """
     variant: str = ""
-    """Macros of the model, with spaces between them."""
+    """Space-separated macros of `fast.pml`, which select a variant such as a planted bug."""
     file = Path(__file__).with_name("fast.pml")
 
     @property
@@ -114,4 +118,4 @@ BROKEN = (
         2,
     ),
 )
-"""Variants with a bug in the fast path. The search must find each."""
+"""Variants with a bug in the fast path (commits without the leader). spin must find each."""

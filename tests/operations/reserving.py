@@ -1,4 +1,4 @@
-"""A `LoneReplica` with helper methods for reservations, which are locks with a TTL."""
+"""A state machine without consensus, with helpers for reservations (locks with a TTL)."""
 
 from coord.client import OPEN_ACL
 from coord.operations.sessions import ElapseRequest, Internal

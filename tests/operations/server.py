@@ -95,7 +95,7 @@ class RecordingAudience(Audience):
 
 
 class MachineClient:
-    """A client session on a `LoneReplica`. An error reply is raised as an exception."""
+    """A client session that calls a state machine directly. An error reply raises an exception."""
 
     def __init__(self, server: "LoneReplica", attached: Attached) -> None:
         self.server = server

@@ -79,7 +79,7 @@ class SlicingShell(MachineShell):
         return self.store.calls.total()
 
     def sweep(self, session_id: int) -> list[str]:
-        """Delete the next slice of an ended session's ephemeral znodes; return their paths."""
+        """Delete the next batch of an ended session's ephemeral znodes; return their paths."""
         self.server.internal(Internal.SWEEP, SessionRequest(session_id))
         return self.deleted()
 

@@ -46,7 +46,11 @@ def damaged(stored: bytes) -> Iterator[bytes]:
 
 
 def check(tree: DataTree) -> None:
-    """Check the invariants 1 to 5 of `coord.state.tree` against a scan of the whole tree."""
+    """Check a tree's bookkeeping (the invariants of `coord.state.tree`) against a full scan.
+
+    That covers the digest, the checksums, the counts of children and descendants, the table of
+    ephemeral znodes, and the table of childless container and TTL znodes.
+    """
     tree.save()
     assert recompute_digest(tree.store) == tree.digest
     assert DataTree(tree.store).digest == tree.digest

@@ -1,4 +1,4 @@
-"""Flip one bit of `log/ahead` at a time on one of three replicas, and start all of them again.
+"""Flip one bit at a time in the write-ahead file of one of three replicas, and restart them.
 
 python -m tests.storage.ahead_flips [--sample BITS] [--rest BITS] [--seed N]
 
@@ -180,7 +180,7 @@ def prepare(folder):
 
 
 def outcome_of(folder, seed):
-    """Start the three replicas from their folders, and return which of `OUTCOMES` occurs.
+    """Restart three replicas after damage to replica 1's log; return how it recovers or refuses.
 
     Asserts that no acknowledged write is lost.
     """
@@ -207,7 +207,7 @@ def outcome_of(folder, seed):
 
 
 def bits_of_frames(data):
-    """Return the positions of all bits in `log/ahead` that belong to frames.
+    """Return the positions of the bits of the write-ahead file that belong to records (frames).
 
     Each frame must fit into one page.
     """
@@ -216,9 +216,9 @@ def bits_of_frames(data):
 
 
 def play(sample, rest, seed):
-    """Flip bits of `log/ahead`, one at a time, and count the outcomes of the restarts.
+    """Flip bits of a write-ahead file, one at a time, and count the outcomes of the restarts.
 
-    `sample` bits are drawn from the frames (0 means all of them), and `rest` from outside them.
+    `sample` bits are drawn from the file's records (0 means all), and `rest` from unused space.
     """
     memory = Path("/dev/shm")  # each flip costs dozens of flushes
     with TemporaryDirectory(dir=memory if memory.is_dir() else None) as folder:

@@ -47,7 +47,10 @@ class TornWrite:
     after: list[bytes]
     shown: list[object]
     flushed: tuple[bytes, bytes]
-    """The flush mark's file before and after the writes, as far out of date as it may be."""
+    """The file `log/flushed`, which records the last flushed write, before and after the writes.
+
+    Each is the oldest content that a power cut could leave.
+    """
 
     def selections(self, rng):
         """Yield the subsets of the changed pages that may have reached the disk.
@@ -133,7 +136,7 @@ class LogWriter:
 def writes_at_once(log, rng, folder):
     """Make small log writes that are in flight together, and yield a `TornWrite` for each.
 
-    A power cut may tear all those that are not flushed yet.
+    A `TornWrite` has the files before and after the unflushed writes, which a power cut may tear.
     """
     log.writes_ahead = True
     flushed = 2 * ((folder / FLUSHED).read_bytes(),)
@@ -194,7 +197,7 @@ def files_in(folder):
 
 
 def found_after(folder, files, flushed):
-    """Write the log's files and flush mark into `folder`, open the log, and return its state."""
+    """Write a log's files, with `log/flushed`, into `folder`; open it, and return its state."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     for name, data in zip(FILES, files, strict=True):

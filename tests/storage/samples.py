@@ -118,7 +118,8 @@ def flush_all(tree: TreeStore, index: int, configuration: bytes = b"") -> None:
 def begin_flush(tree: TreeStore, index: int) -> CheckpointWriter:
     """Begin a checkpoint, run it up to and including its second commit, and return its writer.
 
-    If the checkpoint uses a journal and is small enough, the journal is then complete.
+    If the checkpoint first writes its changes to a journal, and is small enough, that journal is
+    then complete.
     """
     flush = tree.freeze(LogPosition(index, 1, index), b"")
     flush.commit()
@@ -153,7 +154,7 @@ def spoil(path: Path, index: int) -> None:
 
 
 def write_without_flush(log):
-    """Write the staged frames to the write-ahead file, but do not flush them.
+    """Write the log's pending records to the write-ahead file, but do not flush them.
 
     This is the state while the writer threads wait for their flushes.
     """

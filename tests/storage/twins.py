@@ -1,6 +1,6 @@
 """Two state machines that get the same requests: one on the real tree, and one on dictionaries.
 
-The real one has a replica's `Checkpointer`, which works in the steps that a test grants it.
+The one on the real tree has a replica's `Checkpointer`, which the test advances step by step.
 """
 
 from contextlib import suppress
@@ -75,7 +75,7 @@ class StoredReplica(LoneReplica):
         return super().write(operation)
 
     def checkpoint(self, steps=10**9):
-        """Begin or continue a checkpoint, and stop at its end or after so many steps."""
+        """Begin or continue writing the tree to disk; stop when that is done, or after `steps`."""
         if self.tree.unfinished() is None:
             self._now_ms += CHECKPOINT_AFTER_MS
         for _ in range(steps):

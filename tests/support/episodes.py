@@ -166,7 +166,7 @@ def copy_fields(subject: object) -> FieldCopy:
 
 
 class EpisodeCheck:
-    """Checks that an episode leaves no state behind, from copies of its subject after each run."""
+    """Checks that an object is like new after each of two runs of a scenario (an *episode*)."""
 
     def __init__(self, new: object, may_differ: Reasons, may_grow: Reasons) -> None:
         assert all([*may_differ.values(), *may_grow.values()]), "each name needs a reason"
@@ -179,7 +179,7 @@ class EpisodeCheck:
         self._may_grow = {name.partition("*")[0] for name in may_grow}
         self._exempt = set(self._counts)
         self._described: defaultdict[str, set[str]] = defaultdict(set)
-        """For each description, the private fields that it has exempted and that did differ."""
+        """For each exemption such as `Links.<set>`, the differing private fields it covered."""
         self._matched: set[str] = set()
         self._runs: list[tuple[FieldCopy, object]] = []
 
@@ -215,7 +215,7 @@ class EpisodeCheck:
     def _pairs(
         self, one: FieldCopy, other: FieldCopy, skipped: Collection[str]
     ) -> Iterator[tuple[str, FieldCopy, FieldCopy]]:
-        """Walk two copies side by side, shortest paths first, but not into the skipped fields."""
+        """Yield (path, part, counterpart) for two copied objects, except in the skipped fields."""
         pending = deque([(self._root, f".{self._root}", one, other)])
         seen = set()
         while pending:
@@ -301,7 +301,10 @@ async def twice_async(
     may_differ: Reasons = NO_FIELDS,
     may_grow: Reasons = NO_FIELDS,
 ) -> Result:
-    """Like `twice`. The episode itself waits until the subject's tasks are idle."""
+    """Await `episode(subject)` twice, assert that it leaves no state, and return its result.
+
+    The episode itself must wait until the subject's tasks are idle.
+    """
     __tracebackhide__ = True
     check = EpisodeCheck(subject if new is None else new, may_differ, may_grow)
     for _ in range(2):

@@ -29,7 +29,7 @@ FORKS.set_forkserver_preload(
 )
 COMMAND = [sys.executable, "-m", "coord", "serve"]
 IS_USED = "PYTEST_VERSION" in os.environ
-"""Whether replicas are forked. pytest sets this variable for all processes that it starts."""
+"""Whether this process runs under pytest, where replicas may be started by a quick fork."""
 
 
 def may_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:

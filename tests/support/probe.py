@@ -128,7 +128,7 @@ class Probe(FrameConnection):
     def __init__(
         self, address: tuple[str, int], *, last_zxid: int = 0, seconds: float = SECONDS, **told: Any
     ) -> None:
-        """`told` holds further arguments of `greeting`, which builds the ConnectRequest."""
+        """Connect, and open or resume a session. `told` has more fields of the ConnectRequest."""
         super().__init__(address, seconds=seconds)
         self.events: list[SentEvent] = []
         self.last_zxid = last_zxid

@@ -72,7 +72,7 @@ def wait_for(condition: Callable[[], T | None], what: str, *, seconds: float = P
 
 
 def wait_until_passes(check: Callable[[], None]) -> None:
-    """Repeat assertions about a view that lags, such as a page; raise the last one that failed."""
+    """Retry `check` until its assertions pass; after `PATIENCE_S`, let its failure propagate."""
     deadline = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline:
         with contextlib.suppress(AssertionError):
@@ -82,7 +82,7 @@ def wait_until_passes(check: Callable[[], None]) -> None:
 
 
 def stretched(seconds: float) -> float:
-    """Scale a promised time by the machine's load per core, if that load is above 1."""
+    """Multiply a time limit by the machine's load average per core, if that load is above 1."""
     return seconds * max(1.0, os.getloadavg()[0] / (os.cpu_count() or 1))
 
 
@@ -205,7 +205,7 @@ class ServerProcess:
             self._process.wait(PATIENCE_S)
 
     def terminate(self) -> int:
-        """SIGTERM, and return the exit status; TimeoutExpired when it does not end."""
+        """Send SIGTERM and return the exit status. Raise TimeoutExpired if the process stays."""
         assert self._process is not None, "not started"
         self._process.send_signal(signal.SIGTERM)
         return self._process.wait(PATIENCE_S)

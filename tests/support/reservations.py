@@ -6,20 +6,20 @@ HOUR_MS = 3_600_000
 
 
 async def waiting_reservation(zk, path, name):
-    """Queue a reservation for a lock that is already taken, and return its `ReservationKey`."""
+    """Queue a reservation (a TTL lock) behind a lock's holder; return its `ReservationKey`."""
     key = await zk._reservations.key(path, name)
     assert await key.reserve(name.encode(), HOUR_MS, HOUR_MS) == Stage.WAITING
     return key
 
 
 async def first_and_waiting(zk, path, name):
-    """Return the key of a reservation that is first in its queue, and not granted."""
+    """Queue a reservation (a TTL lock) that ends up first but not yet granted; return its key."""
     async with zk.lock(path):
         return await waiting_reservation(zk, path, name)
 
 
 def stay_at_level(monkeypatch, level):
-    """Make the test kit's ensembles start at a format level, and never raise it.
+    """Make in-memory ensembles start at the format level `level`, and never raise it.
 
     The format level is the version of the rules by which replicas apply log entries.
     """

@@ -1,4 +1,4 @@
-"""A fixture that gives the test kit's ensembles a super user."""
+"""A fixture that gives the in-memory ensembles of `coord.client.testing` a super user."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from coord.state.passwords import digest_id
 
 @pytest.fixture
 def with_super_user(monkeypatch):
-    """Give the test kit's ensembles a super user, who may change the ensemble's settings."""
+    """Give in-memory ensembles the super user `super:secret`, who may change their settings."""
 
     def settings(level, password_key, path_key, _super_digest, **more):
         return Settings(level, password_key, path_key, digest_id(b"super:secret"), **more)

@@ -91,7 +91,7 @@ class VirtualEnsemble(MemoryEnsemble):
     """Real replicas in memory, on a virtual clock, with the network and disks of `Conditions`."""
 
     def __init__(self, voters: int, quorums: str, around: Conditions, seed: int = 0) -> None:
-        """The first leader is established when this returns."""
+        """Start the replicas, and run virtual time until they have elected a leader."""
         self.around = around
         ids = range(1, voters + 1)
         members = tuple(EnsembleMember(n, 0, MemberRole.VOTER, f"r{n}:1", f"c{n}:1") for n in ids)
@@ -137,7 +137,7 @@ class VirtualEnsemble(MemoryEnsemble):
 
 
 class VirtualClient(ConnectionEnd):
-    """A session at one replica that keeps requests in flight."""
+    """A simulated client of one replica, which pipelines requests and records their latencies."""
 
     def __init__(self, ensemble: VirtualEnsemble, at: int, *, away_ms: float = 0.0) -> None:
         """`away_ms`: how long a message takes between the client and its replica."""

@@ -69,7 +69,7 @@ class Operator:
 
 @pytest.fixture
 def level():
-    """The ensemble's format level, which decides its features: by default, the first with users."""
+    """The format level (feature version) to test: by default, the first that supports users."""
     return ACCESS_LEVEL
 
 

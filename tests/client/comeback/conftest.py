@@ -24,7 +24,7 @@ async def servers(request, with_super_user, autojump_clock):
 
 @pytest.fixture
 async def root(servers):
-    """A super user's client. The user shop may write /shop."""
+    """A super user's client, on an ensemble that enforces grants and lets `shop` write /shop."""
     async with servers.connect(auth=SUPER) as zk:
         await change_user(zk, UserAction.ADD, write="/shop")
         await ReconfigClient(zk).change("access=closed")
@@ -33,7 +33,7 @@ async def root(servers):
 
 @pytest.fixture
 async def skip(servers, root, autojump_clock, monkeypatch):
-    """Connect clients of all flavours to `servers`, and yield the function `skip`.
+    """Route Trio, asyncio and blocking clients to `servers`; yield a function that skips time.
 
     The clock then runs at real speed, and jumps ahead only during `await skip(seconds)`.
     """

@@ -63,7 +63,7 @@ class Cell:
 
 @asynccontextmanager
 async def as_background_thread(monkeypatch):
-    """Make this Trio run the background thread of the blocking and asyncio clients."""
+    """Run the background work of the blocking and asyncio clients in the test's own Trio loop."""
     async with trio.open_nursery() as errands:
         mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)
         monkeypatch.setattr(bridge, "_thread", thread := bridge.TrioThread(mailbox, errands))
@@ -98,9 +98,10 @@ class Table:
 
     @asynccontextmanager
     async def running(self, operator: client.Client):
-        """Start all parts, run the block, and then assert that each part has the right outcome.
+        """Start each long-lived client feature, run the block, and check how each feature recovers.
 
-        The caller makes the operator's mistake inside the block, and undoes it there.
+        Inside the block, the caller makes an operator's mistake, such as revoking a grant, and
+        undoes it. Each feature must then work again; some may instead end with a client error.
         """
         await operator.put("/shop/rate", b"1")
         async with trio.open_nursery() as forms:

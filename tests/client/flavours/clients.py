@@ -26,7 +26,7 @@ def zk():
 
 @pytest.fixture
 def no_servers(monkeypatch):
-    """No servers are named, and no `coord dev` answers, so a shared client's use raises Away."""
+    """Configure no servers and no `coord dev`, so that calls of a `shared()` client raise Away."""
     monkeypatch.delenv("COORD_HOSTS", raising=False)
     monkeypatch.setattr(shared, "_clients", {})
     with socket.socket() as closed:

@@ -1,4 +1,4 @@
-"""Finds each call of a shared client that takes a time limit, from the signatures, and makes it."""
+"""Lists and calls the methods of the process-wide `shared()` client that take a time limit."""
 
 import asyncio
 import inspect
@@ -57,7 +57,7 @@ async def _finish(result):
 
 
 def error_of(zk, call, *, has_limit=True):
-    """Make one of `CALLS` with a shared client; return its timeout error, or None without one."""
+    """Make one of the time-limited `CALLS`; return the timeout error that it raises, or None."""
     *makers, name, limit = call
     try:
         for each in makers:

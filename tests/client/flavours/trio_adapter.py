@@ -74,7 +74,7 @@ class Detour(Way):
 
 
 class TrioAdapter:
-    """Wraps an object of the client for threads or asyncio in the async interface of Trio's."""
+    """Gives an object of the blocking or asyncio client the async interface of the Trio client."""
 
     def __init__(self, there: Any, way: Way) -> None:
         self._there = there
@@ -131,10 +131,10 @@ async def way(kind: str) -> AsyncIterator[Detour]:
 
 
 class InterruptAt(trio.abc.Instrument):
-    """Interrupts a calling thread or asyncio task at the n-th checkpoint of its call's Trio task.
+    """Interrupts a blocking or asyncio caller after the n-th Trio step that works on its call.
 
-    While a lock's block has no task, the steps of all tasks count, because any of them may drive
-    it.
+    Entering a lock may have no Trio task of its own. Then the steps of all tasks count, because any
+    of them may advance the lock's requests.
     """
 
     def __init__(self, way: Detour, number: int) -> None:
@@ -170,9 +170,9 @@ def interrupting(way: Detour, number: int) -> Iterator[InterruptAt]:
 
 
 async def interrupted_at(way: Detour, number: int, attempt: TrioAdapter) -> bool:
-    """Enter and leave `attempt`, with an interrupt at checkpoint `number`.
+    """Enter and leave a recipe's `with` block, and interrupt the caller at Trio step `number`.
 
-    Return whether that checkpoint was reached.
+    Return whether that step was reached.
     """
     with interrupting(way, number) as instrument, suppress(way.interruption):
         async with attempt:

@@ -27,7 +27,7 @@ class DelayedLink(trio.abc.Stream):
 
     def __init__(self, fake: Fake, stream: trio.abc.Stream, seconds: float) -> None:
         self.read_seconds = seconds
-        """The delay of requests that a replica answers by itself."""
+        """The delay, in seconds, of reads and pings, which a replica answers without the leader."""
         self.bytes_a_second = inf
         """The bandwidth towards the client."""
         self.received = 0

@@ -39,12 +39,12 @@ class Processes:
     loops: int = 0
     """The number of tasks in each process that call again as soon as a call ends."""
     cancelled: float = 0
-    """The share of the calls of `rate` that are cancelled if they still wait after `patience`."""
+    """The share of randomly arriving calls that are cancelled after waiting `patience` seconds."""
     patience: float = inf
     deadline: float = inf
     """The seconds after which each call is cancelled from outside, while it waits or holds."""
     aborted: float = 0
-    """The share of the calls of `rate` that are cancelled as soon as they have the lock."""
+    """The share of randomly arriving calls that are cancelled as soon as they have the lock."""
     paths: int = 1
     """The number of locks over which the calls and the loops are spread."""
 
@@ -77,9 +77,9 @@ class Service:
     block: Callable
     """A function of a client, a path and a timeout, which returns the lock's block."""
     waits: dict[Processes, list[float]] = attrs.Factory(dict)
-    """How long each counted call has waited before it entered."""
+    """For each group of processes, the seconds that its calls waited for the lock."""
     finished_seconds: float = 0
-    """The total time of the counted holds that were not cancelled, including their releases."""
+    """The seconds for which uncancelled calls held and released the lock, after the warm-up."""
     lost_holds: int = 0
     _holds: int = 0
     _held: set[str] = attrs.Factory(set)
@@ -89,7 +89,7 @@ class Service:
         return sum(len(got) * (kind.hold + self.demand.write) for kind, got in self.waits.items())
 
     async def run(self, clients: Sequence[object], seed: float, traffic: Callable) -> Counter:
-        """Serve the demand; return by how much `traffic()` has grown in the counted seconds."""
+        """Run the load on the lock; return how much the `traffic()` counters grew after warm-up."""
         kinds = [kind for kind in self.demand.kinds for _ in range(kind.count)]
         self.waits = {kind: [] for kind in kinds}
         async with trio.open_nursery() as calls:
@@ -106,7 +106,7 @@ class Service:
             return traffic() - before
 
     async def lead(self, zk, path: str, task_status) -> None:
-        """Hold a leadership at an unrelated path, and count it if the load makes it get lost."""
+        """Stay the leader of an unrelated election; add to `lost_holds` if leadership is lost."""
         try:
             async with zk.lead(path):
                 task_status.started()
@@ -159,15 +159,18 @@ class Fairness:
     """The mean wait, relative to the ideal lock, for the kind of process that fares worst."""
     requests_per_hold: float
     bytes_per_hold: float
-    """The bytes that the clients have received, per hold."""
+    """The bytes that the clients have received, divided by the number of lock acquisitions."""
     finished: float
     """The share of the locks' time that was spent in holds whose work ran to completion."""
     lost_holds: int
-    """The number of holds lost. With limited bandwidth, each process also holds a leadership."""
+    """How often a lock or a leadership was lost while it was held.
+
+    With limited bandwidth, each process holds a leadership beside the measured lock.
+    """
 
 
 async def fairness_of(fake: Fake, block: Callable, demand: Demand) -> Fairness:
-    """Compare a recipe with the ideal lock. The tests' seed decides the arrivals."""
+    """Run the same random load on a lock recipe and on an ideal FIFO lock, and compare them."""
     locks = defaultdict(trio.StrictFIFOLock)
     links: list[DelayedLink] = []
 

@@ -1,4 +1,4 @@
-"""Locks, leases, claims and other holds (but no reservations), for tests that run with each."""
+"""Tables of recipes that a client holds during a block, such as locks, for parametrized tests."""
 
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
@@ -39,7 +39,10 @@ KINDS: dict[str, Take] = {
     "lease": lambda zk: zk.lease("/x", 10),
     "claim": lambda zk: zk.queue("/jobs").claim(),
 }
-"""By name, a function that gives a hold's block. Each has `check`, `seconds_left` and `lost`."""
+"""Maps a recipe's name to a function that returns its `async with` block for a client.
+
+The object that each block yields has `check`, `seconds_left` and `lost`.
+"""
 
 
 @pytest.fixture
@@ -53,7 +56,10 @@ async def zk(fake, zk):
 
 
 async def held_once(zk, take, inside):
-    """Acquire a hold and leave it by an error, so that a claimed entry returns to its queue."""
+    """Enter a recipe's block, such as a lock, call `inside`, and leave by a suppressed error.
+
+    The error makes a claimed queue entry return to its queue.
+    """
     with suppress(ZeroDivisionError):
         async with take(zk) as held:
             inside(held)

@@ -62,9 +62,10 @@ DONE = {
     OpCode.CREATE2: (1, 0),
     OpCode.DELETE: (0, None),
 }
-"""By op code, the state after the write was applied once.
+"""By op code, the expected tree after a test's write has been applied exactly once.
 
-It is the number of znodes beside "/a", and the number of changes to "/a" (None if deleted).
+Each value is a pair: the number of new znodes beside the test's znode "/a", and the number of
+changes to the data or ACL of "/a" (None if it is deleted).
 """
 
 

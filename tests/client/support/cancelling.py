@@ -21,7 +21,7 @@ Attempt = Callable[[client.Client], Hold]
 FOREIGNER = 99  # the owner of znodes that stand for another client's
 
 CREATES = (OpCode.CREATE2, OpCode.MULTI)
-"""The requests that create the znodes of holds."""
+"""The op codes with which recipes such as locks create their znodes."""
 
 
 class CancelAt(trio.abc.Instrument):
@@ -63,9 +63,9 @@ def ephemerals(fake: Fake) -> list[str]:
 
 
 def left_by_holds(fake: Fake) -> list[str]:
-    """Return the znodes that must be gone when nothing is held: ephemerals, and leases' terms.
+    """Return the paths that must be gone once all recipes are released: ephemerals and leases.
 
-    The term znode of a lease belongs to no session, so it is found by its name.
+    The znode of the lease recipe belongs to no session, so it is found by its name, `term-…`.
     """
     return [path for path, node in fake.tree.items() if node.owner or "/term-" in path]
 
@@ -107,7 +107,7 @@ async def leaves_nothing(
     prepare: Callable[[Fake], None] = lambda _fake: None,
     cancelled_at: Callable[[int, Hold], Awaitable[bool]] = cancelled_at,
 ) -> int:
-    """Cancel an attempt at each of its checkpoints in turn, and assert that it leaves nothing.
+    """Cancel a recipe's block at each Trio checkpoint in turn; assert that no znode is left over.
 
     Return the number of attempts made. `prepare` is called before each attempt; the znodes that it
     creates for another client must be gone afterwards. `cancelled_at` runs and cancels one attempt.

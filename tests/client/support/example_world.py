@@ -55,10 +55,10 @@ VERSIONS = {"/leader": 3, "/state": 3}
 """The znodes of `CONTENT` whose version is not 0."""
 
 MISSING = {"connect": "/a", "client.errors": "/jobs/7"}
-"""By example: the path that is left out of `CONTENT`, because the example creates it itself."""
+"""Maps a documentation example to the sample znode to omit, because it creates that itself."""
 
 REFUSED = {"Client.reconfig": client.NoAuth, "Term.resign_to": LookupError}
-"""By example: the error that it is expected to raise, for lack of permission or of a rival."""
+"""Maps a documentation example to an error that it may raise: it lacks a right or a rival."""
 
 
 @attrs.frozen

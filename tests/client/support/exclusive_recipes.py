@@ -24,7 +24,7 @@ OURS = {
 
 
 def is_kept_out(hold):
-    """Return whether entering a blocking client's hold raises WouldBlock or ValueError.
+    """Return whether entering `hold`, such as a blocking lock, raises WouldBlock or ValueError.
 
     ValueError means that another kind of recipe uses the path.
     """
@@ -36,9 +36,9 @@ def is_kept_out(hold):
 
 
 def take_turns_with_reservations(zk, path, hold):
-    """Queue another library's lock between two reservations; each of the three must wait its turn.
+    """Queue another library's lock between two reservations (TTL locks); check their order.
 
-    `hold` takes that lock, and calls the function that it is given while it holds it.
+    `hold(callback)` must take the other library's lock, and call `callback` while holding it.
     """
     entered = threading.Event()
     may_leave = threading.Event()

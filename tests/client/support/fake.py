@@ -38,7 +38,11 @@ class StagedSession:
 class StagedMishap:
     opcode: OpCode
     kind: str
-    """"before", "request", "reply", "defer", an error code as text, or "" for no fault."""
+    """What goes wrong at the request. "" means nothing.
+
+    "request" or "reply" loses that message, "defer" executes the request late, and "before" only
+    runs a callback first. An error code, as text, refuses the request.
+    """
     then: Callable[[], None] | None = None
 
 
@@ -76,7 +80,7 @@ class StagedEnsemble:
         self.dialled: list[int] = []
         """The port of each connection attempt so far."""
         self.greet_with_new_session = False
-        """Answer a resume with a new session, as no server should."""
+        """If true, a client that resumes its session gets a new one. That is a server's bug."""
         self._mishaps: list[StagedMishap] = []
         self._nursery = nursery
 
@@ -139,7 +143,7 @@ class StagedEnsemble:
                 connection.hang_up()
 
     def begin(self, session: StagedSession) -> None:
-        """Register a new session, and expire it once it has been silent for its timeout."""
+        """Register a new session, and start a task that expires it after a timeout of silence."""
         self.sessions[session.id] = session
         self._nursery.start_soon(self._expire_when_silent, session)
 

@@ -38,11 +38,14 @@ class SeenZnode:
 
 
 class Znodes:
-    """A test's direct access to all znodes of an ensemble, except those under /zookeeper."""
+    """Lets a test read and write an ensemble's znodes without the client under test.
+
+    A listing of the root leaves out /zookeeper.
+    """
 
     _hand: Probe
     _owners: dict[int, Probe]
-    """The sessions that own other clients' ephemeral znodes, by the test's number for each."""
+    """Extra sessions that own ephemeral znodes, by the `owner` number that a test gives `put`."""
 
     def _new_session(self) -> Probe:
         raise NotImplementedError
@@ -99,7 +102,7 @@ class Znodes:
 
 
 class StateProbe(Probe):
-    """A `Probe` that calls a state machine in memory, so each request is answered at once."""
+    """A raw test client that calls a state machine in memory, so requests are answered at once."""
 
     def __init__(self, attached: MachineClient) -> None:
         self._attached = attached
@@ -146,7 +149,7 @@ class FakeZnodes(Znodes, LoneReplica):
         return super().write(operation)
 
     def attachment_of(self, session_id: int) -> int:
-        """Return the attachment (number of the current connection) of a session; 0 if it ended."""
+        """Return how the state machine numbers a session's connection; 0 if it has ended."""
         session = self.machine.session(session_id)
         return 0 if session is None else session.attachment
 

@@ -33,7 +33,7 @@ def strike(fake: Fake, kind: str, opcode: OpCode, number: int = 1) -> None:
 
 
 STRIDE = int(os.environ.get("COORD_MISHAPS", "6"))
-"""`everywhere` yields only one in this many of its cases, to save time. To run them all:
+"""To save time, `everywhere` yields only one in this many fault cases. To run them all:
 
     COORD_MISHAPS=1 python -m pytest tests/client/recipes
 """

@@ -19,7 +19,10 @@ SUPER = b"super:hand"
 QUOTAS = "/zookeeper/quota"
 
 SPUR_SECONDS = 0.25
-"""How long to wait for a reply before a dummy write nudges the server. Replies take a few ms."""
+"""How long to wait for a reply before sending a dummy write. Replies take a few ms.
+
+ZooKeeper can hold a reply back until the next write commits.
+"""
 
 SPURS = int(PATIENCE_S / SPUR_SECONDS)
 """The number of dummy writes after which a server counts as not answering."""
@@ -34,7 +37,7 @@ def only_the_fake(what: str) -> NoReturn:
 
 
 class PatientProbe(Probe):
-    """A `Probe` that triggers a dummy write (`spur`) whenever a reply is overdue.
+    """A raw test client that causes a dummy write (`spur`) whenever a reply is overdue.
 
     A ZooKeeper server can hold a reply back: a request that arrives while other clients write may
     wait for a commit that has already passed. The next write, by any client, releases it.

@@ -1,4 +1,4 @@
-"""A stand-in for a hold that depends on a session. It records when it was lost."""
+"""A stand-in for a lock, or another recipe that needs a live session. It records its loss."""
 
 import attrs
 import trio

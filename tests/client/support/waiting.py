@@ -17,7 +17,10 @@ from tests.client.support.fake import StagedEnsemble
 Hold = AbstractAsyncContextManager[Any]
 
 UNTIL_QUIET: trio.lowlevel.RunVar[Callable[[], Awaitable[None]]] = trio.lowlevel.RunVar("quiet")
-"""Replaces the wait of `until_quiet` when real servers may still reply. See `relay.Pace`."""
+"""An optional replacement for how `until_quiet` waits for idleness.
+
+With real servers, `relay.Pace` sets it, so that the wait includes replies in flight.
+"""
 
 
 async def until_quiet() -> None:
@@ -55,7 +58,10 @@ async def cut_off(fake: StagedEnsemble) -> AsyncIterator[None]:
 
 
 async def is_taken(hold: Hold) -> bool:
-    """Return whether entering `hold`, made with `wait=False` or `timeout=0`, raises WouldBlock."""
+    """Return whether entering a lock or similar recipe raises WouldBlock with a message.
+
+    `hold` must have been made with `wait=False` or `timeout=0`.
+    """
     try:
         async with hold:
             return False
@@ -64,7 +70,7 @@ async def is_taken(hold: Hold) -> bool:
 
 
 async def is_waited_for(hold: Hold, seconds: float = 1.0) -> bool:
-    """Return whether `hold` cannot be entered within `seconds`."""
+    """Return whether entering a recipe's block, such as a lock, takes longer than `seconds`."""
     is_had = False
     with trio.move_on_after(seconds):
         async with hold:

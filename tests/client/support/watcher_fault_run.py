@@ -52,7 +52,7 @@ class EveryState(MachineClient):
         self.tree = tree
         self.states: dict[int, State] = {}
         self.places: dict[tuple[int, int, str], int] = {}
-        """The number of each event, by zxid, kind and path."""
+        """Maps a watch event's (zxid, kind, path) to its position in the order of all events."""
         self.ask(OpCode.ADD_WATCH, AddWatchRequest(ROOT, AddWatchMode.PERSISTENT_RECURSIVE))
 
     def deliver(self, event: int, path: bytes, zxid: int) -> None:
@@ -147,7 +147,10 @@ class EventWitness(StateWitness):
         self.believe(item)
 
     def believe(self, event: client.Event) -> None:
-        """Apply an event to `known`. In a stream with `fill=True`, it must change something."""
+        """Update the mzxids in `known` from a watch event.
+
+        If the stream was opened with `fill=True`, assert that the event is not redundant.
+        """
         known = self.known.get(event.path)
         if event.kind == EventType.NODE_DELETED:
             self.known.pop(event.path, None)

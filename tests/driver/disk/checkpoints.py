@@ -59,9 +59,9 @@ def apply(checkpointer, size):
 
 
 def advance(checkpointer, now_ms=0):
-    """Give the checkpointer one round. Return whether it has queued a job for its thread.
+    """Call the checkpointer's periodic `keep` once; return whether its thread has a job queued.
 
-    The round assumes that entry N was stored by log write number N.
+    The call assumes that entry N was stored by log write number N.
     """
     index = checkpointer.applied_index
     checkpointer.keep(now_ms, index, LogPosition(index, 1, 1), b"")

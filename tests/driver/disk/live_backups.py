@@ -91,17 +91,20 @@ class FlushingClient(NearClient):
 
 @pytest.fixture
 def backup_writer(guarded, tmp_path):
-    """A `FollowedWriter` on an empty folder. Also logs in at `guarded` as the super user."""
+    """The file writer of `coord backup --follow`, on an empty folder.
+
+    The fixture also logs in at the replica `guarded` as the super user.
+    """
     guarded.run("auth digest super:test")
     with closing(FollowedWriter(tmp_path / "kept")) as opened:
         yield opened
 
 
 def offer(servers, replica, backups):
-    """Let a replica of the test kit serve these backups."""
+    """Make a replica of an in-memory ensemble answer backup requests from `backups`."""
     grant(servers._running(replica).replica.machine, backups=backups)
 
 
 def replica_of(zk):
-    """Return the id of the test kit's replica that a client is connected to."""
+    """Return the id of the in-memory replica to which a client is connected."""
     return zk._requests.loop.servers.reached[1]

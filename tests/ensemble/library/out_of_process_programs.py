@@ -96,5 +96,5 @@ class Program:
         return self.process.stdout.readline().decode().strip()
 
     def go_on(self) -> None:
-        """End the program's `wait_for_test`."""
+        """Send a line to the program's stdin, so that its call of `wait_for_test()` returns."""
         self.process.stdin.write(b"\n")

@@ -124,7 +124,7 @@ class RealHosts:
             process.kill()
 
     def discard(self):
-        """End all hosts, so that each is new at its next boot."""
+        """Kill all hosts and delete their files, so that each boots as a fresh Debian."""
         for host in [*self._running]:
             self.unplug(host)
         wait_for(lambda: "populated 0" in (self._group / "cgroup.events").read_text(), "an end")

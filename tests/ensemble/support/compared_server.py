@@ -58,8 +58,8 @@ class Numbers:
     def header(self, zxid: int, *, is_own: bool) -> int:
         """Return the number that replaces a reply header's zxid. Check that zxids never fall.
 
-        `is_own` is false for a request on which only one of the two compared servers spends a zxid.
-        A new zxid then gets the number of the previous reply.
+        `is_own` is false after a request that consumes a zxid on only one of coord and ZooKeeper. A
+        new zxid then gets the number of the previous reply, so that both sides stay equal.
         """
         if zxid <= 0:
             return zxid

@@ -39,7 +39,7 @@ WINDOW = 200
 
 
 class Violated(AssertionError):  # noqa: N818 - it names what was found
-    """One of the properties that the module's docstring numbers does not hold."""
+    """A check under load has failed, such as for a lost write, a lost session or a stuck client."""
 
 
 @attrs.frozen
@@ -214,7 +214,7 @@ class Watcher(ResumingClient):
 class Outage:
     replicas: tuple[int, ...]
     gap_s: float
-    """The longest time without any acknowledged write, from the fault until all replicas serve."""
+    """The longest time without an acknowledged write, from the fault until after the recovery."""
     needlessly_lost: int
     """How many client connections broke although their replica was neither killed nor stopped."""
 
@@ -312,7 +312,11 @@ class LoadUnderKills:
         return max(late - early for early, late in pairwise(times))
 
     def verify(self) -> None:
-        """Stop all clients, and raise `Violated` unless the module's numbered properties hold."""
+        """Stop all clients, and raise `Violated` unless the checks of the module's docstring pass.
+
+        No write may be lost, doubled or reordered, no session lost, and no watch event missed. All
+        replicas must have the same znodes.
+        """
         self.progress()
         for clients in (self.writers, self.watchers):  # watchers last, to see all writes
             for client in clients:

@@ -82,7 +82,7 @@ class RandomStep:
     def body(self, zxids: Sequence[int]) -> bytes:
         """Return the request's body.
 
-        A setWatches gets one of `zxids`, which its server has sent.
+        A setWatches request gets its zxid from `zxids`: those that the server under test has sent.
         """
         if self.share is None:
             return self.content

@@ -37,7 +37,7 @@ class RecordingClients(ExitStack):
         self._session_s = session_s
         self._is_over = threading.Event()
         self._turns: list[threading.Lock] = []
-        """One lock for each client, held during its calls.
+        """One thread lock for each reader, writer and lock holder, held during its repeated calls.
 
         `resting` takes all to pause the clients.
         """
@@ -50,7 +50,7 @@ class RecordingClients(ExitStack):
     def add_holder(
         self, hosts: str, *, writes: bool = False, prefer_near: bool = True, prove: Prove = "sync"
     ) -> None:
-        """Hold a lock with coord's client."""
+        """Start a coord client that holds a new lock and, with `writes`, keeps writing under it."""
         path, count = f"/{uuid.uuid4()}", len(self.holds)
         zk = self.enter_context(
             blocking.connect(hosts, session_timeout=self._session_s, prefer_near=prefer_near)

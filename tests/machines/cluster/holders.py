@@ -58,7 +58,7 @@ class Holders:
         return {kind: _losses(self._last[kind]) - _losses(before[kind]) for kind in before}
 
     def judge(self) -> str:
-        """Assert that no lock was lost through the advised address or a gateway.
+        """Assert that no lock was lost by clients of the manual's recommended address or of HTTP.
 
         Return a summary of the losses of all holders.
         """

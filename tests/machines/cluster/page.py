@@ -1,7 +1,7 @@
 """Runs the commands of docs/operating/kubernetes.md, and checks what that page promises.
 
-The steps build on each other. The first ones use an open ensemble, without TLS or users, and leave
-a backup of it for the last step.
+The steps build on each other. The first ones use an *open* ensemble, without TLS or users, and
+leave a backup of it for the last step.
 """
 
 import re
@@ -94,7 +94,7 @@ def trial(cluster: Cluster) -> None:
 
 
 def over_a_release(cluster: Cluster) -> str:
-    """Upgrade version 0.9 by applying the current open manifest, while clients hold locks."""
+    """Upgrade version 0.9 with the current manifest without TLS, while clients hold locks."""
     apply = "sed s/coord:latest/{}/ | kubectl -n old apply -f -"
     done = "kubectl -n old rollout status statefulset/coord"
     shell = "kubectl -n old exec coord-0 -- env COORD_HOSTS=coord coord"
@@ -125,7 +125,7 @@ def open_gateway_drains(cluster: Cluster) -> str:
 
 
 def leave_open(cluster: Cluster) -> None:
-    """Stop the open ensemble as the page says, and check Prometheus's view before and after."""
+    """Stop the ensemble without TLS as the manual says; check Prometheus before and after."""
     with prometheus_for(cluster, "old", is_secure=False) as prometheus:
         expect_health(cluster, "old", prometheus)
         typed(cluster, "leave-open", OLD="old")
@@ -323,10 +323,11 @@ def two_lost_volumes(cluster: Cluster) -> str:
 
 
 def false_alarm(cluster: Cluster) -> None:
-    """Check that replicas stay quarantined after a mistaken rescue, until an operator lifts that.
+    """Check that old replicas stay stopped after a needless `coord rescue`, until released.
 
-    Two old replicas meet the rescued ensemble. They must stay stopped even when that ensemble is
-    gone.
+    The rescue makes a new ensemble from one replica. The other two meet it and quarantine
+    themselves. They must stay stopped even when that ensemble is gone, until an operator lifts the
+    quarantine.
     """
     careless = "sed '/^    require_no_claim_but/d' kubernetes/recover.sh >careless.sh"
     typed(cluster, "stop")
@@ -346,7 +347,7 @@ def false_alarm(cluster: Cluster) -> None:
 
 
 def move_in(cluster: Cluster) -> str:
-    """Restore the open ensemble's backup into the secure one, and check that access is closed."""
+    """Restore the insecure ensemble's backup into the secure one; check that a login is needed."""
     before = next_token(cluster)
     typed(cluster, "stop", "restore-file", "await-voters")
     stranger = cluster.sh("kubectl exec coord-0 -- env COORD_AUTH= coord shell -- get /shop/kept")

@@ -1,4 +1,4 @@
-"""Replies that a replica builds in slices, and znodes with enough children to cause them."""
+"""Helpers for replies so long that a replica builds them in steps, such as big child lists."""
 
 from coord.operations.slices import SLICE_NAMES
 from coord.state.dict_store import DictStore

@@ -28,7 +28,7 @@ class FakeTransport:
 
 
 def known(replica, ensemble=77, members=(1, 2, 3), **more):
-    """Return a fake consensus node, with what `Links` asks about a replica and its ensemble."""
+    """Return a fake consensus node, with the fields that a replica's peer handshake reads."""
     is_not = dict.fromkeys(("is_untried", "serves", "is_relied_on"), False)
     votes = {"leader": replica, "counts": lambda peer, disk_id: disk_id == 1000 + peer}
     return SimpleNamespace(

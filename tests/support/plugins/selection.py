@@ -76,7 +76,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 def cited_by_guarantees() -> set[str]:
-    """Return the id of each cited test, or of the whole file if a link names no function."""
+    """Return the id of each test that docs/guarantees.md links to, or of its whole file."""
     links = re.findall(r'\]\(\.\./(tests/[\w/]*test_\w+\.py)(?: "(test_\w+)")?', page("guarantees"))
     return {f"{file}::{function}" if function else file for file, function in links}
 
@@ -100,7 +100,7 @@ def is_quick(item: pytest.Item) -> bool:
 
 
 def is_named(item: pytest.Item) -> bool:
-    """Whether a planted fault or docs/guarantees.md names this case, its function or its file."""
+    """Whether tests/faults or docs/guarantees.md names this test, its function or its file."""
     names = {item.nodeid, item.nodeid.partition("[")[0], item.nodeid.partition("::")[0]}
     return bool(names & named_tests())
 
@@ -110,7 +110,7 @@ def uses_servers(item: pytest.Item) -> bool:
 
 
 def is_steady(item: pytest.Item) -> bool:
-    """Whether a test is cheap, and has no threads that race with its virtual clock."""
+    """Whether a test lacks the mark `costly`, and has no threads that race its virtual clock."""
     has_threads = "beside_threads" in getattr(item, "fixturenames", ())
     return not (has_threads or item.get_closest_marker("costly"))
 

@@ -12,7 +12,10 @@ TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
 
 
 class Sites(ServedEnsemble):
-    """An ensemble with one replica per letter of `sites`. It begins with the last voter leading."""
+    """An in-memory ensemble in which replica N is in the site named by letter N of `sites`.
+
+    It begins with the last voter as its leader.
+    """
 
     def __init__(self, sites="ABC", preferred="AB", quorums="majority", delays=REGIONS, **plan):
         plan |= {"sites": sites, "leader_sites": preferred, "sleeps": True}
