@@ -214,7 +214,7 @@ class Served:
             self.machine.apply(encode_entry(1000, bundles), self.replies)
 
     def pass_barrier(self) -> None:
-        """Answer the waiting syncs, as if the leader had confirmed this replica's read index."""
+        """Answer the waiting syncs, as if the leader had confirmed that this replica is current."""
         barriers = self.clients.barriers
         barriers.confirmed(barriers.ask(0), 5)
         for slot, body in barriers.passed(5):
