@@ -378,7 +378,11 @@ class KnownReplies:
         self._learned += len(replies) // self.size
 
     def recognise(self, data: bytes, first: int) -> int:
-        """Return how many complete replies at the start of `data` equal the cached ones."""
+        """Return how many replies at the start of `data` match the cache, and need no other check.
+
+        Runs of replies are compared at once: one mismatch rejects its whole run, and invalidates
+        the cache. Until the cache is full again, this returns 0.
+        """
         if self._learned < self._number:
             return 0
         place = first % self._number

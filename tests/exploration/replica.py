@@ -124,7 +124,10 @@ class ExploredReplica(NodeDriver):
         self._perform()
 
     def forget_cost(self) -> None:
-        """Reset this replica's counts of events, so that the bounds exclude the founding."""
+        """Reset the counts of elections, proposals, crashes and reads.
+
+        Setting up the ensemble then does not count against the limits of the search.
+        """
         self.cost = NOTHING
 
     def _start(self) -> None:

@@ -102,7 +102,11 @@ def test_decision_tables_match_the_published_ones(shape, registers, table, value
 def test_a_client_concludes_and_may_write_what_the_published_tables_say(
     shape, owned, read, table, writes
 ):
-    """`writes` maps register sets to what the client may write: "free", a value, or "" (none)."""
+    """`writes` says what the client may write in each round, which the paper calls a register set.
+
+    It is "free" for any value, a letter for only that value, or "" if the client must read more
+    first.
+    """
     found = client_table(contents(read), quorum_table(shape), frozenset(map(int, owned)))
     assert shown(found) == table
     for register, expected in writes.items():

@@ -239,8 +239,8 @@ class Administrator(SimulatedClient):
     def _why_it_stays(self, number: int, configuration: Configuration) -> str:
         """Return why a non-member may not know that it is one, or "" if it must exit by itself.
 
-        A replica exits only if its log names it as a member, and all members that it knows have
-        refused its links.
+        A replica that has missed its own removal exits only if its log has named it as a member,
+        and all members that it knows have refused its links.
         """
         world = self._world
         life = world.hosts[number].life
