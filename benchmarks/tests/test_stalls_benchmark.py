@@ -1,4 +1,7 @@
-"""The `stalls` benchmark really stalls the servers' disks, and only coord's losses fail it."""
+"""The `stalls` benchmark really stalls the servers' disks, and exits with the right status.
+
+A lost lock, a lost connection or an election gives status 1 with coord, but not with ZooKeeper.
+"""
 
 import logging
 

@@ -1,4 +1,4 @@
-"""The requests that only commands send: reconfigurations, backups and the history."""
+"""Administrative requests of a client: reconfigurations, backups and the history."""
 
 import json
 import math

@@ -83,7 +83,11 @@ class Referee:
         """By index and then by epoch: the chain of the entry that the leader has proposed."""
 
     def hear(self, replica: ExploredReplica, message: Message) -> None:
-        """Record the window, the votes or the proposal in a message that `replica` sends."""
+        """Record a message that `replica` sends, if it helps to decide a log entry.
+
+        Such a message opens a *window* (a period of voting on the fast path), votes in one, or
+        proposes entries.
+        """
         match message:
             case m.OpenWindow(epoch, window):
                 self._fast[epoch, window] = replica.node.membership.system.replicates_fast

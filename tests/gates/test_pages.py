@@ -65,7 +65,10 @@ def test_a_configuration_of_the_pages_loads(tmp_path):
 
 
 def options(command):
-    """Yield (top-level subcommand, option) for each long option of a command and its children."""
+    """Yield (top-level subcommand, option) for each long option of a command and its children.
+
+    It leaves out `SHARED_OPTIONS`.
+    """
     context = click.Context(command)
     if isinstance(command, click.Group):
         for name in command.list_commands(context):

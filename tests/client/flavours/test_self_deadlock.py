@@ -37,7 +37,7 @@ def zk(servers):
 
 @pytest.fixture
 def pool():
-    """A pool with one started thread, to which a test can pass a lock's open block."""
+    """A pool with one started thread, e.g. to release a lock that another thread has acquired."""
     with ThreadPoolExecutor(1, "pool") as threads:
         threads.submit(int).result()
         yield threads
