@@ -1,4 +1,8 @@
-"""When a limit is lowered below current use, what exists stays, and nothing more is admitted."""
+"""What happens when a limit is lowered below current use.
+
+Znodes, permits and leases stay, and nothing more is admitted. But a queue entry with too many
+attempts counts as dead, and surplus backups are removed.
+"""
 
 from contextlib import AsyncExitStack, closing, suppress
 

@@ -1,4 +1,4 @@
-"""One Redis, as Debian packages it, with its default settings."""
+"""One Redis from Debian's package, with snapshots off and `maxclients` set by the benchmark."""
 
 import shutil
 import socket

@@ -1,7 +1,8 @@
-"""A story in which many tasks of several clients contend for one lock, beside other libraries.
+"""A story (a seeded random scenario) in which many tasks of several clients contend for one lock.
 
-Its trace shows which task gets the lock when, and what the clients send as they queue, withdraw,
-release and delete leftover znodes.
+Some tasks use kazoo's or Curator's znode layout, and an outsider may leave znodes behind as
+go-zookeeper does. The trace shows which task gets the lock when, and what the clients send as they
+queue, withdraw, release and delete leftover znodes.
 """
 
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -19,7 +19,11 @@ MEGABYTE = "x" * 1_000_000
 
 
 def teams(settings=SETTINGS):
-    """Set up a quota and connections: 1 and 4 as reader web, 3 as reader cron, 2 as the owner."""
+    """Return a shell with a quota on /a, and four connections that have logged in.
+
+    Connections 1 and 4 are the user `web`, and 3 is `cron`: both users may read /a. Connection 2 is
+    the user `owner`, who may write there.
+    """
     shell = MachineShell(settings)
     shell.run(
         "user add web pw r:/a; user add owner pw w:/a; user add cron pw r:/a; access closed;"

@@ -151,7 +151,10 @@ def _is_statistics(value: object) -> bool:
 
 
 def copy_fields(subject: object) -> FieldCopy:
-    """Copy everything that the subject reaches; cycles stay cycles."""
+    """Copy the fields and items of `subject` at any depth; cycles stay cycles.
+
+    Most objects of other packages are not entered: only their items and `PROBES` are copied.
+    """
     gc.collect()  # for weak references
     copies = {id(subject): (subject, FieldCopy(subject))}  # holding a value keeps its id unique
     pending = [copies[id(subject)][1]]

@@ -130,10 +130,11 @@ class Replicas:
 
 
 def _victim(replicas: Replicas, holders: Holders, *, prefers_leader: bool) -> tuple[dict, int]:
-    """Choose a replica to cut off; return its pod and the number of its holders' connections.
+    """Choose a replica to cut off; return its pod and how many connections lock holders have to it.
 
-    Only connections through the address that the manual advises count. The chosen replica has at
-    least one. `prefers_leader` decides between the leader and the followers.
+    Only holders that use the hosts string that the manual advises (`Access.advised`) count. Among
+    the replicas with such a connection, prefer the leader if `prefers_leader`, otherwise a
+    follower, and then the one with the most connections.
     """
     counted = [(x, replicas.connections(x, holders.addresses[ADVISED])) for x in replicas.ready()]
     used = [(pod, count) for pod, count in counted if count]

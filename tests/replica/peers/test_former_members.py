@@ -1,4 +1,4 @@
-"""A replica that has missed its removal exits, and the other replicas keep their links."""
+"""A removed replica exits. If it has missed its removal, it causes no election on its return."""
 
 import pytest
 
