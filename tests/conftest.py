@@ -68,7 +68,7 @@ LONG_TIMEOUT_S = 1200
 """The time limit of a test in the long folders. pyproject.toml has that of the others."""
 
 WORKERS_MAX = 8
-"""The most pytest workers to start.
+"""The most pytest workers that `-n auto` starts.
 
 Each worker collects all tests, and a container may see cores that it may not use.
 """
@@ -148,7 +148,8 @@ def pytest_cmdline_main(config: pytest.Config) -> None:
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
     """Return the number of workers, at most `WORKERS_MAX`.
 
-    It is usually more than the cores, because tests with real servers mostly wait.
+    It may be more than the cores, because tests with real servers mostly wait. Return None if
+    PYTEST_XDIST_AUTO_NUM_WORKERS is set, so that pytest-xdist uses that number.
     """
     if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ:
         return None
@@ -194,7 +195,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 class Scopes(LoadScopeScheduling):
     """Gives each test file to one worker, and all tests that share real servers to one worker.
 
-    With `-m compiled`, the other tests are handed out singly.
+    With `-m compiled`, the other tests are handed out singly. With `--servers`, one worker gets
+    all tests.
     """
 
     def _split_scope(self, nodeid: str) -> str:

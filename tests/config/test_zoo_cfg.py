@@ -1,4 +1,4 @@
-"""A zoo.cfg is translated to coord's configuration, or refused with the reason."""
+"""How a zoo.cfg and Java's flags are read: which keys are translated, warned of or refused."""
 
 import logging
 

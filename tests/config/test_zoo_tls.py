@@ -1,4 +1,4 @@
-"""The TLS keys of a zoo.cfg are translated, or refused if coord would admit more clients."""
+"""Which TLS keys of a zoo.cfg are translated, which are refused, and what a refusal says."""
 
 import pytest
 

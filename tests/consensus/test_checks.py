@@ -23,7 +23,7 @@ def test_a_founding_needs_the_promise_of_everybody():
 
 @pytest.mark.parametrize("quorums", SHAPES)
 def test_every_check_uses_the_quorum_of_the_table_for_systems_of_any_shape(quorums):
-    """Compare each check with its definition for every set of voters, assuming no quorum sizes."""
+    """Compare six checks with their definitions for every set of voters, whatever its size."""
     membership = ruled_by(quorums)
     everything = [set(chosen) for size in range(6) for chosen in combinations(range(1, 6), size)]
     system = membership.system

@@ -54,7 +54,7 @@ def test_a_single_voter_with_a_new_disk_founds_nothing_beside_a_member_with_the_
 def test_an_ensemble_is_relied_on_after_it_has_served_for_a_minute_and_while_it_serves():
     """`is_relied_on` says that clients may depend on an ensemble, so that no other replaces it.
 
-    That is never so for an ensemble without a quorum, however old.
+    That ends when the ensemble has lost its quorum, however old the ensemble is.
     """
     ensemble = SimulatedEnsemble(3, heartbeat_ms=1000, election_ms=5000)
     for running, is_relied_on in (3, False), (3, True), (1, False):

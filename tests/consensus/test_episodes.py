@@ -1,4 +1,4 @@
-"""An episode leaves the nodes as it found them, apart from indexes, epochs, clocks and counters.
+"""What state an episode leaves in the nodes. The tests list the fields that may differ or grow.
 
 An episode is a series of steps that ends where it began, such as a link that breaks and returns.
 """

@@ -18,7 +18,7 @@ LATER = make_epoch(5, 3)
 def leader() -> ScriptedNode:
     """Return a leader that has opened a window, in which voters commit without the leader.
 
-    If the leader has voted, it needs both peers' reports of their votes (`FinalWord`) to close it.
+    To close the window, the leader may need both peers' reports of their votes (`FinalWord`).
     """
     one = ScriptedNode(3, "simple L=3 R=2 F=2").lead()
     one.node.allow_windows()

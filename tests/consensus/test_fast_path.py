@@ -1,4 +1,7 @@
-"""The fast path, which commits without the leader, loses no write. `test_hops` counts messages."""
+"""The fast path, which commits without the leader, under collisions, crashes and late messages.
+
+`test_hops` counts messages.
+"""
 
 import sys
 from collections.abc import Callable
@@ -27,7 +30,7 @@ def test_without_fast_quorums_there_is_no_window() -> None:
 @pytest.mark.rule("W3")
 @pytest.mark.parametrize("writers", [2, 3])
 def test_colliding_writes_wait_no_longer_than_through_the_leader(writers: int) -> None:
-    """Two concurrent fast-path writes are decided by votes alone, while three need the leader.
+    """Here votes alone decide two concurrent fast-path writes, while three need the leader.
 
     The first writer has applied them all after two or three message delays, respectively.
     """

@@ -1,4 +1,4 @@
-"""`PartialHistory` joins pieces of a log into a gapless sequence, in whatever order they come."""
+"""How `PartialHistory` builds a gapless log from pieces that overlap, come early or are damaged."""
 
 import random
 

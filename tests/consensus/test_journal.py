@@ -1,4 +1,4 @@
-"""The `Journal` runs ahead of its disk, and always knows correctly what is durable."""
+"""The `Journal`, which runs ahead of its disk: its writes, epochs, snapshots and lost entries."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""A voter counts in a quorum only with the disk that the configuration names."""
+"""Which voters count in a quorum, and with which disk, before and after the founding."""
 
 import attrs
 import pytest

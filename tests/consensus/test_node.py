@@ -1,4 +1,4 @@
-"""What a node does in every role: promises, snapshots, and its own removal."""
+"""How a node handles promises, pre-votes, snapshots and its own removal."""
 
 import attrs
 import pytest

@@ -1,4 +1,4 @@
-"""Consensus with quorum systems of every shape: what still works, and what has to wait."""
+"""Consensus with quorum systems of several shapes: what still works, and what has to wait."""
 
 import random
 
@@ -20,7 +20,7 @@ PATIENCE_MS = 1000
 def test_with_replicas_down_the_ensemble_behaves_as_the_planner_predicts(first):
     """For random quorums and failures, commits, elections and reads work as `look_ahead` predicts.
 
-    `coord quorums` and `/metrics` show that prediction.
+    `coord quorum whatif` shows that prediction.
     """
     for seed in range(first, first + 10):
         chance = random.Random(seed)

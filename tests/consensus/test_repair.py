@@ -1,4 +1,4 @@
-"""Stored entries that have become unreadable are repaired, and never treated as if never stored."""
+"""Log entries that have become unreadable: their repair, and their effect on elections."""
 
 import random
 

@@ -272,7 +272,7 @@ class Ensemble:
 
 
 def output_of(ensemble: Ensemble, command: str) -> list[str]:
-    """Run one command. Equal messages to several nodes share a line."""
+    """Run one command. Equal messages that a node sends in a row share a line."""
     name, *words = shlex.split(command.strip("()"))
     named = dict(word.split("=", 1) for word in words if "=" in word)
     ensemble.lines.clear()

@@ -1,6 +1,6 @@
-"""While grants are enforced, the console shows a user the granted paths and their ancestors.
+"""What the console shows to users with different grants, mostly while grants are enforced.
 
-A grant is a user's right to read or write a subtree. Every user also sees /zookeeper/config.
+A grant is a user's right to read or write a subtree.
 """
 
 import pytest

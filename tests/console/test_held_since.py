@@ -1,4 +1,4 @@
-"""How the console dates a lock: exactly if the replica saw the handover, else within bounds."""
+"""Since when a lock is held: when the console knows that exactly, and when it gives bounds."""
 
 import pytest
 

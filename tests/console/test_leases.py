@@ -1,4 +1,4 @@
-"""The console finds and shows unexpired leases, although they have no ephemeral znode.
+"""How the console finds and shows leases, which have no ephemeral znode.
 
 A *lease* (`zk.lease`) is a lock that lasts a fixed time from each renewal.
 """

@@ -1,4 +1,4 @@
-"""The console counts the holders and waiters of all queues."""
+"""How the console counts holders and waiters, and how it orders and filters their queues."""
 
 import pytest
 

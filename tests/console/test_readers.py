@@ -1,4 +1,4 @@
-"""The console's list of configuration readers agrees with what the client library reports.
+"""The console's list of configuration readers: their order, and who is up to date or behind.
 
 A *reader* is a program that follows a configuration, and reports which version of it is in use.
 """

@@ -1,4 +1,4 @@
-"""The console shows of a znode only what its user may read."""
+"""The console's view of a znode: its data, children and siblings, and what an ACL hides."""
 
 from base64 import b64decode
 

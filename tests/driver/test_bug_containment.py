@@ -1,4 +1,4 @@
-"""A replica logs an internal error once, and survives it unless its storage is damaged."""
+"""`Containment` swallows a bug but not a damaged tree. `Complaints` forgets old warnings."""
 
 import pytest
 

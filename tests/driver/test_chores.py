@@ -1,4 +1,4 @@
-"""A replica's periodic jobs (chores) run when due, and less often while it is idle."""
+"""When a replica's periodic jobs (chores) run, while it is busy and while it is idle."""
 
 import pytest
 

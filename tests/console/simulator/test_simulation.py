@@ -1,4 +1,4 @@
-"""The simulated ensemble commits, stalls and recovers as the real one does."""
+"""How the console's simulated ensemble commits, stalls and recovers."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Each scripted story of the console's simulator shows the events that its captions describe."""
+"""The scripted stories of the console's simulator: the replicas' states at their captions."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Password guessing is throttled at the admin address just as at the client port."""
+"""How the admin address throttles password guessing."""
 
 import pytest
 import trio

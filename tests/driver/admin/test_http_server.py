@@ -1,4 +1,7 @@
-"""HTTP at the admin address: what is answered, refused, and bounded. Real sockets on loopback."""
+"""HTTP at the admin address: what is answered, refused, and bounded.
+
+The connections are real sockets on loopback, or streams in memory.
+"""
 
 import contextlib
 import socket

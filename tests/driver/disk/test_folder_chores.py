@@ -1,4 +1,4 @@
-"""A running replica notices when one of its files is removed, emptied or replaced."""
+"""When a running replica warns that one of its files is removed, emptied or replaced."""
 
 import shutil
 from contextlib import closing

@@ -1,4 +1,4 @@
-"""Serving a history query's answer from memory, however long it is."""
+"""Serving a history query's answer in pieces. A long answer needs room on the disk."""
 
 from random import Random
 

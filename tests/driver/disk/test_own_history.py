@@ -91,7 +91,7 @@ async def test_a_full_disk_fails_the_history_query_without_crashing_the_replica(
 
 @contextmanager
 def file_calls():
-    """Collect the calls with which this thread touches files."""
+    """Collect this thread's calls of six file functions of `os`, and of writable binary files."""
     calls = []
     functions = (os.open, os.stat, os.scandir, os.listdir, os.mkdir, os.unlink)
 

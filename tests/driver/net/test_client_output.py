@@ -1,4 +1,4 @@
-"""Replies reach a client that reads slowly, and its backlog is charged to the memory budget."""
+"""Output to a client: when it is sent, how a backlog is counted, and when the socket closes."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""One epoll serves all sockets, and shares each round among them."""
+"""How the poller shares a round's reading among clients, and that it forgets a closed socket."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""The substitutes for epoll report the same events as epoll, and let other Trio tasks run."""
+"""Epoll and its substitutes report readable and writable sockets, and let other tasks run."""
 
 import os
 import select

@@ -1,4 +1,4 @@
-"""A TLS session can be resumed only while the certificates that opened it are valid."""
+"""When a listener resumes a TLS session, and when it refuses, as after a certificate's expiry."""
 
 import contextlib
 import socket

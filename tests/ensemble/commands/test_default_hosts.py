@@ -1,4 +1,7 @@
-"""Commands with neither --hosts nor COORD_HOSTS, in a network namespace of their own."""
+"""How commands find servers without --hosts or COORD_HOSTS, and how they act as process 1.
+
+The tests run in network and pid namespaces of their own.
+"""
 
 import re
 import shutil

@@ -1,7 +1,7 @@
 """How `coord lock` and similar commands treat their command's descendants and their session.
 
-Every process of a job inherits a pipe or a file lock. When the pipe closes or the file lock is
-free, all of those processes have exited.
+In many tests, the processes of a job inherit a pipe or a file lock. When the pipe closes or the
+file lock is free, the test knows that those processes have exited.
 """
 
 import fcntl
@@ -156,7 +156,7 @@ os.read(sent, 1)
 """
 """A command that starts a background child, which at once signals coord's guardian process.
 
-The guardian is the command's parent, which ends the command before the lock can be lost.
+The guardian is the command's parent. Its task is to end the command before the lock expires.
 """
 SLOW_FORKS = "strace", "-fD", "-o/dev/null", "-etrace=clone", "-einject=clone:delay_exit=2000000"
 """strace delays the return of each fork by 2 s in the parent, so the child runs first."""

@@ -1,6 +1,7 @@
-"""Run every client command under simulated Windows, and with broken standard streams.
+"""Run the commands in `COMMANDS` under simulated Windows, and with a full standard output.
 
-The tests discover the commands from the CLI, and choose sample values by the arguments' names.
+The tests discover those commands from the CLI, and take most sample values from the arguments'
+names. A few commands also run with closed streams or a broken pipe.
 """
 
 import os

@@ -20,7 +20,7 @@ from tests.support.commands import run_coord
 from tests.support.servers import CoordEnsemble
 
 SESSION_S = 15.0
-"""The session timeout. The safety margins of `coord lock` are fractions of it.
+"""The session timeout of the timed test. The margins of `coord lock` are fractions of it.
 
 With 15 s, the guardian process, which ends the command, may be scheduled 0.3 s late.
 """

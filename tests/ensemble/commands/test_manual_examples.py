@@ -1,4 +1,7 @@
-"""Runs the examples of the README and the manual, and compares their output with the page's."""
+"""Runs examples of the README and the manual, and compares their output with the page's.
+
+Other test files run the tutorial, the generated pages and the examples that `EXAMPLES` leaves out.
+"""
 
 import ast
 import re
@@ -75,7 +78,7 @@ EXAMPLES = [
 
 
 def masked(output):
-    """Hide the only numbers that differ between runs: fencing tokens and a lock's time left."""
+    """Hide fencing tokens and a lock's `valid_ms`, which differ between runs."""
     return re.sub(r'(token |"token": |"valid_ms": )\d+', r"\1N", output)
 
 

@@ -1,4 +1,4 @@
-"""Configuration releases have names and messages, and a revert undoes a whole release."""
+"""The names and messages of configuration releases, and what a revert undoes or leaves alone."""
 
 import json
 from datetime import timedelta

@@ -1,4 +1,4 @@
-"""SIGHUP makes a service reopen its log, and ends a job whose terminal has hung up."""
+"""What SIGHUP does to services, which reopen their logs, and to the jobs of a shell."""
 
 import os
 import resource

@@ -1,4 +1,4 @@
-"""`coord watch` prints each state of a znode, or passes it to a command."""
+"""`coord watch` prints the states that it sees of a znode, or passes them to a command."""
 
 import json
 

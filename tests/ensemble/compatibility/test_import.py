@@ -50,7 +50,7 @@ class KilledServer:
 
 
 def write_all_kinds(probe):
-    """Create znodes of every kind, and write enough to make ZooKeeper take several snapshots."""
+    """Create plain, sequential, container and TTL znodes, with writes for several snapshots."""
     probe.create("/app", b"data")
     probe.set("/app", b"changed")
     probe.create("/app/null", None)
@@ -293,7 +293,10 @@ def test_logs_may_have_a_folder_of_their_own(disk, folder, tmp_path):
 
 
 def test_zookeeper_starts_from_an_export(disk, tmp_path):
-    """After an import and an export, ZooKeeper serves the original znodes, with their stats."""
+    """After an import and an export, ZooKeeper serves the original znodes, with their stats.
+
+    /zookeeper/config and /living, the parent of an ephemeral znode, may differ.
+    """
     imported(disk.folder)
     backup, data = disk.folder / "backup", tmp_path / "1" / "data"
     (tmp_path / "damaged").write_bytes(backup.read_bytes()[:-1])

@@ -1,4 +1,7 @@
-"""`coord migrate` moves a running ZooKeeper's znodes and clients to coord; sessions survive."""
+"""`coord migrate` moves a running ZooKeeper's znodes to coord.
+
+The clients that are connected through its relay keep their sessions.
+"""
 
 import signal
 from contextlib import ExitStack, contextmanager

@@ -1,4 +1,4 @@
-"""The page "Other languages" and the clients in docs/examples work with real gateways."""
+"""The page "Other languages" and the clients in docs/examples, with real and fake gateways."""
 
 import json
 import os
@@ -108,8 +108,8 @@ def secure_gateways(serve, tmp_path, monkeypatch):
 def launch(tmp_path):
     """A function that starts a program with the given gateway URLs, and returns its process.
 
-    At the test's end, no program may have reported a data race, or printed a holder ID or a
-    password.
+    At the test's end, no program may have reported a data race, or printed a warning, a holder ID
+    or the password "hunter2".
     """
     numbers = count()
 

@@ -1,7 +1,7 @@
-"""With closed access, the console and the four-letter words leak no team's data to others.
+"""What the console, the four-letter words and the history show of a team with closed access.
 
-All names and values of one team contain a marker, which the tests search for in responses. They
-iterate over the tables of routes, commands and words, so a new endpoint is covered automatically.
+The names and values that one team writes contain a marker, which tests search for in responses.
+Those tests iterate over the tables of routes, commands and words, so they cover new entries too.
 """
 
 import http.client
