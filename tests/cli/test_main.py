@@ -1,4 +1,4 @@
-"""The command `coord` loads each of its subcommands, and passes their arguments on."""
+"""How `coord` loads its subcommands, lists them in its help, and answers an unknown one."""
 
 import io
 import re

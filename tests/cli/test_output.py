@@ -1,4 +1,4 @@
-"""The output that all commands share: exit statuses, error lines and progress bars."""
+"""The output that several commands share: exit statuses, error lines and progress bars."""
 
 from contextlib import redirect_stderr
 

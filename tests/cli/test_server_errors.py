@@ -1,4 +1,4 @@
-"""A command that should end by itself gives up after 60 s without a connection."""
+"""How commands such as `backup` and `config apply` give up after 60 s without a connection."""
 
 from contextlib import suppress
 from pathlib import Path

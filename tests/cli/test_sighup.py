@@ -1,4 +1,4 @@
-"""SIGHUP reopens the log, and ends a command only if its terminal has closed."""
+"""When SIGHUP reopens a command's log, and when it ends the command because its terminal closed."""
 
 import os
 import signal

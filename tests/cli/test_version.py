@@ -1,4 +1,4 @@
-"""`coord --version` prints the version, the commit, and whether the code is compiled."""
+"""What `coord --version` prints: the version, the commit if known, and whether code is compiled."""
 
 import json
 import re

@@ -201,7 +201,7 @@ def real_server(request, tmp_path_factory) -> Iterator[ProcessEnsemble | None]:
 
 @pytest.fixture
 def hosts(real_server) -> Iterator[str]:
-    """A connection string with an empty chroot for this test alone."""
+    """A connection string whose chroot is a new znode for this test alone."""
     chroot = f"/test-{uuid.uuid4().hex}"
     with client.blocking.connect(real_server.hosts, session_timeout=SESSION_SECONDS) as root:
         root.create(chroot)

@@ -1,4 +1,7 @@
-"""The example commands that `coord dev` prints must also work in another terminal."""
+"""How the example commands that `coord dev` prints name the program and the servers.
+
+The aim is that they also work in another terminal.
+"""
 
 import sys
 

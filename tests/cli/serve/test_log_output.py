@@ -1,4 +1,4 @@
-"""A replica's log on stderr: its text and JSON formats, and that a slow reader never blocks it."""
+"""A replica's log on stderr: its text and JSON formats, a slow reader, and a full disk."""
 
 import json
 import logging

@@ -1,4 +1,4 @@
-"""`coord shell` with one command or a script."""
+"""`coord shell` with one command or a script, and commands whose servers do not answer."""
 
 import io
 

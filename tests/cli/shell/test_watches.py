@@ -1,4 +1,4 @@
-"""The shell's watches print their events, outlive connections, and end with their session."""
+"""The shell's watches: their events, lost connections, replacement, and how they end."""
 
 from typing import cast
 

@@ -1,4 +1,4 @@
-"""`coord config` writes only what the user has seen and approved."""
+"""`coord config diff`, `apply` and `fetch`: plans, approval, errors, and the wait for readers."""
 
 import io
 import os

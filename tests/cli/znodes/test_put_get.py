@@ -19,7 +19,7 @@ TREE = {"/app": b"", "/app/rate": b"5", "/app/grüße": b"", "/app/grüße/raw":
 
 @pytest.fixture
 def kit(monkeypatch):
-    """Each command begins with TREE; `kit.found` is the tree that it leaves."""
+    """Each command begins with TREE and /private; `kit.found` is what stays in /app and /new."""
 
     async def prepare(zk):
         await zk.put_many(TREE)

@@ -1,7 +1,8 @@
 """Runs each of `long_lived_parts` through an operator's mistake, in each form of the client.
 
-A form is `connect` with Trio, asyncio or threads, or `shared` with asyncio or threads. The clients
-for threads and asyncio use the test's own Trio loop, and so its clock.
+A form is `connect` with Trio, asyncio or threads, or `shared` with asyncio or threads. Inside
+`as_background_thread`, the clients for threads and asyncio use the test's own Trio loop, and so its
+clock.
 """
 
 import asyncio  # noqa: TID251  (one of the flavours)
@@ -98,7 +99,7 @@ class Table:
 
     @asynccontextmanager
     async def running(self, operator: client.Client):
-        """Start each long-lived client feature, run the block, and check how each feature recovers.
+        """Start the client features in `PARTS`, run the block, and check how each one recovers.
 
         Inside the block, the caller makes an operator's mistake, such as revoking a grant, and
         undoes it. Each feature must then work again; some may instead end with a client error.

@@ -1,4 +1,4 @@
-"""Holders and waiters catch up with an event that an ACL has hidden from them."""
+"""How holders, waiters and caches catch up with an event that an ACL has hidden from them."""
 
 import pytest
 import trio

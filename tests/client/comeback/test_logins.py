@@ -1,4 +1,7 @@
-"""A client whose login is refused gives up its session, and tries again."""
+"""What a client does when its login is refused, also after `add_auth` has replaced a password.
+
+The tests check what becomes of its session, and when the client tries again.
+"""
 
 from itertools import pairwise
 

@@ -1,4 +1,4 @@
-"""The client repeats the release of a lock or another hold if the servers have refused it."""
+"""How the client repeats a refused release of a lock or another hold, and when it stops."""
 
 from contextlib import asynccontextmanager, suppress
 

@@ -1,4 +1,4 @@
-"""After an operator undoes a mistake, each long-lived feature works again or has raised an error.
+"""After an operator undoes a mistake, each feature in `table` works again or has raised an error.
 
 tests/ensemble/security/test_comeback.py has the mistakes that need real replicas.
 """

@@ -1,4 +1,8 @@
-"""In the blocking client, a `with` block reports a refusal while it lasts, and then recovers."""
+"""How the blocking client's `member`, `keep`, `cache` and `discover` handle a refused access.
+
+A `with` block that has begun reports the refusal while it lasts, and then recovers. A refusal at
+the start ends the block.
+"""
 
 from contextlib import contextmanager
 from functools import partial

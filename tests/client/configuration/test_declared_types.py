@@ -1,4 +1,4 @@
-"""A configuration file's content reaches its field, or the program's own cattrs hook, unchanged."""
+"""How a field's declared type, cattrs hook or validator decides how its file is read."""
 
 import json
 from dataclasses import make_dataclass

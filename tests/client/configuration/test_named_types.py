@@ -1,6 +1,6 @@
-"""A field of a NewType, alias or `Annotated` type reads its file as the plain type does.
+"""How a field of a NewType, alias, `Annotated` or `Final` type reads its file.
 
-The type's own hooks and validators still apply.
+The tests compare it with the plain type, and check that its own hooks and validators still apply.
 """
 
 import sys

@@ -1,7 +1,7 @@
 """A config reader's status report withholds the reasons of a refusal if they may quote a secret.
 
-Without secrets the report has the full reasons. A weak secret can still be guessed against the
-digest in the report.
+Without secrets the report has the reasons, up to limits on their number and length. A weak secret
+can still be guessed against the digest in the report.
 """
 
 import base64
@@ -95,7 +95,7 @@ def record(vault):
 
 
 def keys(secret):
-    """Return an invalid dict whose keys and size depend on the secret."""
+    """Return the JSON text of a dict with invalid values, whose keys depend on the secret."""
     return json.dumps({secret: "many", **dict.fromkeys(secret * 2, "many")})
 
 

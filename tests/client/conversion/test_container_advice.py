@@ -1,4 +1,4 @@
-"""If a file has `17,42` or `17` where a list, dict or class belongs, the error shows an example."""
+"""When the error for a file with `17,42` or `17` shows an example of a list, dict or class."""
 
 from dataclasses import make_dataclass
 from enum import Enum

@@ -1,4 +1,4 @@
-"""JSON is read strictly, and TOML is written so that it reads back."""
+"""The JSON and TOML formats: round trips, JSON that is refused, and None in TOML."""
 
 import pytest
 from hypothesis import given

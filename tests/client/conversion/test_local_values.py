@@ -1,4 +1,8 @@
-"""`zk.typed` never publishes a value that a `BaseSettings` has only from the local environment."""
+"""How `zk.typed` avoids publishing values that a `BaseSettings` has from the local environment.
+
+A write leaves such a value out, or is refused. A short value, or the value of another field, may
+still appear in what the program writes itself.
+"""
 
 import json
 import os

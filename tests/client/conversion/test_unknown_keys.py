@@ -1,4 +1,4 @@
-"""Unknown keys in settings: each nested pydantic model applies its own `extra` rule."""
+"""Unknown keys in nested pydantic models and settings, with `extra` rules and `ignore_unknown`."""
 
 from copy import deepcopy
 from datetime import timedelta

@@ -1,4 +1,7 @@
-"""Unquoted YAML values are read by the declared types of their fields, not by YAML's guess."""
+"""How the declared type of a field decides the reading of an unquoted YAML value.
+
+Some ambiguous values are refused. A field of type `Any` gets YAML's own guess.
+"""
 
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, time, timedelta

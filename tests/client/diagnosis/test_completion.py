@@ -1,4 +1,4 @@
-"""Tab completion shows only the public API, but hidden names of past releases still work."""
+"""Tab completion hides the client's inner members, but hidden names of past releases still work."""
 
 import inspect
 

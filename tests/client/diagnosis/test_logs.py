@@ -1,4 +1,4 @@
-"""The client's log obeys the settings of the logger `coord`, and of the older name `client` too."""
+"""How the client's log obeys the settings of the logger `coord`, and of the older name `client`."""
 
 import ast
 import logging

@@ -1,4 +1,4 @@
-"""The client's context managers warn if they are never entered, and may decorate functions."""
+"""Warnings for a lock that is never entered or a batch never sent, and a lock as a decorator."""
 
 import pytest
 

@@ -1,6 +1,6 @@
-"""When user code blocks Trio's loop during a hold, the warning names the program's own line.
+"""Which line the warning names when user code blocks Trio's loop during a hold.
 
-It names no line of a library, wherever the library is installed.
+It prefers the program's own line to a library's, even if the library is outside site-packages.
 """
 
 import os

@@ -1,6 +1,6 @@
-"""A common mistake in using the client raises an error that shows the right way to write it.
+"""The errors for common mistakes in using the client, with Trio, asyncio and threads.
 
-This holds with Trio, asyncio and threads.
+Most of the errors show the right way to write the call.
 """
 
 import ast

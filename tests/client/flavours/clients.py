@@ -1,6 +1,6 @@
 """Fixtures and helpers that give a test a client for threads or asyncio, or a shared client.
 
-The server is one replica in memory.
+The server is one replica in memory, except with the fixture `no_servers`.
 """
 
 import asyncio

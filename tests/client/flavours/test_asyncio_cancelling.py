@@ -1,7 +1,8 @@
-"""asyncio code in a lost lock's block is ended even if it swallows its CancelledError.
+"""How the client ends asyncio code that swallows its CancelledError after a hold has ended.
 
-Its cleanup is cancelled only after `CLEANUP_SECONDS`, and not at all after a leader's resignation.
-The tests' event loop has a virtual clock, so the time limits cost no real time.
+A cleanup that is still handling the CancelledError gets `CLEANUP_SECONDS` after a loss, and has no
+time limit after a leader's resignation. The tests' event loop has a virtual clock, so the time
+limits cost no real time.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
-"""Curator's locks and elections and coord's exclude each other on one path.
+"""Curator's locks, elections and semaphores on the same path as coord's.
 
-The tests also list the pairs of recipes that do not exclude each other. They need Curator
+The tests check which pairs of recipes exclude each other, and which do not. They need Curator
 installed.
 """
 

@@ -1,7 +1,7 @@
 """kazoo's recipes and coord's on one path, with or without layout="kazoo".
 
-Locks exclude each other, and counters and barriers are shared. The tests also list the pairs of
-recipes that do not exclude each other.
+The tests check which pairs of locks exclude each other, and which do not. Counters and plain
+barriers are shared. coord refuses a queue or a double barrier that kazoo uses.
 """
 
 from concurrent.futures import ThreadPoolExecutor

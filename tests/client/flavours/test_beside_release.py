@@ -1,4 +1,4 @@
-"""The locks of each past release of coord and those of the current code exclude each other."""
+"""The locks, queues and reservations of the current code beside the clients of past releases."""
 
 import sys
 import time

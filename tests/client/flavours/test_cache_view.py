@@ -1,7 +1,7 @@
-"""A thread or an asyncio task can still read the znodes of a cache that it has just listed.
+"""What a thread or an asyncio task reads from a cache that changes after it has listed it.
 
-A task sees one state between two awaits. A thread sees one state until it lists again, for half a
-second at most.
+A task sees one state between two awaits. A thread keeps the state of a listing for half a second at
+most, and less if it repeats the listing or waits in a call of the client.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""A callback may be a lambda, a `partial` or an object. An async one is awaited, or refused."""
+"""Async callbacks given as a lambda, a `partial` or an object: awaited, refused or logged."""
 
 import asyncio
 import queue

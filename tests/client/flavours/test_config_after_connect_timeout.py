@@ -1,4 +1,7 @@
-"""After a shared client's `connect_timeout`, the next use of its configuration connects again."""
+"""A shared client's configuration after `connect_timeout` has passed.
+
+Its next use connects again, unless the program has stopped the configuration.
+"""
 
 import asyncio
 import gc

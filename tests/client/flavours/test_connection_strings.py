@@ -1,7 +1,8 @@
-"""Each client and command reads the same servers, chroot and settings from a connection string.
+"""The client's and the commands' parsers read the same settings from a connection string.
 
-Or else all of them refuse it. If they differed, two programs that were given the same string could
-hold one lock at once.
+They also refuse the same malformed strings. If they differed, two programs that were given the same
+string could hold one lock at once. Only `ClientConfig(text)` is stricter: it takes no settings or
+TLS from the string.
 """
 
 import asyncio

@@ -1,6 +1,7 @@
-"""How each kind of hold (lock, lease, leadership) ends, in each way, with Trio, asyncio or threads.
+"""How holds (locks, leases, leadership) end, in several ways, with Trio, asyncio or threads.
 
-Each test program is written once, with `async`. With threads its calls block, so it never suspends.
+A program for all three is written once, with `async`. With threads its calls block, so it never
+suspends.
 """
 
 import asyncio

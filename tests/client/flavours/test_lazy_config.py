@@ -1,4 +1,4 @@
-"""With `lazy=True`, a shared client's configuration connects at its first use."""
+"""`zk.config(lazy=True)`, with which a shared client's configuration connects at its first use."""
 
 import asyncio
 import threading

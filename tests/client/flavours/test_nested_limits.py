@@ -1,4 +1,4 @@
-"""Of nested time limits the earliest one ends the wait, and its own scope raises the error."""
+"""Which of several nested time limits ends the wait for a hold, with Trio, asyncio and threads."""
 
 import asyncio
 from contextlib import asynccontextmanager, contextmanager

@@ -1,4 +1,7 @@
-"""Threads and asyncio read a property without waiting for the client's thread."""
+"""Threads and asyncio read properties while the client's thread is busy.
+
+The tests also check that the `zxid` of a cache or change stream does not run ahead of its changes.
+"""
 
 import asyncio
 import inspect
@@ -19,7 +22,10 @@ from tests.support.processes import PATIENCE_S
 
 
 def properties_of(cls):
-    """Map the getter of each public property to its name. Subclasses share their base's getters."""
+    """Map the getter of each public property outside `FOR_TRIO` to its name.
+
+    Subclasses share their base's getters.
+    """
     found = inspect.getmembers_static(cls, lambda each: isinstance(each, property))
     return {each.fget: name for name, each in found if name[0] != "_" and name not in FOR_TRIO}
 

@@ -1,7 +1,8 @@
-"""A thread or task that asks for a lock that it holds is refused if it would certainly deadlock.
+"""A thread or task asks for a lock that it, or its parent, already holds.
 
-If another thread or task could still leave the first block, the caller waits instead, and a likely
-deadlock is logged.
+The client refuses the call if it can tell that the caller would wait for itself. If another thread
+or task could still leave the first block, the caller waits instead, and a likely deadlock is
+logged.
 """
 
 import asyncio

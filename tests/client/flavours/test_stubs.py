@@ -1,6 +1,6 @@
-"""The type stubs for threads and asyncio match the runtime objects.
+"""Compares the type stubs for threads and asyncio with the runtime objects.
 
-The committed stubs also equal freshly generated ones.
+The tests also run the generator, and check that the committed stubs equal freshly generated ones.
 """
 
 import ast

@@ -1,4 +1,4 @@
-"""With threads and asyncio, as with Trio, a timeout's error says what the call was waiting for."""
+"""Timeouts with threads and asyncio: their error classes, and how they name what was waited for."""
 
 import asyncio
 import socket

@@ -1,4 +1,4 @@
-"""A program with threads or asyncio can use the client without importing anything from Trio."""
+"""Errors, timeouts and times that a program with threads or asyncio can use without Trio's API."""
 
 import asyncio
 import queue

@@ -1,4 +1,7 @@
-"""`default_acl` and `acl=` reach every znode that a client creates."""
+"""How `default_acl` and `acl=` reach the znodes of operations and recipes, and their ancestors.
+
+The tests also check how `default_acl` is read from the client's settings.
+"""
 
 import pickle
 

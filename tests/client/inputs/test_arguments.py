@@ -1,4 +1,4 @@
-"""An invalid argument is refused, mostly before anything is sent, and the error names it."""
+"""Which arguments the client accepts, and what its errors say about invalid ones."""
 
 import datetime
 import pickle

@@ -1,10 +1,10 @@
-"""The mirror, the client's copy of a subtree, only shows states that the server really had.
+"""Tests that the mirror, the client's copy of a subtree, shows states that the server really had.
 
-The exception is rule 6 of `mirror`: a state may omit new znodes that change faster than they can be
-read.
+A state may omit znodes that the client may not read. By rule 6 of `mirror`, it may also omit new
+znodes that change faster than they can be read.
 
-A model of a server and a connection delivers requests, replies and events one by one, in any order
-that real ones could. One seed is one run.
+A model of a server and a connection delivers requests, replies and events one by one, in an order
+that real ones could. In the random tests, one seed is one run.
 """
 
 import random

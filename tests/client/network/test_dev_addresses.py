@@ -1,4 +1,7 @@
-"""`connect()` without hosts uses COORD_HOSTS, else a local `coord dev`, and no other server."""
+"""Where `connect()` without hosts connects: COORD_HOSTS, or else a local `coord dev`.
+
+The client refuses another server at the addresses of `coord dev`. COORD_ENV_FILE is unset here.
+"""
 
 import asyncio  # noqa: TID251
 import os

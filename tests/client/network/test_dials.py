@@ -1,7 +1,7 @@
-"""A client repeats an unanswered TCP connect to its only address, which may be a load balancer.
+"""When a client repeats an unanswered TCP connect to its only address, maybe a load balancer.
 
-It also repeats a *dial*, the opening of a connection to one address, once if the dial times out
-while a later attempt to connect relies on it.
+The client also repeats a *dial*, the opening of a connection to one address, once if the dial times
+out while a later attempt to connect relies on it.
 """
 
 import errno

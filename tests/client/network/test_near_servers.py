@@ -1,4 +1,4 @@
-"""A client prefers the servers of lowest latency, leaves one that fails, and later returns."""
+"""How a client chooses among servers by latency, leaves one that fails, and later returns."""
 
 import math
 import socket

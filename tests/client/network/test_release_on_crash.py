@@ -1,6 +1,7 @@
-"""`release_on_crash` frees the locks of a dead process soon, and never those of a living one.
+"""When `release_on_crash` frees the locks of a dead process before its session timeout.
 
-In some cases, such as behind a proxy, the locks wait for the session timeout instead.
+In some cases, such as behind a proxy, the locks wait for the session timeout instead. The tests
+also check that a living client keeps its session after a reset or a lost handshake.
 """
 
 import gc

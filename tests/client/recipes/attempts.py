@@ -1,4 +1,4 @@
-"""For tests that run many recipes: how to enter each, and a rival's znode that makes it wait."""
+"""For tests that run many recipes: how to enter each, and for most a rival's blocking znode."""
 
 from collections.abc import Callable
 from contextlib import asynccontextmanager

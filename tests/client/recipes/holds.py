@@ -47,7 +47,7 @@ The object that each block yields has `check`, `seconds_left` and `lost`.
 
 @pytest.fixture
 async def zk(fake, zk):
-    """A client whose fake ensemble has two znodes, a queued job, and a clock tied to Trio's."""
+    """A client whose ensemble has /state, /number, a job in /jobs, and a clock tied to Trio's."""
     fake.tree.now_ms = lambda: round((trio.current_time() + 3600) * 1000)
     await zk.create("/state")
     await zk.create("/number", b"7")

@@ -1,4 +1,7 @@
-"""Tests the assignment of shards to workers: it is balanced, stable, and equal in all releases."""
+"""Tests the assignment of shards to workers: balance, stability, cost, and a fixed result.
+
+The result is compared with a reference, because workers of different releases must agree on it.
+"""
 
 import random
 import tracemalloc

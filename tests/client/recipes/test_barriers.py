@@ -1,4 +1,4 @@
-"""Barriers: no waiter passes a closed one, whatever happens to connections."""
+"""Barriers and double barriers, also with lost messages, expired sessions and lagging servers."""
 
 from functools import partial
 

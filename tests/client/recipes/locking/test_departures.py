@@ -1,6 +1,6 @@
-"""Waiters that HTTP callers have abandoned are withdrawn, so they block a free lock only briefly.
+"""How a gateway withdraws waiters that HTTP callers have abandoned, so that a free lock is taken.
 
-Each client acts as an HTTP gateway. On older servers, such a waiter expires instead.
+The tests' clients act as HTTP gateways. On older servers, such a waiter expires instead.
 """
 
 import math
@@ -32,7 +32,7 @@ async def ask(zk, holder, wait, ttl=60):
 
 @asynccontextmanager
 async def slow_gateways(count, write_s, *, are_reads_slow=True, jitter=0.0):
-    """Yield `count` clients whose writes are slowed by network delays of `write_s / 2` each way.
+    """Yield `count` clients whose writes are slowed by delays of up to `write_s / 2` each way.
 
     With `are_reads_slow` the delays are on the clients' links, and otherwise between the replicas.
     """
@@ -118,7 +118,10 @@ class Traffic:
         return max(jams)
 
     def overtaken(self, write_s):
-        """Return the calls that still waited when a later call sent its winning request."""
+        """Return the calls that still waited when a later call sent its winning request.
+
+        A call counts as later only if it began more than `write_s` seconds after the waiting one.
+        """
         return [
             earlier
             for later in self.takes
@@ -177,7 +180,10 @@ async def test_a_take_at_a_held_lock_is_refused_on_time_and_learns_the_holder(au
 
 
 async def time_until_taken_again(gateways, seed, longest_wait):
-    """Release a lock while callers keep arriving, each of which times out or hangs up."""
+    """Release a lock; return the seconds until a caller gets it, or 10 if none does by then.
+
+    Callers keep arriving, and each times out or hangs up after a random time.
+    """
     rng = random.Random(seed)
     taken = trio.Event()
 

@@ -1,7 +1,7 @@
-"""Holds of any kind: when their blocks begin, how a loss is reported, and what a release ends.
+"""Locks and other holds: when their blocks begin, how a loss is reported, and what a release ends.
 
 A task may outlive the block of a hold, and the next holder may have entered by then. So once its
-block has ended, a hold reports that to every caller.
+block has ended, methods such as `check` and `guard` raise LockLost.
 """
 
 import copy

@@ -1,4 +1,7 @@
-"""The znodes of holds are deleted: after outages, and by the client that resumes their session."""
+"""How the znodes of holds are deleted after outages, or by the client that resumes the session.
+
+The tests also check when the log names a znode that stays behind.
+"""
 
 import attrs
 import pytest

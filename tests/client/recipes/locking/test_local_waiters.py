@@ -1,4 +1,4 @@
-"""Tasks of one client that want one lock keep their order, and the log names likely deadlocks."""
+"""Tasks of one client that want one lock: their order, lost blocks, and likely deadlocks."""
 
 from contextlib import asynccontextmanager, suppress
 

@@ -1,4 +1,7 @@
-"""An `Instrument` on the client changes neither which requests a lock sends, nor when."""
+"""With or without an `Instrument`, waiters join a queue together and a release is not delayed.
+
+An instrument also sees the reply to the release.
+"""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""The requests of `held.client` take effect only while the hold lasts."""
+"""The requests of `held.client` and `held.transaction()`, during a hold and after its end."""
 
 from typing import Any
 

@@ -1,6 +1,7 @@
-"""Two recipes on one path exclude each other, or the later one raises an error.
+"""Two of coord's locks, elections, semaphores or leases on one path.
 
-Only readers share a path, and so do the holders of a semaphore.
+The later one waits or raises an error. Only readers share a path, and so do the holders of a
+semaphore.
 """
 
 from contextlib import suppress
