@@ -1,4 +1,4 @@
-"""The gateway rejects requests from web pages, and browsers never execute znode data."""
+"""How the gateway guards against web pages: the requests it rejects, and its response headers."""
 
 
 def test_requests_with_browser_headers_or_an_unlisted_public_host_name_get_403(start):

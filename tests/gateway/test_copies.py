@@ -1,4 +1,4 @@
-"""The subtree cache fetches only changed znodes, and gives the same response as a full read."""
+"""The gateway's subtree cache: the reads that it saves, its responses, and when it is dropped."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor

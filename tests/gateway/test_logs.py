@@ -1,4 +1,4 @@
-"""The gateway logs callers' addresses at a bounded rate, and never logs their secrets."""
+"""The gateway's log: the secrets that it leaves out, and the rate of lines on failed logins."""
 
 import pytest
 

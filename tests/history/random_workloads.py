@@ -1,4 +1,4 @@
-"""Random requests of all kinds, drawn from a seed, for a replica whose history is recorded."""
+"""Random writes and session events, drawn from a seed, for a replica that records history."""
 
 from coord.operations.sessions import Internal, SessionRequest
 

@@ -31,7 +31,7 @@ def states_in(store):
 
 
 class VersionWitness:
-    """Notes each znode's state after each write, from the replica's own store."""
+    """Notes the znodes that each log entry has changed, as the replica's store has them."""
 
     def __init__(self, machine):
         self.machine = machine

@@ -1,4 +1,7 @@
-"""Replaying the log records each change once, with the session that made it."""
+"""The changes and authors that a replay of the log records, in unusual cases.
+
+The cases include large sessions that end, repeated writes, a new ensemble and unverified logins.
+"""
 
 import attrs
 import pytest

@@ -1,4 +1,4 @@
-"""The client's clocks keep running while a user's test freezes time, and count time suspended."""
+"""`steady_trio` protects Trio's clock from frozen time, and Linux's boot-time clock is used."""
 
 import sys
 import time

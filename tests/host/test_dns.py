@@ -11,7 +11,10 @@ from coord.host import dns as names
 
 
 class HeldResolver:
-    """A fake `getaddrinfo`: it blocks until `answers` is set, then returns the address `means`."""
+    """A fake `getaddrinfo`: it blocks until `answers` is set, then returns the address `means`.
+
+    If `means` is None, it raises `socket.gaierror`.
+    """
 
     def __init__(self):
         self.means: str | None = "10.0.0.1"

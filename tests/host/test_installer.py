@@ -1,4 +1,4 @@
-"""The advice on a missing package names an installer that the environment has."""
+"""The advice on a missing package names pip, or uv if uv made the environment without pip."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""`coord.host.unix` can be imported on every system, and says whether that is a Unix."""
+"""`coord.host.unix` can be imported without Unix's modules, and says whether this is a Unix."""
 
 import runpy
 import sys

@@ -5,7 +5,7 @@ image    docs/deployment/Containerfile     needs buildah mmdebstrap
 cluster  docs/operating/kubernetes.md      needs buildah mmdebstrap iptables, and micromamba
 wine     Windows' CPython                  needs wine wine64, and micromamba
 
-coord is built from this checkout; COORD_PURE=1 skips compiling.
+coord is built from this checkout, unless you give --wheel; COORD_PURE=1 skips compiling.
 """
 
 import argparse

@@ -64,7 +64,10 @@ class Drive:
             self.cached.clear()
 
     def lose_power(self) -> None:
-        """Keep a random version of each unflushed page, which tears writes of several pages."""
+        """Keep a random version of each unflushed page, which tears writes of several pages.
+
+        A drive that `lies` keeps none of the unflushed writes.
+        """
         if not self.lies:
             self.durable |= {page: random.choice(each) for page, each in self.cached.items()}
             self.unflushed += len(self.cached)

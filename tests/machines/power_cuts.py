@@ -1,4 +1,8 @@
-"""Cuts the power of all replicas at once, under writes. Each acknowledged write must survive."""
+"""Cuts the power of all replicas at once, under writes. Each acknowledged write must survive.
+
+The exception is a last cut with a drive that ignores flushes. It must lose writes, which shows that
+the comparison can fail.
+"""
 
 import logging
 import random

@@ -1,4 +1,4 @@
-"""`coord migrate` gives the new ensemble the digest algorithm that the old one uses."""
+"""How `coord migrate` finds the old ensemble's digest algorithm, and sets it in the new one."""
 
 from types import SimpleNamespace
 

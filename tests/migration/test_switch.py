@@ -1,6 +1,7 @@
-"""The switch to the new ensemble holds clients back only briefly, or else it is cancelled.
+"""The switch to the new ensemble when it is slow or fails, and the report of late writes.
 
-The limit is at most half of the session timeout of any client that owns an ephemeral znode.
+The relay holds clients back during a switch, so a slow switch is cancelled. In the test of that,
+the limit is half of the session timeout of the client that owns an ephemeral znode.
 """
 
 import resource

@@ -19,15 +19,15 @@ ABSENT = "".join(
 STEPS_MAX = 100_000
 """The limit of a search's depth.
 
-No model here reaches it; a search that did would be incomplete.
+A search that reaches it is incomplete.
 """
 MEMORY_MB = 6000
 
 
 class CheckerError(Exception):
-    """spin or gcc refused the model, or the search ran out of memory.
+    """spin, gcc or the search has failed, or the search's report is not understood.
 
-    The text is the tool's output.
+    The text includes the tool's output.
     """
 
 
@@ -71,7 +71,7 @@ class SearchResult:
 
 
 def search(model: PromelaModel, is_long: bool = False) -> SearchResult:
-    """Search all states of a model, up to the first failed assertion.
+    """Search the states of a model, up to the first failed assertion or a limit of the search.
 
     With `is_long`, the verifier is optimized and compresses its states. Raises CheckerError.
     """

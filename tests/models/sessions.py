@@ -95,7 +95,7 @@ BROKEN = (
 )
 """Broken variants of the model. In each, spin must find a session that expires early.
 
-A variant has the expiry rules of release 0.7, or lacks one of the current rules.
+A variant has expiry rules of release 0.7, or lacks a current rule or a part of one.
 """
 
 CAUGHT_IN_THE_CODE = {

@@ -64,7 +64,7 @@ def test_the_correct_model_reaches_the_states_that_it_is_about():
 
 
 def test_no_read_is_stale_if_it_intersects_every_replication_quorum():
-    """Reads are never stale if the replicas that confirm them intersect every replication quorum.
+    """In this model, the replicas that confirm a read intersect every replication quorum.
 
     Here any one replica elects, three commit, and two confirm a read. Those two cannot prove who
     leads (invariant I5 of broadcast.pml), but no read is stale (I4).

@@ -31,7 +31,7 @@ TIME_MS = 1_700_000_000_000
 
 
 class StrictStore(DictStore):
-    """An in-memory store that asserts that its callers obey the rules of `coord.state.store`."""
+    """An in-memory store that asserts that its callers obey some rules of `coord.state.store`."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,7 +1,8 @@
-"""The state machine keeps nothing from a quota, session, watch or multi that has ended.
+"""A quota, session, watch or multi that has ended leaves no stale state in the state machine.
 
 Each test is an episode: steps that end where they began. `tests.support.episodes` runs the steps
-twice, and checks that the results and the machine's state are the same both times.
+twice, and checks that the results and the machine's state are the same both times. The fields in
+`MAY_DIFFER` and `MAY_GROW`, such as counters, are exempt.
 """
 
 import pytest

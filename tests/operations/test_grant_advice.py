@@ -1,4 +1,4 @@
-"""Running every `coord user grant` that the log suggests opens no team's subtree to others."""
+"""Which `coord user grant` commands the log suggests, and whether they expose a team's subtree."""
 
 import re
 

@@ -1,4 +1,7 @@
-"""With `access=closed`, requests for znodes need grants, and a team needs only its own."""
+"""Which requests need a grant with `access=closed`, and what a grant covers.
+
+A *grant* is a user's right to read or write a subtree.
+"""
 
 import attrs
 import pytest

@@ -1,4 +1,4 @@
-"""The state machine applies each write once, is deterministic, and survives any request."""
+"""How the state machine applies entries: repeated writes, determinism, and corrupted requests."""
 
 import itertools
 import random
@@ -295,9 +295,9 @@ def test_apply_handles_every_request_that_check_accepts(requests):
 
 @pytest.mark.parametrize(("level", "time_ms"), [(1, 9), (7, 4)])
 def test_the_time_of_the_state_follows_a_clock_that_is_set_back_by_the_newer_rules(level, time_ms):
-    """The state machine's time goes back with the log entries' times, except at format level 1.
+    """At format level 7, the state machine's time goes back with the log entries' times.
 
-    That level keeps the rules of coord's first release, in which the time never goes back.
+    Level 1 keeps the rules of coord's first release, in which the time never goes back.
     """
     machine = founded(attrs.evolve(SETTINGS, format_level=level))
     for entry_ms in (9, 4):

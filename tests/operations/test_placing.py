@@ -1,4 +1,4 @@
-"""The PLACE request, which copies a znode from another ensemble with its Stat unchanged."""
+"""The PLACE request, which copies a znode from another ensemble with its zxids and versions."""
 
 import attrs
 import pytest

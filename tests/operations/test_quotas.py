@@ -97,7 +97,7 @@ class Reader(RecordingAudience):
 
 
 def check_count(store: Store) -> None:
-    """Assert that the usage recorded for the quota on /a equals a recount of the subtree."""
+    """If /a has a quota, assert that its recorded usage equals a recount of the subtree."""
     told, waiting, nodes, size = store.get(STATS.encode()), [b"/a"], 0, 0
     if told is None or store.get(LIMITS.encode()) is None:
         return

@@ -1,4 +1,4 @@
-"""The `RequestLayout` parsers agree with jute's decoder, and raise only ZooKeeper errors."""
+"""The `RequestLayout` parsers: the fields and errors that they give, and how jute compares."""
 
 import pytest
 from hypothesis import example, given, settings

@@ -1,7 +1,8 @@
-"""Long jobs are split into slices, so that applying one log entry takes bounded work.
+"""Long jobs are split into slices, to limit the work of applying one log entry.
 
-Examples are ending a session with many ephemeral znodes, and counting a quota. The tests measure
-work as the number of calls to the store.
+Examples are ending a session with many ephemeral znodes, and counting a quota. Some tests measure
+work as the number of calls to the store. Others cover old format levels, which do such a job in one
+step.
 """
 
 import tracemalloc

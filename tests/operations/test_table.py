@@ -1,4 +1,4 @@
-"""`coord.operations.table` has one row for each operation, and its lookups agree with the rows."""
+"""Which operations have a row in `coord.operations.table`, and what its lookups answer."""
 
 from collections import Counter
 

@@ -1,6 +1,6 @@
 """`coord config fetch` brings a folder into line with a subtree.
 
-It does not overwrite a file that is saved while it runs.
+It does not overwrite a file that is saved between making its plan and carrying it out.
 """
 
 import os

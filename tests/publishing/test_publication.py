@@ -1,4 +1,4 @@
-"""Two configurations that are published concurrently never both succeed with a mixed result."""
+"""Two configurations are published to one subtree at once. In these cases, at most one succeeds."""
 
 from contextlib import suppress
 

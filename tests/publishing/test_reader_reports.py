@@ -1,4 +1,4 @@
-"""`coord config apply --wait` succeeds only once every reader uses the new configuration.
+"""How `coord config apply --wait` awaits readers. Fetching and applying spare their reports.
 
 A *reader* is a program that follows a configuration, and reports which version of it is in use.
 """

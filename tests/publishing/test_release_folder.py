@@ -1,4 +1,4 @@
-"""The folder of `coord config fetch --follow` switches atomically, and keeps few old versions."""
+"""The folder of `coord config fetch --follow`: its switches, old versions and permissions."""
 
 import os
 from pathlib import Path

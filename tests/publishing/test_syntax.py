@@ -1,4 +1,4 @@
-"""A syntax warning gives the file name and line number, and never quotes the file's content."""
+"""Syntax warnings for YAML and TOML: they name the file and line, and omit the file's secrets."""
 
 from pathlib import Path
 

@@ -25,7 +25,7 @@ def expressions(replicas: int = REPLICAS_MAX) -> st.SearchStrategy[Expression]:
 
 @st.composite
 def texts(draw: st.DrawFn) -> tuple[str, int]:
-    """Draw the text of a quorum system of any kind, valid or not, and the number of voters."""
+    """Draw the text of a quorum system without fast quorums, valid or not, and the voter count."""
     count = draw(st.integers(1, REPLICAS_MAX))
     size = st.integers(0, count + 1)
     kind = draw(st.sampled_from(["majority", "simple", "weighted", "groups", "grid", "explicit"]))

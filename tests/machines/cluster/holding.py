@@ -1,8 +1,8 @@
-"""The program of a pod that holds locks, each in a session of its own with the client's defaults.
+"""The program of a pod that holds locks, each in a session of its own.
 
 usage: python holding.py PORT PATH COUNT, with the client's settings in COORD_ variables.
 With GATEWAY_URL, and for TLS a certificate in GATEWAY_AUTHORITY, it holds them over HTTP instead.
-Any GET at the port asks the servers about each lock, and returns the states as JSON.
+Any GET at the port tries a guarded write with each held lock, and returns the states as JSON.
 """
 
 import json
@@ -90,7 +90,7 @@ class HttpHolder:
             time.sleep(3 if answer else 0.2)
 
     def _put(self, route: str) -> bytes | None:
-        """Send a request as this holder. Return the answer's body, or None after any failure."""
+        """Send a request as this holder. Return the answer's body, or None if the request fails."""
         url = f"{os.environ['GATEWAY_URL']}/v1/{route}&holder={self._id}"
         request = Request(f"{url}&token={self._token}" if self._token else url, method="PUT")
         if login := os.environ.get("COORD_AUTH", "").removeprefix("digest:"):

@@ -59,7 +59,7 @@ def tag(work: Path, image: str, name: str) -> None:
 
 
 def find(work: Path, name: str) -> tuple[Path, dict] | None:
-    """Return the root file system and the configuration of the image with this name."""
+    """Return the root file system and the configuration of the named image, or None."""
     folder = _link(work, name).resolve()
     if not folder.exists():
         return None

@@ -1,4 +1,4 @@
-"""A real Prometheus in a pod, with the shipped scrape configuration and alerts."""
+"""A real Prometheus in a pod, with the shipped alerts and an adapted scrape configuration."""
 
 import json
 import time
@@ -47,7 +47,7 @@ class Prometheus:
 
 @contextmanager
 def prometheus_for(cluster: Cluster, namespace: str, *, is_secure: bool) -> Iterator[Prometheus]:
-    """Run Prometheus for a namespace, with only the rights and files that it needs."""
+    """Run Prometheus for a namespace, with a role that may only list and watch its pods."""
     configuration = _configuration(namespace, is_secure=is_secure)
     (cluster.home / "prometheus.yaml").write_text(yaml.safe_dump(configuration))
     files = ["prometheus.yaml", f"{DEPLOYMENT}/alerts.yaml", f"ca.crt={cluster.work / CERTIFICATE}"]
@@ -69,7 +69,10 @@ def prometheus_for(cluster: Cluster, namespace: str, *, is_secure: bool) -> Iter
 
 
 def _configuration(namespace: str, *, is_secure: bool) -> dict:
-    """Return the shipped prometheus.yaml, adapted to `namespace` as its comments advise."""
+    """Return the shipped prometheus.yaml, adapted to `namespace` as its comments advise.
+
+    The result also has short scrape and evaluation intervals, and no TLS unless `is_secure`.
+    """
     text = (DEPLOYMENT / "kubernetes/prometheus.yaml").read_text()
     text = text.replace("[coord]", f"[{namespace}]").replace(".coord.svc", f".{namespace}.svc")
     configuration = yaml.safe_load(text)

@@ -18,7 +18,8 @@ def history(script):
     """Build a history from transactions of the form `SESSION WORD…`, separated by semicolons.
 
     `name` sets a znode, `NAME` sets a large value, `-name` deletes a znode, `#2` numbers the
-    transaction as part 2 of a release, and `wait` lets a minute pass.
+    transaction as part 2 of a release, and `wait` lets a minute pass. `gap` in place of a
+    transaction is a gap in the history.
     """
     events = []
     time_ms = 0

@@ -1,4 +1,4 @@
-"""How a replica that has lost its leader treats clients: it admits only read-only ones."""
+"""Which clients a replica admits, mainly once it has lost its leader and become read-only."""
 
 from struct import pack
 

@@ -1,7 +1,8 @@
-"""Clients leave no state behind in a replica once they are done.
+"""Clients that are done leave no stale state behind in a replica.
 
 Each episode is a scenario that ends where it began. `tests.support.episodes` runs it twice, and
-compares the fields of the replica's `Clients` with their values before.
+compares the fields of the replica's `Clients` with their values before. The fields in `MAY_DIFFER`
+and `MAY_GROW`, such as counters and the tree, are exempt.
 """
 
 import gc

@@ -1,7 +1,7 @@
 """How a client catches up after an ACL has hidden a watch event from it.
 
-A one-shot watch that the hidden event has used up fires late, once the client may read again. In
-some cases the replica disconnects the client instead. The rules are those of
+A one-shot watch that the hidden event has used up fires late, once the client has been allowed to
+read for 3 s. In some cases the replica disconnects the client instead. The rules are those of
 `coord.replica.clients.hidden_events`.
 """
 

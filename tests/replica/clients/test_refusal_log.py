@@ -1,4 +1,4 @@
-"""A replica logs what it has refused its clients, in a bounded number of lines."""
+"""Which refusals of its clients a replica logs, and how it bounds the number of lines."""
 
 from struct import pack
 

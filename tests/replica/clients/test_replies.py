@@ -1,4 +1,4 @@
-"""The reply to an applied write reaches its own connection, and no other."""
+"""When the reply to an applied write is dropped, and what the reads behind a write see."""
 
 from struct import unpack_from
 

@@ -1,4 +1,4 @@
-"""A session whose password or grant is revoked is blocked, and expires after its full timeout.
+"""Which sessions a revoked password or grant blocks, and when they expire.
 
 A *grant* is a user's right to read or write a subtree. A blocked session is disconnected and cannot
 be resumed, but keeps its ephemeral znodes until it expires.

@@ -1,4 +1,8 @@
-"""Clients see a session end at one moment, though its ephemeral znodes are deleted in slices."""
+"""Which requests wait while an ended session's ephemeral znodes are deleted in slices.
+
+They wait so that clients see the session end at one moment. At a replica without a leader,
+read-only clients do not wait.
+"""
 
 from collections.abc import Callable
 from struct import unpack_from

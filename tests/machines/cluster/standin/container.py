@@ -10,7 +10,7 @@ from tests.machines.cluster.standin.process import Process
 from tests.machines.cluster.standin.world import spawn
 
 GRACE_S_MIN = 2
-"""The kubelet leaves this long between SIGTERM and SIGKILL, even after a slow `preStop`."""
+"""The least time between SIGTERM and SIGKILL, even after a slow `preStop`, as in the kubelet."""
 BACK_OFFS_S = (0, 10, 20, 40, 80, 160, 300)
 FORGIVEN_AFTER_S = 600
 

@@ -1,9 +1,9 @@
 """The test cluster's network: each pod is linked to its node, and each node to the hub.
 
 The hub is the cluster's own network namespace. A node sends every packet of its pods to the hub,
-which applies Services and NetworkPolicies. A *silent* node drops all packets, but only after the
-hub has tracked them. A repeated SYN therefore goes to the same unreachable pod, as it does behind
-kube-proxy.
+which applies Services and NetworkPolicies. A *silent* node forwards no packets. It drops those for
+its pods only after the hub has tracked them. A repeated SYN therefore goes to the same unreachable
+pod, as it does behind kube-proxy.
 """
 
 import subprocess

@@ -89,7 +89,7 @@ def _variables(world: World, pod: dict, container: dict, address: str) -> dict[s
 
 
 def _service_links(world: World, namespace: str) -> dict[str, str]:
-    """Return the variables that Kubernetes sets for each Service of a namespace.
+    """Return the variables that Kubernetes sets for a namespace's Services with a cluster IP.
 
     Those of the Service `coord` begin with COORD_, like coord's own settings.
     """
