@@ -94,7 +94,8 @@ class MixedContest:
     def inject_fault(self, verb: str, victim: str, kind: str) -> None:
         """Kill or pause `victim` while a client of this kind holds the lock.
 
-        Check that the workers keep acquiring the lock, during the fault and after it.
+        Check that all workers acquire the lock after the fault. Unless all replicas are the victim,
+        the workers that are not hit must also acquire it during the fault.
         """
         holder = dict(self.workers)[kind]
         victims = {

@@ -1,4 +1,4 @@
-"""Visit all states of a small ensemble of real consensus nodes, or as many as time allows.
+"""Visit the states of a small ensemble of real consensus nodes, as far as bounds and time allow.
 
 Example: `python -m tests.exploration --quorums "simple L=2 R=2" --replicas 3 --seconds 600`.
 Without `--quorums`, four quorum systems are searched in turn, each for that time. `--variant NAME`

@@ -2,8 +2,9 @@
 
 A `Node` is deterministic, and knows of other replicas only through their messages. So the effect of
 a message or an action is computed once for each moment, and holds in every state of the ensemble in
-which the replica is at that moment. A moment includes all messages that the replica has ever sent.
-The ensemble's state is therefore just one moment of each replica.
+which the replica is at that moment. A moment includes the messages that the replica has ever sent,
+except the kinds that the search drops (`replica.UNHEARD`). The ensemble's state is therefore just
+one moment of each replica.
 
 A *letter* is a pair of sender and message, and a *box* is the set of letters from one replica to
 another. `stencil.number_of` gives each a number.
@@ -47,12 +48,12 @@ class Means:
 
 @attrs.frozen
 class Moment:
-    """One state of one replica, together with all messages that it has sent so far."""
+    """One state of one replica, together with the messages that it has put into the network."""
 
     data: bytes
     """The pickled replica. Empty if it has broken a rule; the search then stops there."""
     boxes: tuple[int, ...]
-    """For each receiver, the number of the set of all messages that this replica has sent to it."""
+    """For each receiver, the number of the set of this replica's messages that may reach it."""
     spent: int
     """The elections, proposals, crashes and reads at this replica so far, as `Bounds.packed`."""
     promised: int

@@ -1,4 +1,4 @@
-"""A breadth-first search of all states of a small ensemble, which checks the rules in each.
+"""A breadth-first search of a small ensemble's states within `Bounds`, for a broken safety rule.
 
 A state is one integer. It holds the number of each replica's own state (its *moment*) in BITS bits.
 """

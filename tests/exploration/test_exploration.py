@@ -1,4 +1,4 @@
-"""All states of small ensembles keep the safety rules, and the search finds known bugs."""
+"""Bounded searches of small ensembles find no broken safety rule, but do find known bugs."""
 
 import pytest
 

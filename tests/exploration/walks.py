@@ -220,7 +220,7 @@ class Walk:
     def run(self, storms: int) -> None:
         """Run `storms` phases of 300 random steps.
 
-        Before and after each, all replicas must recover.
+        Before and after each, all replicas must recover, unless a disk has lost entries or votes.
         """
         for _ in range(storms):
             self._rest()

@@ -9,7 +9,7 @@ from coord.consensus.log import LogEntry
 from coord.consensus.messages import LogPrefix, Message
 
 UNSAID = {"birth", "ensemble", "sent_ms", "is_quorate"}
-"""The fields that a trace omits, because they never vary in a search."""
+"""The fields that a trace omits, because they say little about a step of the search."""
 
 
 def words(message: Message) -> str:

@@ -1,7 +1,7 @@
 """Put each planted fault into a copy of the checkout, and run the test that must find it.
 
 A planted fault is a small deliberate bug. tests/faults/*.toml lists faults about consensus,
-quorums, storage, sessions, access and locks:
+quorums, storage, sessions, access, locks and more:
 
     [[fault]]
     module = "client/_runtime/proofs.py"

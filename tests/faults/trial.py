@@ -38,7 +38,7 @@ STARTUP_S = 120.0
 UNDEFINED_NAME = re.compile(r"NameError: name '\w+' is not defined")
 """Matches a NameError, which does not count as catching a planted fault.
 
-A fault whose `new` text uses a name that the module no longer has would fail any test.
+A fault whose `new` text uses a name that the module no longer has fails any test that runs it.
 """
 
 

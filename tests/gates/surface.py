@@ -144,7 +144,7 @@ def gateway_routes():
 
 
 def admin_routes():
-    """Yield each GET and POST route of a replica's admin port."""
+    """Yield the GET and POST routes of a replica's admin port, without the console's own files."""
     pages = import_module("coord.status.admin_pages")
     ensemble = import_module("tests.replica.ensemble").ServedEnsemble.led(3)
     status = import_module("coord.status.status").Status(ensemble[ensemble.leader].replica)

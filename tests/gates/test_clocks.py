@@ -1,6 +1,7 @@
-"""The client reads the time from `coord.host.clock`, which freezegun and the like leave alone.
+"""Searches the client, and the modules of coord that it imports, for clocks that freezegun stops.
 
-The one exception is `asyncio_cancelling`, which must use the event loop's clock.
+Those modules must not import `time`, or use the methods in `READERS`. `coord.host.clock` has clocks
+for them. The search skips `asyncio_cancelling`, which must use the event loop's clock.
 """
 
 import ast

@@ -1,11 +1,11 @@
-"""The modules that mypyc compiles are up to date, and behave like their Python source.
+"""The modules that mypyc compiles are up to date, and pass a selection of their sources' tests.
 
 mypyc reaches two things directly: `Final` names of compiled modules, and attributes of objects
 whose declared class is compiled. It looks up everything else by name each time, including
 attributes of `Any` and of a `record`. Avoid that on the path of a request. `coord/consensus/log.py`
 shows an attrs class that mypyc compiles to a C struct.
 
-mypyc differs from Python in these ways. The client's modules are checked for the first three.
+These are known differences from Python. The client's compiled modules are checked for 1 to 3.
 
 1. A generator or coroutine must not wait inside `except`, `finally` or `async with`. Its exception
    would leak to other code, and can crash the process.
@@ -19,7 +19,7 @@ mypyc differs from Python in these ways. The client's modules are checked for th
    that waits must call an interpreted function.
 7. A class keeps only plain types as annotations, so a record for `jute` must be in a module that
    is not compiled.
-8. Compiled functions have no frames, docstrings or signatures. So public classes are not compiled.
+8. Compiled functions have no frames, docstrings or signatures. So `Client` is not compiled.
 """
 
 import ast
@@ -73,7 +73,7 @@ def extension_of(source):
 
 @pytest.fixture
 def compiled():
-    """Skip the test if the installation did not try to compile. Fail it if compiling failed."""
+    """Skip the test if nothing is compiled, but fail it if compiling failed and `cc` exists."""
     record = ROOT / "coord" / NOT_COMPILED
     if record.exists() and shutil.which("cc"):
         reason = record.read_text(encoding="utf-8")
@@ -92,7 +92,7 @@ def test_every_module_is_compiled_from_its_present_source():
 
 
 def miscompiled(text):
-    """Yield the line numbers of the constructs that mypyc would compile to different behaviour."""
+    """Yield the line numbers of the constructs in items 1 and 2 of this module's docstring."""
     for node in ast.walk(ast.parse(text)):
         match node:
             case ast.AsyncWith():  # it awaits `__aexit__` in a handler

@@ -1,4 +1,4 @@
-"""The lines of the log that the manual quotes are in the source."""
+"""The log lines that the tables of docs/reference/log.md quote are in the source."""
 
 import ast
 import re

@@ -1,4 +1,4 @@
-"""The links, commands, options, keys and modules that the README and the manual name exist."""
+"""Checks the README and the manual against the checkout: local links, commands, keys and more."""
 
 import re
 import tomllib
@@ -83,7 +83,7 @@ def options(command):
 
 
 def test_a_command_that_a_page_names_is_there():
-    """Each `coord` command, option and shell command that the manual shows must exist."""
+    """Where a line of code in the manual begins with `coord`, its command and options exist."""
     context = click.Context(main)
     known = {*options(main), ("backup", "--follow")}
     named = [

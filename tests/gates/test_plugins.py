@@ -1,6 +1,6 @@
-"""The pytest plugins fail a test that hangs, leaks or skips needlessly.
+"""The pytest plugins fail a test that hangs, leaks or, with `--all-installed`, skips needlessly.
 
-They also hide a machine's stalls from Trio's clock, and derive all randomness from one seed.
+They also hide a machine's stalls from Trio's clock, and seed the usual sources of randomness.
 """
 
 import sys

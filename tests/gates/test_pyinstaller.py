@@ -34,7 +34,7 @@ print("frozen:", sys.frozen, limits)
 
 
 def lazy_imports():
-    """Return the names of the modules that the client imports only when they are first used."""
+    """Return the names of the modules that the client imports on first use, by `LazyModule`."""
     from coord.client import asyncio, blocking  # noqa: F401 - loads all of the client
     from coord.lazy import LazyModule
 

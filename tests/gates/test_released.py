@@ -1,4 +1,4 @@
-"""A program, script, file or dashboard that was written for a release works with this version.
+"""The released Python names, signatures, commands, options, metrics and routes are still there.
 
 released.txt lists the public names of each release in `tests.ensemble.upgrade.RELEASES`. Of the
 first release, f347bc7, it lists the features that the second kept. surface.py adds a release to the
@@ -24,7 +24,10 @@ def split(words):
 
 
 def accepts(present, released):
-    """Return whether every call that fits the released signature means the same today."""
+    """Return whether today's parameters keep the released names, order and plain defaults.
+
+    A parameter may gain a default, and a new parameter must be optional.
+    """
     positions, by_name = split(present)
     old_positions, old_by_name = split(released)
     return (

@@ -1,4 +1,4 @@
-"""Each entry point imports only the modules it needs, so that it starts quickly.
+"""The client, several commands, help and completion avoid large imports, to start quickly.
 
 `python -m benchmarks start` measures the time itself.
 """

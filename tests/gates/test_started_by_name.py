@@ -1,4 +1,7 @@
-"""A process of an older release can still start its helper modules after an upgrade on disk."""
+"""Three helper modules that an older release starts by name still run after an upgrade on disk.
+
+The helper for history queries only asks for a restart of the replica.
+"""
 
 import json
 import signal

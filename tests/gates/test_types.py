@@ -94,7 +94,10 @@ UNTYPED = {"Codec.loads", "Codec.dumps", "Codec.encode"}
 
 
 def everything_public(flavour):
-    """Return a program that uses each public name, so that mypy rejects any typed as `Any`."""
+    """Return a program that uses a flavour's public names, so that mypy rejects any typed as `Any`.
+
+    It leaves out `UNTYPED`, and for the blocking client also `scope`.
+    """
     lines = ["# mypy: disallow-any-expr", "from coord import client"]
     lines += [f"print(client.{flavour}.{each})" for each in getattr(client, flavour).__all__]
     members = defaultdict(set)

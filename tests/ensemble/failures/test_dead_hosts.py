@@ -1,4 +1,4 @@
-"""A session stays alive only while its client's host still sends or acknowledges TCP packets."""
+"""A host whose writes the replica throttles keeps its locks while it lives, then loses them."""
 
 import shutil
 import sys

@@ -47,7 +47,7 @@ def small_disk(folder, mib):
 
 
 def refusals(ensemble):
-    """Return the set of the replicas' `writes_refused` metrics: "1" if refusing, "0" if not."""
+    """Return the set of the replicas' `writes_refused` metrics: "1", "0", or "?" if absent."""
     return {ensemble.metrics(i).get("zk_coord_writes_refused", "?") for i in ensemble.ids}
 
 
@@ -56,9 +56,10 @@ def lines(ensemble, text):
 
 
 def all_said_so(ensemble):
-    """Return whether each replica has logged a nearly full disk, at least two of them their own.
+    """Return whether each replica has logged a nearly full disk.
 
-    A replica may instead log that the leader has reported a full disk.
+    At least two of the lines must be about the replica's own disk. The others may say that the
+    leader has reported a full disk.
     """
     own = lines(ensemble, "the disk is nearly full")
     return sum(own) >= 2 and all(lines(ensemble, "nearly full"))

@@ -1,8 +1,8 @@
-"""A replica stays within the manual's 2 GiB, enforced by prlimit, whatever one client does.
+"""A replica stays within the manual's 2 GiB, enforced by prlimit, under three greedy loads.
 
-Each load would need more than that if the replica refused nothing. The clients' socket buffers are
-small, because the kernel has one memory budget for all TCP connections. Beyond it, the kernel would
-drop the packets of other tests.
+Each load would need more than that if the replica refused nothing. The two loads with thousands of
+connections use small socket buffers, because the kernel has one memory budget for all TCP
+connections. Beyond it, the kernel would drop the packets of other tests.
 """
 
 import contextlib

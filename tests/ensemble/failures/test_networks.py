@@ -1,4 +1,4 @@
-"""Writes resume within 10 s when DNS is slow or dead, or a proxy silently drops connections."""
+"""Runs the cases of `dns_and_proxies`, such as slow or dead DNS, and dropped connections."""
 
 import shutil
 import subprocess

@@ -135,7 +135,7 @@ def test_each_reply_comes_when_a_replication_quorum_has_the_write_on_its_disks(c
 
 
 def test_a_write_waits_for_the_device_once_on_each_replica(cut):
-    """A write is flushed on a quorum of replicas, and on none of them twice.
+    """For each write, a log is flushed about once at most, and the three logs twice at least.
 
     A replica that lags may cover several writes with one flush.
     """

@@ -1,4 +1,4 @@
-"""Replicas with stale trees keep serving and raise an alert, but never overwrite a sound tree.
+"""Replicas with stale trees: alone, beside sound replicas, in a backup, and across an upgrade.
 
 In a stale tree, a znode has an outdated value on disk.
 """

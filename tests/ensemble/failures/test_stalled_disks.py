@@ -1,6 +1,7 @@
 """Three replicas with history, each on a real file system whose disk stalls without warning.
 
-A stall must outlast a session and the 10 s until it is reported, so each test checks many things.
+Most stalls here must outlast a session and the 10 s until they are reported. That is slow, so one
+test checks many things.
 """
 
 import re

@@ -35,7 +35,10 @@ start(hold)
 
 
 def is_free(hosts, path):
-    """Return whether the lock or lease can be acquired well before its last holder would expire."""
+    """Acquire the lock or lease, and return whether it is still held.
+
+    Raise `TimeoutError` unless it is acquired well before its last holder would expire.
+    """
     with client.blocking.connect(hosts) as zk:
         hold = zk.lease(path, 60) if path == "/lease" else zk.lock(path)
         with client.blocking.fail_after(PATIENT_MS / 1000), hold as held:

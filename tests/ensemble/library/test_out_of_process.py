@@ -39,7 +39,7 @@ pytestmark = pytest.mark.skipif(
 SHORT_S = 4
 """The session timeout of a test that waits for an expiry."""
 LONG_S = 600
-"""The session timeout of the other tests. No wait of theirs lasts until an expiry."""
+"""The session timeout of most other tests, so long that their waits end before an expiry."""
 ME = os.getpid()
 
 

@@ -1,4 +1,4 @@
-"""The manual's fencing recipe, as it is printed, on a real PostgreSQL."""
+"""The manual's fencing recipe, and other examples that use a database, on a real PostgreSQL."""
 
 import os
 import re

@@ -1,4 +1,7 @@
-"""With `release_on_crash`, a killed process loses its lock at once, and a living one keeps it.
+"""`release_on_crash`: when a killed holder's lock is freed at once, and when a lock must stay.
+
+The lock stays in the tests of a living holder, a living fork, an exported session and an old
+replica.
 
 `python -m tests.ensemble.crashes` repeats such kills and faults more often.
 """

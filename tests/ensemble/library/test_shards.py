@@ -1,4 +1,4 @@
-"""256 shards and 8 worker processes, while workers and the leading server come and go."""
+"""256 shards and about 8 worker processes, while workers come and go and the leader is killed."""
 
 import math
 import signal

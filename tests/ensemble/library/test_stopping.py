@@ -1,6 +1,6 @@
-"""The manual's long-running programs stop cleanly at SIGTERM.
+"""How several of the manual's long-running programs stop at SIGTERM.
 
-Its queue worker also continues after it has lost its claim on an entry of the queue.
+The manual's queue worker also continues after it has lost its claim on an entry of the queue.
 """
 
 import re

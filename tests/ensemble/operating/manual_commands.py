@@ -1,4 +1,4 @@
-"""Extracts commands from the pages of the operating manual, so that tests run them as printed."""
+"""Extracts commands from the operating manual for tests, and makes an added replica's folder."""
 
 import re
 import shutil

@@ -37,7 +37,7 @@ class PublishedEnsemble(CoordEnsemble):
 
 
 def everybody_finds(hosts, path):
-    """Check that kazoo, coord's client, `coord status` and zkCli.sh all work with `hosts`."""
+    """Check `hosts` with kazoo, coord's client, `coord status` and, if installed, zkCli.sh."""
     with kazoo(hosts) as zk:
         zk.create(path, b"found")
         told = zk.get("/zookeeper/config")[0].decode()

@@ -1,6 +1,6 @@
 """The admin address of real replicas: ZooKeeper's commands, and metrics that raise alerts.
 
-A test scrapes /metrics once at each stage of a failure, and stretches each stage to some minutes of
+One test keeps a scrape of /metrics for each stage of a failure, and stretches it to some minutes of
 a time series. promtool then evaluates the alert rules on it, as Prometheus would.
 """
 
@@ -115,7 +115,8 @@ def test_watches_sizes_digests_and_resets_are_reported_as_by_zookeeper(kind, tmp
 def fired(stages, expected, folder):
     """Check with promtool which alerts fire in the middle of each stage of scraped metrics.
 
-    Return "" if they are the `expected` ones, and otherwise promtool's report.
+    Return "" if they are the `expected` ones, and otherwise promtool's report. The comparison
+    leaves out the alerts that `_firing` ignores.
     """
     series = []
     for name, labels in sorted({key for stage in stages for key in stage}):

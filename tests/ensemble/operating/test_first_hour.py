@@ -1,4 +1,4 @@
-"""Runs the install guide's commands as printed, on hosts that are network and mount namespaces."""
+"""Runs the install guide's commands, slightly adapted, on hosts that are Linux namespaces."""
 
 import shutil
 import sys

@@ -1,4 +1,4 @@
-"""A real HAProxy checks the health of the admin address, with each form of `option httpchk`."""
+"""A real HAProxy checks stub pages of the admin server, with several forms of `option httpchk`."""
 
 import csv
 import shutil

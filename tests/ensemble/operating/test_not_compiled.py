@@ -1,4 +1,4 @@
-"""An installation that could not be compiled gives the reason in its log and `coord status`."""
+"""If the build recorded why it could not compile, the log and `coord status` give that reason."""
 
 import shutil
 import sys

@@ -1,4 +1,4 @@
-"""The operating manual's procedures, taken from its pages, work after `coord init --secure`."""
+"""Runs procedures from the operating manual's pages on ensembles of `coord init --secure`."""
 
 import re
 import shutil

@@ -24,7 +24,7 @@ def test_the_last_release_is_upgraded_under_load_with_its_console_open(tmp_path,
     made = []
 
     def use_console(ensemble: OldEnsemble) -> None:
-        """Visit each view of the console in a tab that is loaded only once.
+        """Visit four views of the console in a tab that is loaded only once.
 
         The old release's scripts thus keep running against the upgraded replicas.
         """

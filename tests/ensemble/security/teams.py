@@ -21,7 +21,7 @@ def coord_as(auth, hosts, *words):
 
 
 def operate(hosts, *words, auth=SUPER):
-    """Run a command of the super user, which must succeed; return its output."""
+    """Run a command that must succeed, by default as the super user; return its output."""
     done = coord_as(auth, hosts, *words)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout.strip()

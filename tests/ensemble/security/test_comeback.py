@@ -19,7 +19,7 @@ from tests.support.servers import PATIENT_MS
 
 
 def restart(ensemble):
-    """Restart the replica, because clients read certificates and DNS only when they reconnect."""
+    """Restart the replica, so that clients reconnect and read certificates and DNS again."""
     ensemble.kill(1)
     ensemble.command(1)  # rewrites the configuration file
     ensemble.restart(1)

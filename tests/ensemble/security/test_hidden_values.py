@@ -1,4 +1,4 @@
-"""Under closed access, a diff shows values on a terminal, but keeps them out of a CI job's log."""
+"""Under closed access, a diff hides values in redirected output, unless given `--show-values`."""
 
 import io
 from contextlib import redirect_stdout, suppress

@@ -1,4 +1,4 @@
-"""With closed access, one grant on its subtree is all a team needs. Errors name a missing grant."""
+"""Recipes and commands under closed access: with one grant on a team's subtree, and without it."""
 
 import asyncio  # noqa: TID251 - one test is about that flavour
 import re

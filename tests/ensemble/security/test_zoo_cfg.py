@@ -1,4 +1,4 @@
-"""coord with a zoo.cfg admits no client that ZooKeeper refuses, and its errors' advice works."""
+"""coord with a zoo.cfg: whom its ports admit, compared with ZooKeeper, and advice in its errors."""
 
 import base64
 import http.client

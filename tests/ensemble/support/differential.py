@@ -2,10 +2,11 @@
 
     python -m tests.ensemble.support.differential --seeds 1:50 --steps 400
 
-Ids and times are left out of the comparison. Several clients take turns, and may move between the
-servers of an ensemble. In its turn a client syncs, to see the other clients' writes, and sends a
-batch of requests. All that it receives up to the last reply must be the same from both ensembles,
-in the same order, except where that order is undefined.
+Session ids and zxids are compared by their order of appearance, and times only by whether they are
+set. Several clients take turns, and may move between the servers of an ensemble. In its turn a
+client syncs, to see the other clients' writes, and sends a batch of requests. What it receives up
+to the last reply must be the same from both ensembles, in the same order, except where that order
+is undefined. Known differences from ZooKeeper are avoided or normalized.
 """
 
 import argparse
@@ -177,7 +178,10 @@ def beside_zookeeper(
 
 
 def compare(seeds: Iterator[int], chosen: argparse.Namespace) -> int:
-    """Start both ensembles and run seeds until one differs; return the number of equal replies."""
+    """Start both ensembles and run seeds; return the number of replies in the seeds that passed.
+
+    A seed that differs raises `Differs`. With --go-on, it is printed instead, and ends this run.
+    """
     count = 0
     with (
         tempfile.TemporaryDirectory() as folder,

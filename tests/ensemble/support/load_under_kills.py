@@ -216,7 +216,7 @@ class Outage:
     gap_s: float
     """The longest time without an acknowledged write, from the fault until after the recovery."""
     needlessly_lost: int
-    """How many client connections broke although their replica was neither killed nor stopped."""
+    """How many connections broke during the fault, at replicas that it did not kill or stop."""
 
 
 class LoadUnderKills:

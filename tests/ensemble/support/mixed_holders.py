@@ -31,7 +31,7 @@ STEP_S = 0.02
 
 
 def work(given: argparse.Namespace, token: int, certain_until: Callable[[], float]) -> None:
-    """Hold the lock briefly, and log until when it is surely held. Stop once it may be lost."""
+    """Hold the lock, and log until when it is surely held. Stop early once it may be lost."""
     start = asked = now()
     until = start + STEP_S
     end = 0.0

@@ -94,7 +94,7 @@ reconfig -remove 99
 nonsense
 quit
 """
-"""A script with the shell commands that depend on the server, in valid and invalid uses."""
+"""A script of shell commands that depend on the server, in valid and invalid uses."""
 
 FAULTS = {
     "Node does not exist": "NoNode",
