@@ -1,7 +1,7 @@
 """What happens when a limit is lowered below current use.
 
-Znodes, permits and leases stay, and nothing more is admitted. But a queue entry with too many
-attempts counts as dead, and surplus backups are removed.
+Znodes, permits and leases stay, and no more are admitted beyond the limit. But a queue entry with
+too many attempts counts as dead, and surplus backups are removed.
 """
 
 from contextlib import AsyncExitStack, closing, suppress

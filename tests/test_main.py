@@ -1,4 +1,4 @@
-"""If the extra `server` is not installed, `coord` prints one line that says what to install."""
+"""If a command lacks a package of the extra `server`, `coord` says in one line what to install."""
 
 import re
 import sys

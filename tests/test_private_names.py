@@ -1,4 +1,4 @@
-"""Each private name of Trio and CPython that coord reads is still there, and coord works without.
+"""Private names of Trio and CPython that coord reads: tests that they exist, and of the fallbacks.
 
 Nothing public tells the same. coord reads no private name of pytest or setuptools.
 

@@ -1,4 +1,4 @@
-"""No time that coord prints or reads depends on the zone of its host, unless it names that zone."""
+"""Times in log lines, znodes, leases, certificates and restores, in three time zones."""
 
 import json
 import logging

@@ -208,7 +208,7 @@ class FileLog(SimulatedLog):
 
 
 class FileCheckpoints(Checkpoints):
-    """The real log and `Checkpointer` of a process, with limits that a short run reaches."""
+    """The real log and `Checkpointer` of a process, often with small checkpoint limits."""
 
     def __init__(self, life) -> None:
         self._life = life

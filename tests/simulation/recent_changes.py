@@ -1,6 +1,7 @@
 """Checks a replica's list of recent changes, which `zk.changes` reads, against the model.
 
-It must hold exactly the model's changes that the reader may see (invariant 37 of `history`).
+After the changes that the list has evicted, it must hold the model's creates, deletes and data
+changes that the reader may see (invariant 37 of `history`). /zookeeper/config is left out.
 """
 
 from collections import defaultdict
@@ -49,7 +50,8 @@ def _deleted(model) -> dict[str, list[tuple]]:
 def check_changes(world, machine: StateMachine) -> None:
     """Check a replica's recent changes, as the super user and as an anonymous client read them.
 
-    The replica must have applied everything that the model has.
+    The anonymous client is left out if it has no access to the root. The replica must have applied
+    everything that the model has.
     """
     model = world.history.model
     nobody = frozenset()

@@ -11,7 +11,7 @@ from coord.client._session import returning
 
 
 class SwitchingServers(NearServers):
-    """Always recommends moving to another replica, even one that is down or has no leader."""
+    """Recommends moving to a random other replica, even one that is down or has no leader."""
 
     may_have_better_server = True
 

@@ -303,7 +303,7 @@ class ReservingWorld(LibraryWorld):
 
 
 def draw_reserving_plan(seed: int) -> Plan:
-    """Extend the seed's library plan with more faults, and run longer than a TTL."""
+    """Return the seed's library plan with other faults, which go on for longer than a TTL."""
     plan = draw_library_plan(seed)
     rng = random.Random(f"reservations {seed}")
     faults = attrs.evolve(

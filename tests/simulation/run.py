@@ -94,7 +94,8 @@ class Run:
     def _all_applied(self) -> bool:
         """Whether all replicas run and have applied everything, and none has a write left to send.
 
-        A deposed leader may still have to send a write again, such as a late expiry.
+        It first starts the replicas that are down. A deposed leader may still have to send a write
+        again, such as a late expiry.
         """
         lives = (host.life for host in self.world.hosts.values())
         is_level = self.world.start_all() and self.world.is_level()
@@ -124,7 +125,7 @@ class Run:
         )
 
     def _check_tree(self, number: int) -> None:
-        """Check that the whole tree of the replica `number` equals the model's (invariant 32)."""
+        """Compare a replica's Stats and children outside /zookeeper with the model's (rule 32)."""
         store = self.world.hosts[number].life.clients.machine.store
         model = self.world.history.model
         paths = [b"/"]

@@ -1,7 +1,7 @@
 """Checks that the real client's sessions last as long as promised (invariant 29 of `history`).
 
-The check trusts neither client nor server. It reads the successful renewals from the bytes of each
-connection, and the ends of sessions from the state after each entry.
+The check uses neither the client's nor the server's timers. It reads the successful renewals from
+the bytes of each connection, and the ends of sessions from the state after each entry.
 """
 
 from collections import defaultdict, deque
@@ -17,7 +17,7 @@ PROMISING = {*WRITES, OpCode.PING, OpCode.SYNC}
 
 
 class SessionEnds:
-    """Reports each session that an applied entry has ended, to check that it did not end early."""
+    """Reports the sessions that entries end, except banned ones, to check that none ends early."""
 
     def __init__(self, world) -> None:
         self._history = world.history

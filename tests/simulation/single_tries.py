@@ -1,8 +1,9 @@
 """Two new workers that try a lock once, and skip the job if it is taken. They run after the faults.
 
-Their calls begin before the first session, during reconnects, and while a release is still unsent.
-A *single try* is a call that does not wait for a holder. It may raise `Taken` only if another
-contender was there (invariant 60 of taken_checker.py). In addition:
+Their calls begin before the first session, during reconnects, while a release is still unsent, and
+at random times. Some calls wait briefly. A *single try* is a call that does not wait for a holder.
+It may raise `Taken` only if another contender was there (invariant 60 of taken_checker.py). In
+addition:
 
 61. Without faults, exactly one of several simultaneous single tries at a free lock or lease
     succeeds. While that caller holds it, all others get `Taken`.

@@ -1,4 +1,4 @@
-"""Each exception that an invariant's check allows (an *excuse*) is needed by at least one seed.
+"""Seeds and plans that need an *excuse*: an exception that an invariant's check allows.
 
 If a seed no longer needs its excuse, look for another seed: the table of `python -m
 tests.simulation` counts each excuse. If no seed needs an excuse, remove it from its check.

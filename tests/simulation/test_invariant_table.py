@@ -1,4 +1,4 @@
-"""`invariant_table` lists exactly the invariants that the simulation's modules state and check."""
+"""`invariant_table` has the invariant numbers that the simulation's modules state and check."""
 
 import ast
 import re

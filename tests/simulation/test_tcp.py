@@ -1,4 +1,4 @@
-"""The simulated TCP takes about the times that Linux takes."""
+"""The simulated TCP: bandwidth, loss, full sockets, cuts, offline machines and handshakes."""
 
 import random
 import statistics

@@ -54,7 +54,7 @@ CALLERS = 3
 class Impatient(Queueing):
     """The workload of the `timeouts` run: several tasks of each client contend, and often give up.
 
-    Most timeouts and cancellations come after 0.1 ms to 0.3 s, so they hit every step of a call.
+    Most timeouts and cancellations come after 0.1 ms to 0.3 s, so they hit calls at many steps.
     """
 
     attempts = 1000

@@ -44,7 +44,7 @@ class TreeImage:
         return image
 
     def check(self) -> None:
-        """Raise DamagedTree unless everything is as it was written."""
+        """Raise DamagedTree if a znode's record or a row fails its checksum."""
         for path, record in self.nodes.items():
             if not is_intact(path, record):
                 raise DamagedTree(f"the znode {path!r} is damaged")

@@ -1,4 +1,7 @@
-"""Status reports of users with only a read grant have their own limits, and count in no quota."""
+"""Status reports of users with only a read grant have their own limits.
+
+From format level 13 on, they do not count toward the quota of their subtree.
+"""
 
 from random import Random
 

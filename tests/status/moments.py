@@ -1,4 +1,4 @@
-"""A replica's status in each of its typical states, and parsers like those of monitoring tools."""
+"""A replica's status in several typical states, and parsers like those of monitoring tools."""
 
 import re
 from collections.abc import Iterator

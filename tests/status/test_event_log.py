@@ -24,7 +24,10 @@ SILENT = "is connected, but does not answer. Check whether its process hangs, an
 
 
 class LoggedEnsemble(ServedEnsemble):
-    """An ensemble in memory that collects the new lines of each replica's event log every 25 ms."""
+    """An ensemble in memory that collects the new lines of the event logs in `logs` every 25 ms.
+
+    It skips the replicas that are paused or stopped.
+    """
 
     def __init__(self, voters, **plan):
         super().__init__(voters, **plan)

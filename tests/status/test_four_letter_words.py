@@ -1,4 +1,4 @@
-"""The four-letter words answer in ZooKeeper's formats, which monitoring tools can parse."""
+"""The answers to four-letter words: their formats, long lists, and how tools parse `mntr`."""
 
 import json
 import re

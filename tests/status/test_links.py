@@ -1,4 +1,4 @@
-"""Status, console and metrics name the voters that lack a link, and lower the fault tolerance."""
+"""Voters that lack a link: how status, console and metrics name them, and the fault tolerance."""
 
 from itertools import combinations, product
 

@@ -1,4 +1,4 @@
-"""A replica's status is parsed once, and each key that the parser knows is really sent."""
+"""Parsing a replica's status into a `Report`: its keys, older releases and malformed figures."""
 
 import pytest
 

@@ -2,8 +2,8 @@
 
 python -m tests.storage.flips ROUNDS SEED
 
-Whatever the storage returns must be what was written. Otherwise it must report the damage in one
-sentence. It must never crash or hang.
+Whatever the storage returns must be what was written. Otherwise it must report the damage. It must
+never crash or hang.
 """
 
 import multiprocessing

@@ -91,7 +91,7 @@ def page(data, number):
 
 
 class LogWriter:
-    """Makes random log writes of all kinds, as a replica does that follows several leaders."""
+    """Makes random log writes of the `KINDS`, as a replica does that follows several leaders."""
 
     def __init__(self, log, rng):
         self.log = log

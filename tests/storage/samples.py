@@ -130,7 +130,7 @@ def begin_flush(tree: TreeStore, index: int) -> CheckpointWriter:
 
 
 def flip_bit(path: Path, database: bytes, key: bytes, at: int) -> None:
-    """Flip one bit in byte `at` of a value in an LMDB file, as a failing disk would."""
+    """Flip one bit in byte `at` of a value, wherever the LMDB file holds that value's bytes."""
     file = path / "data.mdb"
     with TemporaryDirectory() as copy:  # the file itself may be open
         shutil.copy(file, copy)

@@ -1,4 +1,4 @@
-"""After its files are truncated, a replica has all that it stored, or notices the damage."""
+"""Starts, backups and rescues of a data folder whose files are emptied, halved or missing."""
 
 import os
 import shutil

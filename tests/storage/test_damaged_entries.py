@@ -1,4 +1,4 @@
-"""A log with a damaged entry is readable up to it, and keeps the rest until it is replaced."""
+"""A log with a damaged entry: what a start shows, and how appends, truncations and trims act."""
 
 from contextlib import closing
 

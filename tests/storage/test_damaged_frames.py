@@ -1,8 +1,8 @@
-"""A damaged frame in `log/ahead` loses only its entries, which peers can send again.
+"""Damaged frames in `log/ahead`: which entries peers must send again, and when a start refuses.
 
 A *frame* is one small log write in that write-ahead file. Each frame repeats the hard state, such
-as the promised epoch. So promises are lost only if the last flushed frame is damaged, and then the
-log refuses to open.
+as the promised epoch. A later intact frame therefore keeps the promises of a damaged one. If the
+last frame is damaged and the log has proof that it was flushed, the log refuses to open.
 """
 
 import shutil

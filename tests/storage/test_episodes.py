@@ -1,7 +1,8 @@
-"""The long-lived objects of storage and backups keep no state from finished work.
+"""Looks for state that finished work leaves in long-lived objects of storage and backups.
 
 Each episode is a scenario that ends where it began. `tests.support.episodes` runs it twice, and
-compares the object's fields with their values before.
+compares the object's fields with their values before, except those that the test exempts, such as
+positions and caches.
 """
 
 import os

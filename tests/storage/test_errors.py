@@ -1,4 +1,4 @@
-"""Errors of LMDB and of the operating system become storage errors that say what to do."""
+"""Which storage errors result from errors of LMDB and of the operating system."""
 
 import errno
 import os

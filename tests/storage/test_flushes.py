@@ -1,4 +1,4 @@
-"""A file's bytes and its directory entry are flushed before any caller relies on them."""
+"""Flushes of files and directory entries in storage, backups and rescues; also the page cache."""
 
 import errno
 import os

@@ -1,6 +1,6 @@
-"""coord's checks of LMDB pages accept every file that LMDB itself writes, and find its items.
+"""coord's checks of LMDB pages accept files that LMDB itself has written, and find their items.
 
-The random loads do all that coord does to a file: large values, overwrites within a transaction,
+The random loads imitate what coord does to a file: large values, overwrites within a transaction,
 mass deletes, drops, aborts, and readers that keep old pages from being reused.
 """
 

@@ -1,4 +1,4 @@
-"""A command that reads a whole tree releases the mapped pages of its file as it goes."""
+"""`unmapping` releases the mapped pages of a tree's file while a command reads that tree."""
 
 from pathlib import Path
 

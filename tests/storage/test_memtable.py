@@ -1,4 +1,4 @@
-"""The tree's memtables and its cache are bounded in bytes."""
+"""The tree's memtables and cache: their sizes in bytes, the cache's bound, and the key order."""
 
 import pytest
 

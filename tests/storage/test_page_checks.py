@@ -1,4 +1,4 @@
-"""Each check of an LMDB file's pages is tested with a corruption that this check finds first."""
+"""Corrupts single fields of an LMDB file's pages, and checks what the scrub then reports."""
 
 from contextlib import closing
 

@@ -1,4 +1,4 @@
-"""A start refuses a log and a tree that do not belong together, and changes neither."""
+"""Starts with a log and a tree that do not match: which are refused, and which files are kept."""
 
 import shutil
 from contextlib import closing

@@ -1,6 +1,7 @@
-"""A stale record with valid checksums is detected, and the tree is kept.
+"""Stale records with valid checksums: their detection, and starts, transfers and rescues.
 
-The disk has dropped a write, so the records no longer add up to the tree's digest.
+The disk has dropped a write, so the records no longer add up to the tree's digest. A start keeps
+such a tree. A stale page of another LMDB database counts as damage instead.
 """
 
 import io

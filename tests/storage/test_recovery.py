@@ -1,4 +1,4 @@
-"""A power cut during a write leaves the log as it was before it or after it: see `power_cuts`."""
+"""The log's recovery from power cuts (see `power_cuts`), failed flushes and earlier damage."""
 
 import random
 from contextlib import closing, contextmanager

@@ -1,4 +1,4 @@
-"""Temporary folders: a new one removes those that killed processes have left, and no others."""
+"""A new scratch folder removes those of its prefix and user that killed processes have left."""
 
 import shutil
 

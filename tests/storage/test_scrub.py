@@ -1,6 +1,6 @@
-"""A large tree serves reads during its scrub at the start, but never from an unchecked page.
+"""A large tree serves reads during its scrub at the start, and checks their pages first.
 
-The *scrub* checks every page of the tree's file for damage.
+The *scrub* checks the used pages of the tree's file for damage.
 """
 
 import mmap

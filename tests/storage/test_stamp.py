@@ -1,4 +1,4 @@
-"""A start refuses a log without `ahead` and `flushed` only if frames may have been lost.
+"""When a start refuses a log without `ahead` and `flushed`, because frames may have been lost.
 
 The *stamp* is the record in LMDB which says that frames, the small writes in `ahead`, may follow.
 """

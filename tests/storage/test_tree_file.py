@@ -1,4 +1,4 @@
-"""Reads of key ranges from the tree's LMDB file."""
+"""The tree's LMDB file: missing names, old views, freed pages, and the cache of hashed parents."""
 
 import pytest
 
@@ -50,7 +50,7 @@ def test_the_views_of_past_checkpoints_pin_no_pages(tree):
 def test_the_end_of_old_views_does_not_touch_the_lock_file(tree):
     """A finished backup keeps its read transaction for a while, and the replica's loop frees it.
 
-    The loop must not write to any file, not even to LMDB's mapped lock file.
+    Freeing it must not write to LMDB's mapped lock file, because a hung disk could block the loop.
     """
     plant(tree)
     views = []

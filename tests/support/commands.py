@@ -72,7 +72,7 @@ def committed(folder: Path) -> str:
 
 
 def coord_here(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """Run `coord` inside this process, which takes a tenth of the time of `run_coord`."""
+    """Run `coord` inside this process, which is much faster than `run_coord`."""
     out, err = (io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True) for _ in range(2))
     with redirect_stdout(out), redirect_stderr(err), pytest.raises(SystemExit) as ended:
         main(arguments, prog_name="coord")

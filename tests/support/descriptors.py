@@ -4,7 +4,7 @@ import selectors
 
 
 def readable(files, seconds=None):
-    """Wait until a file is readable; return those that are, in the given order."""
+    """Wait until a file is readable or `seconds` pass; return the readable ones, in their order."""
     with selectors.PollSelector() as selector:
         for file in files:
             selector.register(file, selectors.EVENT_READ)

@@ -14,7 +14,8 @@ An episode ends where it began: a link breaks and comes back, a session opens an
 The checks:
 
 1. After each run, every field equals that of the new object. The new object is the subject before
-   the first run, unless the test passes `new=`. The check finds the fields itself, at any depth.
+   the first run, unless the test passes `new=`. The check finds the fields itself, at any depth. Of
+   most objects of other packages, it compares only the items and the attributes in `PROBES`.
 2. Both runs return equal results.
 3. No container grows from the first run to the second, not even in a field that may differ.
 

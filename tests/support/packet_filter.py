@@ -8,7 +8,7 @@ from uuid import uuid4
 
 @contextmanager
 def filtered(rule: str) -> Iterator[None]:
-    """During a block, apply the nftables rule `MATCH => VERDICT` to all TCP packets but resets."""
+    """During a block, apply the nftables rule `MATCH => VERDICT` to incoming TCP, except resets."""
     table = f"inet t{uuid4().hex}"
     match, _, verdict = rule.partition(" => ")
     nft(f"add table {table}")

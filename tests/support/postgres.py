@@ -1,4 +1,4 @@
-"""Runs one PostgreSQL server, as Debian packages it, with its default settings."""
+"""Runs one PostgreSQL server, as Debian packages it, on loopback and without passwords."""
 
 import os
 import shutil

@@ -1,7 +1,8 @@
 """Reserves loopback ports, starts and signals server processes, and waits with time limits.
 
-A process dies with the thread that started it (PR_SET_PDEATHSIG), or with the forkserver if it is a
-forked replica. So nothing outlives a test run that was killed. Start servers from the main thread.
+A `ServerProcess` dies with the thread that started it (PR_SET_PDEATHSIG), or with the forkserver if
+it is a forked replica. So it does not outlive a test run that was killed. Start servers from the
+main thread.
 """
 
 import contextlib
@@ -87,7 +88,10 @@ def stretched(seconds: float) -> float:
 
 
 def reserve_ports(count: int) -> list[int]:
-    """Reserve free ports that neither another test process nor a later call will pick."""
+    """Reserve free ports, which no later call in this process will pick.
+
+    Other test processes avoid the newest `RESERVATIONS_MAX` ports that this process has reserved.
+    """
     ports: list[int] = []
     # Deliberately independent of the test's seed.
     for port in random.Random().sample(PORTS, 100 * count):

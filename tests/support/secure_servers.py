@@ -166,7 +166,7 @@ def key_store(authority: Authority, name: str, *hosts: str, **options: Any) -> P
 
 
 def as_pkcs8(key: Path) -> bytes:
-    """Return a private key in the only PEM format that ZooKeeper reads."""
+    """Return a private key as PKCS #8 in PEM, which ZooKeeper reads."""
     return serialization.load_pem_private_key(key.read_bytes(), None).private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )

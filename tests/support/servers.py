@@ -255,7 +255,7 @@ class ZooKeeperEnsemble(ProcessEnsemble):
         jvm: Sequence[str] = JVM_QUICK,
         **settings: object,
     ) -> None:
-        """`settings` are further keys of each zoo.cfg. Without `tick_ms`, all timeouts are long."""
+        """`settings` are further keys of each zoo.cfg. Without `tick_ms`, timeouts are long."""
         self.jvm = jvm
         patient = {
             "minSessionTimeout": 2 * PATIENT_MS,

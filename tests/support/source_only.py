@@ -1,7 +1,8 @@
 """The tests of the client and the simulation that COORD_TEST_COMPILED=1 omits.
 
-They patch a method or a constant, list an object's fields, or need source text, stack frames or
-weak references. Compiled code supports none of these. A test is listed by a prefix of its name.
+Most of them patch a method or a constant, list an object's fields, or need source text, stack
+frames or weak references. Compiled code supports none of these. The others compare a run of the
+sources with a compiled run. A test is listed by a prefix of its name.
 """
 
 SOURCE_ONLY_FILES = (

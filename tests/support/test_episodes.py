@@ -1,4 +1,4 @@
-"""`tests.support.episodes` passes an object that cleans up, and names each kind of leftover."""
+"""`tests.support.episodes` passes an object that cleans up, and names leftovers by their paths."""
 
 import heapq
 import re

@@ -1,4 +1,4 @@
-"""Real replicas on a virtual clock: only time, links, disks and the processor are simulated.
+"""Real replicas on a virtual clock, with simulated links, disks and clients.
 
 A link delivers in order, as TCP does. Each flush of a disk makes durable all that was written
 during the previous flush. All times are in ms.

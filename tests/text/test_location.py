@@ -1,4 +1,4 @@
-"""File paths expand `~` and variables as a shell does, and unset variables are refused."""
+"""File paths expand `~`, `$NAME` and `${NAME}`. Unset and empty variables are refused."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Text files are read in any encoding and line ending that editors save, or refused clearly."""
+"""Reading text in UTF-8, UTF-16 and UTF-32; the errors for other encodings and invalid TOML."""
 
 import io
 

@@ -1,4 +1,4 @@
-"""`leader_among` finds the current leader among real replicas that run in memory."""
+"""`leader_among` picks the established leader of the latest epoch."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""The protocol's records encode to exactly the bytes that ZooKeeper uses."""
+"""The protocol's records: samples of ZooKeeper's bytes, garbage, and a few derived values."""
 
 from typing import Any
 

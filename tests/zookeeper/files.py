@@ -39,7 +39,7 @@ SNAPPY = b64decode(
 
 
 def snapshot_of(count, size):
-    """Return a ZooKeeper snapshot with `count` znodes of `size` bytes each below the root."""
+    """Return a ZooKeeper snapshot of /, /zookeeper and `count` more znodes of `size` bytes each."""
     stat = STORED_STAT.pack(-1, *[0] * 9)
     paths = [b"", b"/zookeeper", *(b"/%d" % number for number in range(count))]
     znodes = (

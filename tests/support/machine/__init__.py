@@ -44,7 +44,7 @@ def slow_disk(folder: Path, delay_ms: float) -> dict[str, str]:
 
 
 def slow_clock(folder: Path, times: int) -> dict[str, str]:
-    """Return the environment variables that slow a process's clocks by the factor `times`."""
+    """Return the variables that slow a process's clocks, except its processor time, by `times`."""
     return {**preloaded("slow_clock", folder), "SLOW_CLOCK": str(times)}
 
 

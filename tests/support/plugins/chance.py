@@ -1,6 +1,7 @@
-"""Makes tests repeatable: `--seed` fixes each test's random values, whichever tests ran before.
+"""Makes tests repeatable: `--seed` seeds `random`, Hypothesis, Trio's scheduler and `os.urandom`.
 
-A test with real servers keeps the real `os.urandom`.
+Each test is seeded anew, whichever tests ran before. Tests of real servers (`has_real_servers`)
+keep the real `os.urandom`, and the choice of free ports ignores the seed.
 """
 
 import gc

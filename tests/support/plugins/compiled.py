@@ -1,7 +1,8 @@
 """Decides which tests get the mark `compiled`. CI saves time by running those on compiled modules.
 
 Compiled code may silently ignore a patch, so a test with the fixture `monkeypatch` stays on the
-sources. A marked test fails if it patches compiled code through a `MonkeyPatch` of its own.
+sources. A marked test fails if it patches compiled code, other than `VARIABLES`, through `setattr`
+of a `MonkeyPatch` of its own.
 
 PYTEST_DONT_REWRITE, because tests/conftest.py imports this plugin before pytest does.
 """
@@ -45,7 +46,10 @@ def runs_compiled(item: pytest.Item) -> bool:
 
 
 def refuse_if_compiled(target: object, name: str) -> None:
-    """Fail if the target is a compiled module of coord, or a class or an object from one."""
+    """Fail if the target is a compiled module of coord, or a class or an object from one.
+
+    The module variables in `VARIABLES` are exempt.
+    """
     is_module = isinstance(target, ModuleType)
     module = getattr(target, "__name__" if is_module else "__module__", None) or ""
     if not module.startswith("coord.") or f"{module}.{name}" in VARIABLES:

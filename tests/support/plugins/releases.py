@@ -1,4 +1,4 @@
-"""Unpacks each earlier release once in a run, because compiling its bytecode takes seconds."""
+"""Shares unpacked earlier releases within a run, because compiling their bytecode takes seconds."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -118,9 +118,9 @@ def is_steady(item: pytest.Item) -> bool:
 def is_sampled(item: pytest.Item) -> bool:
     """Return whether `--sample` runs this test.
 
-    A hash of the test's id decides, so that adding a test does not change the other choices. A test
-    that depends on the version of Python or of a package has the mark `sampled`, and is always
-    chosen, except with `--servers`.
+    A hash of the test's id decides, so that adding a test does not change the other choices. The
+    mark `sampled` is for tests that depend on the version of Python or of a package. A test with
+    that mark is always chosen, except with `--servers`.
     """
     digest = zlib.crc32(f"{item.config.option.seed} {item.nodeid}".encode())
     if item.config.getoption("--servers"):

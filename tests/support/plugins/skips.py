@@ -1,4 +1,4 @@
-"""With `--all-installed`, a skipped test fails, unless installing a package could not help it."""
+"""With `--all-installed`, a skipped test fails, unless its reason matches `BEYOND_PACKAGES`."""
 
 import re
 from collections.abc import Generator

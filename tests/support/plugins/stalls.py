@@ -1,8 +1,8 @@
-"""Gives Trio a default clock that does not count the time in which this process is stalled.
+"""Gives Trio a default clock that counts at most 50 ms of each stall of this process.
 
 On a busy machine, a stall would otherwise expire a session of an in-memory ensemble, or time out a
-handshake, in the middle of a test. The clocks of real servers keep running, so their tests use real
-time.
+handshake, in the middle of a test. The clocks of real servers keep running, so the tests that
+`has_real_servers` selects use real time.
 
 The timeouts of asyncio and of `client.blocking.fail_after` count a stall in full, so a test must
 pass even if a short timeout fires at once. The autojump clock does not wait for threads or child

@@ -1,9 +1,9 @@
 """Hides from coord the functions and modules that macOS or Windows lacks, to test it on Linux.
 
-A process runs this module as its `sitecustomize`. Trio, the standard library and the tests' own
-tools see Linux as it is, because they have their own code for each system. Hidden are the names in
-`lacking.json`, /proc and glibc's own functions. What macOS has instead is emulated with what Linux
-has.
+A process runs this module as its `sitecustomize`. The names in `lacking.json` are hidden from
+coord, but stay for Trio, the standard library and the tests' own tools, which have their own code
+for each system. /proc and three functions of glibc are also hidden when the standard library uses
+them for coord. For macOS, kqueue and two `fcntl` commands are emulated with what Linux has.
 """
 
 import builtins

@@ -1,4 +1,4 @@
-"""Finds the standard library's names that macOS or Windows lacks, from mypy's typeshed stubs."""
+"""Finds the names that macOS or Windows lacks in the modules of `STUBS`, from mypy's typeshed."""
 
 import ast
 import json

@@ -1,4 +1,4 @@
-"""The functions that recognise a semaphore agree with the znodes that the client creates."""
+"""Recognising a semaphore from the znode names of each client layout, and reading its limit."""
 
 import pytest
 

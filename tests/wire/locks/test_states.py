@@ -1,4 +1,7 @@
-"""`describe_lock`, `coord locks` and the console name the same holders and waiters."""
+"""`describe_lock`, `coord locks` and the console name the same holders and waiters.
+
+If a holder's znode is unreadable, `describe_lock` raises instead.
+"""
 
 import json
 
