@@ -5,7 +5,8 @@
     python -m benchmarks ensemble --secure --against plain --rows get 8x100
 
 All ensembles run at the same time. After a warm-up the rounds alternate between them, so that
-background load affects them equally. Every figure is the median of the rounds.
+background load affects them about equally. A figure is the median of the rounds, and a ratio is
+that of two medians.
 """
 
 import argparse

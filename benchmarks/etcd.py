@@ -1,8 +1,8 @@
 """etcd for the `ensemble` benchmark: Debian's server, and the same loads in etcd's protocol.
 
 set is Put; create is a Txn that puts a key unless it exists; get is a serializable Range, which the
-client's member answers alone, as a ZooKeeper server does. Every setting is etcd's default, so each
-write is flushed to a quorum's disks.
+client's member answers alone, as a ZooKeeper server does. Apart from names, addresses and data
+folders, etcd has its default settings, so each write is flushed to a quorum's disks.
 """
 
 import itertools

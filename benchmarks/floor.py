@@ -4,7 +4,8 @@
 
 Four C processes, a client and three replicas, exchange the messages of one write. Each replica
 flushes one page, and they do nothing else: see floor.c. The benchmark `ensemble` times the same
-write in its row `set 1x1`. What it takes beyond this time is the servers' own overhead.
+write in its row `set 1x1`. What it takes beyond this time is the overhead of the servers and of the
+load generator.
 """
 
 import argparse

@@ -2,9 +2,10 @@
 
     python -m benchmarks history --locks 1000000 --megabytes 1000
 
-One replica with the default `history_bytes_max` gets 20 versions (releases) of a configuration,
-then the tree, then the locks. A lock is the two writes that it costs the servers: the create and
-the delete of an ephemeral znode. Then the releases are reverted, one after the other.
+One replica with the default `history_bytes_max` gets a configuration and 20 later versions
+(releases) of it, then the tree, then the locks. A lock is the two writes that it costs the servers:
+the create and the delete of an ephemeral znode. Then the releases are reverted, one after the
+other.
 """
 
 import argparse

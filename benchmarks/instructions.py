@@ -1,4 +1,4 @@
-"""Count the CPU instructions of a write, which do not depend on the machine's load.
+"""Count the CPU instructions of a write, which hardly depend on the machine's load.
 
     python -m benchmarks instructions --loads create --clients 64
 
@@ -6,9 +6,9 @@ The count shows gains of a few percent, which timings lose in their noise. It in
 kernel's work nor the cost of waiting for memory.
 
 The replicas run under Valgrind's callgrind, fifty times slower. Their clocks are slowed too, or
-their periodic work would inflate the cost of each write. A single client connects to the first
-follower. --keep saves the profiles, which `callgrind_annotate` and KCachegrind break down by
-function. With --users, access is closed, and the clients log in as one of these users.
+their periodic work would inflate the cost of each write. With `--clients 1`, the client connects to
+the first follower. --keep saves the profiles, which `callgrind_annotate` and KCachegrind break down
+by function. With --users, access is closed, and the clients log in as one of these users.
 """
 
 import argparse

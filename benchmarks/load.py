@@ -1,9 +1,9 @@
-"""A load generator: closed loops over many connections in one thread, every reply checked.
+"""A load generator: closed loops over many connections in one thread, which check their replies.
 
-`workloads` provides the requests already encoded. Each turn of the loop reads what one connection
-has received, checks it, and sends as many new requests as were answered, in a single call. That is
-cheap enough to drive servers on two cores from plain Python. The `loader` column of the `ensemble`
-benchmark shows the generator's own processor time.
+`workloads` provides the requests already encoded. Unless the clients pause between requests, each
+turn of the loop reads what one connection has received, checks it, and sends as many new requests
+as were answered, in a single call. That is cheap enough to drive servers on two cores from plain
+Python. The `loader` column of the `ensemble` benchmark shows the generator's own processor time.
 """
 
 import contextlib
@@ -299,7 +299,7 @@ class Pipeline:
 
 
 class Synchronous:
-    """Keeps one request in flight, like a `Pipeline` of depth 1 but in a third of the CPU time."""
+    """Keeps one request in flight, like a `Pipeline` of depth 1 but with less CPU time."""
 
     def __init__(self, connection: LoadSession, batches: Iterator[EncodedRequests]) -> None:
         self.socket = connection.socket

@@ -1,4 +1,7 @@
-"""The heavy loads whose effect on another client the `neighbours` benchmark measures."""
+"""The heavy loads of the `neighbours` benchmark.
+
+Except for `importing`, which needs no server, it measures their effect on another client.
+"""
 
 import json
 import os

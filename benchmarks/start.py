@@ -2,10 +2,10 @@
 
     python -m benchmarks start --rounds 20
 
-Each round runs every row once, so other load on the machine affects all rows equally. A command is
-timed until its process has ended. A server with one znode is restarted after a kill, and timed
-until it has opened a session. The ratios are to `import trio` and `import kazoo.client`, which show
-how fast the machine is.
+Each round runs every row once, so other load on the machine affects the rows about equally. A
+command is timed until its process has ended. A server with one znode is restarted after a kill, and
+timed until it has opened a session. The ratios are to `import trio` and `import kazoo.client`,
+which show how fast the machine is.
 """
 
 import os

@@ -115,7 +115,7 @@ def create_want(path: bytes) -> Want:
 
 
 def keys(*, has_parent: bool = False) -> Iterator[EncodedRequests]:
-    """Yield a batch that creates the znodes for the loads, and their parent unless it exists."""
+    """Yield a batch that creates the znodes for the loads, and their parent unless `has_parent`."""
     paths = [] if has_parent else [(b"/benchmark", b"")]
     paths += [(key(n), value(n)) for n in range(KEYS)]
     requests = [create_request(xid, *pair) for xid, pair in enumerate(paths, 1)]

@@ -59,7 +59,7 @@ class Clients(ExitStack):
         self._login = f"digest:{servers.add_user('shop', ROOT)}"
 
     def start(self) -> None:
-        """Start all client programs, and return when each has made progress.
+        """Start the client programs; return when the rival is connected and the others work.
 
         Raises RuntimeError if a program that should use the replica that the fault will hit has too
         few connections to it.

@@ -1,7 +1,7 @@
 """The faults that the drill injects, such as a killed replica or a hung disk.
 
-Each fault is a context manager. It yields a set with a (replica, cause) pair for each replica that
-is faulty during the block.
+Each fault is a function that returns a context manager. That yields a set with a (replica, cause)
+pair for each replica that is faulty during the block.
 """
 
 import signal

@@ -62,7 +62,7 @@ def _mark(stage: Stage, step: str) -> float:
 def _await_signals(
     row: Row, stage: Stage, operator: Operator, truth: Truth
 ) -> tuple[list[Signals], list[Run]]:
-    """Poll the alerts and `coord status` until they report every injected fault, or time out.
+    """Poll the alerts and `coord status` until no required report is missing, or time out.
 
     Return the observation and the `coord status` result of each poll.
     """
@@ -98,7 +98,7 @@ def _leader_stays(stage: Stage, diagnosis: Run) -> bool:
 
 
 def run_row(row: Row, folder: Path, python: Path, patience: float) -> Record:
-    """Put new servers and clients through one fault, and return everything that was observed."""
+    """Put new servers and clients through one fault, and return the observations."""
     with (
         _staged(row, folder, python, patience) as (stage, while_idle),
         Operator(stage.servers, stage.plan) as operator,

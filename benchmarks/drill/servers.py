@@ -41,7 +41,7 @@ class Servers(SecureCoordEnsemble):
         self.program = (str(python), "-I", "-m", "coord")
         self.network = network
         self.up_since: dict[int, float] = {}
-        """When each replica began to serve. A replica that the drill has stopped has no entry."""
+        """When each replica began to serve. `kill` and `terminate` remove a replica's entry."""
         super().__init__(folder)
 
     def data_folder(self, replica: int) -> Path:

@@ -1,4 +1,4 @@
-"""Checks that the alerts and `coord status` report the injected fault, and nothing false."""
+"""Checks that the alerts and `coord status` report the injected fault, and do not mislead."""
 
 import re
 from collections.abc import Iterator, Sequence, Set
@@ -69,7 +69,7 @@ class Signals(NamedTuple):
 
 
 def missing(signals: Signals) -> Iterator[str]:
-    """Yield a line for each injected fault that the alerts or `coord status` fail to report."""
+    """Yield a line for each required report that the alerts or `coord status` lack."""
     truth, alerts, status = signals
     for replica, cause in sorted(truth.faults):
         if not cause.must_show:
@@ -86,7 +86,10 @@ def missing(signals: Signals) -> Iterator[str]:
 
 
 def misleading(signals: Signals, *, is_machine_busy: bool = False) -> Iterator[str]:
-    """Yield a line for each alert or status text that is false, or gives harmful advice."""
+    """Yield a line for each false claim or harmful advice that is found in alerts and status.
+
+    `is_machine_busy` excuses the alerts of `OF_BUSY_MACHINES`, and most checks of the status.
+    """
     for alert in signals.alerts:
         is_excused = is_machine_busy and alert.name in OF_BUSY_MACHINES
         if not is_excused and (flaw := _flaw(alert, signals.truth)):

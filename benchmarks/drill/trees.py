@@ -1,4 +1,4 @@
-"""Reads each replica's final tree, and the tree restored from the backup, for comparison."""
+"""Reads each replica's final tree, and the tree restored from the backup, without `LEFT_OUT`."""
 
 import zlib
 from contextlib import AbstractAsyncContextManager, suppress

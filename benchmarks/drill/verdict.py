@@ -61,7 +61,7 @@ class Run(NamedTuple):
 
 
 class Record(NamedTuple):
-    """Everything that was observed during one row of the drill."""
+    """The observations from which one row of the drill is judged."""
 
     began: float
     healed: float

@@ -2,11 +2,11 @@
 
     python -m benchmarks fleet --clients 3000 6000 --servers coord zookeeper
 
-Three replicas serve over TLS. The clients log in, hold a watch and reconnect as Java's client
-does, with sessions of 10 s. Twelve more clients each lead an election with coord's client, and
-others read 1,000 times a second. Each fleet gets new servers. The exit status is 1 if a session or
-a leadership is lost with coord, a client cannot reconnect or gets no lock, or `coord top` and
-`coord user revoke` do not stop a flood.
+Three replicas serve over TLS. The clients log in, hold a watch and reconnect as Java's client does,
+with sessions of 10 s. Twelve more clients each lead an election with coord's client, and others
+read 1,000 times a second. Each fleet gets new servers. The exit status is 1 if, with coord and in a
+chosen event, a session or a leadership is lost, a client cannot reconnect or gets no lock, or
+`coord top` and `coord user revoke` do not stop a flood.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""A subprocess that simulates all clients of one user, and the proxy that controls it."""
+"""A subprocess that simulates many clients of one user, and the proxy that controls it."""
 
 import gc
 import multiprocessing

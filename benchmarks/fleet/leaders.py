@@ -1,4 +1,4 @@
-"""Election winners that use coord's default client, and count how often they lose leadership."""
+"""Election winners that use coord's blocking client, and count how often they lose leadership."""
 
 import threading
 from collections.abc import Iterator

@@ -4,8 +4,9 @@
     python -m benchmarks links --rows loss --systems majority zookeeper --writes 3
 
 Sites A, B and C have 2, 2 and 1 servers, with TLS and TCP's CUBIC. Each site has one or more
-writers, and clients that idly lead elections ("leaders"). Both kinds use coord's client at its
-defaults. A system gets new servers for each row. ZooKeeper runs only `loss` and `cut`.
+writers, and clients that idly lead elections ("leaders"). Both kinds use coord's client, with its
+default session timeout unless --session-timeout is given. A system gets new servers for each row.
+ZooKeeper runs only `loss` and `cut`.
 
     loss     1 % of the packets are lost, and a program writes 900 kB every 10 s
     cut      the link between A and B is cut

@@ -1,4 +1,7 @@
-"""The client programs of one site, and what they record. Each is a thread with its own client."""
+"""The client programs of one site, and what they record.
+
+Each election leader and each writer of small values is a thread with its own client.
+"""
 
 import itertools
 import logging

@@ -81,7 +81,7 @@ class SecureCoord(CoordServers):
         self.wait_until_serving()
 
     def client_config(self, replicas: Iterable[int]) -> client.ClientConfig:
-        """Return the default settings of a program that knows these replicas."""
+        """Return the settings, with TLS and the login, of a program that knows these replicas."""
         return _config(hosts_of(replicas), self._files / "authority.pem")
 
     def epoch(self) -> int:
@@ -158,7 +158,7 @@ class SecureZooKeeper(ZooKeeperServers):
         self.move_leader_home()  # starts the others
 
     def client_config(self, replicas: Iterable[int]) -> client.ClientConfig:
-        """Return the default settings of a program that knows these servers."""
+        """Return the settings, with TLS and the login, of a program that knows these servers."""
         hosts = ",".join(f"{ip_of(replica)}:{ZOOKEEPER_TLS_PORT}" for replica in replicas)
         return _config(hosts, self._authority.path)
 

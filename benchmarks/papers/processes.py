@@ -2,7 +2,7 @@
 
 A message between replicas takes 1 ms plus an exponential part of 3 ms on average, as in
 `synchronous_clients`. For B9 it takes 25 ms. Both compared ensembles run from the beginning and are
-measured in turn, so that other load on the machine affects them equally.
+measured in turn, so that other load on the machine affects them about equally.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""A network namespace for each host, with delays on every packet between them.
+"""A network namespace for each host, with delays on the packets between sites.
 
 A TCP relay would answer the handshake at once, so a client could not tell which server is near.
 The namespaces have no names and no route to the outside. They vanish with their processes.

@@ -1,4 +1,7 @@
-"""Five servers of coord, ZooKeeper or etcd, each on its own host, with their default timers."""
+"""Five servers of coord, ZooKeeper or etcd, each on its own host.
+
+coord and etcd have their default timers, and ZooKeeper has those of its sample configuration.
+"""
 
 import json
 import os

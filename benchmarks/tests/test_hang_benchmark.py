@@ -1,4 +1,4 @@
-"""The benchmark of a hung leader has a writer at the leader, and counts its retries."""
+"""The benchmark of a hung leader reports the longest write at the leader and at a follower."""
 
 from tests.support.commands import run_python
 

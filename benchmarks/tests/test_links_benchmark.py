@@ -1,4 +1,4 @@
-"""`benchmarks links` drops and slows real packets, and fails on a lost lead or an election."""
+"""`benchmarks links`: its lossy and slow links, its write pauses, and what fails a run."""
 
 import math
 import socket

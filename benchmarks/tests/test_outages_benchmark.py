@@ -1,4 +1,4 @@
-"""The benchmark of outages cuts the holders of every system off, and counts their losses."""
+"""`benchmarks outages` counts the locks that a long outage costs coord, ZooKeeper and etcd."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,4 +1,4 @@
-"""`benchmarks papers` measures the message delays that the protocol should have."""
+"""`benchmarks papers`: the message delays of colliding writes, and tolerated slow followers."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""After a restart with many znodes, a replica serves soon and uses little memory.
+"""A restarted replica with many znodes serves before it has read them all, in little memory.
 
 This is a small, untimed version of `python -m benchmarks restart`, which uses a million znodes.
 """

@@ -1,4 +1,4 @@
-"""`benchmarks sites` delays packets between sites, and fails if coord's leader leaves site A."""
+"""`benchmarks sites`: the delays between sites, a site's figure, and what fails a run."""
 
 import socket
 import time

@@ -1,6 +1,6 @@
 """Runs benchmarks at a tiny size, to check that they reach their end. Speed is not checked.
 
-Benchmarks that need root, or that another test file runs, are left out.
+`NEED_ROOT` and `RUN_BY_OTHER_FILES` name the benchmarks that are left out.
 """
 
 import shutil

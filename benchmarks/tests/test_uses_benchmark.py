@@ -1,4 +1,4 @@
-"""`benchmarks uses` measures each system against a baseline, and detects two lock holders."""
+"""Short runs of `benchmarks uses`: its rows, skipped systems, and its check for two holders."""
 
 import json
 import os

@@ -10,8 +10,8 @@
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
 nothing, are there for orientation. A system that is not installed is skipped. A rate is the median
 of several rounds, which alternate between the systems. Most rates also have a baseline ("plain
-calls": only the writes that a lock needs). The exit status is 1 when a measurement fails, as for
-two holders or a lost lock. --secure skips etcd, PostgreSQL, Redis and HTTP.
+calls": one or two ordinary writes in place of each lock). The exit status is 1 when a measurement
+fails, as for two holders or a lost lock. --secure skips etcd, PostgreSQL, Redis and HTTP.
 """
 
 import argparse

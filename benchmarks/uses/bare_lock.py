@@ -1,4 +1,4 @@
-"""A minimal lock on a blocking socket, which shows how fast the servers allow any client to be.
+"""A minimal lock on a blocking socket, which shows the speed of a client with little overhead.
 
 This is no lock to use. It has no thread that pings, watches none of its own znodes, and enters as
 soon as the contender ahead is gone.
@@ -30,7 +30,7 @@ ENDINGS = ("-", "__lock__", "-lock-")
 
 
 class BareLock:
-    """A minimal lock client on a blocking socket, as an upper bound for the speed of real ones."""
+    """A minimal lock client on a blocking socket, to compare the speed of real ones with."""
 
     def __init__(self, library: PeerLibrary, name: str) -> None:
         library.create(name)

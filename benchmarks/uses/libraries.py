@@ -1,6 +1,6 @@
 """One interface over the usual blocking Python client of each system that `uses` compares.
 
-Each library is used as its own manual shows.
+The locks are the systems' own: a library's lock class, or PostgreSQL's advisory locks.
 """
 
 import importlib

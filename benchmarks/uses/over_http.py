@@ -1,8 +1,8 @@
 """Compares coord's HTTP gateway with etcd's JSON API, through `http.client` with keep-alive.
 
-Each replica has a gateway, as each member of etcd has one built in. etcd is used in its cheapest
-way: one lease serves all locks, and a watch stays open between changes. Only `EtcdHttpLeasing`
-takes a lease for each hold.
+Each replica that a row uses gets a gateway, as each member of etcd has one built in. etcd is used
+in a cheap way: one lease serves all holds of a lock, and a watch stays open between changes. Only
+`EtcdHttpLeasing` takes a lease for each hold.
 """
 
 import json

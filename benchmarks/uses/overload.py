@@ -1,8 +1,9 @@
 """Measures goodput: a lock's acquisitions a second while ever more threads request it.
 
-The threads of a process share one client, whose link is delayed. Each thread requests the lock
-once, with a timeout, and the processes take turns to start a thread. All libraries are offered the
-same loads, which are multiples of what an ideal lock could serve over that link.
+The threads of a process share one client, whose link is delayed. First, busy threads without a
+timeout measure the lock's capacity. After that, each thread requests the lock once, with a timeout,
+and the processes take turns to start a thread. All libraries are offered the same loads, which are
+multiples of what an ideal lock could serve over that link.
 """
 
 import itertools

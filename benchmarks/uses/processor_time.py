@@ -2,7 +2,7 @@
 
 One process each for threads, asyncio and Trio connects to a secure and to a plain ensemble. It
 alternates between short blocks of the variants, so that other load on the machine affects them
-equally. A round is one block of 20 locks for each variant.
+about equally. A round is one block of 20 locks for each variant.
 
 In each round, the CPU time with TLS is divided by the time without TLS, or the time with `timeout=`
 by the time without it. A ratio is the median of those quotients over the rounds. A row's figure is

@@ -24,7 +24,7 @@ client = "127.0.0.1:2181"
 
 
 class FollowedFolder:
-    """A folder of `coord backup --follow`: two backups and logs, in which /a goes from 0 to 9.
+    """A folder of `coord backup --follow`: two backups and their logs; /a goes from 0 to 9.
 
     Its methods run `coord backup check` and `coord restore` on it, in this process.
     """

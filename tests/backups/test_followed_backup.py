@@ -119,7 +119,7 @@ def test_a_damaged_backup_does_not_keep_the_writer_from_going_on(followed):
 def test_a_damaged_older_log_is_reported_and_repaired_by_the_writer(followed):
     """The backup's writer fetches the damaged file's entries from the ensemble again.
 
-    The later log files stay intact.
+    The test damages a log file that is not the newest one.
     """
     log = max(followed.writer.folder.glob("*.log"))
     followed.fall()

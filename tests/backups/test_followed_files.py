@@ -1,4 +1,7 @@
-"""No damage to the files of a followed backup makes a restore silently lose writes."""
+"""What a check and a restore do with damaged or missing files of `coord backup --follow`.
+
+The tests flip bits, zero sectors, cut off or remove files, and interrupt the removal of old files.
+"""
 
 import os
 import random
@@ -143,7 +146,7 @@ def test_no_older_backup_takes_the_place_of_one_that_has_more_than_the_logs(kept
 
 
 def states_while(work, folder):
-    """Call `work`, and return each state that `folder` goes through, as {file name: bytes}."""
+    """Call `work`; return the states of `folder` after its C calls, as {file name: bytes}."""
     states = [{}]
 
     def look(*_event):

@@ -1,4 +1,4 @@
-"""The backup of a stopped replica's folder holds what is committed."""
+"""What the backup of a stopped replica's folder holds, with an intact, damaged or missing log."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""`coord backup check --rehearse` restores into a scratch folder, and fails if a restore would."""
+"""`coord backup check --rehearse`: its restore into a scratch folder, failures, and noted time."""
 
 import io
 

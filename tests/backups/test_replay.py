@@ -1,4 +1,7 @@
-"""A followed backup restores the state of any zxid or time that it holds, and refuses others."""
+"""Restoring a folder of `coord backup --follow` to a zxid or a time.
+
+The tests include moments that the folder lacks, wrong clocks, and a folder with two ensembles.
+"""
 
 import io
 from contextlib import closing

@@ -1,11 +1,11 @@
-"""A fixture for all tests of commands, which keeps them away from a real `coord dev`."""
+"""A fixture for all tests of commands, which replaces the client's probe for `coord dev`."""
 
 import pytest
 
 
 @pytest.fixture(autouse=True)
 def kit_counts_as_dev(monkeypatch):
-    """Pretend that `coord dev` answers, so that no command probes this machine's port 2181."""
+    """Pretend that `coord dev` answers, so that clients in this process skip their probe for it."""
 
     async def dev_answers():
         return True

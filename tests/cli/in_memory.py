@@ -16,7 +16,7 @@ SUPER = [("digest", "super:secret")]
 class KitCommands:
     """Runs `coord` commands in memory, with a new ensemble each time that a command connects.
 
-    The ensembles are deterministic, so the same preparation always gives the same state.
+    The ensembles have a fixed seed, so a preparation without random ids gives the same znodes.
     """
 
     def __init__(self, monkeypatch, replicas=1, auth=()):

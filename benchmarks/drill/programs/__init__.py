@@ -1,7 +1,7 @@
-"""The drill's client programs. Each gets its `Plan` as JSON, and runs until it is killed.
+"""The drill's client programs. Each gets its `Plan` as JSON, and runs until it is stopped or fails.
 
-All but `other_clients` run in the installation under test, so they may import only coord's
-public client, Trio, and the drill's `plan` and `notes`.
+All but `other_clients` run in the installation under test, so they may import only the standard
+library, coord's public client, Trio, this package, and the drill's `plan` and `notes`.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""A client that competes for every leadership, reservation and permit that other clients hold.
+"""A client that competes for the leaderships, reservations and semaphore that others hold.
 
 It waits at a healthy replica. Without this rival, nobody would become the second holder if the
 servers gave a lock away too early.

@@ -1,6 +1,6 @@
 """Tests the guardian, which ends the command of `coord lock` before the lock can be lost.
 
-Each rule is tested by itself, without processes and without a real clock.
+The tests start no process, and record the signals instead of sending them.
 """
 
 import signal

@@ -1,4 +1,4 @@
-"""`coord lock` treats the lock as lost unless its guardian process ends when it is asked to.
+"""A guardian that is dismissed reports no lost lock, and one that was killed reports a loss.
 
 The guardian is the process that ends the command before the lock can be lost.
 """

@@ -1,4 +1,4 @@
-"""A child command runs in its own process group, and gets the terminal when it needs it."""
+"""A child command in its own process group: its status, variables, signals and terminal."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""A backup replaces its file only when it is whole and flushed."""
+"""How `coord backup` writes to a file, a pipe or standard output, and retries a download."""
 
 import io
 import os

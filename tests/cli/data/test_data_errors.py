@@ -1,4 +1,4 @@
-"""The commands that move data share their messages, and each keeps its exit statuses."""
+"""The error lines and exit statuses of `coord export`, `import`, `restore` and `migrate`."""
 
 import pytest
 from click.testing import CliRunner

@@ -1,4 +1,4 @@
-"""`coord status` without hosts finds the replicas of this host."""
+"""How `coord status` without hosts looks for `coord dev` and for this host's replicas."""
 
 import logging
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""`coord status` finds the replicas of any connection string, and prints their roles and lag."""
+"""Which addresses of a connection string `coord status` asks, and the roles and lag it prints."""
 
 import json
 import socket

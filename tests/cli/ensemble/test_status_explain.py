@@ -1,4 +1,4 @@
-"""`coord status --explain` shows whether each uncommitted entry is, or can still be, decided."""
+"""How `coord status --explain` works out whether an uncommitted entry is, or can be, decided."""
 
 import re
 

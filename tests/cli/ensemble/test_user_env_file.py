@@ -1,4 +1,4 @@
-"""`coord user add --env-file` keeps its files only if the user was, or may have been, added."""
+"""The files of `coord user add --env-file`: their content, and which stay after a failure."""
 
 # ruff: noqa: ASYNC240  (the files are tiny)
 

@@ -1,4 +1,4 @@
-"""`coord unlock` and `coord rm` delete a lock's znodes so that no waiter loses the lock."""
+"""What `coord unlock` and recursive deletes do to the holders and waiters of locks."""
 
 from contextlib import AsyncExitStack
 
