@@ -55,10 +55,10 @@ HUNG = WHOLE, math.inf
 
 
 def keep_histories(servers, zk, *histories):
-    """Give each replica a scripted answer to history requests; return the replicas' addresses.
+    """Give replicas scripted answers to history requests; return all replicas' addresses.
 
-    `histories` has a pair for each replica, in the order of the client's server list: the answer,
-    and the seconds that each byte of it takes.
+    `histories` has a pair for each replica that gets an answer, in the order of the client's server
+    list: the answer, and the seconds that each byte of it takes.
     """
     began = trio.current_time()
 

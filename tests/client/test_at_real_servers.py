@@ -1,4 +1,4 @@
-"""Client requests that are tested only against real servers, since a fake would prove nothing.
+"""Client requests against real servers: kinds of znodes, snapshots, logins, watches and leases.
 
 Tests in other files also run against real servers if they are marked `at_real_servers`.
 """

@@ -1,4 +1,4 @@
-"""`zk.changes` yields each change that the client may read, with its data, or says why not."""
+"""`zk.changes` yields changes with their data: transactions, resuming, ACLs, and falling behind."""
 
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,4 +1,4 @@
-"""However a program combines `commit`, `send` and `async with`, no write is applied twice."""
+"""Combining `commit`, `send` and `async with` does not apply a transaction or a batch twice."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""No write is lost or applied twice when two clients at two replicas race on a new path."""
+"""Two clients at two replicas race for one path, and no write may be lost or applied twice."""
 
 from contextlib import suppress
 

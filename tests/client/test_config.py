@@ -1,6 +1,6 @@
 """A client's settings come from a call, TOML, the environment or a URL.
 
-All invalid settings are reported together.
+The tests also check that one error reports several invalid settings together.
 """
 
 import pickle

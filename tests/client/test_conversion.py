@@ -1,4 +1,4 @@
-"""An object that `zk.typed` writes is read back as an equal object, or the write is refused."""
+"""How `zk.typed` converts objects: what is read back equal, and what is refused."""
 
 import dataclasses
 import enum

@@ -1,4 +1,4 @@
-"""Public names have examples, the examples run, and the API reference is complete and current."""
+"""The examples in the client's docstrings, and whether the API reference is up to date."""
 
 import enum
 import re

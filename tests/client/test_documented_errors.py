@@ -1,4 +1,4 @@
-"""The docstring of each client method names the errors that the method raises.
+"""The docstring of a client method names the errors that this test provokes, or their base classes.
 
 The test calls the library's methods where they must fail: on a znode that is missing, exists or has
 children, below an ephemeral znode, without permission, and with a wrong version. It also asks for a

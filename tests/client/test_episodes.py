@@ -1,4 +1,7 @@
-"""A client keeps no leftover state after an outage, a watch, or a call from another thread."""
+"""What a client keeps after an outage, a watch, or a call from another thread.
+
+The tests look for leftover state. `MAY_DIFFER` and `MAY_GROW` name the state that may change.
+"""
 
 import asyncio  # noqa: TID251
 import threading

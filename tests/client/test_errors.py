@@ -1,4 +1,4 @@
-"""An error names the path that the caller gave, and blames the chroot only if it is missing."""
+"""Errors below a chroot: they name the caller's path, and say when the chroot does not exist."""
 
 from collections.abc import Awaitable, Callable
 

@@ -1,6 +1,6 @@
-"""The operations on znodes, against the fake ensemble.
+"""The operations on znodes, mostly against the fake ensemble.
 
-`test_at_real_servers.py` has the tests that need real servers.
+`test_at_real_servers.py` has more tests against real servers.
 """
 
 import pytest

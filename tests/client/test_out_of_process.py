@@ -1,6 +1,6 @@
 """`out_of_process_lock` where it starts no helper process: under the test kit, or on an error.
 
-tests/ensemble/library has the other tests.
+tests/ensemble/library has tests with a helper process.
 """
 
 import os

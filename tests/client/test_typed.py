@@ -1,7 +1,4 @@
-"""`zk.typed` stores an object in a znode: reads validate it, and no update is applied twice.
-
-A watch yields the object again after each change.
-"""
+"""`zk.typed` stores an object in a znode: validated reads, updates, lost replies, and watches."""
 
 import json
 from typing import Literal

@@ -1,4 +1,7 @@
-"""A watch delivers each change within a bounded time, or reports that it is stale or refused."""
+"""Watches when events fail to arrive: outages, changes hidden by an ACL, and revoked rights.
+
+The tests also check that watches hide the marks of an update, which are its temporary znodes.
+"""
 
 import pytest
 import trio

@@ -23,7 +23,7 @@ from tests.client.support.waiting import cut_off, says_nothing, until_quiet
 REPLIES = 12
 """A test makes an event arrive with each of a client's first replies in turn, up to this many.
 
-That is more replies than any case gets before it begins to wait.
+The number is meant to exceed the replies that a case gets before it begins to wait.
 """
 
 

@@ -11,8 +11,8 @@ runs its own tests and simulations, but the work tree's stories.
 Each seed or test gives a trace. The trace has a line, with the virtual time, for all bytes that a
 client or a server sends, each close, each log line of the client, and the outcome.
 
-The exit status is 1 if a trace differs or only the revision has it, 2 if a workload cannot run, and
-otherwise 0.
+The exit status is 1 if a trace differs or only the revision has it, 2 if a workload cannot run, 130
+after Ctrl-C or SIGTERM, and otherwise 0.
 """
 
 import argparse
@@ -55,7 +55,7 @@ def parse_options() -> argparse.Namespace:
 
 
 def compare(options: argparse.Namespace, scratch: Path) -> bool:
-    """Print the differences; return whether there are none."""
+    """Print the differences; return whether no trace differs or has disappeared."""
     new = Checkout.of_work_tree(scratch / "new", covered=options.cover)
     old = Checkout.of_revision(options.revision, scratch / "old", beside=new)
     verdicts = [

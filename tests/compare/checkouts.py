@@ -21,7 +21,7 @@ VERSION = re.compile(rb"^__version__ = .*", re.MULTILINE)
 
 
 class CannotRunError(Exception):
-    """One side of the comparison has produced no traces, so nothing is known about differences."""
+    """The comparison cannot be completed, because git, a workload or the coverage has failed."""
 
 
 def git(*arguments: str) -> bytes:
@@ -54,7 +54,7 @@ class Checkout:
     def of_revision(cls, revision: str, root: Path, *, beside: "Checkout") -> Self:
         """Unpack a git revision, and copy into it tests/compare and the version of `beside`.
 
-        Clients and servers send the version number, so a different one would change every trace.
+        Clients and servers send the version number, so a different one would change the traces.
         """
         root.mkdir()
         subprocess.run(["tar", "-xf", "-"], cwd=root, input=git("archive", revision), check=True)

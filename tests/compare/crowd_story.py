@@ -1,6 +1,6 @@
-"""A story (a seeded random scenario) in which many tasks of several clients contend for one lock.
+"""A story (a seeded random scenario) in which many tasks contend for a lock or a similar recipe.
 
-Some tasks use kazoo's or Curator's znode layout, and an outsider may leave znodes behind as
+Tasks may use kazoo's or Curator's znode layout, and an outsider may leave znodes behind as
 go-zookeeper does. The trace shows which task gets the lock when, and what the clients send as they
 queue, withdraw, release and delete leftover znodes.
 """

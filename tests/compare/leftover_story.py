@@ -1,4 +1,4 @@
-"""A story in which a recipe's caller is cancelled, loses a reply or is refused, at any request.
+"""A story in which a recipe's caller is cancelled, loses a reply or is refused at a random request.
 
 Its trace shows which leftover znodes the client then deletes, when it retries, and which warnings
 it logs.

@@ -141,7 +141,7 @@ class SessionStory(Story, client.Instrument):
         await self.zk.add_auth("digest", self.rng.choice(PASSWORDS))
 
     async def hurry(self):
-        """Ask the client to retry a refused login now, as each use of a shared client does."""
+        """Ask the client to retry a refused login now, and start a read; do so 1 or 4 times."""
         for _ in range(self.rng.choice((1, 4))):
             self._part("logins").hurry()
             self.start(self.read)

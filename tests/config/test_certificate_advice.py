@@ -1,7 +1,7 @@
-"""Following the advice in a certificate error fixes the error, and admits no other clients.
+"""Following the advice in a certificate error fixes the error, and admits no stranger.
 
-The tests have two certificate authorities. `firm` signs servers and laptops. `programs` signs the
-only clients that may be admitted.
+Two certificate authorities exist before each test. `firm` signs the server and a laptop, which must
+not be admitted. `programs` signs a client that must be admitted.
 """
 
 import re

@@ -1,7 +1,6 @@
 """Java flags that affect who may connect, when they are set in ZooKeeper's shell scripts.
 
-coord obeys such a flag silently only if ZooKeeper's server would certainly receive it. If that is
-uncertain, coord warns.
+The tests check which flags coord obeys, and that it warns if a script leaves a value uncertain.
 """
 
 import shutil

@@ -1,4 +1,4 @@
-"""A fence refuses the requests of a lock's former holder."""
+"""A fence refuses a token below the highest that it has admitted, such as a former holder's."""
 
 from functools import partial
 

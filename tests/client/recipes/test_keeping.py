@@ -1,4 +1,7 @@
-"""A znode of `zk.keep` outlives sessions while it is renewed. Other clients' data is spared."""
+"""A znode of `zk.keep` outlives sessions while it is renewed.
+
+The end of the block deletes the znode, unless another client has written it last.
+"""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""A lease lasts a fixed time by the servers' clock, even if its session ends."""
+"""Leases (locks for a fixed time): renewal, takeover, expired sessions, and clocks that jump."""
 
 from functools import partial
 

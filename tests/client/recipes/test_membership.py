@@ -1,4 +1,4 @@
-"""A member is registered in every session, seen by others, and gone when its block has ended."""
+"""Group members: registration, updates, new sessions, health checks, and leaving the group."""
 
 from functools import partial
 

@@ -79,7 +79,7 @@ async def with_supply(zk, recipe):
 
 
 def leftovers(fake):
-    """Return the names of all znodes that waiters and holders have left at the tests' paths."""
+    """Return the names of the znodes that waiters and holders have left below /x and /y."""
     folders = ("/x", "/y", "/x/door", "/x/permits", "/x/taken")
     names = [name for each in folders if each in fake.tree for name in fake.tree.names(each)]
     return [name for name in names if len(name) > 32]

@@ -1,4 +1,4 @@
-"""A semaphore admits at most its limit, and leaves no free permit unused."""
+"""Semaphores: how many holders enter, the stored limit and its changes, and lost replies."""
 
 from functools import partial
 

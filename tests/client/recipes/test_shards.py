@@ -18,7 +18,10 @@ from tests.support.pages import page
 
 
 class Crew:
-    """Starts shard workers at /w, records each shard's owner, and fails if a shard has two."""
+    """Starts shard workers at /w, and records each shard's owner.
+
+    It fails if a shard has two owners, unless the earlier one's session is in `expired`.
+    """
 
     def __init__(self, nursery):
         self.nursery = nursery

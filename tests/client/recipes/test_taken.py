@@ -1,6 +1,7 @@
-"""A call raises `Taken` only if the client knows of another holder or waiter ahead of it.
+"""When a call that gives up raises `Taken`, and when it raises a plain timeout.
 
-If the client cannot tell, as in an outage, the call raises a plain timeout.
+`Taken` says that the client knows of a holder or waiter ahead of the call. The tests check that the
+client does not say so when it cannot tell, as in an outage.
 """
 
 import copy

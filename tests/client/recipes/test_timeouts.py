@@ -1,4 +1,4 @@
-"""Every recipe that waits takes `timeout=`, and it means the same in all of them."""
+"""The `timeout=` of the recipes that take one: giving up, single tries, and invalid values."""
 
 import math
 import pickle

@@ -1,6 +1,7 @@
-"""A lock serves processes with unequal demands about as often as an ideal FIFO lock would.
+"""How often a lock serves processes with unequal demands, compared with an ideal FIFO lock.
 
-Under overload it serves less than that, but starves no process.
+The tests set lower bounds for the throughput and for a process's share: within the lock's capacity,
+under overload, and with cancelled callers.
 """
 
 from contextlib import asynccontextmanager

@@ -1,6 +1,7 @@
-"""A client that may not read the znode that it waits for gets NoAuth, on every server.
+"""A client that waits for a znode that it may not read gets NoAuth, also from real servers.
 
-Debian's ZooKeeper 3.8 answers `exists` for such a znode, and then withholds its events.
+Debian's ZooKeeper 3.8 answers `exists` for such a znode, and then withholds its events. A
+semaphore's permits are an exception: a waiter needs no right to read them.
 """
 
 import pytest

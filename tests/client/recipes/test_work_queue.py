@@ -1,4 +1,4 @@
-"""The work queue: no entry is lost or duplicated, has two claims at once, or finishes twice."""
+"""The work queue: putting, claiming and finishing entries, amid lost messages and lost claims."""
 
 import random
 from functools import partial

@@ -1,4 +1,4 @@
-"""Each kind of write, and what the client must report if its request or reply is lost."""
+"""Common kinds of writes, and what the client must report if a request or its reply is lost."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -34,7 +34,7 @@ WRITES: dict[str, tuple[OpCode, Write, object, object]] = {
     "permissions": (OpCode.SET_ACL, lambda zk: zk.set_acls("/a", OPEN_ACL, 0), UNKNOWN, None),
     "transaction": (OpCode.MULTI, lambda zk: transact(zk), UNKNOWN, UNKNOWN),
 }
-"""Each kind of write by name: its op code, a function that sends it, and two expected outcomes.
+"""The tested writes by name: its op code, a function that sends it, and two expected outcomes.
 
 The first outcome applies if the write was applied and its reply was lost, the second if the request
 was lost. Each is a class of error, or None for success.

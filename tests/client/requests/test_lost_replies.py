@@ -1,9 +1,9 @@
-"""After a lost reply, the client reads to learn if a write was applied, or raises OutcomeUnknown.
+"""What the client does after a write's reply is lost: it reads, retries or raises OutcomeUnknown.
 
 `drop_reply` applies the request and then breaks the connection, and `drop_request` breaks it first.
 `defer_request` applies the request late, just before the next sync, as if its server had already
-forwarded it to the leader. Whatever the client reports must be true of the znodes, and each write
-is applied at most once.
+forwarded it to the leader. The tests check what the client reports, and which writes it sends
+again.
 """
 
 import pytest

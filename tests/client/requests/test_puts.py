@@ -1,4 +1,4 @@
-"""`put` and `put_many` set or create znodes, and repeat no write that was applied."""
+"""`put` and `put_many` set or create znodes: partial failures, and lost requests and replies."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A lock's steps behave the same whether a Trio task or callbacks run them.
+"""How a Trio task or callbacks run a lock's steps, and how a task takes over from callbacks.
 
 The *steps* are a generator that takes or releases the lock, and yields whatever it has to wait for.
 The timers that the callbacks use are tested here too.

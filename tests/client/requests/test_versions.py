@@ -1,4 +1,4 @@
-"""BadVersion names the znode's current version. That costs one read after the failed write."""
+"""BadVersion names the znode's current version, if a read after the failed write can find it."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""Ctrl-C in a Trio program ends its main task, and never a task that the client needs."""
+"""Ctrl-C in a Trio program spares the client's own tasks, but can interrupt the user's code."""
 
 import re
 from dataclasses import dataclass

@@ -1,4 +1,7 @@
-"""With its first lock, a session sends its host name and process id to coord's servers, once."""
+"""With its first lock, a session sends its host name and process id to coord's servers.
+
+If the reply is lost, the session sends them again with its next lock.
+"""
 
 import os
 import socket

@@ -1,4 +1,4 @@
-"""After a failover a client returns to a nearer server, and keeps its session and watches."""
+"""When a client moves to a nearer server, when it stays, and what a move does to its session."""
 
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -44,7 +44,7 @@ class Displaced(NearServers):
 
 
 class OneName(NearServers):
-    """A real server list, for one host name that resolves to the addresses of all replicas."""
+    """A real server list, for one host name that resolves to the replicas in `round_trips_ms`."""
 
     def __init__(self, open_stream, round_trips_ms) -> None:
         async def resolve(*_address):

@@ -1,4 +1,4 @@
-"""Readers share the watches of one client: none loses its watch, and none is left at the server."""
+"""Readers share the watches of one client: when a watch stays, is set again, or is removed."""
 
 import pytest
 import trio

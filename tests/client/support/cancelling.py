@@ -107,7 +107,7 @@ async def leaves_nothing(
     prepare: Callable[[Fake], None] = lambda _fake: None,
     cancelled_at: Callable[[int, Hold], Awaitable[bool]] = cancelled_at,
 ) -> int:
-    """Cancel a recipe's block at each Trio checkpoint in turn; assert that no znode is left over.
+    """Cancel a recipe's block at each Trio checkpoint in turn; assert that no hold is left over.
 
     Return the number of attempts made. `prepare` is called before each attempt; the znodes that it
     creates for another client must be gone afterwards. `cancelled_at` runs and cancels one attempt.
@@ -141,7 +141,10 @@ async def leaves_nothing(
 
 
 def leaving_soon(fake: Fake, path: str) -> None:
-    """Create another client's sequential ephemeral znode, and delete it after one second."""
+    """Create another client's ephemeral znode, and delete it after one second.
+
+    A format field in `path` gets the parent's next sequence number.
+    """
     parent = path.rpartition("/")[0]
     for place in range(2, parent.count("/") + 2):
         ancestor = "/".join(parent.split("/")[:place])

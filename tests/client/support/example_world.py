@@ -49,7 +49,7 @@ CONTENT = dict.fromkeys(FOLDERS.split(), b"") | {
     "/settings": b"{}",
     "/state": b"idle",
 }
-"""The znodes that exist before each example, with their data."""
+"""The znodes, with their data, that an example's ready-made client finds. See also `MISSING`."""
 
 VERSIONS = {"/leader": 3, "/state": 3}
 """The znodes of `CONTENT` whose version is not 0."""
@@ -103,7 +103,7 @@ class Library:
 async def names_for(
     code: str, servers: testing.Ensemble, chroot: str, missing: str
 ) -> AsyncIterator[dict[str, Any]]:
-    """Yield the global names that an example uses, with its own client under its own chroot."""
+    """Yield the global names for an example, with a client below `chroot` if it needs one."""
 
     def connect(hosts: Any = "", **options: Any) -> AbstractAsyncContextManager[client.Client]:
         if isinstance(hosts, client.ClientConfig):

@@ -1,4 +1,4 @@
-"""The recipes that exclude other clients, for the tests that run each pair of them on one path."""
+"""Recipes that exclude other clients, and helpers for tests that pit them against other locks."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait

@@ -55,13 +55,14 @@ class StagedEnsemble:
     cut_off: set[int]
     """Ports of servers that are cut off from their leader, and behave as ZooKeeper's do then.
 
-    They answer pings and reads, but that keeps no session alive. Writes and syncs wait for ever.
+    They answer pings, and reads until they withhold a watch event, but that keeps no session alive.
+    Writes and syncs wait for ever.
     """
     alone: set[int]
     """Ports of servers that have lost their quorum and serve read-only.
 
-    They admit only clients that accept read-only mode, give them local sessions, and refuse all
-    requests but reads.
+    They admit only clients that accept read-only mode, give them local sessions, and refuse the
+    requests of `ORDERED`, which need a leader.
     """
 
     def __init__(self, nursery: trio.Nursery) -> None:
@@ -74,9 +75,12 @@ class StagedEnsemble:
         self.unknown: set[OpCode] = set()
         """Opcodes that the servers do not know. Like old servers, they refuse and disconnect."""
         self.requests: Counter[OpCode] = Counter()
-        """The number of received requests by opcode. ConnectRequests count as CREATE_SESSION."""
+        """The number of received requests by opcode.
+
+        ConnectRequests count as CREATE_SESSION, except at the ports in `cut_off` and `alone`.
+        """
         self.zxids: list[int] = []
-        """The `last_zxid_seen` of each ConnectRequest so far."""
+        """The `last_zxid_seen` of each ConnectRequest so far, except at the ports in `cut_off`."""
         self.dialled: list[int] = []
         """The port of each connection attempt so far."""
         self.greet_with_new_session = False
@@ -314,7 +318,7 @@ class Fake(StagedEnsemble):
         return True
 
     async def _handle(self, connection: FakeConnection, frame: bytes) -> bool:
-        """Execute one request and send its reply. Return False to break the connection."""
+        """Answer one request, unless a fault prevents it. Return False to end the connection."""
         xid, opcode = (int.from_bytes(frame[i : i + 4], signed=True) for i in (0, 4))
         opcode = OpCode(opcode)
         self.requests[opcode] += 1

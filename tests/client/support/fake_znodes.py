@@ -17,7 +17,7 @@ from tests.support import frames
 from tests.support.probe import Probe, RawReply, ResumableSession
 
 TIMEOUT_MS = 40_000
-"""The session timeout that the servers are given. It is so long that no test outlasts it."""
+"""The session timeout that the servers are given. It is long, so that tests end first."""
 
 HIDDEN = "/zookeeper"
 """The subtree of the servers' own znodes, which listings leave out."""

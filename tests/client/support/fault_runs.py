@@ -7,11 +7,12 @@ or serve read-only, and sessions expire. Each kind of run has its own checks:
 
 locks: no client held the lock together with a writer, the semaphore never exceeded its limit, and
     everything was released. The clients give up after varying times.
-work: every queue entry was finished exactly once, no two claims of it overlapped, each addition to
-    a counter was counted once, and every group member has the data that it set last. Odd seeds
-    expire sessions at any moment, so a client cannot stop in time: there claims may overlap, but
-    only one can finish.
-requests: each write that a client reported as done was applied, and none was applied twice.
+work: the queue was emptied, no entry recorded its result twice or had two claims at once, each
+    addition to a counter was counted once, and every group member has the data that it set last.
+    Odd seeds expire sessions at any moment, so a client cannot stop in time: there claims may
+    overlap, but only one can finish.
+requests: each znode that the client reported as created exists, and no more writes were applied
+    than the tasks asked for.
 watchers: see `tests.client.support.watcher_fault_run`.
 """
 

@@ -1,15 +1,15 @@
-"""A relay in front of three real servers, which injects faults as the fake ensemble does.
+"""A relay in front of real servers, which injects faults as the fake ensemble does.
 
 `pytest tests/client --servers zookeeper` (or coord) runs the client's tests through it. The relay
 forwards requests and replies, and applies the faults that a test has planned. The test's clock
-advances only while nothing is in flight (see `Pace`), so:
+waits for replies in flight (see `Pace`), so:
 
 * The relay counts session timeouts itself, on the test's clock. It then closes the session on the
   servers, which clean up as for an expired one.
-* The relay forwards the reply to a write only after all servers have applied the write and notified
-  its watchers.
+* The relay forwards the reply to a write (an op code of `ORDERED`) only after all servers have
+  applied the write and notified its watchers.
 
-A fault that real servers cannot produce raises OnlyTheFakeError, and the test is skipped.
+A fault that the relay cannot produce raises OnlyTheFakeError, and the test is skipped.
 """
 
 import os

@@ -60,7 +60,7 @@ async def cut_off(fake: StagedEnsemble) -> AsyncIterator[None]:
 async def is_taken(hold: Hold) -> bool:
     """Return whether entering a lock or similar recipe raises WouldBlock with a message.
 
-    `hold` must have been made with `wait=False` or `timeout=0`.
+    Make `hold` with `wait=False` or `timeout=0`, or the call waits while it is taken.
     """
     try:
         async with hold:

@@ -72,9 +72,10 @@ class EveryState(MachineClient):
 
 @attrs.define(eq=False)
 class StateWitness:
-    """Consumes one watch at its own pace, and checks the states that the watch yields.
+    """Consumes one watch at its own pace, and tells whether the watch is up to date.
 
-    The watch is on one znode, on its children, or on the whole subtree.
+    The watch is on one znode, on its children, or on the whole subtree. For a subtree, each yielded
+    state is checked too.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""The test kit's network drops the requests and replies that a test names, and no others."""
+"""The test kit's network: its streams, its links, and the requests and replies that it drops."""
 
 import struct
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""The test kit's pytest plugin does what its documentation says, in a user's fresh folder."""
+"""The test kit's pytest plugin, mostly run by a separate pytest in a fresh folder."""
 
 import re
 

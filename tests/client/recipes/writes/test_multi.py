@@ -1,4 +1,4 @@
-"""The transactions of recipes report which write failed."""
+"""`MultiFailed.raise_unless` raises the error of a recipe's transaction unless it is expected."""
 
 import pytest
 
