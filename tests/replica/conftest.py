@@ -30,7 +30,7 @@ def ensemble() -> ServedEnsemble:
 
 @pytest.fixture
 def lagging_replicas_keep_their_clients(monkeypatch):
-    """Stop a lagging replica from disconnecting its clients, however far behind it is.
+    """Stop a replica from disconnecting its clients merely because it is far behind.
 
     A real replica also keeps them while writes are slow, so the guarantee that a session lasts for
     its timeout must hold at any lag.

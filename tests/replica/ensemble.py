@@ -44,7 +44,7 @@ class ServedEnsemble(SimulatedEnsemble):
         return life
 
     def client(self, number: int) -> ServedClient:
-        """Connect a new client to replica `number`, and wait until it has a session."""
+        """Connect a new client to replica `number`, run for 200 ms, and require an answer."""
         client = WakingClient(self[number])
         client.connect()
         self.run(200)

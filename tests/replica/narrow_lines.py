@@ -2,7 +2,8 @@
 
 A *narrow line* is a network path with a limited bandwidth. Bulk messages, such as entries,
 snapshots and forwarded writes, wait in the sender's backlog for as long as the line needs to carry
-them. Control messages, such as heartbeats, overtake them, as on real sockets.
+them, if they are long or the backlog is not empty. Control messages, such as heartbeats, overtake
+them, as on real sockets.
 """
 
 from functools import partial
@@ -66,8 +67,8 @@ class NarrowNetwork(SimulatedNetwork):
 class NarrowEnsemble(ServedEnsemble):
     """An in-memory ensemble in which a test can limit the bandwidth to any replica.
 
-    The limits of consensus have their production values. `far` is the follower with the highest id,
-    and `near` lists the other followers.
+    By default, the limits of consensus have their production values. `far` is the follower with the
+    highest id, and `near` lists the other followers.
     """
 
     network_class = NarrowNetwork

@@ -206,7 +206,7 @@ class Served:
         self.clients.tick()
 
     def commit(self, more: Sequence[bytes] = ()) -> None:
-        """Apply one entry: the encoded batches of writes in `more`, then the pending writes."""
+        """Apply the encoded batches in `more`, then the pending writes, as one entry (if any)."""
         bundles = list(more)
         while (bundle := self.clients.origin.take_bundle()) is not None:
             bundles.append(bundle)

@@ -1,4 +1,4 @@
-"""The audit log names each change and its writer."""
+"""What the audit log records of a change: its writer and its outcome, but no secrets."""
 
 from struct import pack
 from typing import Any

@@ -169,7 +169,7 @@ def test_a_super_users_non_quota_writes_are_rejected_while_the_disk_is_nearly_fu
 
 
 def test_a_refusal_keeps_its_place_and_is_marked_by_its_zxid_alone(client):
-    """A refusal for lack of disk space has no body; only its zxid of 0 marks it.
+    """A refusal for lack of disk space has no body. A zxid of 0 tells it from a quota's.
 
     ClickHouse and aiozk read nothing after the header of an error reply.
     """

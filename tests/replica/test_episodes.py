@@ -1,7 +1,7 @@
-"""Failures between replicas leave no state behind in a replica once they are over.
+"""Looks for state that a replica keeps after episodes such as a broken link or a full disk.
 
 Each episode is a scenario that ends where it began. `tests.support.episodes` runs it twice, and
-compares the replicas' fields with their values before.
+compares the replicas' fields with their values before, except those in `MAY_DIFFER` and `MAY_GROW`.
 """
 
 import pytest

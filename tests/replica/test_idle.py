@@ -1,4 +1,4 @@
-"""An idle ensemble sends a quarter of the heartbeats, yet reacts as quickly as a busy one."""
+"""When an idle ensemble sends fewer heartbeats, and how soon it reacts to requests and silence."""
 
 import attrs
 import pytest

@@ -1,4 +1,4 @@
-"""Any replica reports the whole ensemble's load, and hides one team's load from another."""
+"""How a replica surveys the ensemble's load, and hides other teams' load under closed access."""
 
 import json
 

@@ -182,7 +182,7 @@ def test_a_replica_without_a_state_does_not_wait_for_a_stalled_sender(with_trees
 def test_a_replica_that_reuses_write_numbers_stops_instead_of_stalling_its_clients(
     ensemble, counter
 ):
-    """A replica can reuse the numbers of its earlier writes in two ways.
+    """A replica can reuse the numbers of its earlier writes. The test has two ways.
 
     Either the clock was ahead when its previous data folder was created, or somebody has put an
     older copy of the folder back.
@@ -235,7 +235,7 @@ def offering():
 
 @pytest.mark.parametrize("is_known", [True, False])
 def test_a_replica_without_a_lease_does_not_use_the_fast_path(offering, is_known):
-    """Without a lease, the leader may be expiring the session, so no write may succeed.
+    """Without a lease, the leader may be expiring the session, so a write must take the usual path.
 
     A successful reply would promise the client that its session lives. If the replica was paused in
     the middle of a round, only its clock shows that the lease has ended.

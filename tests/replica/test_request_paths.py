@@ -1,4 +1,7 @@
-"""A request passes forward through the server's modules, without calling back into one."""
+"""A setData or getData passes forward through the server's modules, and re-enters none.
+
+The modules of `coord.virtual`, which stand in for the driver here, are exempt.
+"""
 
 import gc
 import socket
@@ -19,13 +22,14 @@ from tests.support.pages import ROOT
 from tests.support.timed_ensemble import PATH, Conditions, VirtualEnsemble, overwrite
 
 EACH_ROUND = {"Clients.have_work", "Clients.are_waiting"}
-"""The methods that a replica calls in every round, with or without a request."""
+"""Two methods that a replica calls in its rounds, with or without a request."""
 
 
 class TracedCalls:
     """A profiler hook that records the calls into coord's source files.
 
-    `callbacks` collects the calls that re-enter a file which is still on the stack.
+    `callbacks` collects the calls that re-enter a file which is still on the stack. It leaves out
+    calls within one file, and calls into `coord.virtual`.
     """
 
     def __init__(self) -> None:

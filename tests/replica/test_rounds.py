@@ -140,7 +140,7 @@ def test_output_leaves_before_the_log_is_written(start):
 
 @pytest.mark.parametrize("size", [0, 300_000], ids=["frame", "transaction"])
 def test_only_threads_write_to_the_files_of_log_and_tree(start, tmp_path, size):
-    """No round of the loop changes a file, not even the tree's lock file, which LMDB maps."""
+    """These rounds of the loop change no file, not even the tree's lock file, which LMDB maps."""
     alone = start()
 
     def contents():

@@ -1,4 +1,4 @@
-"""Which sessions a leader expires, and which it must not."""
+"""Which sessions a leader expires, and when it deletes TTL znodes and empty containers."""
 
 from itertools import pairwise
 from struct import unpack_from

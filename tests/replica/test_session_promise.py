@@ -21,7 +21,7 @@ pytestmark = pytest.mark.usefixtures("lagging_replicas_keep_their_clients")
 
 LEASE_MS = 1000
 REPORTING_MS = 800
-"""How much later than its timeout a session may expire, because of the gaps between reports.
+"""The delay that the gaps between reports may add to a session's expiry.
 
 An idle replica reports every 400 ms, and an expiry needs a report at each end of the timeout.
 """

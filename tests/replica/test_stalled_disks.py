@@ -1,4 +1,4 @@
-"""While the disks of a quorum stall, nobody begins an election, so clients stay connected."""
+"""While one or several disks stall: when a leader hands over, and when clients are sent away."""
 
 from contextlib import ExitStack, contextmanager
 

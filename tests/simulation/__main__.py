@@ -1,20 +1,20 @@
-"""Run seeds: `python -m tests.simulation --seeds A:B` runs A to B - 1, one line for each run.
+"""Run seeds: `python -m tests.simulation --seeds A:B` runs A to B - 1, and reports each run.
 
 Each seed has six kinds of run.
 
 - `protocol` is long: up to eight replicas on a model of the disk, changes of members, and clients
-  that check every reply.
+  that check their replies against a model.
 - `library` is short: real storage on simulated devices, under the real client library and its
   recipes.
 - `reservations` is like `library`, but longer, and its clients also take reservations.
 - `shards` has the faults of `reservations`, and workers of `run_shards` that start and stop.
 - `timeouts` is like `library`, with callers that time out and are cancelled at any step.
-- `liveness` has faults that coord must survive, on simulated TCP: no living holder may lose its
-  lock, and no dead holder may keep it.
+- `liveness` has faults that coord must survive, on simulated TCP: living holders must keep their
+  locks, and dead holders must lose them. liveness/run.py has the rules and their exceptions.
 
-From seed 100 on, `library`, `shards` and `timeouts` often have the faults of lockouts.py too.
-These and `reservations` also draw five voters, observers, lost messages and changes of members:
-see combinations.py. In the final table, "seeds:" counts the runs that have drawn a combination, and
+From seed 100 on, `library`, `shards` and `timeouts` often have the faults of lockouts.py too. These
+and `reservations` may also draw five voters, observers, lost messages and changes of members: see
+combinations.py. In the final table, "seeds:" counts the runs that have drawn a combination, and
 "excuse:" counts the checks that have passed only by an exception to their rule.
 """
 
@@ -104,7 +104,7 @@ PARTS = {
     "liveness": LivenessRun,
 }
 ON_SLOW_LINKS = {"Piece", "Padding", "PaddingReply", "TrialRequest", "TrialReply"}
-"""Messages that are sent only on links of limited bandwidth, which `protocol` runs lack."""
+"""Messages that `protocol` runs need not send, because their links have no bandwidth limit."""
 EXPECTED = {
     "protocol": (
         *(f"fault {name}" for name in FAULTS),

@@ -1,9 +1,9 @@
 """A simulated administrator that changes members, disks and quorums while the ensemble serves.
 
 It sends `reconfig` requests as a client, and is as careful as a good operator. It starts a machine
-before adding it, and stops a removed replica that has not learned of its removal. It never asks for
-a change that would stop the ensemble: in every configuration that may result, the voters with
-intact disks form an election quorum and a replication quorum.
+before adding it, and stops a removed replica that may be unable to learn of its removal. It never
+asks for a change that would stop the ensemble: in every configuration that may result, the voters
+with intact disks form an election quorum and a replication quorum.
 """
 
 import random
@@ -101,7 +101,7 @@ class Administrator(SimulatedClient):
         return any(self._world.counts[f"change: one {what}"] for what in ("joins", "leaves"))
 
     def _work(self) -> None:
-        """Request a random `reconfig` unless a request is unanswered. Schedule the next call."""
+        """If idle, draw a `reconfig`, and request it if it is safe. Schedule the next call."""
         if self.is_dead:
             return
         world = self._world
@@ -216,7 +216,7 @@ class Administrator(SimulatedClient):
     # ------------------------------------------------------------------------------- machines
 
     def _look_after_machines(self) -> None:
-        """Stop replicas that were removed or never added, and that cannot exit by themselves."""
+        """Stop replicas that were removed or never added, if they may be unable to exit unaided."""
         world = self._world
         world.timeline.after(LOOK_MS * MS, self._look_after_machines)
         leader = world.leader
@@ -239,8 +239,8 @@ class Administrator(SimulatedClient):
     def _why_it_stays(self, number: int, configuration: Configuration) -> str:
         """Return why a non-member may not know that it is one, or "" if it must exit by itself.
 
-        A replica that has missed its own removal exits only if its log has named it as a member,
-        and all members that it knows have refused its links.
+        A replica that has missed its own removal is expected to exit if its log has named it as a
+        member, and all members that it knows refuse its links. Faults may delay those refusals.
         """
         world = self._world
         life = world.hosts[number].life

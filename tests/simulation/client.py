@@ -1,4 +1,4 @@
-"""A simulated client that speaks ZooKeeper's wire protocol, reconnects, and checks every reply."""
+"""A simulated client that speaks ZooKeeper's wire protocol, reconnects, and checks its replies."""
 
 from collections import deque
 
@@ -42,7 +42,7 @@ class SimulatedClient:
         self.is_working = True
         self.is_dead = False
         self.answered = 0
-        """The number of requests that were answered, not counting pings and setWatches."""
+        """The number of requests that were answered, without logins, pings and setWatches."""
         self._world = world
         self._pipe: ClientPipe | None = None
         self._protocol = ClientConnection()

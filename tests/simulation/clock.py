@@ -1,9 +1,9 @@
-"""The clocks that replicas read: they drift, and may jump."""
+"""The clocks that replicas read: the monotonic clock drifts, and the wall clock may jump."""
 
 from coord.virtual.timeline import Timeline
 
 MS = 1000
-"""Microseconds in a millisecond; all times of the simulated world are in microseconds."""
+"""Microseconds in a millisecond; the simulation's timeline counts microseconds."""
 DRIFT_PPM_MAX = 10_000
 """The largest drift of a clock from the true rate, in parts per million."""
 
@@ -25,5 +25,5 @@ class HostClock:
         return self.wall_offset_ms + self._timeline.now // MS
 
     def true_us(self, now_ms: int) -> int:
-        """Return the simulated time at which the monotonic clock first shows `now_ms`."""
+        """Return the simulated time at which the monotonic clock reaches `now_ms`, rounded down."""
         return (now_ms - self.offset_ms) * 1_000_000_000 // self._rate

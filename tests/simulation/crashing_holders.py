@@ -1,12 +1,13 @@
 """A workload whose lock holders use `release_on_crash`, and then die or lose their connections.
 
-With that option, the servers end a session as soon as its process dies, unless the session was
-*exported* for another process to resume.
+With that option, the servers end a session as soon as its process dies and the kernel closes its
+connection in order, unless the session was *exported* for another process to resume.
 
 The invariants of `programs` apply, above all 50: a lock has one holder. In addition:
 
 70. An exported session outlives its process for as long as its client could rely on it.
-71. After the faults have ended, the lock of a dead process passes within 0.3 s.
+71. After the faults have ended, the lock of a dead process passes within 0.3 s, in at least one of
+    `ATTEMPTS` tries.
 """
 
 import random
@@ -44,7 +45,10 @@ One try can be slow if a replica finds earlier damage on its disk and stops.
 
 
 class Crashing(Locking):
-    """A workload in which each step starts a client process that locks once, and meets a fault."""
+    """A workload in which each step starts a client process that locks once.
+
+    Until the faults end, that process then meets one of `FATES`.
+    """
 
     outlasts_refusals = False
 

@@ -1,10 +1,10 @@
 """A simulated storage device under real files, which tracks the bytes that a power cut can lose.
 
-The files are in tmpfs, which stands for the page cache. `Devices` intercepts every flush, those of
-LMDB included, and the device then copies the flushed file or folder: that copy is durable. A power
-cut replaces the files by a random state that could have survived. Each page written since the last
-flush is kept, lost, or torn between two sectors. Each change of a folder's entries since then is
-kept or lost.
+The files are in tmpfs, which stands for the page cache. `Devices` intercepts `fsync`, `fdatasync`
+and LMDB's flushes, and the device then copies the flushed file or folder: that copy is durable. A
+power cut replaces the files by a random state that could have survived. Each page written since the
+last flush is kept, lost, or torn between two sectors. Each change of a folder's entries since then
+is kept or lost.
 """
 
 import os
@@ -160,7 +160,10 @@ class Device:
         }
 
     def _cached(self) -> Inodes:
-        """Return all files and folders as the process sees them, unflushed changes included."""
+        """Return the files and folders as the process sees them, unflushed changes included.
+
+        The content of LMDB's lock files is left out.
+        """
         found: Inodes = {}
         folders = [(self.path, self.path.stat().st_ino)]
         for folder, inode in folders:

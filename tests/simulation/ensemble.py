@@ -1,4 +1,4 @@
-"""A simulated ensemble without random faults or clients, which a test drives step by step."""
+"""A simulated ensemble that a test drives step by step, without the random fault injector."""
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

@@ -2,8 +2,8 @@
 
 The client library has one *flavour* for each of Trio, asyncio and threads. That for threads
 (`client.blocking`) cannot run here: its callers are real threads that wait on real locks and the
-real clock, and the system decides their order. It shares `client.bridge` with the flavour for
-asyncio, which does run.
+real clock, and the system decides their order. It shares `client._flavours.bridge` with the flavour
+for asyncio, which does run.
 """
 
 import asyncio  # noqa: TID251 - programs of the workload are written with it

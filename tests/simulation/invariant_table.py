@@ -1,4 +1,4 @@
-"""Every invariant of the simulation: its number, a few words, and the file that states it in full.
+"""The simulation's numbered invariants, each with a few words and the file that states it.
 
 The message of a violation begins with the invariant's number. To add an invariant, state it in the
 docstring of its module and add a row here. A test compares the two.
@@ -119,6 +119,7 @@ INVARIANTS = {
 def exercised(number: int) -> str:
     """Return the key in `world.counts` that counts how often a run has checked an invariant.
 
-    A count of 0 means that the run has never met the situation that the invariant is about.
+    A count of 0 means that the run has never met the situation that the invariant is about, or that
+    the invariant's check keeps no count, like those of 15 and 35.
     """
     return f"invariant {number:02} exercised"

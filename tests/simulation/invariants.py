@@ -1,4 +1,4 @@
-"""The invariants of consensus and storage, which are checked across the ensemble at every step.
+"""The invariants of consensus and storage, which are checked across the ensemble during a run.
 
 A *chain* is a checksum over an entry and all entries before it. A *fast quorum* commits without
 the leader, as in Fast Paxos. A *Hello* is a link's first message. A *read barrier* is the index

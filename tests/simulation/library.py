@@ -1,8 +1,8 @@
 """A run of the whole stack: the real client library, real replicas, and real storage.
 
-A few clients run one of the `programs`, each in Trio or asyncio. Meanwhile replicas lose power, and
-connections break or fall silent. Then the faults end, and a new client checks what is stored.
-Finally, two new workers try to take one job: see `single_tries`.
+A few clients run one workload, such as one of the `programs`, each in Trio or asyncio. Meanwhile
+replicas lose power, and connections break or fall silent. Then the faults end, and a new client
+checks what is stored. Finally, two new workers try to take one job: see `single_tries`.
 """
 
 import logging

@@ -1,7 +1,7 @@
 """A simple model of the znode tree, without digest or indexes, which keeps all its past states.
 
-The simulation compares every reply of every replica with it. `tests.operations` compares it with
-the replies of a single server.
+The `protocol` runs compare the replies to their clients' reads and writes with it.
+`tests.operations` compares it with the replies of a single server.
 """
 
 from collections.abc import Callable

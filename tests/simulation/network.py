@@ -91,7 +91,7 @@ class SimulatedNetwork:
         self._ends: defaultdict[tuple[int, int], list[QueuedEnd]] = defaultdict(list)
         """The link ends by (own id, peer's id), newest last. Two replicas can have two links."""
         self.cut: set[tuple[int, int]] = set()
-        """The (sender, receiver) pairs between which a partition drops all messages."""
+        """The (sender, receiver) pairs between which a partition drops messages."""
         self._spoilt: set[tuple[int, int]] = set()
         """The pairs that have lost messages to the partition.
 
@@ -101,12 +101,15 @@ class SimulatedNetwork:
         self.congested_until: dict[tuple[int, int], int] = {}
         """By (sender, receiver): the time until which bulk messages, such as entries, wait."""
         self.starved_until: dict[int, int] = {}
-        """For each replica, the time until which it gets no log entries. It still gets all other
-        messages, so it falls behind, but may go on answering its clients' pings."""
+        """For each replica, the time until which it gets no `Propose`, which carries new entries.
+
+        It still gets other messages, so it falls behind, but may go on answering its clients'
+        pings.
+        """
         self.distance_us: dict[tuple[int, int], int] = {}
         """By (sender, receiver): a fixed delay, as between sites."""
         self.slow_us: dict[int, int] = {}
-        """For each slow replica, the extra delay of every message that it sends or receives."""
+        """For each slow replica, the extra delay of the messages that it sends or receives."""
         self.packet_loss: dict[tuple[int, int], float] = {}
         """By (sender, receiver): the share of the packets that must be sent again."""
         self._counts_packets = False
@@ -345,9 +348,10 @@ class SimulatedNetwork:
         self._world.trace("mend")
 
     def hold(self, here: int, there: int, duration_us: int) -> None:
-        """Delay all messages from `here` to `there` until `duration_us` has passed.
+        """Delay new messages from `here` to `there` until `duration_us` has passed.
 
-        None is lost.
+        This loses none. Duplicates and stragglers, which travel outside the link's order, still
+        pass.
         """
         self.held_until[here, there] = self._world.timeline.now + duration_us
 

@@ -141,7 +141,7 @@ class Faults:
     access: int = 0
     """Mean milliseconds between changes of a user, password, grant or access mode; 0 for none."""
     slow_links: int = 0
-    """Mean milliseconds until another replica's links become the slow ones; 0 for never."""
+    """Mean milliseconds until the present leader's links become the slow ones; 0 for never."""
     lossy_leader: int = 0
     """Mean milliseconds until packet loss moves to the present leader's links; 0 for no loss."""
     congestion: int = 0
@@ -167,13 +167,13 @@ class Plan:
     limits: Limits
     clients: int
     burst: int
-    """Most requests that a client sends at once."""
+    """Most random requests that a client sends at once, besides a lock's or a close."""
     think_us: int
     """Mean pause between a client's bursts."""
     operations: int
-    """Answered client operations after which the faults end."""
+    """Answered client operations that a `protocol` run awaits, within limits, to end the faults."""
     faulty_ms: int
-    """The faults last at least this long, and at most three times as long."""
+    """How long the faults last. A `protocol` run may let them last up to three times as long."""
     flush_every: int
     """Entries applied between two flushes of a tree."""
     log_kept: int
@@ -205,7 +205,7 @@ class Plan:
     has_feeds: bool = False
     """Whether replicas spread watch events over several turns of their loop.
 
-    A real replica does that only for very many watchers.
+    A real replica does that only for many watchers.
     """
     has_files: bool = False
     """Whether replicas run the real `coord.storage` on simulated devices, not a model of it."""
@@ -265,7 +265,7 @@ DISRUPTIONS = ("crash", "bounce", "cut", "clog", "unlink", "second_link", "mutin
 def with_placement(plan: Plan) -> Plan:
     """For a third of the seeds, give replicas sites, and speed up automatic leader transfers.
 
-    The leadership then moves to a preferred site, or away from a replica with slow links.
+    The leadership may then move to a preferred site, or away from a replica with slow links.
     """
     rng = random.Random(f"placement {plan.seed}")
     if rng.random() > 1 / 3:
@@ -351,7 +351,8 @@ def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) ->
 def with_congestion(plan: Plan) -> Plan:
     """Add congestion for a third of the seeds, and let their faults last at least 10 ticks.
 
-    On a congested link, entries, forwarded writes and snapshots wait while heartbeats pass.
+    On a congested link, entries, forwarded writes and snapshots wait while heartbeats pass. A plan
+    with a single replica stays as it is.
     """
     if plan.seed % 9 not in (3, 6, 8) or len(plan.replicas) == 1:
         return plan

@@ -186,7 +186,8 @@ class Locking(Program):
     async def _outstay(self, user, held, duration: float) -> None:
         """Cut the holder off until its lock has expired, but stay in its `with` block.
 
-        The next holder then sends a write that is conditional on this lock, which must be refused.
+        A later holder may then send a write that is conditional on this lock, which must be
+        refused.
         """
         self._late.append(held)
         user.line.silence(duration + 1.2)

@@ -1,6 +1,7 @@
-"""A connection that keeps writing without a grant is slowed down, and keeps its session.
+"""Under closed access, a connection that keeps writing without a grant is slowed down.
 
-A *grant* is a user's right to read or write a subtree.
+A *grant* is a user's right to read or write a subtree. The tests also check that such a connection
+keeps its session, and which writes are not delayed.
 """
 
 import pytest

@@ -1,4 +1,4 @@
-"""Events for many watchers are sent over several rounds, and no client can see a difference."""
+"""Events for many watchers are sent over several rounds, but clients get the same frames."""
 
 import random
 

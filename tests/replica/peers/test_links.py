@@ -1,4 +1,4 @@
-"""Which peers may open a link to a replica, and how the replica refuses all others."""
+"""Which peers may open a link to a replica, how it refuses others, and what a link sends."""
 
 from contextlib import nullcontext
 
@@ -216,8 +216,9 @@ def test_a_later_ensemble_survives_meeting_an_older_one_unless_it_has_not_begun(
 ):
     """When replicas of two ensembles meet, one may have to exit, so that no write is lost.
 
-    If a restored ensemble serves, the older one's replica exits. If the restored one has not served
-    yet, its own replica exits, which protects what the older ensemble has acknowledged.
+    If a restored ensemble serves, the older one's replica exits, unless that replica serves and has
+    run for a minute. If the restored one has not served yet, its own replica exits, which protects
+    what the older ensemble has acknowledged.
     """
     met = {1: Meeting(1, later, **{trait: True}), 2: Meeting(2, older, serves=True)}
     there = FakeTransport()

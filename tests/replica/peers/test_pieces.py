@@ -1,4 +1,7 @@
-"""Long messages between replicas travel in pieces, and control messages pass between them."""
+"""Long messages between replicas travel in pieces, and control messages pass between them.
+
+A peer of an older release gets whole messages instead.
+"""
 
 import random
 

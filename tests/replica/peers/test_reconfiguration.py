@@ -205,7 +205,7 @@ def change_user(ensemble, text):
 def with_operator(access):
     """Return an ensemble, and a follower's client whose user may change the members.
 
-    That follower is `ensemble.far`, which the tests then make lag.
+    That follower is `ensemble.far`, which most of its tests then make lag.
     """
     ensemble = NarrowEnsemble()
     change_user(ensemble, "add ops pw w:/zookeeper/config")

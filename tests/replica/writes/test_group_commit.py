@@ -1,4 +1,4 @@
-"""Group commit: writes wait briefly for more writes, unless such waits keep being useless."""
+"""Group commit: when writes wait briefly for more writes, and when they leave at once."""
 
 import pytest
 

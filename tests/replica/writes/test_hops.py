@@ -1,4 +1,4 @@
-"""How many message delays between replicas a write or a sync takes, for each kind of quorum."""
+"""How many message delays between replicas a write or a sync takes, in several quorum systems."""
 
 import pytest
 

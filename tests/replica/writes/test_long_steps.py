@@ -1,6 +1,8 @@
 """Work that takes many entries, such as deleting a large session's znodes or counting a quota.
 
-The leader finishes that work, and requests that do not depend on it are served meanwhile.
+The leader finishes that work, and requests that do not depend on it are served meanwhile. Other
+tests check how much a replica takes on at once: entries to apply, costly reads and pipelined
+writes.
 """
 
 from functools import partial

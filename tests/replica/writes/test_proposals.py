@@ -1,4 +1,7 @@
-"""The leader packs the replicas' batches of writes (bundles) into entries of bounded size."""
+"""The leader packs the replicas' batches of writes (bundles) into entries of bounded size.
+
+A single bundle that exceeds the bound gets an entry of its own.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""Known bugs in changes of members, quorums and disks, which the simulation must detect."""
+"""Known bugs in changes of members, quorums and disks, which the simulation must detect.
+
+One of them, `elections_by_the_new_quorums`, has a scripted test instead.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Known bugs of the client library and its recipes, which the simulation must detect."""
+"""Known bugs of the client library, of its recipes, and of the server's support for them."""
 
 import math
 from itertools import count

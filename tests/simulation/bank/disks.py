@@ -1,4 +1,7 @@
-"""Known bugs of durability: state that is lost, reported too early, or stored out of order."""
+"""Known bugs of durability: state that is lost, reported too early, or stored out of order.
+
+The last two bugs are in how an election ranks the stored logs.
+"""
 
 import random
 from collections.abc import Callable

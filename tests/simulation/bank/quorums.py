@@ -1,4 +1,4 @@
-"""Known bugs in counting quorums: a quorum that is too small or of the wrong kind, or bad votes."""
+"""Known bugs of elections, commits and reads, such as a quorum that is too small."""
 
 from collections.abc import Mapping
 

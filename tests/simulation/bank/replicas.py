@@ -1,6 +1,6 @@
-"""Known bugs of sessions, watches and exactly-once writes, patched in around the real replica.
+"""Known bugs of the replica: in sessions, watches, ACLs, links and exactly-once writes.
 
-Most modules of the replica may be compiled, and so cannot be patched. These bugs instead change the
+Many bugs patch the replica's own code, which therefore must not run compiled. The others change the
 replica's input, its output, or the effects of consensus to what the bug would have produced.
 """
 

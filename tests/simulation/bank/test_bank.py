@@ -1,4 +1,4 @@
-"""The simulation finds every known bug. `python -m tests.simulation.bank` prints where and how."""
+"""The simulation finds each bug in `BANK`. `python -m tests.simulation.bank` prints where."""
 
 import pytest
 

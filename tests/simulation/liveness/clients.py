@@ -1,4 +1,4 @@
-"""The real client library on simulated TCP, with its default settings."""
+"""The real client library on simulated TCP: the machines of programs, and their streams."""
 
 import logging
 from collections.abc import Iterable, Iterator

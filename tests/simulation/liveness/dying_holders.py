@@ -74,8 +74,8 @@ class DyingHolders:
     async def start(self, nursery: trio.Nursery, has_fault: trio.Event, faulty: set[int]) -> None:
         """Start a holder to be killed for each kind of lock, and a client that waits for them all.
 
-        Return when all holders have their locks. Most holders begin at the replicas in `faulty`, if
-        any are known. The waiter avoids those.
+        Return when all holders have their locks. Each holder is more likely than not to begin at a
+        replica in `faulty`, if any are known. The waiter avoids those.
         """
         world, rng = self._world, self._random
         async with trio.open_nursery() as starting:

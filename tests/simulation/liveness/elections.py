@@ -1,4 +1,7 @@
-"""Checks that no election begins while the leader still reaches a quorum (invariant 93)."""
+"""Checks that no election begins while the leader still reaches a quorum (invariant 93).
+
+Hand-overs are exempt, and so are elections in a period that the run has excused (`excuse`).
+"""
 
 from functools import partial
 

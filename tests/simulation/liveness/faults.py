@@ -1,4 +1,7 @@
-"""Injects the fault of a liveness run, and restarts one replica gracefully (the *planned stop*)."""
+"""Injects a lasting fault of a liveness run, and restarts one replica (the *planned stop*).
+
+Narrow lines, a lossy leader, stalled disks and recurring faults have their own modules.
+"""
 
 import random
 
@@ -39,7 +42,10 @@ class FaultInjector:
         self._hanging: set[int] = set()
 
     async def inject(self, nursery: trio.Nursery) -> None:
-        """Inject the fault, and restart a replica gracefully. Return after the plan's duration."""
+        """Inject the fault, and restart a replica gracefully if one can be spared.
+
+        Return after the plan's duration or later. A run that provokes a known limit may end sooner.
+        """
         rng = self._random
         await trio.sleep(rng.uniform(0, 4))
         if self.plan.meets in (Limit.RESTART_AS_A_FAULT_BEGINS, Limit.RESTART_DURING_A_LARGE_WRITE):

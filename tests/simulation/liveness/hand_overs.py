@@ -1,4 +1,8 @@
-"""Checks that each hand-over of the leadership has a true cause in the run (invariant 100)."""
+"""Checks that a hand-over of the leadership has a cause in the run (invariant 100).
+
+A reason that blames the links is verified only while the lines differ in nothing but delay. A
+client's request is taken on trust.
+"""
 
 import math
 import re
@@ -24,7 +28,7 @@ class HandOvers:
         """By epoch: the last reason that a replica has logged for replacing its leader."""
 
     def logged(self, life, line: str) -> None:
-        """If a replica's log line announces a hand-over, check that its reason is true."""
+        """If a replica's log line announces a hand-over, check its reason as far as possible."""
         if (found := ANNOUNCEMENT.search(line)) is None:
             return
         reason = next(reason for phrase, reason in REASONS.items() if phrase in line)

@@ -5,11 +5,12 @@ The class of faults, which `docs/operating/sites.md` also states:
 - The sites are zones, regions or continents (`DELAYS_MS`). The lines between them carry 50 to 1,000
   Mbit/s, and lose up to 1% of their packets.
 - One `Fault` begins at a random time, and never ends.
-- Before or after it, one replica is stopped as planned and started again, if the others can serve
+- Before or during it, one replica is stopped as planned and started again, if the others can serve
   every program meanwhile. With a narrow line, the restarts or a change of members come during it.
 
-Seeds 10 to 19, 30 to 39 and so on have a recurring fault instead, which may stop all writes. Their
-only programs are a writer, the holders that the run kills, and their waiter.
+Seeds 10 to 19, 30 to 39 and so on have a recurring fault instead, which may stop all writes, or no
+fault (`Fault.NONE`). The only programs of these runs are a writer, the holders that the run kills,
+and their waiter. Stalling disks and a lossy leader (below) take precedence.
 
 Seeds 50 to 59 and 90 to 99 of each hundred have stalling disks instead, with all programs.
 
@@ -115,7 +116,7 @@ DURATIONS_MS = {
     Fault.SLOW_LINKS: 45_000,
     Fault.ONE_SERVER: 0,
 }
-"""How long a run continues after each of these faults has begun. The default is 14 s.
+"""The least time that a run continues after each of these faults begins. The default is 14 s.
 
 Recurring faults, narrow lines, stalled disks and a lossy leader have their own durations.
 """
@@ -154,7 +155,7 @@ class DiskStall:
     busy_holders: int = 0
     """The number of holders that also take many short locks.
 
-    All are in site A, so that at least two share the write queue of one replica.
+    All are in site A, so that two are likely to share the write queue of one replica.
     """
 
     @property
@@ -214,7 +215,7 @@ class LivenessPlan(Plan):
 
     @property
     def bound_s(self) -> float:
-        """The longest that a small write may take."""
+        """The longest that a small write may take, unless its program's own connection is cut."""
         if self.recurrence is not None:
             return self.recurrence.lasts_s + RELINK_S
         if self.fault is Fault.LARGE_WRITES:

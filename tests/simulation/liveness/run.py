@@ -1,20 +1,22 @@
-"""A run in which living holders keep their locks, and dead holders lose them, while a fault lasts.
+"""A run in which living holders must keep their locks, and dead ones lose them, under a fault.
 
 Under the lasting faults that `plan` states:
 
 90. No hold is lost. `dying_holders` names the exceptions, for holders that will be killed.
 91. No program's session expires.
-92. Every write of a program is answered within the plan's bound. At the end most write again.
+92. Every write of a program is answered within the plan's bound, or within SILENT_SERVER_BOUND_S if
+    its own connection is cut. At the end most write again.
 93. No election but a hand-over begins while data keep arriving in both directions between the
-    leader and a replication quorum: see `elections`.
+    leader and a replication quorum, unless a needed link was closed: see `elections`.
 94. While a line is narrow, every holder's watch shows each change within WATCH_BOUND_S.
 
 Under the recurring faults too, with T as the dead holder's session timeout (see `dying_holders`):
 
 95. The waiter behind a dead holder enters within 3T and two ticks, and within T + 1 s if there is
-    no fault. The time counts from the death or the last election. It counts from the fault's end
-    if that fault stops the writes, or takes over a fifth of the time. If the holder's host has died
-    too, each recurring stall adds twice its length. Without a fault, `release_on_crash` takes 1 s.
+    no fault. The time counts from the death or the last election. It counts from the fault's end if
+    that fault stops the writes, or takes over a fifth of the time. If the holder's host has died
+    too, each recurring stall adds twice its length. Large writes or a narrow line add the plan's
+    bound for one write. Without a fault, `release_on_crash` takes 1 s.
 96. The waiter behind a dead holder's reservation enters within the time to live and 1 s, plus the
     delay of two writes.
 97. No waiter enters while the dead holder would have trusted its lock.
@@ -34,8 +36,8 @@ Always:
      is replaced for narrow or lossy links, and for slow ones only by a replica that is nearer to a
      quorum: see `hand_overs`.
 
-Consensus and storage (invariants 1 to 5 and 7 to 14) are checked as well, and so is that no session
-expires early (29 and 33).
+Most invariants of consensus and storage (`invariants`) are checked as well, and so is that no
+session expires early (29 and 33).
 """
 
 import os

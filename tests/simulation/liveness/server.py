@@ -164,7 +164,7 @@ class ServerLife(ReplicaProcess):
                 self.host.pause(1 << 50)
 
     async def prepare_stop(self) -> None:
-        """Do what the server does between a SIGTERM and its end."""
+        """Run the server's preparation for a graceful stop, as after a SIGTERM."""
         self.is_stopping = True
         _second_signal, signals = trio.open_memory_channel(0)
         await lifecycle.prepare_stop(

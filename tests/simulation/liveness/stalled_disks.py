@@ -15,7 +15,10 @@ from tests.simulation.liveness.programs import Programs
 from tests.simulation.liveness.world import LivenessWorld
 
 AFTER_ELECTION_S = 3
-"""No stall begins this soon after an election, because a change of leader needs the disks."""
+"""No stall begins this soon after an election, because a change of leader needs the disks.
+
+The exception is a run that provokes `Limit.STALL_DURING_A_HAND_OVER`.
+"""
 
 
 class StalledDisks(FaultInjector):

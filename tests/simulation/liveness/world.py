@@ -98,9 +98,9 @@ class LivenessWorld(World):
             super().applied_first(entry)
 
     def expiring(self, leader: int, session: int) -> None:
-        """Check that a leader expires no program's session (invariant 91).
+        """Check that a leader expires no session that is listed in `sessions` (invariant 91).
 
-        A session that no program has, as after a lost reply to a handshake, may expire.
+        Others may expire: that of a killed holder, or one whose reply to a handshake was lost.
         """
         name = self.sessions.get(session)
         require(name is None, f"91: leader {leader} expires the session of {name}")

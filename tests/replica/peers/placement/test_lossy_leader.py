@@ -1,7 +1,7 @@
 """When packet loss makes a leader hand over, and when the leader stays.
 
-The leader hands over if its own links lose packets and a suitable successor has clean links. Loss
-on all links moves no leader.
+A hand-over needs loss on the leader's own links, and a suitable successor with clean links. The
+leader stays if, for example, it is pinned, `leader_by_links` is off, or all links lose packets.
 """
 
 import attrs
