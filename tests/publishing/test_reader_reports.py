@@ -1,6 +1,7 @@
-"""How `coord config apply --wait` awaits readers. Fetching and applying spare their reports.
+"""How `coord config apply --wait` waits for readers to use the new configuration.
 
-A *reader* is a program that follows a configuration, and reports which version of it is in use.
+A *reader* is a program that follows a configuration, and reports in a znode which version it uses.
+`coord config fetch` does not copy these znodes, and `coord config apply` does not delete them.
 """
 
 from contextlib import AsyncExitStack

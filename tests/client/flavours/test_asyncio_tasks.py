@@ -1,4 +1,8 @@
-"""Blocks and callbacks in asyncio tasks, also when their hold or their loop has ended."""
+"""Edge cases of the asyncio client's `async with` blocks and callbacks.
+
+A block is entered after its lock was released, is told to end before it begins, or is left twice.
+Or the event loop closes inside a block, or before a callback arrives.
+"""
 
 import asyncio
 from contextlib import nullcontext

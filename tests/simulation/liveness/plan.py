@@ -1,27 +1,30 @@
-"""Draws the ensemble and the faults of a liveness run. Replicas have coord's default timeouts.
+"""Draws the ensemble and the faults of a liveness run from its seed.
 
-The class of faults, which `docs/operating/sites.md` also states:
+The run checks that client programs can still write, that living lock holders keep their locks, and
+that the locks of killed holders pass on. Replicas have coord's default timeouts.
 
-- The sites are zones, regions or continents (`DELAYS_MS`). The lines between them carry 50 to 1,000
-  Mbit/s, and lose up to 1% of their packets.
+Most seeds stay within what `docs/operating/sites.md` says coord survives:
+
+- The sites are zones, regions or continents (`DELAYS_MS`). The network between two sites, a *line*,
+  carries 50 to 1,000 Mbit/s, and loses up to 1% of its packets.
 - One `Fault` begins at a random time, and never ends.
-- Before or during it, one replica is stopped as planned and started again, if the others can serve
-  every program meanwhile. With a narrow line, the restarts or a change of members come during it.
+- Before or during the fault, one replica is restarted gracefully, if the others can serve every
+  client meanwhile. If the fault throttles a line (`Fault.NARROW_LINE`), the run instead restarts
+  replicas or changes the members while the line is slow.
 
-Seeds 10 to 19, 30 to 39 and so on have a recurring fault instead, which may stop all writes, or no
-fault (`Fault.NONE`). The only programs of these runs are a writer, the holders that the run kills,
-and their waiter. Stalling disks and a lossy leader (below) take precedence.
+The other seeds are of three kinds. The first that matches applies:
 
-Seeds 50 to 59 and 90 to 99 of each hundred have stalling disks instead, with all programs.
+- Seeds 50 to 59 and 90 to 99 of each hundred stall disks. All the usual clients run.
+- In the LOSSY_SEEDS of each hundred, the leader's links lose many packets. TCP can then stall for
+  any time, so the manual promises nothing to lock holders. No holder is killed, and no replica is
+  restarted. Most of these seeds give the holders the default session timeout anyway, the rest
+  LOSSY_SESSION_S.
+- Seeds with an odd tens digit have a recurring fault, which may stop all writes, or no fault
+  (`Fault.NONE`). Their only clients are a writer, the holders that the run kills, and the client
+  that waits for those holders' locks.
 
-The LOSSY_SEEDS of each hundred have a lossy leader instead, and no restart. TCP can stall for any
-time at such loss, so the manual promises nothing to holders, and no holder dies in these runs. Most
-of these seeds give the holders the default session timeout anyway, the rest LOSSY_SESSION_S.
-
-Except in the PINNED seeds, each fault may be combined with other quorums, observers and users: see
-`_combined`.
-
-`limits` lists the combinations that are left out.
+Except in the PINNED seeds, `_combined` may add other quorums, observers and users to any fault.
+The module `limits` lists the combinations of faults that are left out.
 """
 
 import random
