@@ -2,6 +2,7 @@
 
 import copy
 import math
+from collections.abc import Callable
 
 import dns.asyncbackend
 import dns.asyncresolver
@@ -28,8 +29,9 @@ _last: dict[str, dict[tuple[str, int], int]] = {}
 # dnspython would import these during the first lookup. A fork waits for this module's import, but
 # not for a lookup.
 _BACKEND = dns.asyncbackend.get_backend("trio")
+_load_record_class: Callable[[int, int], object] = dns.rdata.get_rdata_class
 for _kind in ("A", "AAAA", "CNAME", "NS", "OPT", "SOA"):
-    dns.rdata.get_rdata_class(dns.rdataclass.IN, dns.rdatatype.from_text(_kind))
+    _load_record_class(dns.rdataclass.IN, dns.rdatatype.from_text(_kind))
 
 
 class SrvRecords:
