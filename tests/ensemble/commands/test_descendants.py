@@ -400,6 +400,8 @@ def test_the_command_gets_the_callers_environment(brisk, tmp_path, command, syst
     # Coord cannot see that Python itself has set LC_CTYPE.
     if system != "linux" and sys.version_info >= (3, 15):
         given.setdefault("LC_CTYPE", "C.UTF-8")
+    if command == "dev":
+        given["COORD_ENV_FILE"] = ""  # it outranks a file that the application's .env names
     ours = "COORD_HOSTS", "COORD_LOCK_", "COORD_TERM_", "COORD_WATCH_"
     assert {name: got[name] for name in got if not name.startswith(ours)} == given
 
