@@ -187,6 +187,14 @@ async def test_a_refusal_does_not_advise_a_restart(world, caplog):
         assert "restart" not in caplog.text
 
 
+async def test_a_first_handshake_that_is_closed_names_each_usual_cause(world, caplog):
+    world.place(Server(None))
+    with trio.move_on_after(6):
+        async with world.connect():
+            pass
+    assert "it has no quorum, needs TLS, or has too many connections" in caplog.text
+
+
 # Slow handshakes.
 
 
