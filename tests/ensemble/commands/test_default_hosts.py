@@ -21,6 +21,7 @@ from pathlib import Path
 from coord.cli import main, connecting
 from coord.cli.ensemble import own_host
 own_host.USUAL_FILE, connecting.CONNECTED_WITHIN_S = Path("usual.toml"), 0.2
+own_host.IMAGES_FOLDER = Path("image")
 main.main(prog_name="coord")
 """
 
@@ -66,8 +67,10 @@ def test_the_manuals_upgrade_loop_ends(shell):
     assert done.stdout.endswith("writes and reads work: the ensemble tolerates one more failure\n")
 
 
-def test_a_stopped_replica_is_found_by_its_file(shell):
-    assert "127.0.0.2:2181 does not answer" in shell("cp 2.toml usual.toml; coord status").stdout
+@pytest.mark.parametrize("file", ["usual.toml", "image/coord.toml", "image/coord-2.toml"])
+def test_a_replica_whose_process_is_not_seen_is_found_by_its_file(shell, file):
+    done = shell(f"mkdir image; cp 2.toml {file}; coord status")
+    assert "127.0.0.2:2181 does not answer" in done.stdout
 
 
 def test_of_several_ensembles_none_is_chosen(shell):
