@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.storage.file_systems import SCRATCH, doubts, kind_of, objection
+from coord.storage.file_systems import SCRATCH, Mount, doubts, kind_of, objection
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,22 @@ def test_a_log_with_a_volume_of_its_own_is_judged_by_that(tmp_path):
 
 
 def test_a_log_on_an_unfit_volume_is_named_beside_a_fit_data_folder(monkeypatch):
-    kinds = {"data": "ext4", "log": "nfs"}
-    monkeypatch.setattr("coord.storage.file_systems.kind_of", lambda path: kinds[path.name])
+    mounts = {"data": Mount("ext4"), "log": Mount("nfs")}
+    monkeypatch.setattr("coord.storage.file_systems.mount_of", lambda path: mounts[path.name])
     [warning] = doubts(Path("/data"), {})
     assert warning.startswith("the log's folder /data/log is on nfs, a remote file system")
+
+
+@pytest.mark.parametrize(
+    ("source", "count"),
+    [
+        (f"/var/lib/docker/volumes/{'0f' * 32}/_data", 1),
+        (f"/{'0f' * 32}/_data", 1),  # the volumes have a disk of their own
+        ("/var/lib/docker/volumes/shop_coord/_data", 0),
+        (f"/var/lib/docker/volumes/shop_{'0f' * 32}/_data", 0),
+        (f"/var/lib/kubelet/plugins/{'0f' * 32}/globalmount", 0),
+    ],
+)
+def test_only_an_anonymous_volume_is_warned_of(source, count, monkeypatch):
+    monkeypatch.setattr("coord.storage.file_systems.mount_of", lambda _path: Mount("ext4", source))
+    assert "".join(doubts(Path("/data"), {})).count("is on an anonymous volume") == count
