@@ -4,6 +4,7 @@ import asyncio
 import errno
 import gc
 import logging
+import os
 import signal
 import socket
 from collections.abc import Collection
@@ -79,7 +80,8 @@ async def serve(
     # objects of all long polls.
     gc.set_threshold(50_000)
     address = Address(*listener.getsockname()[:2])
-    if tls is None and not (address.ip and address.ip.is_loopback):
+    is_of_dev = os.environ.get("COORD_DEV") == "1"  # `coord dev` takes no certificate
+    if tls is None and not (address.ip and address.ip.is_loopback) and not is_of_dev:
         _log.warning("passwords and values travel in clear: give --certificate and --key")
     logins = Logins(config, partial(connect, wait=False), limits)
     gateway = Gateway(logins, limits, hosts if tls is None else {"*"}, access_log=access_log)
