@@ -1,7 +1,9 @@
 """The files that `coord init` writes, and what it refuses."""
 
+import re
 import shutil
 import stat
+import sys
 from pathlib import Path
 
 import pytest
@@ -267,3 +269,20 @@ def test_init_stores_sites_and_prints_the_effect_of_outages_without_changing_quo
     config = load(OUTPUT / "c" / "coord.toml")
     assert config.sites.site_of == {1: "fra", 2: "fra", 3: "ams", 4: "ams", 5: "lon"}
     assert (config.id, config.leader_sites, config.quorums) == (3, ("fra", "ams"), quorums)
+
+
+def test_without_compose_the_files_and_steps_are_those_of_the_release_before_that_option(unpacked):
+    words = ["init", "--secure", "--http", "--metrics", "--backup=b", "a", "a", "b"]
+    # Keys, passwords and marks are random, and a comment may improve.
+    varying = re.compile(r"(?ms)^-----BEGIN.*^-----END|super:\S+|^# [^\n]*\n")
+
+    def outcome(done):
+        paths = [each for each in OUTPUT.rglob("*") if each.is_file()]
+        own = [each for each in paths if each.name != "coord-alerts.yaml"]
+        files = {each: (each.stat().st_mode, varying.sub("", each.read_text())) for each in own}
+        shutil.rmtree(OUTPUT)
+        return done.stdout, done.stderr, sorted(paths), files
+
+    release = {"PYTHONPATH": str(unpacked("47aa187f")), "folder": Path()}
+    before = outcome(run(sys.executable, "-m", "coord", *words, **release))
+    assert outcome(coord_here(*words)) == before
