@@ -116,6 +116,11 @@ class ZooImage:
             self.logs = other_images.chosen(LOGS, logs)
 
     @property
+    def home(self) -> Path:
+        """The folder for all that coord writes."""
+        return self.data / other_images.HOME
+
+    @property
     def is_single(self) -> bool:
         """Whether no other server is named."""
         return len(self._servers) <= 1

@@ -1,0 +1,47 @@
+"""Finds the mounts that show that a container was not meant to take ZooKeeper's place.
+
+These are guesses, so the entry point only warns of them, or refuses a start without data. It never
+uses a misplaced file or volume: a wrong guess would serve other data.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from coord.storage.file_systems import is_anonymous, mount_of
+
+
+def misplaced_file(expected: Path) -> str:
+    """Describe a failed attempt to mount a configuration at `expected`, with its cure; else ""."""
+    folder = expected.parent
+    way = (
+        f"Without a file at {expected}, this container is an open server of its own: mount the"
+        " replica's configuration there, or remove that mount"
+    )
+    with suppress(OSError):
+        if folder.is_file():
+            return f"{folder} is a file, but must be a folder. {way}"
+        root = folder.parent.parent
+        places = (folder.parent, root, root / "conf")  # /etc, the working folder, ZooKeeper's
+        files = [file for each in places for file in each.glob("coord*.toml")]
+        if files := files or [*folder.rglob("*.toml")]:
+            return f"{min(files)} is not read. {way}"
+        if not any(folder.iterdir()):  # as Docker mounts a misspelt folder of the host
+            return f"{folder} is empty. {way}"
+    return ""
+
+
+def misplaced_volume(volume: Path, data: Path, expected: Path) -> str:
+    """Describe a lasting `volume` beside anonymous `data`, with its cure; else "".
+
+    Only a replica with a configuration at `expected` uses that volume.
+    """
+    mount = mount_of(volume)
+    is_lasting = mount.kind not in ("", "tmpfs", "overlay") and not is_anonymous(mount)
+    existing = next(filter(os.path.exists, (data, *data.parents)))
+    if is_lasting and is_anonymous(mount_of(existing)):
+        return (
+            f"the volume at {volume} is not used, so the data are lost with the container: mount it"
+            f" at {data}, or mount a replica's configuration at {expected}"
+        )
+    return ""
