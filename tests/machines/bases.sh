@@ -1,6 +1,7 @@
 # Builds, in the current folder, the part of a test system that does not depend on coord.
 # usage: bash bases.sh guest|image|cluster|wine
 set -euo pipefail
+here=$(dirname "$(realpath "$0")")
 
 debian() {
     unshare --mount mmdebstrap --quiet --variant=minbase --mode=root \
@@ -25,8 +26,33 @@ guest() {
 }
 
 # Debian 13 with its own Python 3.13 stands in for python:3.13-slim, so no registry is needed.
+stand_in() {
+    debian --include=python3-venv,python-is-python3,ca-certificates "$@"
+}
+
+# The engines have no way out, so the packages that the Containerfile installs are fetched here.
 image() {
-    debian --include=python3-venv,python-is-python3,ca-certificates trixie root.tar
+    local packages
+    packages=$(grep -oP 'apt-get install --yes --no-install-recommends \K[a-z0-9 -]+' "$here/../../docs/deployment/Containerfile" | xargs)
+    mkdir packages
+    stand_in --include=python3-pip,libpython3-dev \
+        --customize-hook="chroot \"\$1\" sh -c 'apt-get clean && apt-get -qq update && apt-get -qq install --download-only --no-install-recommends $packages'" \
+        --customize-hook='sync-out /var/cache/apt/archives packages' trixie python
+    (cd packages && dpkg-scanpackages . >Packages)
+    echo 'deb [trusted=yes] http://10.0.0.9:8000/packages ./' >python/etc/apt/sources.list
+    rm python/usr/lib/python3*/EXTERNALLY-MANAGED
+    find python/usr/lib/python3* -name '*.pyc' -delete # the real image has no bytecode either
+    tar --create --file python.tar --directory python . && rm -r python
+
+    debian --include=docker.io,docker-cli,docker-buildx,docker-compose,iptables,iproute2,procps \
+        --include=openssh-server,rclone,curl,openssl,git,python3-pip trixie host
+    : >host/etc/resolv.conf
+    echo '127.0.0.1 localhost' >host/etc/hosts
+    chroot host useradd --uid 1001 --groups docker --create-home --shell /bin/bash --password '*' deploy
+    ssh-keygen -q -t ed25519 -N '' -f key
+    for home in root home/deploy; do install -D -m 644 key.pub host/$home/.ssh/authorized_keys; done
+    install -m 600 -o 1001 key host/home/deploy/.ssh/id_ed25519
+    echo "* $(cat host/etc/ssh/ssh_host_ed25519_key.pub)" >host/etc/ssh/ssh_known_hosts
 }
 
 # CoreDNS has a prefix of its own, so that its libraries do not limit the other programs' versions.
@@ -35,7 +61,7 @@ cluster() {
     conda kubernetes kubernetes-server=1.34 kubernetes-client=1.34 etcd
     conda dns coredns
     conda prometheus prometheus # Debian's cannot discover pods
-    image
+    stand_in trixie root.tar
 }
 
 wine() {

@@ -26,8 +26,9 @@ def run_alone(script: str, work: Path) -> str:
 
     The summary is the lines that the script has written to the file `met`, joined by commas.
     """
-    (work / script).write_text(PRELUDE + (HERE / script).read_text())
-    run("unshare", "--net", "--pid", "--kill-child", "--mount-proc", "bash", script, cwd=work)
+    name = Path(script).name
+    (work / name).write_text(PRELUDE + (HERE / script).read_text())
+    run("unshare", "--net", "--pid", "--kill-child", "--mount-proc", "bash", name, cwd=work)
     return ", ".join((work / "met").read_text().splitlines())
 
 
