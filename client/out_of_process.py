@@ -21,6 +21,7 @@ import math
 import mmap
 import os
 import pickle
+import shutil
 import signal
 import sys
 import tempfile
@@ -57,6 +58,9 @@ from coord.host.clock import boottime
 SILENT_TICKS_MAX: Final = round(30 / TICK_SECONDS)
 KILL_SECONDS: Final = 0.005
 KILLS_MAX: Final = round(3 / KILL_SECONDS)
+SHARED_MEMORY: Final = "/dev/shm"
+SHARED_BYTES_MIN: Final = 2 << 20
+"""The room that a large request needs there. Data jobs often fill a container's 64 MB."""
 
 _START: Final = "from coord.client._flavours.helper_process import serve; serve()"
 _OVERDUE: Final = (
@@ -167,6 +171,10 @@ def _reported(reason: str) -> str:
 def _nameless_file() -> IO[bytes]:
     if hasattr(os, "memfd_create"):  # a container may have no folder to write to
         return open(os.memfd_create("coord"), "r+b")
+    # conda's Python lacks that call. On a disk that stalls, the helper's writes to the board wait.
+    with suppress(OSError):
+        if shutil.disk_usage(SHARED_MEMORY).free >= SHARED_BYTES_MIN:
+            return tempfile.TemporaryFile(dir=SHARED_MEMORY)
     return tempfile.TemporaryFile()
 
 
@@ -190,7 +198,7 @@ def _spawn(link: int, file: int) -> int:
         # Ctrl-Z must not reach the helper. It stays in the program's session, so that the kernel
         # wakes a stopped helper when the program dies.
         setpgroup=0,
-        setsigmask={signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGTTOU},
+        setsigmask=signal.valid_signals(),  # a service's signals reach all its processes
     )
 
 
@@ -204,6 +212,10 @@ def _import_path() -> list[str]:
     listed = sorted(
         map(str, sys.path), key=lambda each: (each not in homes, not os.path.isabs(each))
     )
+    try:
+        Path.cwd()
+    except OSError:  # in a deleted folder, a relative entry keeps Python from starting
+        listed = [*filter(os.path.isabs, listed)]
     return [str(Path(os.__file__).parent), *{each for each in homes if each not in listed}, *listed]
 
 
@@ -385,5 +397,6 @@ def _refuse_without_python() -> None:
     if not hasattr(os, "posix_spawn") or hasattr(sys, "frozen") or not is_python:
         raise RuntimeError(
             "out_of_process_lock needs Unix, and a Python in sys.executable, which is"
-            f" {sys.executable!r}: use zk.lock, or start the program with `coord lock`"
+            f" {sys.executable!r}: use zk.lock, or start the program with `coord lock`. Under"
+            " uWSGI, name your Python with --py-sys-executable"
         )

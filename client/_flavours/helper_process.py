@@ -6,7 +6,7 @@ Its last message is its error, or None.
 
 1. Every 50 ms the helper writes its hold's deadline on the board, and counts up its pulse.
 2. The helper deletes the znode only when the program has left its block, even after a loss. It
-   starts with the signals blocked that stop a program, and never unblocks them.
+   starts with all signals blocked, and never unblocks them.
 3. The helper never asks the servers for `release_on_crash`, or its own death would free the lock
    of a program that still works.
 4. The helper ends with its program, also after `exec`. If the block is still open, it releases the

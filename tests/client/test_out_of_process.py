@@ -44,7 +44,8 @@ def test_under_the_test_kit_a_wait_for_itself_is_refused_too(servers):
 @pytest.mark.parametrize(("name", "value"), [("frozen", True), ("executable", "/usr/bin/uwsgi")])
 def test_a_program_without_a_python_to_start_is_refused(monkeypatch, name, value):
     monkeypatch.setattr(sys, name, value, raising=False)
-    with pytest.raises(RuntimeError, match=r"use zk\.lock, or start the program with `coord lock`"):
+    advice = r"use zk\.lock, or start the program with `coord lock`.* --py-sys-executable"
+    with pytest.raises(RuntimeError, match=advice):
         with blocking.out_of_process_lock("/a", hosts="production.invalid:2181"):
             pass
 

@@ -3,12 +3,14 @@
 import copy
 import enum
 import gc
+import math
 import os
 import pickle
 import re
 import signal
 import socket
 import sys
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -196,6 +198,37 @@ def test_the_helper_imports_nothing_from_a_folder_that_the_program_has_added_sin
         assert job.said() == "in"
 
 
+def test_the_helper_starts_in_a_deleted_folder(program, tmp_path):
+    """Like a notebook's kernel, the program has "" in its `sys.path`."""
+    code = f"""
+        os.chdir({str(tmp_path)!r})
+        os.rmdir(os.getcwd())
+        with lock():
+            say("in")
+    """
+    with program(code) as job:
+        assert job.said() == "in"
+
+
+def board_file(helper):
+    """Return the name that the kernel shows for the file which a helper shares with its program."""
+    descriptor = command_line(helper).split("\0")[-2]
+    return str(Path(f"/proc/{helper}/fd/{descriptor}").readlink())
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_a_python_without_memfd_shares_memory_with_its_helper_if_there_is_room(
+    lock, monkeypatch, has_room
+):
+    """conda's Python is one. On a disk, a stall would keep the helper from confirming the hold."""
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setattr(tempfile, "tempdir", "/var/tmp")
+    if not has_room:
+        monkeypatch.setattr(out_of_process, "SHARED_BYTES_MIN", math.inf)
+    with lock():
+        assert board_file(helper_of(ME)).startswith("/dev/shm/" if has_room else "/var/tmp/")
+
+
 def test_the_helper_keeps_no_file_of_the_program_open(lock):
     ours, theirs = socket.socketpair()
     with ours, theirs:
@@ -290,10 +323,11 @@ def test_after_a_loss_the_znode_stays_until_the_block_ends(servers, lock, zk, pa
             stack.close()
 
 
-def test_the_helper_ignores_the_signals_that_stop_a_program(lock, zk, path):
+def test_the_helper_ignores_every_signal_that_it_can(lock, zk, path):
+    """`systemctl kill` sends a signal, such as SIGUSR1, to all processes of a service."""
     with lock() as held:
         helper = helper_of(ME)
-        for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+        for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
             os.kill(helper, number)
         with pytest.raises(client.Taken), zk.lock(path, timeout=0.3):
             pass
