@@ -472,7 +472,8 @@ class Operations(Curated):
             await zk.add_auth("digest", "ann:secret")
             await zk.create("/mine", acl=[Acl(Permission.ALL, Id("auth", ""))])
 
-        Raises AuthFailed; the client then reconnects.
+        Raises AuthFailed; the client then reconnects. If that error is about a password that this
+        call replaces, repeat the call.
         """
         notice_call(self._calls.loop)
         secret = credential.encode() if isinstance(credential, str) else credential

@@ -87,6 +87,11 @@ class LoginTries:
         self._life.hurry()
         self._hurried.set()
 
+    def try_anew(self) -> None:
+        """Do `try_now` with changed logins. Calls outlast a try that has sent the old ones."""
+        self._asked = 0
+        self.try_now()
+
     def begin_search(self) -> None:
         """Note that the client has lost its connection, so that no try is under way."""
         self._asked = 0

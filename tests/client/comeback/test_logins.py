@@ -145,6 +145,21 @@ async def test_add_auth_replaces_its_earlier_logins_during_a_refusal(servers, ro
         await trio.to_thread.run_sync(added.put, "/shop/x", b"")
 
 
+@pytest.mark.parametrize("servers", [1, 3], indirect=True)
+@pytest.mark.parametrize("fate", ["refuse", "ignore"])
+async def test_add_auth_outlasts_a_try_with_the_old_password_that_is_under_way(servers, root, fate):
+    async with servers.connect() as zk:
+        await zk.add_auth("digest", "shop:hush")
+        async with dropped_password(servers, root):
+            await trio.sleep(3)
+            with pytest.raises(client.AuthFailed):
+                await zk.sync()
+            sent = servers._plan(fate, zk, OpCode.AUTH, client.AuthFailed.code)
+            await sent.wait()
+            await zk.add_auth("digest", "shop:new")
+            await zk.put("/shop/x", b"")
+
+
 async def test_a_restored_password_waits_only_once(servers, root):
     async def seconds_to_log_in():
         began = trio.current_time()
