@@ -182,7 +182,7 @@ def _leaders_figures(status: Status) -> Iterator[Metric]:
     yield gauge("coord_majority_lag", majority_lag(node)).help(
         "On the leader: committed entries that no majority has stored."
     )
-    for each in node.peers:
+    for each in status.peers:
         yield plain(f"coord_peer_{each.peer}_index", each.stored).help(
             "On the leader: `coord_peer_index` of the member PEER."
         )
@@ -520,7 +520,7 @@ def _peers(status: Status) -> Iterator[Metric]:
     links = status.replica.placement.round_trips
     voters = node.membership.voters
     others = [voter for voter in voters if voter != own] if own in voters else []
-    stored = [(each.peer, each.stored) for each in node.peers]
+    stored = [(each.peer, each.stored) for each in status.peers]
     lags = [(peer, ms / 1000) for peer, ms in status.member_lags()]
     own_trips = (each for each in status.round_trips() if own in each[:2])
     trips = [(b if a == own else a, ms / 1000) for a, b, ms in own_trips]

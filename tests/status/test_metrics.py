@@ -91,3 +91,15 @@ def test_monitoring_gets_the_same_figures(status):
         "coord_replies_total": status.total.sent,
     }
     assert {f"{k} {v}" for k, v in expected.items()} <= set(metrics(status).splitlines())
+
+
+def test_the_leader_reports_a_member_that_is_down_but_not_one_that_was_removed():
+    ensemble = ServedEnsemble.led(4)
+    leader, (removed, down, sound) = ensemble.leader, ensemble.followers
+    ensemble.change({leader, down, sound})
+    ensemble.stop(down)
+    status = Status(ensemble[leader].replica)
+    reports = metrics(status), told("mntr", status)
+    for report, name in zip(reports, (r'index{peer="(\d)"', r"(\d)_index"), strict=True):
+        assert {*map(int, re.findall(f"coord_peer_{name}", report))} == {down, sound}
+    assert removed not in dict(status.member_lags())
