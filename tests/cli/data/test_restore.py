@@ -26,6 +26,7 @@ __all__ = ["kept"]
 
 SECOND = '[[replicas]]\nid = 2\npeer = "127.0.0.1:2889"\nclient = "127.0.0.1:2182"\n'
 CLOSED = SETTINGS.with_access("closed")
+OLD, NEW = digest_id(b"super:old"), digest_id(b"super:new")
 OTHERS = "then start the others ({}), each with an empty data folder"
 
 
@@ -76,7 +77,7 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
     replica.flush()
     replica.storage.close()
     done = run(restore, "-", kept.config, typed=run(backup, "-", "--data", old).stdout_bytes)
-    restored, warning, start = done.stdout.splitlines()
+    restored, _password, warning, start = done.stdout.splitlines()
     assert "super_digest replaces a different one" in done.stderr
     assert digest not in done.output
     assert "Later ones are forgotten" in warning
@@ -87,6 +88,33 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
     assert (settings.super_digest, settings.ttl_nodes) == (digest, True)
     assert tuple(settings.digest_algorithms) == ("SHA3-256", "SHA-1")
     assert run(restore, kept.backups[0], kept.config).exit_code == 2  # the folder has data now
+
+
+def restore_of(kept, stored, keys):
+    """Restore a backup that has the settings `stored`, with `keys` added to the configuration."""
+    kept.config.write_text(keys + kept.config.read_text())
+    old = StoredReplica(kept.data.with_name("old"), stored)
+    old.flush()
+    old.storage.close()
+    taken = run(backup, "-", "--data", kept.data.with_name("old")).stdout_bytes
+    return run(restore, "-", kept.config, typed=taken)
+
+
+@pytest.mark.parametrize(
+    ("stored", "in_file", "line"),
+    [
+        (OLD, "", "the super password comes from the backup: if you have changed it since"),
+        (OLD, OLD, "the super password comes from {}"),
+        (OLD, NEW, "the super password comes from {}"),
+        (None, NEW, "the super password comes from {}"),
+        (None, "", "there is no super password, because neither the backup nor {} has one"),
+    ],
+    ids=["backup", "both alike", "both", "file", "neither"],
+)
+def test_restore_says_where_the_super_password_comes_from(kept, stored, in_file, line):
+    keys = f'super_digest = "{in_file}"\n' if in_file else ""
+    done = restore_of(kept, attrs.evolve(SETTINGS, super_digest=stored), keys)
+    assert done.stdout.splitlines()[1].startswith(line.format(kept.config))
 
 
 @pytest.mark.parametrize(
@@ -102,12 +130,7 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
 def test_restore_prints_the_access_mode_and_warns_if_it_is_unexpected(
     kept, stored, keys, restored, warning
 ):
-    kept.config.write_text(keys + kept.config.read_text())
-    old = StoredReplica(kept.data.with_name("old"), stored)
-    old.flush()
-    old.storage.close()
-    taken = run(backup, "-", "--data", kept.data.with_name("old")).stdout_bytes
-    done = run(restore, "-", kept.config, typed=taken)
+    done = restore_of(kept, stored, keys)
     assert done.stdout.splitlines()[0].endswith(f"; access is {restored}")
     assert (warning in done.stderr, bool(done.stderr)) == (True, bool(warning))
 
