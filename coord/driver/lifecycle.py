@@ -54,7 +54,7 @@ def log_start(
             f"this installation could not be compiled: {NOT_COMPILED}. A write takes up to twice"
             " the processor time: install a C compiler and Python's headers (on Debian: gcc"
             " libc6-dev python3-dev), then run `pip install --force-reinstall --no-cache-dir"
-            " --no-deps SOURCE` with the source of coord"
+            " --no-deps .` in the folder with the source of coord"
         )
     for doubt in doubts(config.data_dir, os.environ):
         warn(doubt)

@@ -1,10 +1,13 @@
 """The advice on a missing package names pip, or uv if uv made the environment without pip."""
 
+import shlex
 import sys
+import tomllib
 
 import pytest
 
 from coord.host.installer import install_command
+from tests.support.pages import ROOT
 
 PIP = f"{sys.executable} -m pip install"
 UV = f"uv pip install --python {sys.executable}"
@@ -28,5 +31,16 @@ def test_uv_is_advised_in_its_environments_without_pip(tmp_path, settings, has_p
         patch.setattr(sys, "prefix", str(tmp_path))
         patch.setattr(sys, "path", [str(tmp_path)])
         patch.delitem(sys.modules, "pip", raising=False)
-        commands = install_command("coord[server]"), install_command("PyYAML")
-    assert commands == (f"{installer} 'coord[server]'", f"{installer} PyYAML")
+        commands = install_command("coord[srv]"), install_command("PyYAML")
+    assert commands == (f'{installer} "dnspython>=2.4"', f"{installer} PyYAML")
+
+
+@pytest.mark.parametrize("extra", ["server", "srv"])
+def test_the_advice_for_an_extra_names_its_packages_and_not_coord(extra):
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    everywhere = [each for each in project["optional-dependencies"][extra] if ";" not in each]
+    command = install_command(f"coord[{extra}]")
+    assert (
+        shlex.split(command.partition(sys.executable)[2].removeprefix(" -m pip install"))
+        == everywhere
+    )

@@ -137,5 +137,5 @@ async def test_a_service_name_without_servers_raises_an_error_with_the_cause(
     monkeypatch.setitem(
         sys.modules, "coord.client._network.srv_records", None
     )  # as without dnspython
-    with pytest.raises(client.ClientConfigError, match=r"pip install .*'coord\[srv\]'"):
+    with pytest.raises(client.ClientConfigError, match=r"pip install .*dnspython"):
         await fake.connect(NAME).__aenter__()
