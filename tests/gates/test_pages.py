@@ -155,7 +155,14 @@ def test_the_table_of_lost_locks_quotes_the_clients_own_words():
 def test_each_command_that_installs_into_opt_coord_first_sets_a_umask_that_lets_the_replica_read():
     """The umask is set in a subshell, so that the operator's own keeps protecting later files."""
     installs = re.compile(r"/opt/coord/bin/pip install|-m venv [^`\n]*/opt/coord|uv pip install")
-    in_subshell = re.compile(r"\(\s*umask 022\b[^()]*\)")
+    in_subshell = re.compile(r"\(\s*umask 022\b(?:[^()]|\([^()]*\))*\)")
     pages = {name: text for name, text in PAGES.items() if "/opt/coord" in text}
     assert sum(len(installs.findall(text)) for text in pages.values()) > 5
     assert [name for name in pages if installs.search(in_subshell.sub("", pages[name]))] == []
+
+
+def test_each_command_for_uv_names_its_environment():
+    """Otherwise uv installs into the clone's `.venv`, and reports success."""
+    commands = found(r"uv pip install[^`\n]*")
+    assert commands
+    assert [each for each in commands if "--python " not in each[1]] == []
