@@ -1,6 +1,7 @@
 """The `coord quorum` commands: their text output, their JSON and their exit status."""
 
 import json
+import re
 
 import click
 import pytest
@@ -201,9 +202,8 @@ def test_the_manuals_delays_give_the_manuals_figures(tmp_path):
         "With the delays above, "
     )
     for text in ("majority", "simple L=4 R=2"):
-        assert f"`{text}`" in sentence
         found = told("check", text, "--replicas", "5", "--delays", str(path))
-        assert f"in {found['commit_wait']:.3g} ms" in sentence
+        assert re.search(rf"{found['client_wait']:.3g} ms[a-z ]* with `{text}`", sentence)
         assert f"for {found['failover_wait']:.3g} ms" in sentence
 
 
