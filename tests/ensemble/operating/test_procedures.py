@@ -224,6 +224,19 @@ def test_a_restore_on_a_rebuilt_host_does_not_revive_a_changed_super_password(em
     empty.run(DESK, AT_DESK, "if coord user list; then exit 1; fi")
 
 
+def test_a_backup_from_before_a_change_of_the_super_password_does_not_revive_the_old_one(empty):
+    empty.run(DESK, "coord init --secure 10.0.0.1" + WITH_PROGRAM)
+    install(empty, 1)
+    empty.run(DESK, AT_DESK, HEALTHY, "coord backup ../1/FILE")
+
+    # The restore discards the change itself, so only its step in the replica's file is needed here.
+    empty.run(1, line("access", "forget-digest", "/etc/"), block("failures", "empty-folder"))
+    keep = f"{{ {block('backups', 'keep-super-password')} }} <<< another"
+    assert "password comes from /etc/coord.toml" in empty.run(1, keep, block("backups", "restore"))
+    empty.run(DESK, SOURCED, "COORD_AUTH=digest:super:another coord user list")
+    empty.run(DESK, AT_DESK, "if coord user list; then exit 1; fi")
+
+
 def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
     build_go_host(empty.home(DESK))
     for host in (1, DESK):
