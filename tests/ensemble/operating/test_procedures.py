@@ -203,7 +203,17 @@ def test_the_documented_commands_change_members_quorums_and_addresses(empty):
 
     for host in (4, 5, 6):
         empty.run(host, until("curl 127.0.0.1:8181/health"))
-    empty.run(DESK, AT_DESK, "exec < <(yes another)", block("changing", "change-members"))
+    empty.run(DESK, AT_DESK, block("changing", "change-members"))
+    # The manual replaces replica 2 at its first address by replica 4. Here those are 7 and 6.
+    replace = block("changing", "replace-member").replace(r"\.2:", r"\.7:")
+    empty.run(DESK, re.sub(r"\b4\b", "6", replace))
+    first_and_last = r"s/^COORD_HOSTS=(.*)/COORD_HOSTS=10.0.0.4:2181,\1,10.0.0.5:2181/"
+    empty.run(DESK, f"sed -Ei '{first_and_last}' coord-ensemble/super.env")
+    empty.run(DESK, block("changing", "remove-members"))
+    assert (
+        "COORD_HOSTS=10.0.0.1:2181,10.0.0.6:2181,10.0.0.3:2181\n"
+        in (folder / "super.env").read_text()
+    )
     empty.run(DESK, "sed -i s/10.0.0.2:/10.0.0.6:/ shop.env", AS_SHOP, HEALTHY)
     empty.run(DESK, block("install", "team-shell"))
 
