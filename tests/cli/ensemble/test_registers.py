@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.ensemble.quorum import quorum
-from tests.support.pages import example, page
+from tests.support.pages import example_and_output, page
 
 MAJORITIES = "choose(2, 0, 1, 2)"
 
@@ -24,8 +24,8 @@ def written(rows, quorums):
 
 
 def test_explain_prints_the_state_table_and_the_quorum_table(tmp_path):
-    content = example(page("operating/quorums"), "registers")
-    assert "{1,2} Yes A" in explain(tmp_path, content).output
+    content, shown = example_and_output(page("design/protocol"), "registers")
+    assert explain(tmp_path, content).output.split() == shown.split()
     broken = explain(tmp_path, written(("C A A", "B B A"), {"R0": MAJORITIES}))
     assert "A and B are decided: a rule was broken" in broken.output
     assert broken.exit_code == 1
