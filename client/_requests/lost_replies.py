@@ -115,7 +115,7 @@ class LostWrite:
         raise _Undecided
 
     async def put(self, data: bytes) -> Stat | None:
-        """Decide a put, which is a create or a set."""
+        """Return the Stat if the lost put was applied, or None if it may be sent again."""
         async with self._reads("put") as calls:
             if (znode := await calls.find(self._path)) is None:
                 if self._idempotent or await self._was_never_there(calls):

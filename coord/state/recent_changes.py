@@ -26,6 +26,7 @@ CHANGE_BYTES: Final = 128
 _HEAD_BYTES: Final = 16
 
 Place = tuple[int, int]
+"""A zxid, and a change's number within it."""
 ChangeBlock = tuple[bytes, tuple[bytes, ...]]
 """For each change: zxid i64 | number i32 | event i32; and its path and its content. The garbage
 collector soon stops visiting such tuples."""

@@ -49,7 +49,7 @@ def loop_of(replica):
     return loop(replica, poller, WritableLog(), (), Checkpoints())
 
 
-async def test_output_of_a_tick_is_sent_before_the_next_tick():
+async def test_the_loop_does_not_sleep_while_a_write_awaits_its_batch():
     """While a write waits to be batched with others, the loop keeps running rounds.
 
     It goes to sleep only afterwards, because no socket event announces that the batch is due.

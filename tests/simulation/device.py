@@ -219,7 +219,7 @@ class Device:
 
 
 def _write_out(path: Path, inode: int, inodes: Inodes, moved: dict[int, int]) -> None:
-    """Create a file or a folder, and enter the new number of each inode in `moved`."""
+    """Write a simulated file or folder to `path`. `moved` maps simulated inodes to real ones."""
     content = inodes.get(inode)
     if content is None:
         return

@@ -96,7 +96,7 @@ class ShellHistory(FileHistory):
     """The history file, without passwords."""
 
     def store_string(self, string: str) -> None:
-        """Save a line."""
+        """Save a line, unless its command takes a password."""
         words, _quote = split(string)
         if not words or not words[0].startswith(SECRET):
             super().store_string(string)

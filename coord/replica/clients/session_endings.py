@@ -79,7 +79,7 @@ class Endings:
         return False
 
     def touches(self, frame: bytes, machine: StateMachine) -> bool:
-        """Whether a request touches the remains."""
+        """Whether a request concerns a znode that an ended session still has."""
         opcode, remains = _opcode_of(frame), machine.remains_now()
         if opcode in LAYOUTS:
             try:

@@ -85,8 +85,8 @@ def sender(request, disks):
     """The stored tree of the replica that is to send the backup.
 
     A test runs twice: with replica 1, where the client has its session, and with replica 2, which
-    the command reaches by an extra connection. The test flushes only this tree, so the checkpoints
-    of the other replicas hang.
+    the command reaches by an extra connection. Each replica's checkpoint hangs until the test
+    flushes it, and the test flushes only this one.
     """
     return disks[1 if request.param == "own" else 2]
 

@@ -7,7 +7,7 @@ from tests.simulation.bank.seed_search import BANK, OF_LIBRARY_RUNS, first_catch
 from tests.simulation.device import needs_device
 
 
-def test_the_bank_lists_every_bug_of_its_modules():
+def test_each_recorded_seed_belongs_to_a_known_bug():
     assert set(first_seeds()) <= {bug.__name__ for bug in BANK}
 
 
