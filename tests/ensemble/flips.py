@@ -5,26 +5,53 @@
 The replica must either serve all acknowledged writes and reach the same state as the other two, or
 exit with status 1 and a one-line error. Sometimes a second replica is down meanwhile, so that no
 leader can be elected without the damaged one.
+
+Random damage mostly hits unused bytes, or ends the replica. So the first two rounds aim at the tree
+and at an entry, which the other replicas must then supply.
 """
 
 import random
 import shutil
+import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, closing
 from pathlib import Path
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
+from coord.storage.storage import Storage
 from coord.storage.write_ahead import AHEAD
 from tests.storage.flips import flipped
+from tests.storage.samples import flip_bit
 from tests.support.processes import wait_for
 from tests.support.runs import options
 from tests.support.servers import PATIENT_MS, CoordEnsemble, kazoo
 
 NODES = 200
+MAGIC = (0xBEEFC0DE).to_bytes(4, sys.byteorder)
+"""The number that marks each of the two meta pages of an LMDB file."""
+
+Spoil = Callable[[Path], tuple[Path, str]]
+"""Damages a file of a data folder; returns that file, and the places with commas between them."""
+
+
+def flip_in_tree(data: Path) -> tuple[Path, str]:
+    """Flip a bit in each meta page of the tree, so that it cannot be opened."""
+    (file,) = data.glob("tree.*/data.mdb")
+    file.write_bytes(file.read_bytes().replace(MAGIC, bytes([MAGIC[0] ^ 1]) + MAGIC[1:], 2))
+    return file, "the tree's first, and its second meta page"
+
+
+def flip_in_entry(data: Path) -> tuple[Path, str]:
+    """Flip a bit in the log's last entry but one, which the tree does not hold yet."""
+    with closing(Storage.open(data, int(data.parent.name))) as storage:
+        index = storage.log.last_index - 1
+        assert storage.tree.point.index < index, "the tree would replace that entry"
+    flip_bit(data / "log", b"entries", index.to_bytes(8, "big"), 20)
+    return data / "log" / "data.mdb", f"entry {index}"
 
 
 class Flipping:
@@ -38,6 +65,8 @@ class Flipping:
         self.outcomes: Counter[str] = Counter()
         self.flips = 0
         self._written = 0
+        self._logged: dict[int, int] = {}
+        """The length of each replica's log when this round's damage was done."""
 
     def prepare(self) -> None:
         with self._client(self.ensemble.ids) as client:
@@ -67,11 +96,10 @@ class Flipping:
                 found = client.retry(client.get, path)[0]
                 assert found in values, f"replica {replica}: {path} is {found!r}, not of {values}"
 
-    def round(self, spoil: Callable[[Path], str] | None = None) -> None:
+    def round(self, spoil: Spoil | None = None) -> None:
         """Stop a replica, damage one of its files, restart it, and check the result.
 
-        `spoil`, if given, damages the write-ahead file `log/ahead`. Otherwise random bytes change
-        in that file or in an LMDB file.
+        Without `spoil`, random bytes change in the write-ahead file or in an LMDB file.
         """
         ensemble, draw = self.ensemble, self.random
         self.write()
@@ -84,27 +112,33 @@ class Flipping:
         other = self._meanwhile(victim)
         data, copy = ensemble.folder / str(victim) / "data", ensemble.folder / "copy"
         shutil.copytree(data, copy)
-        ahead = data / "log" / AHEAD
-        file = ahead if spoil else draw.choice([ahead, *sorted(data.glob("*/data.mdb"))])
-        where = spoil(file) if spoil else flipped(file, draw)
+        file, where = (spoil or self._flip_anywhere)(data)
         self.flips += where.count(",") + 1
-        before = len(process.output)
+        self._logged = {i: len(each.output) for i, each in ensemble.processes.items()}
         try:
-            self._start(victim, other, before)
+            self._start(victim, other)
             if not process.running:
-                self._judge_end(victim, before)
+                self._judge_end(victim)
                 shutil.rmtree(data)
                 copy.rename(data)
                 process.start()
             else:
                 shutil.rmtree(copy)
-                self._note(file.parent.name.partition(".")[0], process.output[before:])
+                self._note(file.parent.name.partition(".")[0], self._news(victim))
             ensemble.agree()
             self.check(victim)
         except BaseException as fault:
             fault.add_note(f"after {self.flips} flips: replica {victim}, {where}")
-            fault.add_note(process.output[before:][-3000:])
+            fault.add_note(self._news(victim)[-3000:])
             raise
+
+    def _flip_anywhere(self, data: Path) -> tuple[Path, str]:
+        file = self.random.choice([data / "log" / AHEAD, *sorted(data.glob("*/data.mdb"))])
+        return file, flipped(file, self.random)
+
+    def _news(self, replica: int) -> str:
+        """Return what a replica has logged since this round's damage."""
+        return self.ensemble.processes[replica].output[self._logged[replica] :]
 
     def _meanwhile(self, victim: int) -> int:
         """While `victim` is down, maybe write, or kill a second replica; return that id, or 0."""
@@ -116,7 +150,7 @@ class Flipping:
             self.write()
         return 0
 
-    def _start(self, victim: int, other: int, before: int) -> None:
+    def _start(self, victim: int, other: int) -> None:
         """Start `victim`, then `other` if not 0. Wait until all agree or `victim` has exited."""
         ensemble = self.ensemble
         process = ensemble.processes[victim]
@@ -124,7 +158,7 @@ class Flipping:
         up = [i for i in ensemble.ids if i != other]
         if other:
             wait_for(
-                lambda: not process.running or ensemble.is_alike(up) or self._lacks_state(before),
+                lambda: not process.running or ensemble.is_alike(up) or self._lacks_state(),
                 f"{up} have the same state, or {victim} has ended",
             )
             if process.running and ensemble.is_alike(up):
@@ -135,17 +169,17 @@ class Flipping:
             f"all have the same state, or {victim} has ended",
         )
 
-    def _lacks_state(self, before: int) -> bool:
+    def _lacks_state(self) -> bool:
         """Return whether a replica has logged that a tree must be fetched from the leader.
 
         In that case, the two running replicas may be unable to serve without the third.
         """
-        return any("fetched" in p.output[before:] for p in self.ensemble.processes.values())
+        return any("fetched" in self._news(replica) for replica in self.ensemble.ids)
 
-    def _judge_end(self, victim: int, before: int) -> None:
+    def _judge_end(self, victim: int) -> None:
         """Check that the damaged replica exited with status 1 and a one-line reason."""
         process = self.ensemble.processes[victim]
-        output = process.output[before:]
+        output = self._news(victim)
         said = [line for line in output.splitlines() if line.startswith("coord: ")]
         assert process.status == 1, f"it ended with {process.status}"
         assert len(said) == 1, said
@@ -179,7 +213,9 @@ def play(folder: Path, flips: int, seed: int, *, is_told: bool = False) -> Flipp
     with CoordEnsemble(folder, tick_ms=PATIENT_MS) as ensemble:
         flipping = Flipping(ensemble, seed)
         flipping.prepare()
-        rounds = 0
+        flipping.round(flip_in_tree)
+        flipping.round(flip_in_entry)
+        rounds = 2
         while flipping.flips < flips:
             flipping.round()
             rounds += 1

@@ -12,9 +12,10 @@ from tests.support.servers import PATIENT_MS, CoordEnsemble
 
 
 def test_acknowledged_writes_survive_flipped_bits(tmp_path):
-    done = play(tmp_path, 5, 2)
-    print(done.outcomes)
-    assert done.flips >= 5
+    """The two aimed rounds make three flips, so one random round follows them."""
+    outcomes = play(tmp_path, 4, 2).outcomes
+    assert outcomes.keys() >= {"tree fetched anew", "entries mended"}
+    assert outcomes.total() == 3
 
 
 def frame_starts(data):
@@ -27,12 +28,13 @@ def frame_starts(data):
     return [at for at in pages if data[at + 8 : at + 24] == data[8:24]]
 
 
-def flip_in_frame(frame, file):
+def flip_in_frame(frame, folder):
+    file = folder / "log" / AHEAD
     data = bytearray(file.read_bytes())
     starts = frame_starts(data)
     data[starts[frame] + 45] ^= 4
     file.write_bytes(data)
-    return f"frame {frame} of {len(starts)}"
+    return file, f"frame {frame} of {len(starts)}"
 
 
 def test_only_a_flipped_bit_in_the_last_frame_ends_a_replica(tmp_path):
