@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from coord.backups.followed_backup import backups_in, stretches_in
+from coord.storage.tree_file import checkpoint_in
 from tests.ensemble.support.changing_ensemble import SUPER
 from tests.ensemble.support.migrating_clients import GuardedEnsemble
 from tests.support.commands import coord_after, coord_here, run, start_coord
@@ -46,6 +47,7 @@ def digest_of(servers):
 
 
 def write_and_await(servers, folder, writer, path):
+    """Make a write that replica 1 cannot store, and wait until the followed backup has it."""
     writer.create(path, b"new")
     index = int(servers.metrics(2)["zk_coord_applied_index"])
     wait_for(
@@ -53,6 +55,7 @@ def write_and_await(servers, folder, writer, path):
         f"the folder has {path}",
         seconds=stretched(20),
     )
+    assert int(servers.metrics(1)["zk_coord_durable_index"]) < index, "the disk does not hang"
 
 
 def test_a_followed_backup_records_what_its_only_replica_cannot_store(servers, tmp_path):
@@ -94,5 +97,7 @@ def test_a_backup_and_the_history_come_from_another_replica_if_a_tree_hangs(serv
         servers.disk.stalled(FSFREEZE),
     ):
         writer.create("/a", b"new")
+        (tree,) = (tmp_path / "1" / "data").glob("tree.*")
         assert digest_of(servers) in output_of("backup", str(tmp_path / "backup"))
+        assert not checkpoint_in(tree), "replica 1 has written the checkpoint for that backup"
         assert json.loads(output_of("history", "/a", "--json"))["data"] == "new"

@@ -137,6 +137,7 @@ def tell(event, arguments):
     if event == "import" and os.path.exists("gone"):
         print("imported late:", arguments[0], flush=True)
 
+print("runs", sys.modules["coord"].__path__[0], "until", os.path.abspath("gone"), flush=True)
 sys.addaudithook(tell)
 main()
 """
@@ -172,6 +173,7 @@ def test_a_running_replica_needs_no_file_of_the_package(tmp_path):
         assert backup.returncode == 0
         process = ensemble.processes[1]
         assert process.terminate() == 0
+        assert f"runs {package} until {tmp_path / '1' / 'gone'}\n" in process.output
         assert not re.findall("imported late.*|internal error in coord.*", process.output)
 
 

@@ -32,6 +32,7 @@ def test_followers_leaders_and_all_replicas_are_killed_and_nobody_else_is_distur
         assert max(felt.gap_s for felt in alone) < GAP_S_MAX
         workload.kill(list(ensemble.ids))
         workload.verify()
+        assert all(each.losses for each in workload.clients), "a client has felt no kill"
 
 
 def by_votes(ensemble):
@@ -46,5 +47,8 @@ def test_entries_decided_by_votes_survive_a_kill_of_the_leader(tmp_path):
         for _ in range(2):
             before = by_votes(ensemble)
             wait_for(lambda before=before: by_votes(ensemble) > before, "decisions by votes")
-            workload.kill([ensemble.leader()])
+            leader = ensemble.leader()
+            epoch = ensemble.metrics(leader)["zk_coord_epoch"]
+            workload.kill([leader])
+            assert ensemble.metrics(leader)["zk_coord_epoch"] != epoch, "there was no election"
         workload.verify()

@@ -94,5 +94,6 @@ def test_a_replica_survives_a_greedy_client_and_a_modest_one_keeps_its_watch(tmp
         modest.try_exists("/awaited", watch=True)
         load(connect)
         connect().create("/awaited", bytes(MEGABYTE // 2))
+        assert int(ensemble.metrics(1)["zk_coord_refusals_total"]), "the load has met no limit"
         assert modest.wait_event().path == "/awaited"
         assert "MemoryError" not in ensemble.processes[1].output

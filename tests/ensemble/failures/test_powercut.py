@@ -152,4 +152,6 @@ def test_acknowledged_writes_survive_a_power_cut_of_every_replica(cut):
         for i in ensemble.ids:
             with Probe(ensemble.address(i)) as probe:
                 probe.sync()
-                assert {path[1:] for path in cut.acknowledged} <= set(probe.children("/")[0])
+                names = set(probe.children("/")[0])
+                assert {path[1:] for path in cut.acknowledged} <= names
+                assert "late0" not in names, "the cut has lost nothing"

@@ -119,7 +119,8 @@ def test_two_stale_trees_do_not_outvote_the_sound_one(tmp_path):
             client.retry(client.set, "/db", b"later")
         ensemble.agree()
         assert states(ensemble) == [(b"later", False)] * 3
-        assert FETCHED not in ensemble.processes[3].output
+        fetched = [FETCHED in ensemble.processes[replica].output for replica in ensemble.ids]
+        assert fetched == [True, True, False]
 
 
 def test_three_equally_stale_trees_survive_their_upgrade_and_fill_a_new_disk(tmp_path):

@@ -285,5 +285,7 @@ def test_old_and_new_holders_outlast_a_rolling_upgrade_and_new_ones_then_a_stall
                 servers.restart(replica)
                 wait_for_new_proofs([old_holder, *(held.seconds_left for held in clients.holds)])
         with stalled(servers.disks.values(), DEVICE):
+            began = time.monotonic()
             time.sleep(servers.session_s)
+            assert longest_pause_s(clients.writes, began) > servers.session_s / 2, "writes go on"
         assert clients.losses == []

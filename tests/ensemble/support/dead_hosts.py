@@ -103,6 +103,8 @@ def outlive_the_host(server, zk):
         )
         time.sleep(TIMEOUT_S + 1)
         assert len(zk.get_children("/locks")) == 2 * len(WRITE_BYTES), "a live host has lost a lock"
+        refused = int(server.metrics(1)["zk_coord_access_refused_total"])
+        assert 0 < refused < WRITES, f"the flood was not slowed: {refused} writes were refused"
 
         host.stdin.write(b"\n")
         host.stdout.readline()

@@ -58,6 +58,8 @@ class NameServer:
 
     def __init__(self, ip, records):
         self.delay_s = 0
+        self.has_hindered = False
+        """Whether it has delayed or dropped a query."""
         self._records = records
         self._socket = socket.socket(type=socket.SOCK_DGRAM)
         self._socket.bind((ip, 53))
@@ -66,6 +68,7 @@ class NameServer:
     def _serve(self):
         while True:
             query, asker = self._socket.recvfrom(512)
+            self.has_hindered |= self.delay_s != 0
             if self.delay_s is not None:
                 spawn(self._answer, dns.message.from_wire(query), asker, self.delay_s)
 
@@ -96,6 +99,8 @@ class DroppingProxy:
     def __init__(self, near, far):
         self.forgets_new = False
         self.bytes_per_s = math.inf
+        self.has_hindered = False
+        """Whether it has delayed or dropped bytes."""
         self.directions: list[Direction] = []
         """Two for each connection: first towards the replica, then back."""
         self._far = far
@@ -131,6 +136,8 @@ class DroppingProxy:
         with suppress(OSError):
             direction.sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := direction.source.recv(1 << 14):
+                if direction.is_forgotten or self.bytes_per_s < math.inf:
+                    self.has_hindered = True
                 time.sleep(len(data) / self.bytes_per_s)
                 if not direction.is_forgotten:
                     direction.sink.sendall(data)
@@ -337,7 +344,7 @@ def middles_forget_handshakes(site, *, tls=False):
         for middle in site.middles:
             middle.forgets_new = True
             middle.reset()
-        wait_for(lambda: all(each.directions[-1].is_forgotten for each in site.middles[:4:2]), "")
+        wait_for(lambda: all(each.has_hindered for each in site.middles[:4:2]), "lost handshakes")
         for middle in site.middles:
             middle.forgets_new = False
         write()
@@ -410,6 +417,7 @@ def a_pause_costs_no_link(site):
         before = [each.output.count("is lost") for each in site.replicas.values()]
         paused.signal(signal.SIGSTOP)
         time.sleep(4)
+        assert "(stopped)" in Path(f"/proc/{paused.pid}/status").read_text()
         paused.signal(signal.SIGCONT)
         write()
         assert before == [each.output.count("is lost") for each in site.replicas.values()]
@@ -455,6 +463,9 @@ def main(case, folder):
     site = Site(folder, 4 if "observer" in case else 3)
     try:
         CASES[case](site)
+        parts = *site.name_servers, *site.middles
+        if CASES[case] is not a_pause_costs_no_link:
+            wait_for(lambda: any(each.has_hindered for each in parts), "traffic has met the fault")
         assert not any("coord rescue" in each.output for each in site.replicas.values())
     finally:
         for replica in site.replicas.values():
