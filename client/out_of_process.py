@@ -53,6 +53,7 @@ from coord.client.errors import BLOCK_ENDED, ClientClosed, LockLost, NothingToGu
 from coord.client.recipes._locking.holding import HOLD_STAYS
 from coord.client.threads import ThreadScope
 from coord.client.transactions import Guard
+from coord.host import unix
 from coord.host.clock import boottime
 
 SILENT_TICKS_MAX: Final = round(30 / TICK_SECONDS)
@@ -141,7 +142,7 @@ class _Helper:
                 return
             assert self._pid is not None
             with suppress(ProcessLookupError, PermissionError):  # as after `os.setuid`
-                os.kill(self._pid, signal.SIGKILL)
+                os.kill(self._pid, unix.SIGKILL)
             await trio.sleep(KILL_SECONDS)
 
     def release_at_death(self) -> None:
@@ -157,7 +158,7 @@ class _Helper:
 
     def _runs(self) -> bool:
         try:
-            if self._pid is not None and os.waitpid(self._pid, os.WNOHANG)[0]:
+            if sys.platform != "win32" and self._pid and os.waitpid(self._pid, os.WNOHANG)[0]:
                 self._pid = None
         except ChildProcessError:  # the program reaps all its children, or ignores SIGCHLD
             self._pid = None
@@ -184,6 +185,8 @@ def _spawn(link: int, file: int) -> int:
     `subprocess.Popen` waits until a pipe is closed. A fork in another thread can inherit that pipe,
     and the wait then lasts as long as the fork lives.
     """
+    if sys.platform == "win32":  # for mypy: `_refuse_without_python` has raised before
+        raise NotImplementedError
     free = max(link, file, 2) + 1
     return os.posix_spawn(
         sys.executable,
