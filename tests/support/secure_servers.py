@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import serialization
 
 from tests.support.certificates import Authority
 from tests.support.processes import PATIENCE_S, four_letter_word, reserve_ports
-from tests.support.servers import JVM_BENCHMARK, ZOOKEEPER_JAR, CoordEnsemble, ZooKeeperEnsemble
+from tests.support.servers import JVM_BENCHMARK, CoordEnsemble, ZooKeeperEnsemble, zookeeper_jars
 
 COORD = (sys.executable, "-m", "coord")
 TICK_MS = 2000
@@ -121,12 +121,16 @@ class SecureZooKeeperEnsemble(ZooKeeperEnsemble):
     Unlike coord, it requires no login. Its plaintext port is used only for four-letter words.
     """
 
-    jars: Sequence[Path] = (
-        *ZooKeeperEnsemble.jars,
-        *(ZOOKEEPER_JAR.with_name(f"netty-{part}.jar") for part in NETTY_PARTS),
-    )
+    jars: Sequence[Path] = zookeeper_jars("servlet-api", *(f"netty-{each}" for each in NETTY_PARTS))
 
-    def __init__(self, folder: Path, size: int = 3, *, jvm: Sequence[str] = JVM_BENCHMARK) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        size: int = 3,
+        *,
+        jvm: Sequence[str] = JVM_BENCHMARK,
+        jars: Sequence[Path] = (),
+    ) -> None:
         folder = folder.resolve()
         folder.mkdir(parents=True, exist_ok=True)
         authority = Authority(folder)
@@ -134,7 +138,7 @@ class SecureZooKeeperEnsemble(ZooKeeperEnsemble):
         self.tls = authority.context()
         self._key_store = key_store(authority, "server")
         self._plain_ports = dict(enumerate(reserve_ports(size), 1))
-        super().__init__(folder, size, tick_ms=TICK_MS, jvm=jvm)
+        super().__init__(folder, size, tick_ms=TICK_MS, jvm=jvm, jars=jars)
 
     def settings(self, replica: int) -> dict[str, str]:
         settings = super().settings(replica) | {

@@ -1,7 +1,8 @@
-"""Ensembles of real server processes: coord's replicas, and Debian's ZooKeeper to compare with."""
+"""Ensembles of real server processes: coord's replicas, and ZooKeeper to compare with."""
 
 import contextlib
 import json
+import os
 import shutil
 import signal
 import sys
@@ -18,6 +19,11 @@ from tests.support.processes import ANSWER_S, PATIENCE_S, ServerProcess, wait_fo
 from tests.support.systems.stubs import python_path
 
 ZOOKEEPER_JAR = Path("/usr/share/java/zookeeper.jar")
+OTHER_ZOOKEEPER = os.environ.get("COORD_TEST_ZOOKEEPER")
+"""A folder of jars from which ZooKeeper's servers run instead of Debian's, if it is set.
+
+`python3 -m tests.support.maven zookeeper` prints such a folder.
+"""
 # Where IPv6 exists, coord's replicas reach each other over it, and accept IPv4 and IPv6 clients on
 # one socket. Peer addresses then have another form than with IPv4 alone, and compiled modules check
 # types strictly.
@@ -40,11 +46,20 @@ JVM_QUICK = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare
 JVM_BENCHMARK = ("-Xms512m", "-Xmx512m")
 
 
+def zookeeper_jars(*beside_debians: str) -> Sequence[Path]:
+    """Return ZooKeeper's class path. Debian's lacks some jars, whose names the caller adds."""
+    if OTHER_ZOOKEEPER:
+        return sorted(Path(OTHER_ZOOKEEPER).resolve().glob("*.jar"))
+    return [ZOOKEEPER_JAR, *(ZOOKEEPER_JAR.with_name(f"{name}.jar") for name in beside_debians)]
+
+
 def zookeeper_missing() -> str | None:
     """Return the reason why ZooKeeper cannot be started on this machine, or None."""
     if shutil.which("java") is None:
         return "no ZooKeeper to compare with: java is not installed"
-    if not ZOOKEEPER_JAR.exists():
+    if OTHER_ZOOKEEPER and not zookeeper_jars():
+        return f"no ZooKeeper to compare with: COORD_TEST_ZOOKEEPER={OTHER_ZOOKEEPER} has no jars"
+    if not OTHER_ZOOKEEPER and not ZOOKEEPER_JAR.exists():
         return "no ZooKeeper to compare with: the Debian package libzookeeper-java is not installed"
     return None
 
@@ -240,11 +255,11 @@ class ProcessEnsemble(ABC):
 
 
 class ZooKeeperEnsemble(ProcessEnsemble):
-    """Apache ZooKeeper as Debian packages it. An ensemble of size 1 runs standalone."""
+    """Apache ZooKeeper, by default as Debian packages it. An ensemble of size 1 runs standalone."""
 
     kind = "zookeeper"
     mode_s = ANSWER_S
-    jars: Sequence[Path] = (ZOOKEEPER_JAR, ZOOKEEPER_JAR.with_name("servlet-api.jar"))
+    jars: Sequence[Path] = zookeeper_jars("servlet-api")
 
     def __init__(
         self,
@@ -253,10 +268,15 @@ class ZooKeeperEnsemble(ProcessEnsemble):
         *,
         tick_ms: int | None = None,
         jvm: Sequence[str] = JVM_QUICK,
+        jars: Sequence[Path] = (),
         **settings: object,
     ) -> None:
-        """`settings` are further keys of each zoo.cfg. Without `tick_ms`, timeouts are long."""
+        """`settings` are further keys of each zoo.cfg. Without `tick_ms`, timeouts are long.
+
+        `jars` select another ZooKeeper for this ensemble alone, such as `maven.jars("zookeeper")`.
+        """
         self.jvm = jvm
+        self.jars = jars or self.jars
         patient = {
             "minSessionTimeout": 2 * PATIENT_MS,
             "maxSessionTimeout": 20 * PATIENT_MS,
