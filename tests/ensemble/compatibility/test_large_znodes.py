@@ -12,7 +12,7 @@ from coord import client
 from tests.ensemble.conftest import require_zookeeper
 from tests.support.commands import coord_here
 from tests.support.probe import Probe
-from tests.support.servers import JVM_QUICK, ZOOKEEPER_JAR, CoordEnsemble, ZooKeeperEnsemble
+from tests.support.servers import JVM_QUICK, CoordEnsemble, ZooKeeperEnsemble
 
 FLAG = "-Djute.maxbuffer=10485760"
 PROGRAM = Path(__file__).with_name("LargeAnswers.java")
@@ -33,7 +33,8 @@ class StartedAsZooKeeper(CoordEnsemble):
 
 
 def java_answers(ensemble) -> list[str]:
-    command = ["java", *JVM_QUICK, FLAG, "-cp", str(ZOOKEEPER_JAR), str(PROGRAM), ensemble.hosts]
+    jars = ":".join(map(str, ZooKeeperEnsemble.jars))
+    command = ["java", *JVM_QUICK, FLAG, "-cp", jars, str(PROGRAM), ensemble.hosts]
     done = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.splitlines()

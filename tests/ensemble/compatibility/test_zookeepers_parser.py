@@ -9,7 +9,7 @@ from coord.consensus.configuration import Configuration, EnsembleMember, MemberR
 from coord.operations.ensemble import configuration_text
 from tests.ensemble.conftest import require_zookeeper
 from tests.operations.server import SETTINGS
-from tests.support.servers import JVM_QUICK, ZOOKEEPER_JAR
+from tests.support.servers import JVM_QUICK, ZooKeeperEnsemble
 
 READER = Path(__file__).with_name("ReadConfiguration.java")
 
@@ -24,7 +24,8 @@ def test_the_configuration_is_read_by_zookeepers_own_classes():
         EnsembleMember(4, 1, MemberRole.VOTER, "[::1]:1", "[::]:65535"),
     )
     text = configuration_text(Configuration(1, b"", "majority", members), 0x1F, SETTINGS)
-    command = ["java", *JVM_QUICK, "-cp", str(ZOOKEEPER_JAR), str(READER)]
+    jars = ":".join(map(str, ZooKeeperEnsemble.jars))
+    command = ["java", *JVM_QUICK, "-cp", jars, str(READER)]
     done = subprocess.run(command, input=text, capture_output=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr.decode()
     assert done.stdout.decode().splitlines() == [
