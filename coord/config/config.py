@@ -39,6 +39,8 @@ INT_MAX = (1 << 31) - 1
 CONFIG_DIR_PREFIX = "$COORD_CONFIG_DIR/"
 """A path with this prefix is relative to the folder that contains the configuration file."""
 _TAKEN = "is also the address of another key in this file; give each key its own port"
+_ALSO_USERS = ("id", "replicas", "ttl", "audit", "history", "peer", "client")
+"""Keys that may name SASL users. Each takes no string, or is required, so no slip goes unseen."""
 
 
 class ConfigError(Exception):
@@ -488,6 +490,8 @@ def _instead(key: str, known: Collection[str]) -> str:
             "move it above the first [[replicas]] table. Once the ensemble has started, the setting"
             " also needs `coord settings`"
         )
+    if key in keys_of(Config):
+        return "move it above the first [[replicas]] table"
     close = get_close_matches(key.lower(), known, 1, 0.7)
     return (
         f"did you mean {close[0]}?"
@@ -505,19 +509,31 @@ def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> o
             for place, table in enumerate(_tables(value))
         )
     if kind == dict[str, str]:
-        return _table_of_texts(value, field.name, faults)
+        return _table_of_users(value, field.name, faults)
     if isinstance(kind, UnionType):  # X | None
         return None if value is None else _READERS[get_args(kind)[0]](value)
     return _milliseconds(value) if field.name.endswith("_ms") else _READERS[kind](value)
 
 
-def _table_of_texts(value: object, where: str, faults: list[str]) -> dict[str, str]:
+def _table_of_users(value: object, where: str, faults: list[str]) -> dict[str, str]:
     if not isinstance(value, dict):
         raise ValueError('the value must be a table in TOML, such as {name = "text"}')  # noqa: TRY004
     for key, each in value.items():
-        if not isinstance(each, str):
+        if _is_setting(key, each):
+            faults.append(
+                f"{where}.[{key}]: this key stands below the line [{where}], so it would name a"
+                " user and set nothing. Move that table, with only its users, to the end of the"
+                f" file. If {key} is a user, give it another name"
+            )
+        elif not isinstance(each, str):
             faults.append(f"{where}.[{key}]: the value must be a string in quotes, not {each!r}")
     return dict(value)
+
+
+def _is_setting(key: str, value: object) -> bool:
+    """Whether a line in a table of users is a setting: TOML ends a table only at the next one."""
+    is_key = key in keys_of(Config) or key in keys_of(ReplicaConfig)
+    return is_key and not (key in _ALSO_USERS and isinstance(value, str))
 
 
 def load(path: Path) -> Config:

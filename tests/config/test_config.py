@@ -130,6 +130,38 @@ def test_a_key_that_is_wrong_is_named_first(tmp_path, lines, expected):
     assert expected in fault
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        'access = "closed"',
+        'quorums = "majority"',
+        'super_digest = "super:hidden"',
+        'join = "hidden:2181"',
+        'readmit = "manual"',
+        'require_auth = ["sasl"]',
+        "history = true",
+        'role = "observer"',
+        'site = "fra"',
+    ],
+)
+def test_a_key_below_the_table_of_sasl_users_is_refused_and_makes_no_login(tmp_path, line):
+    (fault,) = faults_of(tmp_path, f'{GOOD}\n[sasl_users]\nkafka = "secret"\n{line}')
+    assert fault.startswith(f"sasl_users.[{line.split()[0]}]: this key stands below the line")
+    assert "hidden" not in fault
+
+
+@pytest.mark.parametrize("name", ["kafka", "kafka_broker", "audit", "history", "client", "super"])
+def test_a_sasl_user_is_accepted_if_its_line_cannot_be_a_setting(tmp_path, name):
+    config = loaded(tmp_path, f'{GOOD}\n[sasl_users]\n{name} = "secret"')
+    assert config.sasl_users == {name: "secret"}
+
+
+@pytest.mark.parametrize("line", ['access = "closed"', 'client_address = "0.0.0.0:2181"'])
+def test_a_key_below_a_table_of_replicas_is_refused_with_its_right_place(tmp_path, line):
+    (fault,) = faults_of(tmp_path, f"{GOOD}{line}")
+    assert fault.endswith("unknown key; move it above the first [[replicas]] table")
+
+
 def test_the_listen_address_may_differ_from_the_advertised_one(tmp_path):
     own = 'peer_address = "[::]:2888"\nclient_address = "0.0.0.0:2181"\n'
     config = loaded(tmp_path, own + GOOD)

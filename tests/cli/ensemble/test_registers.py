@@ -57,6 +57,7 @@ def test_explain_shows_a_readers_conclusions_if_registers_have_owners(tmp_path):
         ('[registers]\nR0 = "A A"\n[quorums]', "must begin with R0"),
         (written(("A A",), {"R0": "0"}).replace('R0 = "A', 'X0 = "A'), "R0 = "),
         ("colour = 1\n" + written(("A A",), {"R0": "0"}), "'colour' is an unknown key"),
+        (written(("A A",), {"R0": "0"}) + '\nowned = ["R0"]', "owned"),
         ("owned = 1\n" + written(("A A",), {"R0": "0"}), "owned must be a list"),
         (written(("A " * 99,), {"R0": "0"}), "up to 64 servers"),
         (written(("A " * 40,), {"R0": f"choose(20,{','.join(map(str, range(40)))})"}), "too many"),
