@@ -22,6 +22,7 @@ SECURE = attrs.evolve(
     tls_client_auth="none",
 )
 SASL = {"require_auth": ("sasl",), "sasl_users": {"bob": "secret"}}
+ONLY_SASL = SASL | {"access": None, "super_digest": ""}
 
 
 @pytest.mark.parametrize(
@@ -65,6 +66,8 @@ def test_an_unknown_access_mode_is_rejected():
         (SASL, "shuts out `coord backup`"),
         ({"require_auth": ("x509",)}, "shuts out `coord backup`"),
         ({"tls_authority": None}, "can act as a replica"),
+        (ONLY_SASL | {"tls_authority": None}, "demands a login, but the links between replicas"),
+        (ONLY_SASL | {"tls_peers": "accept"}, "remove tls_peers"),
         ({"tls_peers": "want"}, "remove tls_peers"),
         ({"client_address": Address("0.0.0.0", 2182)}, "a client port has no TLS"),
         ({"admin_address": Address("0.0.0.0", 8181)}, "admin_address has no TLS"),
@@ -82,7 +85,8 @@ def test_each_misleading_security_setting_gets_a_warning(keys, words):
         {"require_auth": ("digest",)},
         {"require_auth": ("x509",), "tls_client_auth": "need"},
         SASL | {"super_users": ("sasl:bob",)},
-        SASL | {"access": None, "super_digest": ""},
+        ONLY_SASL,
+        ONLY_SASL | {"tls_authority": None, "replicas": SECURE.replicas[:1]},
         {"access": None, "tls_authority": None, "tls_client_address": None},
         {"tls_authority": None, "replicas": SECURE.replicas[:1]},
         {"client_address": Address("127.0.0.1", 2182), "admin_address": Address("::1", 8181)},
@@ -109,7 +113,7 @@ UNASKED = {"tls_authority": None, "tls_client_auth": "need"}
         (UNASKED | PLAIN | CONSOLE, ["tls_authority", "client_address", "admin_address"]),
         (PLAIN | {"access": "warn", "super_digest": SUPER}, ["client_address"]),
         (PLAIN | {"require_auth": ["x509", "digest"]}, ["invented password", "client_address"]),
-        (UNASKED | PLAIN | CONSOLE | {"require_auth": ["sasl"]}, []),
+        (UNASKED | PLAIN | CONSOLE | {"require_auth": ["sasl"]}, ["set up TLS"]),
         (PLAIN | CONSOLE | {"require_auth": ["x509"]}, []),
         (PLAIN | CONSOLE | {"tls_authority": None}, []),
         (PLAIN | CONSOLE | {"tls_client_auth": "want"}, []),

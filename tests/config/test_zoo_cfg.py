@@ -300,14 +300,34 @@ def test_a_jute_maxbuffer_that_is_not_taken_as_it_is_gets_a_warning(
 def test_zookeepers_other_flags_are_named_without_their_values(read, monkeypatch, caplog):
     flags = (
         "-Xmx1g -Dzookeeper.skipACL=yes -Dzookeeper.ssl.keyStore.password=secret -Dlog4j.x=1"
-        " -Dznode.container.checkIntervalMs=9 -Djava.security.auth.login.config=/jaas"
+        " -Dznode.container.checkIntervalMs=9 -Djava.security.auth.debug=all"
         " -Dzookeeper.extendedTypesEnabled=true"
     )
     monkeypatch.setenv("SERVER_JVMFLAGS", flags)
     read(f"{CLASSIC}extendedTypesEnabled=true")
-    named = "java.security.auth.login.config, ssl.keyStore.password, znode.container"
+    named = "java.security.auth.debug, ssl.keyStore.password, znode.container"
     assert f"among Java's flags: {named}.checkIntervalMs. Write" in caplog.text
     assert "secret" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("variable", "is_warned_of"),
+    [("KAFKA_OPTS", True), ("JAVA_TOOL_OPTIONS", True), ("CLIENT_JVMFLAGS", False)],
+)
+def test_a_servers_jaas_file_is_warned_of_with_its_cure(
+    read, monkeypatch, caplog, variable, is_warned_of
+):
+    monkeypatch.setenv(variable, "-Djava.security.auth.login.config=/jaas")
+    read(CLASSIC)
+    assert ("write a TOML file with sasl_users" in caplog.text) == is_warned_of
+    assert "Write those that you need into the configuration file" not in caplog.text
+
+
+def test_sasl_between_servers_is_refused_with_a_cure_that_guards_the_peer_port(read):
+    with pytest.raises(ConfigError) as caught:
+        read(f"{CLASSIC}quorum.auth.enableSasl=true\nquorum.auth.serverRequireSasl=true")
+    (fault,) = caught.value.faults
+    assert ("sslQuorum=true" in fault, "require_auth" in fault) == (True, False)
 
 
 def test_a_super_user_may_be_named_for_one_server(read):

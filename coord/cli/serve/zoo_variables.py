@@ -26,6 +26,7 @@ from coord.cli.serve import other_images
 from coord.config.java_flags import DEBIANS_VARIABLE, JAAS, JavaFlags, flags_in
 from coord.config.zoo_cfg import (
     ACLS_COUNT,
+    NO_PEER_SASL,
     client_keys,
     has_secure_port,
     properties,
@@ -59,6 +60,8 @@ _SECURITY: Final = (
     "AUTH|SASL|JAAS|KERBEROS|KRB5|PASSWORD|_USERS?$|TLS|SSL|SECURE|X509|(KEY|TRUST)_?STORE|DIGEST"
     "|FORCE_?HTTPS|PORT_?UNIFICATION"
 )
+_OF_PEER_SASL: Final = "QUORUM[_.](AUTH|LEARNER|SERVER)"
+"""Matches other images' names for `quorum.auth.*`, and for its users and passwords."""
 _ASKS_IF_OFF: Final = (
     r".*ALLOW_ANONYMOUS_LOGIN|ALLOW_EMPTY_PASSWORD"
     r"|ZOO.*_DIGEST_?AUTHENTICATION_?PROVIDER[_.]ENABLED"
@@ -148,9 +151,12 @@ class ZooImage:
         asking = [name for name, value in sorted(self._variables.items()) if _asks(name, value)]
         asking += [f"-D{JAAS}"] * (JAAS in self.flags)
         found = [*self._unreadable]
-        if asking:
+        of_peers = [name for name in asking if re.search(_OF_PEER_SASL, name.upper())]
+        if of_peers:
+            found.append(f"{', '.join(of_peers)}: {NO_PEER_SASL}")
+        if others := [name for name in asking if name not in of_peers]:
             found.append(
-                f"{', '.join(asking)}: coord cannot translate these variables for logins or TLS,"
+                f"{', '.join(others)}: coord cannot translate these variables for logins or TLS,"
                 " and would let in clients that ZooKeeper keeps out. Remove them. For TLS, mount a"
                 " zoo.cfg with secureClientPort and its stores at /conf/zoo.cfg. For logins, mount"
                 " a TOML file with sasl_users and require_auth at /etc/coord/coord.toml"

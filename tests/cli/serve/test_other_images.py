@@ -67,6 +67,20 @@ def test_a_standalone_start_is_refused_if_a_variable_implies_several_servers(ima
     assert image(ZOO_SERVERS=TWO).faults() == []
 
 
+@pytest.mark.parametrize(
+    ("name", "is_of_peers"),
+    [
+        ("ZOO_ENABLE_QUORUM_AUTH", True),
+        ("ZOO_QUORUM_LEARNER_PASSWORD", True),
+        ("ZOOKEEPER_QUORUM_AUTH_ENABLE_SASL", True),
+        ("ZOO_ENABLE_AUTH", False),
+    ],
+)
+def test_only_sasl_between_servers_is_refused_with_tls_as_its_cure(image, name, is_of_peers):
+    (fault,) = image(**{name: "true"}).faults()
+    assert ("sslQuorum=true" in fault, "require_auth" in fault) == (is_of_peers, not is_of_peers)
+
+
 def test_start_is_refused_if_zoo_servers_lists_servers_that_the_mounted_zoo_cfg_lacks(image):
     (fault,) = image("/conf/zoo.cfg", ZOO_SERVERS=TWO).faults()
     assert "in the mounted zoo.cfg" in fault
