@@ -15,6 +15,7 @@ Source: ConnectRequest and ConnectResponse in zookeeper.jute, the first frame in
 """
 
 import itertools
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial, wraps
@@ -27,7 +28,7 @@ from coord import jute
 from coord.client._network.server_choice import open_any
 from coord.wire.errors import EphemeralOnLocalSession
 from coord.wire.frames import FrameBuffer, FrameError, encode_frame
-from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.numbers import CreateFlag, OpCode, Xid
 from coord.wire.records import Acl, ConnectRequest, ConnectResponse, Id, RequestHeader
 from coord.wire.requests import CreateRequest, GetDataRequest, SetAclRequest
 
@@ -36,6 +37,8 @@ HANDSHAKE_BYTES_MAX: Final = 1024
 """If a connection's first four bytes give a greater length, they are a four-letter word."""
 REQUEST_BYTES_MAX: Final = 64 << 20
 """More than any server accepts, so that the server refuses a long request, not the relay."""
+REPLY_BYTES_MAX: Final = (1 << 31) - 1
+"""The most that a frame's length can say, so that only the client refuses a long reply."""
 CONNECT_S: Final = 3.0
 HANDSHAKE_S_MIN: Final = 1.0
 """A server gets at least this long for the handshake, however short the session timeout."""
@@ -45,6 +48,7 @@ ATTEMPTS_MIN: Final = 3
 """The relay tries at least so many connections, because one name may stand for several servers."""
 _SET_ACL: Final = int(OpCode.SET_ACL).to_bytes(4)
 _GET_DATA: Final = int(OpCode.GET_DATA).to_bytes(4)
+_EVENT: Final = int(Xid.NOTIFICATION).to_bytes(4, signed=True)
 _MEMBERS: Final = jute.encode(GetDataRequest("/zookeeper/config", watch=False))[:-1]
 _EMPTY: Final = jute.encode(GetDataRequest("/zookeeper/quota", watch=False))[:-1]
 _BODY_AT: Final = 8
@@ -77,7 +81,12 @@ class OldSession:
     password: bytes | None
     timeout_ms: int
     heard_at: float
-    """When its client last sent something, by Trio's clock."""
+    """When its client sent the last request that the old ensemble has answered, by Trio's clock.
+
+    An unanswered request does not count: a server that hangs renews no session.
+    """
+    unanswered: deque[float] = attrs.field(factory=deque, init=False)
+    """When its client sent each later request. The connection's flow control bounds them."""
 
     @property
     def has_expired(self) -> bool:
@@ -211,7 +220,8 @@ class ClientRelay:
             return response
 
     async def _join(self, client: trio.abc.Stream, cut: trio.CancelScope) -> None:
-        length, rewrite = await _exactly(client, 4), None
+        length = await _exactly(client, 4)
+        requests = replies = None
         async with await self._connect(to_target=self._leads_to_target) as server:
             if int.from_bytes(length) > HANDSHAKE_BYTES_MAX:
                 await server.send_all(length)
@@ -219,10 +229,11 @@ class ClientRelay:
                 handshake = await _exactly(client, int.from_bytes(length))
                 _, session = self._cuts[cut] = await self._handshake(client, server, handshake)
                 if not self._leads_to_target:
-                    rewrite = partial(self._requests, session, FrameBuffer(REQUEST_BYTES_MAX))
+                    requests = partial(self._requests, session, FrameBuffer(REQUEST_BYTES_MAX))
+                    replies = partial(_replies, session, FrameBuffer(REPLY_BYTES_MAX))
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._forward, server, client, None, nursery.cancel_scope)
-                await self._forward(client, server, rewrite, nursery.cancel_scope)
+                nursery.start_soon(self._forward, server, client, replies, nursery.cancel_scope)
+                await self._forward(client, server, requests, nursery.cancel_scope)
 
     async def _handshake(
         self, client: trio.abc.Stream, server: trio.abc.Stream, handshake: bytes
@@ -249,7 +260,7 @@ class ClientRelay:
         A session without ephemeral znodes has no replacement. Its client gets a new session, and
         loses nothing by that. Two kinds of client must be told that their session has expired,
         because they may have lost a lock: one that was not connected when the relay was shut, and
-        one that was silent for a whole timeout, perhaps just before or during the switch.
+        one that was silent or unanswered for a whole timeout, perhaps during the switch.
         """
         known = self.sessions.get(request.session_id)
         if known is None or known.password != request.password:
@@ -283,8 +294,9 @@ class ClientRelay:
 
     def _requests(self, session: OldSession, frames: FrameBuffer, data: bytes) -> bytes:
         """Filter the bytes that a client sends to the old ensemble."""
-        session.heard_at = trio.current_time()
-        return b"".join(map(self._request, frames.feed(data)))
+        requests = frames.feed(data)
+        session.unanswered += [trio.current_time()] * len(requests)
+        return b"".join(map(self._request, requests))
 
     def _request(self, frame: bytes) -> bytes:
         """Note an ACL change, or redirect a read of /zookeeper/config."""
@@ -294,6 +306,18 @@ class ClientRelay:
         elif opcode == _GET_DATA and body[:-1] == _MEMBERS:
             frame = frame[:_BODY_AT] + _EMPTY + body[-1:]
         return encode_frame(frame)
+
+
+def _replies(session: OldSession, frames: FrameBuffer, data: bytes) -> bytes:
+    """Note the replies among the bytes that the old ensemble sends to a client, and pass all on.
+
+    A server reads requests in order, so its nth reply proves that it has read the nth request,
+    whichever request that reply answers. An event proves nothing.
+    """
+    for frame in frames.feed(data):
+        if session.unanswered and not frame.startswith(_EVENT):
+            session.heard_at = session.unanswered.popleft()
+    return data
 
 
 async def _frame(stream: trio.abc.Stream) -> bytes:

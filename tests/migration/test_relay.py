@@ -14,7 +14,7 @@ from coord import jute
 from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession
 from coord.wire.errors import EphemeralOnLocalSession, NodeExists
 from coord.wire.frames import encode_frame, encode_reply
-from coord.wire.numbers import OpCode
+from coord.wire.numbers import OpCode, Xid
 from coord.wire.records import ConnectRequest, ConnectResponse, RequestHeader
 from coord.wire.requests import GetDataRequest, SetAclRequest
 from tests.support.episodes import twice_async
@@ -23,6 +23,9 @@ SECRET = b"p" * 16
 
 
 WELCOME = encode_frame(jute.encode(ConnectResponse(0, 4000, 70, SECRET)))
+PING = encode_frame(jute.encode(RequestHeader(Xid.PING, OpCode.PING)))
+PONG = encode_reply(Xid.PING, 0, 0)
+EVENT = encode_reply(Xid.NOTIFICATION, 0, 0)
 
 
 class RelayInMemory(ClientRelay):
@@ -133,13 +136,70 @@ async def test_a_moved_session_needs_its_password_and_a_replica_with_the_whole_c
         assert (to_target, request.session_id, request.last_zxid_seen) == (True, session, 99)
 
 
-async def test_a_session_lives_as_long_as_its_client_sends_requests(relay):
+@pytest.mark.parametrize(
+    ("sent", "expires_at"),
+    [
+        pytest.param([], 4, id="a hung server"),
+        pytest.param([EVENT], 4, id="only an event"),
+        pytest.param([PONG], 5, id="the first ping answered"),
+        pytest.param([PONG, EVENT, PONG[:9]], 5, id="the second reply cut short"),
+        pytest.param([PONG + PONG[:9], PONG[9:]], 6, id="both pings answered"),
+        pytest.param([PONG] * 3, 6, id="a reply too many"),
+    ],
+)
+async def test_a_session_lasts_from_the_last_request_that_was_answered(relay, sent, expires_at):
+    """The client pings after 1 s and after 2 s. After 3 s, its server sends these pieces."""
+
+    async def answer(server, to_target):
+        await greet(server, to_target)
+        await trio.sleep(3)
+        for piece in sent:
+            await server.send_all(piece)
+            await wait_all_tasks_blocked()
+
+    greet, relay._answer = relay._answer, answer
     client = await relay.client()
-    await trio.sleep(3)
-    await client.send_all(encode_frame(bytes(8)))
-    await trio.sleep(3)
+    for _ in range(2):
+        await trio.sleep(1)
+        await client.send_all(PING)
+    await trio.sleep_until(expires_at - 0.1)
     await relay.shut()
     assert not relay.sessions[7].has_expired
+    await trio.sleep(0.2)
+    assert relay.sessions[7].has_expired
+
+
+@pytest.mark.parametrize("pause_s", [0.05, 4 / 3], ids=["busy", "idle"])
+async def test_no_healthy_client_is_told_that_it_has_expired_whenever_it_pings(relay, pause_s):
+    """Replies take 0.2 s, so the switch cuts some clients off in the middle of a ping."""
+
+    async def answer(server, to_target):
+        await greet(server, to_target)
+        with suppress(trio.BrokenResourceError):
+            async for _ping in server:
+                relay.nursery.start_soon(reply, server)
+
+    async def reply(server):
+        await trio.sleep(0.2)
+        with suppress(trio.BrokenResourceError):
+            await server.send_all(PONG)
+
+    async def ping(client):
+        while True:
+            await trio.sleep(pause_s)
+            await client.send_all(PING)
+
+    greet, relay._answer = relay._answer, answer
+    for phase in range(10):
+        await relay.open(to_target=False)
+        with trio.move_on_after(5 + pause_s * phase / 10):
+            await ping(await relay.client())
+        await relay.shut()
+        await trio.sleep(2)
+        await relay.open(to_target=True)
+        async with await relay.client(7):
+            await wait_all_tasks_blocked()
+        assert relay.reached[-1][1].session_id == 0
 
 
 async def test_a_client_that_has_seen_more_than_the_copy_asks_for_that(relay):
