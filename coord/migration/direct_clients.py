@@ -34,6 +34,7 @@ class OldConnection:
 
     address: str
     session: int
+    """Signed, as in a handshake or a Stat: it is negative if a server from number 128 gave it."""
     has_written: bool
 
 
@@ -55,7 +56,7 @@ class Census:
         groups: dict[str, list[str]] = {"owner": [], "writing": [], "connected": []}
         for each in self.connections:
             doing = "writing" if each.has_written else "connected"
-            name = f"{each.address} (session 0x{each.session:x})"
+            name = f"{each.address} (session 0x{each.session % 2**64:x})"
             groups["owner" if each.session == owner else doing].append(name)
         lines = [
             f"{what} past the relay: {first_few(group)}" for what, group in groups.items() if group
@@ -105,9 +106,13 @@ class Bypassers:
 def connections_in(answer: str) -> list[OldConnection]:
     """Read an answer to `cons`; connections without a session are left out."""
     return [
-        OldConnection(address, int(session, 16), operation.upper().startswith(_WRITES))
+        OldConnection(address, _signed(int(session, 16)), operation.upper().startswith(_WRITES))
         for address, session, operation in _CONNECTION.findall(answer)
     ]
+
+
+def _signed(session: int) -> int:
+    return session if session < 2**63 else session - 2**64
 
 
 async def take_census(servers: Sequence[Place]) -> Census:

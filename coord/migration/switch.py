@@ -207,8 +207,8 @@ class Switch:
                 )
             if owner not in known:
                 raise Bypassed(
-                    f"the session 0x{owner:x} owns {path}, and is not connected through the relay."
-                    " Give its client the relay's address, then try again",
+                    f"the session 0x{owner % 2**64:x} owns {path}, and is not connected through the"
+                    " relay. Give its client the relay's address, then try again",
                     owner,
                 )
         await self._copy.adopt(await results_of(self._relay.move, owners))

@@ -35,6 +35,15 @@ def test_owners_and_writers_are_distinguished_from_other_and_relayed_clients():
     ]
 
 
+def test_a_session_of_a_server_from_number_128_is_recognised_by_its_negative_id():
+    session = -0x00FF_FFFF_FFFF_FFE5  # as a handshake and a Stat have it
+    census = Census(tuple(connections_in(CONS)), ())
+    assert census.without({session, 0x1A, 0x1C, 0x1D}).described() == []
+    assert census.described(owner=session)[0] == (
+        "owner past the relay: [0:0:0:0:0:0:0:1]:4200 (session 0xff0000000000001b)"
+    )
+
+
 async def test_a_server_that_lists_no_clients_is_named():
     (port,) = reserve_ports(1)
     (line,) = (await take_census([("127.0.0.1", port)])).described()

@@ -141,6 +141,12 @@ async def test_a_session_is_not_waited_for_longer_than_clients_wait(autojump_clo
             await relay.move(OWNER)
 
 
+async def test_a_bypassing_owner_with_a_negative_id_is_named_as_zookeeper_names_it():
+    copy = SimpleNamespace(owners=lambda: {-0x00FF_FFFF_FFFF_FFE5: "/lock"})
+    with pytest.raises(NotYet, match="the session 0xff0000000000001b owns /lock"):
+        await Switch(None, None, copy, ClientRelay([], []), print)._move_sessions()
+
+
 async def test_the_relay_reports_once_that_no_server_took_a_client():
     relay = ClientRelay([], [])
     client, here = memory_stream_pair()
