@@ -46,6 +46,10 @@ OF_C_CLIENTS: Final = (
     "Warning: the switch expires the sessions of ZooKeeper's C client, and of libraries built on"
     " it, so they lose their locks and ephemeral znodes. Stop such programs before the switch."
 )
+OF_SESSION_IDS: Final = (
+    "Warning: the switch gives each session a new id, which stops programs that note theirs, such"
+    " as Helix and Accumulo. Stop such programs, and move their data with `coord import` instead."
+)
 
 
 @click.command()
@@ -60,6 +64,7 @@ def migrate(source: str, listen: str, hosts: str) -> None:
 
     2. When all of them use the relay, send SIGUSR1. Within about a second they all work with coord,
     and keep their locks and ephemeral znodes. Sessions of ZooKeeper's C client expire instead.
+    Each session gets a new id, which stops Helix and Accumulo: move those with `coord import`.
 
     3. Point them at coord, in any order. Then stop this command with Ctrl-C.
 
@@ -231,6 +236,7 @@ class Migration:
             self._copy = copy
             self._mover = trio.lowlevel.current_trio_token()
             _say(OF_C_CLIENTS)
+            _say(OF_SESSION_IDS)
             _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
             switch = Switch(source, target, copy, self._relay, _say)
             bypassers = Bypassers(self._source.hosts.addresses, source, self._relay, _say)

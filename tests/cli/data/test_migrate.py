@@ -143,6 +143,7 @@ async def test_the_switch_comes_on_request_after_the_first_copy_and_once(moving)
         said = await moving.after(6)
         assert f"znodes are there. To switch: kill -USR1 {os.getpid()}" in said
         assert "expires the sessions of ZooKeeper's C client" in said.partition("To switch")[0]
+        assert "gives each session a new id" in said.partition("To switch")[0]
         assert said.endswith("0 operations behind; 0 clients use the relay")
         await source.set("/app", b"2")
         assert await moving.after(10) == ""  # a report is not repeated
@@ -181,7 +182,7 @@ async def test_the_probed_algorithm_is_set_before_the_switch_is_offered(moving):
     with trio.move_on_after(3):
         await moving.migration._move()
     assert moving.lines[0].endswith("hashes passwords with SHA3-256, as the old one does")
-    assert "To switch" in moving.lines[2]
+    assert "To switch" in moving.lines[3]
 
 
 @pytest.mark.parametrize(("has_copied", "has_switched"), [(False, False), (True, True)])
