@@ -217,6 +217,13 @@ async def test_a_znode_that_is_no_instance_is_skipped_and_reported(fake, zk):
         assert "wieght" in service.problems["key"]
 
 
+async def test_picking_among_only_invalid_instances_points_to_the_problems(zk):
+    await zk.create("/web/spring", b'{"address": "10.0.0.7", "port": 8080}', makepath=True)
+    async with zk.discover("/web") as web:
+        with pytest.raises(client.NoInstance, match=r"none is valid \(see `problems`\)"):
+            web.pick()
+
+
 async def test_a_problem_goes_with_its_znode(fake, zk):
     await zk.create("/web/bad", b"{", makepath=True)
     async with zk.discover("/web") as web:
