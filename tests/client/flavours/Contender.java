@@ -10,6 +10,7 @@ import org.apache.curator.framework.recipes.leader.LeaderSelector;
 import org.apache.curator.framework.recipes.leader.LeaderSelectorListenerAdapter;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessReadWriteLock;
+import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
 import org.apache.curator.framework.recipes.locks.Lease;
 import org.apache.curator.retry.RetryOneTime;
@@ -71,6 +72,10 @@ public class Contender {
         if (recipe.equals("semaphore")) {
             return new InterProcessSemaphoreV2(curator, path, 10).acquire(60, TimeUnit.SECONDS);
         }
+        if (recipe.equals("semaphore_mutex")) {
+            var mutex = new InterProcessSemaphoreMutex(curator, path);
+            return mutex.acquire(60, TimeUnit.SECONDS) ? mutex::release : null;
+        }
         if (recipe.equals("latch")) {
             var latch = new LeaderLatch(curator, path, "theirs");
             latch.start();
@@ -101,6 +106,11 @@ public class Contender {
             }).start();
             leads.await();
             return ends::countDown;
+        }
+        if (recipe.equals("semaphore_mutex")) {
+            var mutex = new InterProcessSemaphoreMutex(curator, path);
+            mutex.acquire();
+            return mutex::release;
         }
         var lock = lock(curator, recipe, path);
         lock.acquire();

@@ -5,7 +5,7 @@ installed.
 """
 
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from itertools import product
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from tests.client.flavours.scripted_programs import scripted_program
 from tests.client.flavours.single_try import is_taken
 from tests.client.support.exclusive_recipes import (
     OURS,
+    WAITS_S,
     is_kept_out,
     release_unseen,
     take_turns_with_reservations,
@@ -64,6 +65,7 @@ def test_our_locks_and_elections_exclude_curators(zk, curator, layout):
         assert curator("leader") == "ours"
     assert curator("await") == "leading"
     assert next(iter(zk.observe("/svc", layout=layout))).data == b"theirs"
+    assert is_taken(zk.lead("/svc", b"ours", layout=layout, wait=False))
     assert curator("leave") == "left"
     with zk.lead("/svc", b"ours", layout=layout):
         pass
@@ -93,8 +95,21 @@ def test_read_locks_and_semaphores_are_shared_with_curator(zk, curator):
     assert not is_taken(zk.semaphore("/s", 1, layout="curator", wait=False))
 
 
+def test_a_semaphore_of_one_in_curators_layout_excludes_its_semaphore_mutex(zk, curator):
+    with ThreadPoolExecutor() as threads:
+        with zk.semaphore("/s", 1, layout="curator"):
+            waiting = threads.submit(curator, "enter semaphore_mutex /s")
+            until_contended(zk, "/s/leases")
+            assert not wait([waiting], WAITS_S).done
+        assert waiting.result() == "entered"
+    assert is_taken(zk.semaphore("/s", 1, layout="curator", wait=False))
+    assert curator("give back") == "given back"
+    assert not is_taken(zk.semaphore("/s", 1, layout="curator", wait=False))
+
+
 def test_each_of_our_recipes_excludes_each_of_curators_on_one_path(zk, curator):
-    recipes = ("mutex", "reader", "writer", "latch", "semaphore")  # LeaderSelector is a mutex
+    semaphores = ("semaphore", "semaphore_mutex")
+    recipes = ("mutex", "reader", "writer", "latch", *semaphores)  # LeaderSelector is a mutex
     ours_entered = set()
     theirs_entered = set()
     for ours, theirs in product(OURS, recipes):
@@ -107,7 +122,7 @@ def test_each_of_our_recipes_excludes_each_of_curators_on_one_path(zk, curator):
             ours_entered.add((ours, theirs))
         assert curator("give back") == "given back"
     assert ours_entered == {("read_lock", "reader")}
-    cannot_be_had = {*product(OURS, ["semaphore"]), *product(["lease"], recipes)}
+    cannot_be_had = {*product(OURS, semaphores), *product(["lease"], recipes)}
     assert theirs_entered == {("read_lock", "reader"), *cannot_be_had}
 
 

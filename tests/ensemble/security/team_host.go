@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/samuel/go-zookeeper/zk"
+	"github.com/go-zookeeper/zk"
 )
 
 func must[T any](value T, err error) T {
