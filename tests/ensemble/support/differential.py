@@ -43,6 +43,7 @@ DOCUMENTED = (
     "`create2` in a multi",
     "`exists` without READ",
     "create flags that do not fit the op code",
+    "a null ACL in a multi",
     "requests behind a `setACL`, sent before it is answered",
     "several kinds of watches of one client on one path",
     "`checkWatches`",

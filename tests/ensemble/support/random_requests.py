@@ -244,7 +244,7 @@ class RandomRequests:
     def _create(self, _client: int) -> tuple[int, bytes]:
         return self._any_create(odd_flags=0.1)
 
-    def _any_create(self, odd_flags: float = 0) -> tuple[int, bytes]:
+    def _any_create(self, odd_flags: float = 0, *, is_in_multi: bool = False) -> tuple[int, bytes]:
         path, code = self._path(), self.chance.choice(_CREATES)
         flags = self.chance.choice(_FLAGS[code][self.chance.random() < odd_flags])
         if code == frames.CREATE_CONTAINER:
@@ -253,7 +253,10 @@ class RandomRequests:
             path = (path.rpartition("/")[0] or ROOT) + "/container"
         elif flags in (2, 3, 6):
             path = path.rpartition("/")[0] + self.chance.choice(("/s", "/s-", "/"))
-        body = frames.create_body(path, self._data(), flags, self._acl(path))
+        data, acl = self._data(), self._acl(path)
+        if is_in_multi and acl == vector(None):  # ZooKeeper 3.9 could not read that multi
+            acl = vector([])
+        body = frames.create_body(path, data, flags, acl)
         if code == frames.CREATE_TTL:
             ttl_ms = self.chance.choice((DAY_MS, DAY_MS, (1 << 40) - 1, 1 << 40, 0, -1))
             # A negative TTL with flags that are not for a TTL znode breaks ZooKeeper permanently.
@@ -318,7 +321,8 @@ class RandomRequests:
             check = frames.CHECK, text(self._path()) + int32(self._version())
             # Draw only create flags that fit the op code: in a multi, and only there, ZooKeeper
             # would follow the flags.
-            operation = self.chance.choice((self._any_create(), self._delete(0), self._set(0)))
+            create = self._any_create(is_in_multi=True)
+            operation = self.chance.choice((create, self._delete(0), self._set(0)))
             operations.append(self.chance.choice((check, operation, operation, operation)))
         if self.chance.random() < 0.05:
             odd = (frames.SET_ACL, self._set_acl()[1]), (99, b""), self._read_operation()
