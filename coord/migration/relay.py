@@ -83,7 +83,7 @@ class OldSession:
     heard_at: float
     """When its client sent the last request that the old ensemble has answered, by Trio's clock.
 
-    An unanswered request does not count: a server that hangs renews no session.
+    Until the switch an unanswered request does not count: a server that hangs renews no session.
     """
     unanswered: deque[float] = attrs.field(factory=deque, init=False)
     """When its client sent each later request. The connection's flow control bounds them."""
@@ -92,6 +92,14 @@ class OldSession:
     def has_expired(self) -> bool:
         """Whether it may have expired. The old ensemble cannot be asked: it may be stopped."""
         return trio.current_time() - self.heard_at >= self.timeout_ms / 1000
+
+    def note_switch(self) -> None:
+        """Count the unanswered requests too, if the session has surely lived until now.
+
+        Its client has then lost no lock, and a ping that the switch cut off must not cost it time.
+        """
+        if self.unanswered and not self.has_expired:
+            self.heard_at = self.unanswered[-1]
 
 
 def _in_own_loop(method: Method) -> Method:
@@ -163,6 +171,9 @@ class ClientRelay:
     async def open(self, *, to_target: bool, zxid: int = 0) -> None:
         """Let clients through again, but only to servers that have reached `zxid`."""
         self._leads_to_target, self._zxid = to_target, zxid
+        if to_target:
+            for session in self.sessions.values():
+                session.note_switch()
         self._opened.set()
         await trio.lowlevel.checkpoint()
 

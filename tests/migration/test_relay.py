@@ -169,6 +169,26 @@ async def test_a_session_lasts_from_the_last_request_that_was_answered(relay, se
     assert relay.sessions[7].has_expired
 
 
+@pytest.mark.parametrize(
+    ("switch_at", "back_at", "goes_on"), [(3.9, 5.9, True), (3.9, 6.1, False), (4.1, 4.2, False)]
+)
+async def test_an_unanswered_ping_counts_only_if_its_session_has_outlived_the_switch(
+    relay, switch_at, back_at, goes_on
+):
+    """The session begins at 0 s with a timeout of 4 s, and its ping at 2 s gets no reply."""
+    client = await relay.client()
+    await trio.sleep(2)
+    await client.send_all(PING)
+    await trio.sleep(0.1)
+    await relay.shut()
+    await trio.sleep_until(switch_at)
+    await relay.open(to_target=True)
+    await trio.sleep_until(back_at)
+    await relay.client(7)
+    await wait_all_tasks_blocked()
+    assert relay.reached[-1][1].session_id == (0 if goes_on else 7)
+
+
 @pytest.mark.parametrize("pause_s", [0.05, 4 / 3], ids=["busy", "idle"])
 async def test_no_healthy_client_is_told_that_it_has_expired_whenever_it_pings(relay, pause_s):
     """Replies take 0.2 s, so the switch cuts some clients off in the middle of a ping."""
