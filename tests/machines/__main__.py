@@ -3,9 +3,11 @@
 guest    systemd, limits and power cuts    needs qemu-system-x86 mmdebstrap openssh-client
 image    Docker, and both pages on it      needs mmdebstrap dpkg-dev iproute2
 cluster  docs/operating/kubernetes.md      needs buildah mmdebstrap iptables, and micromamba
+java     Kafka, Curator, ZooKeeper 3.9     needs maven default-jdk-headless iproute2
 wine     Windows' CPython                  needs wine wine64, and micromamba
 
 coord is built from this checkout, unless you give --wheel; COORD_PURE=1 skips compiling.
+`java` runs the coord that is installed for this Python.
 """
 
 import argparse
@@ -19,9 +21,10 @@ from pathlib import Path
 
 from tests.machines import guest, image, wine
 from tests.machines.cluster import launch
+from tests.machines.java import parts
 from tests.machines.steps import HERE, emptied, run
 
-SYSTEMS = {"guest": guest, "image": image, "cluster": launch, "wine": wine}
+SYSTEMS = {"guest": guest, "image": image, "cluster": launch, "java": parts, "wine": wine}
 
 
 def parse() -> argparse.Namespace:
@@ -41,13 +44,21 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--replicas", type=int, default=3, help="guest: how many lose their power")
     parser.add_argument("--no-kvm", action="store_true", help="guest: where nested KVM hangs")
     parser.add_argument("--scenario", default="page", help="cluster: or `self_check`")
-    parser.add_argument("--only", nargs="+", default=[], metavar="STEP", help="cluster: run these")
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        default=[],
+        metavar="STEP",
+        help=f"cluster, java: run these. java has {', '.join(parts.PARTS)}",
+    )
     parser.add_argument("--keep", action="store_true", help="cluster: run no step, and stay up")
     options = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("run this as root: it needs chroot and namespaces")
     if options.wheel and options.system in ("image", "cluster"):
         parser.error("the Containerfile builds from the sources: leave out --wheel")
+    if options.system == "java" and (options.wheel or set(options.only) - set(parts.PARTS)):
+        parser.error(f"java takes no --wheel, and after --only any of {', '.join(parts.PARTS)}")
     if "/" in options.name:
         parser.error("--name becomes part of a folder's name: leave out the slash")
     if min(options.cuts, options.replicas) < 1:
@@ -74,7 +85,9 @@ def main() -> int:
         # These variables could point the commands at somebody's real servers.
         del os.environ[name]
     try:
-        if not (base / "made").exists():
+        if options.system == "java":  # its base is the jars, which it fetches itself
+            base.mkdir(parents=True, exist_ok=True)
+        elif not (base / "made").exists():
             run("bash", HERE / "bases.sh", options.system, cwd=emptied(base))
             (base / "made").touch()
         met = check_alone(base, options)

@@ -1,0 +1,1 @@
+"""Kafka, Curator and ZooKeeper from Maven Central on coord: `python3 -m tests.machines java`."""
