@@ -45,6 +45,16 @@ def test_each_host_gets_its_configuration_and_the_unit_and_only_the_user_gets_th
     assert "".join([done.stdout, *written().values()]).count(credential.partition(":")[2]) == 1
 
 
+def test_a_key_and_a_table_work_where_the_files_comment_puts_them():
+    coord_here("init", "--secure", "a")
+    file = OUTPUT / "a" / "coord.toml"
+    above, comment, below = re.split(r"(?m)(^# The rest .*\n(?:#.*\n)*)", file.read_text())
+    assert re.search("(?s)keys above this comment.*tables.* at the end of the file", comment)
+    file.write_text(f'{above}ttl = true\n{comment}{below}[sasl_users]\nkafka = "secret"\n')
+    config = load(file)
+    assert (config.ttl, config.access, config.sasl_users) == (True, "closed", {"kafka": "secret"})
+
+
 @pytest.mark.parametrize(
     ("arguments", "ports"),
     [
