@@ -65,6 +65,47 @@ def test_a_follower_that_has_waited_in_vain_for_a_handful_pauses_long(count, for
     assert waits[:2] == [0, 1 + skipped]
 
 
+def after_a_timeout(count: int, waiting: int) -> GroupCommit:
+    """Return a leader's group commit that has waited in vain, and whose pause is over."""
+    batching = GroupCommit()
+    batching.answered(count, waiting, 0)
+    assert batching.suffices(1, PATIENCE_MS + 1)
+    batching.answered(1, 0, 10)
+    return batching
+
+
+def waits_after(batching: GroupCommit, count: int, waiting: int) -> bool:
+    """Answer `count` writes; return whether the leader then waits for the last one of all."""
+    batching.answered(count, waiting, 10)
+    waits = not batching.suffices(count + waiting - 1, 10)
+    assert batching.suffices(count + waiting, 10)
+    return waits
+
+
+@pytest.mark.parametrize(
+    ("count", "waiting", "is_cautious"),
+    [(1, 1, True), (1, HANDFUL - 1, True), (1, HANDFUL, False), (2, 0, False)],
+)
+def test_a_leader_turns_cautious_if_it_has_counted_waiting_writes_in_a_handful_in_vain(
+    count, waiting, is_cautious
+):
+    assert waits_after(after_a_timeout(count, waiting), 1, 1) is not is_cautious
+
+
+def test_a_cautious_leader_counts_waiting_writes_that_recur_or_exceed_a_handful():
+    assert waits_after(after_a_timeout(1, 1), 1, HANDFUL)
+    batching = after_a_timeout(1, 1)
+    assert [waits_after(batching, 1, 1) for _ in range(2)] == [False, True]
+
+
+@pytest.mark.parametrize(("entries", "waits"), [(PAUSE_MAX - 1, False), (PAUSE_MAX, True)])
+def test_caution_ends(entries, waits):
+    batching = after_a_timeout(1, 1)
+    for _ in range(entries):
+        batching.answered(1, 0, 10)
+    assert waits_after(batching, 1, 1) is waits
+
+
 def test_a_successful_wait_makes_the_next_ones_likely_again():
     batching = GroupCommit()
     batching.answered(10, 0, 0)
