@@ -11,6 +11,8 @@ import pytest
 from benchmarks import uses
 from benchmarks.uses import round_counters
 from benchmarks.uses.client_processes import Failed
+from benchmarks.uses.curator import CuratorOnCoord, CuratorOnZooKeeper
+from benchmarks.uses.java_client import curator_missing
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
 from benchmarks.uses.measurement import Figure
 from benchmarks.uses.rates import passed_share
@@ -58,6 +60,24 @@ def test_a_peer_is_measured_beside_coord(tmp_path, library):
     assert list(rows["two"]["figures"]) == [PLAIN, BARE, "coord", library.label]
     assert list(rows["watchers"]["figures"]) == ["coord", library.label]
     assert all(each["value"] > 0 for row in rows.values() for each in row["figures"].values())
+
+
+def test_curator_is_measured_on_both_kinds_of_server_in_alternating_rounds(tmp_path):
+    if reason := uses.MISSING["zookeeper"]() or curator_missing(None):
+        pytest.skip(reason)
+    rows, printed = run(tmp_path, "--rows", "curator1", "curator2", "--rounds=2")
+    assert list(rows) == ["curator1", "curator2"]
+    for row in rows.values():
+        assert list(row["figures"]) == [CuratorOnCoord.label, CuratorOnZooKeeper.label]
+        assert [len(each["rounds"]) for each in row["figures"].values()] == [2, 2]
+        assert row["verdict"].endswith(f"times as fast as {CuratorOnZooKeeper.label}")
+    assert re.search(r"^Curator 5\.\d+\.\d+$", printed, re.MULTILINE)
+
+
+def test_a_folder_without_curators_jars_is_refused(tmp_path, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        uses.parse(["--curator", str(tmp_path)])
+    assert "must have one curator-recipes*.jar" in capsys.readouterr().err
 
 
 def test_a_join_interrupts_all_shards_of_kazoo_and_only_the_moved_ones_of_coord(tmp_path):
@@ -148,7 +168,9 @@ def test_a_lock_that_excludes_nobody_fails_its_row(tmp_path):
 
 
 def test_a_peer_that_is_not_installed_is_skipped(tmp_path):
-    rows, printed = run(tmp_path, "--rows", "one", "--peers", "zookeeper", PATH=str(tmp_path))
+    chosen = ("--rows", "one", "curator1", "--peers", "zookeeper")
+    rows, printed = run(tmp_path, *chosen, PATH=str(tmp_path))
+    assert "Curator on coord is skipped: javac is not installed" in printed
     assert "kazoo on ZooKeeper is skipped: no ZooKeeper to compare with: java" in printed
     assert list(rows["one"]["figures"]) == [PLAIN, WRITES, "coord"]
 

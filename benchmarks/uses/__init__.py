@@ -1,4 +1,4 @@
-"""Compare locks, failover and watches with other systems, through their Python clients.
+"""Compare locks, failover and watches with other systems, through their usual clients.
 
     python -m benchmarks uses
     python -m benchmarks uses --rows one two --peers zookeeper --seconds 1
@@ -6,12 +6,18 @@
     python -m benchmarks uses --secure --rows costs one two sixteen
     python -m benchmarks uses --secure --rows watchers --samples 100
     python -m benchmarks uses --secure --rows overload --plot overload.svg
+    python -m benchmarks uses --rows curator16 --rounds 5
 
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
 nothing, are there for orientation. A system that is not installed is skipped. A rate is the median
 of several rounds, which alternate between the systems. Most rates also have a baseline ("plain
 calls": one or two ordinary writes in place of each lock). The exit status is 1 when a measurement
-fails, as for two holders or a lost lock. --secure skips etcd, PostgreSQL, Redis and HTTP.
+fails, as for two holders or a lost lock. --secure skips etcd, PostgreSQL, Redis, Curator and HTTP.
+
+ZooKeeper and Curator are Debian's, unless you select those of Maven Central:
+
+    export COORD_TEST_ZOOKEEPER=$(python -m tests.support.maven zookeeper)
+    python -m benchmarks uses --curator $(python -m tests.support.maven curator)
 """
 
 import argparse
@@ -29,10 +35,11 @@ from typing import Any
 import attrs
 
 from benchmarks import ensemble, etcd
-from benchmarks.uses import rates, servers
+from benchmarks.uses import curator, rates, servers
 from benchmarks.uses.client_processes import Failed
-from benchmarks.uses.libraries import Coord, Kazoo, PeerLibrary
-from benchmarks.uses.measurement import Figure, Setup
+from benchmarks.uses.java_client import RECIPES, JavaClient, curator_jars, curator_missing
+from benchmarks.uses.libraries import Coord, Kazoo, Library, PeerLibrary
+from benchmarks.uses.measurement import Figure, Measure, Setup
 from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, TIMES, UseRow, comparison
 from tests.support.machine import NotCompiled
 from tests.support.postgres import PostgresServer, postgres_missing
@@ -49,16 +56,19 @@ MISSING = {
 Standing = Mapping[str, ProcessEnsemble]
 
 
-def why_skipped(library: type[PeerLibrary], options: argparse.Namespace) -> str | None:
+def why_skipped(library: type[Library], options: argparse.Namespace) -> str | None:
     """Return why a client library cannot be measured here, or None if it can."""
     if options.secure and not library.can_log_in:
         return "--secure does not set up TLS for it"
     if library.server == "etcd" and options.disk_ms:
         return "--disk-ms cannot slow etcd: Go flushes without the C library"
-    try:
-        importlib.import_module(library.module)
-    except ImportError:
-        return f"its client {library.module} is missing: pip install -e '.[dev,benchmarks]'"
+    if issubclass(library, PeerLibrary):
+        try:
+            importlib.import_module(library.module)
+        except ImportError:
+            return f"its client {library.module} is missing: pip install -e '.[dev,benchmarks]'"
+    elif reason := curator_missing(options.curator):
+        return reason
     return None if library.server == "coord" else MISSING[library.server]()
 
 
@@ -86,6 +96,29 @@ def start_servers(stack: ExitStack, options: argparse.Namespace) -> Standing:
     return standing
 
 
+def available(row: UseRow, standing: Standing, options: argparse.Namespace) -> list[type[Library]]:
+    """Return those of a row's libraries that can be measured."""
+    served = [each for each in row.libraries if each.server in standing]
+    return [each for each in served if not why_skipped(each, options)]
+
+
+def start_java(
+    stack: ExitStack, standing: Standing, options: argparse.Namespace
+) -> JavaClient | None:
+    """Start Curator's process if the chosen rows need it, and warm it up on each kind of server."""
+    needed = {each for name in options.rows for each in available(ROWS[name], standing, options)}
+    curators = [each for each in curator.CURATORS if each in needed]
+    if not curators:
+        return None
+    java = stack.enter_context(JavaClient(curator_jars(options.curator)))
+    print("Curator", java.version, flush=True)
+    for library in curators if options.warm_up > 0 else ():
+        for locks, count in ((curator.own_locks, 100), (curator.one_lock, 16)):
+            with suppress(Failed):  # the rows report what fails
+                locks(Setup(standing[library.server], library, options.warm_up / 4, 1, java), count)
+    return java
+
+
 def warm_up(zookeeper: ProcessEnsemble, seconds: float) -> None:
     """Warm up ZooKeeper's JIT compiler, first with the load generator, then with kazoo's locks."""
     ensemble.prepare(zookeeper)
@@ -97,18 +130,18 @@ def warm_up(zookeeper: ProcessEnsemble, seconds: float) -> None:
 
 
 def measure(
-    row: UseRow, standing: Standing, options: argparse.Namespace
+    row: UseRow, standing: Standing, java: JavaClient | None, options: argparse.Namespace
 ) -> dict[str, Figure | str]:
     """Measure a row's baselines and available libraries, by label. A string explains a failure."""
     bare = {PLAIN: row.plain, **row.bounds}
+    ways: dict[str, tuple[Measure, type[Library]]]
     ways = {label: (way, Coord) for label, way in bare.items() if way is not None}
-    served = [each for each in row.libraries if each.server in standing]
-    ways |= {each.label: (row.measure, each) for each in served if not why_skipped(each, options)}  # type: ignore[misc]
+    ways |= {each.label: (row.measure, each) for each in available(row, standing, options)}
     rounds: dict[str, list[Figure]] = {label: [] for label in ways}
     failures: dict[str, str] = {}
     for _ in range(options.rounds if row.unit == RATE else 1):
         for label, (way, library) in ways.items():
-            stage = Setup(standing[library.server], library, options.seconds, options.samples)
+            stage = Setup(standing[library.server], library, options.seconds, options.samples, java)
             try:
                 if label not in failures:
                     rounds[label].append(way(stage, count_of(row, options)))
@@ -135,8 +168,8 @@ def median(rounds: Sequence[Figure]) -> Figure:
         label: statistics.median(each.details[label] for each in rounds)
         for label in rounds[0].details
     }
-    value = statistics.median(each.value for each in rounds)
-    return attrs.evolve(rounds[-1], value=value, details=details)
+    values = [each.value for each in rounds]
+    return attrs.evolve(rounds[-1], value=statistics.median(values), details=details, rounds=values)
 
 
 def reported(name: str, count: int, found: Mapping[str, Figure | str]) -> dict[str, object]:
@@ -150,6 +183,8 @@ def reported(name: str, count: int, found: Mapping[str, Figure | str]) -> dict[s
             details = "".join(f"{value:>9,.0f} {what}" for what, value in figure.details.items())
             digits = {RATE: 0, TIMES: 2}.get(row.unit, 1)
             print(f"  {label:<25}{figure.value:>9,.{digits}f} {row.unit}{details}")
+            if len(figure.rounds) > 1:
+                print("    rounds:", *(f"{each:,.{digits}f}" for each in figure.rounds))
             for note in figure.notes:
                 print(f"    {note}")
     figures = {label: each for label, each in found.items() if isinstance(each, Figure)}
@@ -195,7 +230,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     add("--rounds", type=int, default=3, metavar="N", help="of each rate")
     add("--seconds", type=float, default=2.0, help="of each round")
     add("--samples", type=int, default=5, metavar="N", help="of the other rows")
-    add("--warm-up", type=float, default=45.0, metavar="SECONDS", help="of ZooKeeper's Java")
+    add("--warm-up", type=float, default=45.0, metavar="SECONDS", help="of Java's compiler")
+    add("--curator", type=Path, metavar="FOLDER", help="with Curator's jars, instead of Debian's")
     add("--scale", type=int, default=1, metavar="N", help="times the holders and waiters")
     for option in ("--disk-ms", "--delay-ms"):
         add(option, type=ensemble.delay_ms, default=0.0, metavar="MS", help=ensemble.SLOWER[option])
@@ -211,6 +247,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     for folder in filter(None, (options.data, *(each.parent for each in files))):
         if not folder.is_dir():
             parser.error(f"there is no folder {folder}")
+    if options.curator and len([*options.curator.glob(RECIPES)]) != 1:
+        parser.error(f"{options.curator} must have one {RECIPES}")
     options.rows = [*dict.fromkeys(n for word in options.rows for n in GROUPS.get(word, [word]))]
     if options.plot and "overload" not in options.rows:
         parser.error("--plot draws the row overload: add it to --rows")
@@ -232,8 +270,9 @@ def main(arguments: Sequence[str]) -> int:
             sys.exit(str(reason))
         if "zookeeper" in standing and options.warm_up > 0:
             warm_up(standing["zookeeper"], options.warm_up)
+        java = start_java(stack, standing, options)
         for name in options.rows:
-            found = measure(ROWS[name], standing, options)
+            found = measure(ROWS[name], standing, java, options)
             # The result is empty if every library of this row was skipped.
             if found:
                 count = count_of(ROWS[name], options)

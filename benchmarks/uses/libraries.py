@@ -31,19 +31,24 @@ Block = Callable[[], AbstractContextManager[object]]
 Heard = Callable[[bytes], None]
 
 
-class PeerLibrary(ABC):
+class Library:
+    """A client library together with the system that it calls: one line in a row's results."""
+
+    server: ClassVar[str]
+    label: ClassVar[str]
+    can_log_in: ClassVar[bool] = False
+    """Whether it uses a login, so that --secure can measure this library."""
+
+
+class PeerLibrary(Library, ABC):
     """A connected client of one system, which closes at the end of a `with` block.
 
     A PostgreSQL client that has called `watch` stays open until its process exits. The names of
     locks and values are paths such as /a.
     """
 
-    server: ClassVar[str]
-    label: ClassVar[str]
     module: ClassVar[str]
     """The Python module of the client library, which must be installed."""
-    can_log_in: ClassVar[bool] = False
-    """Whether `connect` uses `login`, so that --secure can measure this library."""
 
     def __init__(
         self, address: Address, ttl_s: int = LASTING_S, login: BenchmarkLogin | None = None

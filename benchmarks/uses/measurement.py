@@ -9,7 +9,8 @@ import attrs
 
 from benchmarks.ensemble import addresses
 from benchmarks.login import SUBTREE, BenchmarkLogin, coord_options, login_at
-from benchmarks.uses.libraries import LASTING_S, Address, PeerLibrary
+from benchmarks.uses.java_client import JavaClient
+from benchmarks.uses.libraries import LASTING_S, Address, Library, PeerLibrary
 from coord import client
 from tests.support.servers import ProcessEnsemble
 
@@ -19,11 +20,13 @@ class Setup:
     """Running servers, and the library that is measured with them."""
 
     servers: ProcessEnsemble
-    library: type[PeerLibrary]
+    library: type[Library]
     seconds: float
     """The duration over which a rate is measured."""
     samples: int
     """The number of samples for a measurement that times single events."""
+    java: JavaClient | None = None
+    """The process in which Curator runs, if a row needs it."""
     login: BenchmarkLogin | None = attrs.field(init=False)
     name: str = attrs.field(init=False)
     """A path that no other measurement has used."""
@@ -39,7 +42,8 @@ class Setup:
         return f"{parent}/{uuid.uuid4().hex[:8]}"
 
     def connect(self, address: Address, ttl_s: int = LASTING_S) -> PeerLibrary:
-        """Connect a client of the library."""
+        """Connect a client of the library, which must be one for Python."""
+        assert issubclass(self.library, PeerLibrary)
         return self.library(address, ttl_s, self.login)
 
     def connect_trio(
@@ -65,6 +69,8 @@ class Figure:
     """Lines to print below the figure."""
     curve: dict[float, float] = attrs.field(factory=dict)
     """The points that --plot draws: lock acquisitions a second, by callers a second."""
+    rounds: list[float] = attrs.field(factory=list)
+    """The values of which `value` is the median, in the order of their measurement."""
 
 
 Measure = Callable[[Setup, int], Figure]

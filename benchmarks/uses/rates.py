@@ -32,6 +32,7 @@ BODY_S = 0.001
 
 Without that delay, two simultaneous holders would rarely overlap, and so go undetected.
 """
+PASSED = "% passed to another"
 
 Span = tuple[float, float]
 Step = Callable[[bool], Span]
@@ -138,7 +139,7 @@ def one_lock(stage: Setup, processes: int, *, is_bare: bool = False) -> Figure:
     step = partial(taking, body_s=BODY_S, is_bare=is_bare)
     parts = [_threads(stage, at, [stage.name], step) for at in stage.addresses(processes)]
     figure, done = _run(stage, parts)
-    figure.details["% passed to another"] = 100 * passed_share([each.spans for each in done])
+    figure.details[PASSED] = 100 * passed_share([each.spans for each in done])
     return figure
 
 
@@ -199,13 +200,22 @@ def _run(stage: Setup, parts: Sequence[Part]) -> tuple[Figure, list[StepsDone]]:
         programs.tell((begin, end))
         servers_s = _growth(stage.servers.cpu_seconds, begin, end)
         done: list[StepsDone] = programs.hear()
-    steps = sum(begin <= left < end for each in done for _, left in each.spans)
+    spans, clients_s = [each.spans for each in done], sum(each.cpu_s for each in done)
+    return rate_of(stage, spans, (begin, end), clients_s, servers_s), done
+
+
+def rate_of(
+    stage: Setup, spans: Sequence[Sequence[Span]], period: Span, clients_s: float, servers_s: float
+) -> Figure:
+    """Return the rate of the steps that ended within a period, given the CPU time used in it."""
+    begin, end = period
+    steps = sum(begin <= left < end for each in spans for _, left in each)
     if not steps:
         raise Failed(f"nothing was done within {stage.seconds:g} s: try more --seconds")
-    details = {"us of the clients": 1e6 * sum(each.cpu_s for each in done) / steps}
+    details = {"us of the clients": 1e6 * clients_s / steps}
     if stage.servers.kind != "postgres":  # its CPU time is spent in child processes
         details["us of the servers"] = 1e6 * servers_s / steps
-    return Figure(steps / stage.seconds, details), done
+    return Figure(steps / stage.seconds, details)
 
 
 def _growth(clock: Callable[[], float], begin: float, end: float) -> float:

@@ -7,6 +7,7 @@ from functools import partial
 import attrs
 
 from benchmarks.uses import (
+    curator,
     fairness,
     latencies,
     over_http,
@@ -17,6 +18,7 @@ from benchmarks.uses import (
     round_trips,
     shards,
 )
+from benchmarks.uses.curator import CURATORS, CuratorOnZooKeeper
 from benchmarks.uses.libraries import (
     LIBRARIES,
     Coord,
@@ -24,7 +26,7 @@ from benchmarks.uses.libraries import (
     CoordWithTimeout,
     Kazoo,
     KazooWithTimeout,
-    PeerLibrary,
+    Library,
 )
 from benchmarks.uses.measurement import Measure
 from benchmarks.uses.over_http import CoordHttp, EtcdHttp, EtcdHttpLeasing
@@ -53,7 +55,7 @@ class UseRow:
     count: int = 1
     """The number of processes, threads, tasks or watchers. --scale multiplies it, unless 1."""
     plain: Measure | None = None
-    libraries: tuple[type[PeerLibrary], ...] = LIBRARIES
+    libraries: tuple[type[Library], ...] = LIBRARIES
     bounds: Mapping[str, Measure] = attrs.field(factory=dict)
     """Extra measurements, by label, of stripped-down locks that show where the time goes."""
 
@@ -67,6 +69,10 @@ def _one_lock(processes: int) -> UseRow:
     row = UseRow("{} processes on one lock", rates.one_lock, RATE, count=processes)
     bare = partial(rates.one_lock, is_bare=True)
     return attrs.evolve(row, plain=rates.one_writer, bounds={BARE: bare})
+
+
+def _with_curator(title: str, measure: Measure, count: int) -> UseRow:
+    return UseRow(title, measure, RATE, CuratorOnZooKeeper.label, count, libraries=CURATORS)
 
 
 def _cost(title: str, measure: Measure) -> UseRow:
@@ -111,6 +117,10 @@ ROWS = {
         libraries=(Coord,),
         bounds={WRITES: rates.task_writes},
     ),
+    "curator1": _with_curator("one session of Curator takes and releases", curator.own_locks, 1),
+    "curator2": _with_curator("{} sessions of Curator on one lock", curator.one_lock, 2),
+    "curator16": _with_curator("{} sessions of Curator on one lock", curator.one_lock, 16),
+    "curator100": _with_curator("{} threads of Curator, a lock each", curator.own_locks, 100),
     "watchers": UseRow(
         "a change reaches the last of {} watchers", latencies.last_watcher, MS, count=1000
     ),
@@ -193,6 +203,7 @@ GROUPS = {
     "costs": [name for name, row in ROWS.items() if row.unit == TIMES],
     "trips": [name for name, row in ROWS.items() if row.unit == TRIPS],
     "http": [name for name, row in ROWS.items() if CoordHttp in row.libraries],
+    "curator": [name for name, row in ROWS.items() if row.libraries == CURATORS],
 }
 """Names that --rows accepts for groups of rows."""
 

@@ -15,7 +15,7 @@ CLASSPATH = f"{Path(OTHER_CURATOR).resolve()}/*" if OTHER_CURATOR else DEBIANS
 JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 
 
-def require_curator():
+def require_curator() -> None:
     is_there = OTHER_CURATOR or (JAVA / "curator-recipes.jar").exists()
     if shutil.which("javac") is None or not is_there:
         pytest.skip("no Curator to contend with: javac or libcurator-recipes-java is missing")
