@@ -14,7 +14,9 @@ x-service: &service
     - |
       test ! -d /run/secrets || install -o 2181 -m 600 /run/secrets/* /etc/coord
       # Only at the first start: later, a folder of root's means that its disk is not mounted.
-      test -e /.started || install -o 2181 -m 700 -d /var/lib/coord /var/lib/coord-backup || true
+      case "$$*" in serve\ * | restore\ * | backup\ *--follow*)
+        test -e /.started || install -o 2181 -m 700 -d /var/lib/coord /var/lib/coord-backup || true
+      esac
       touch /.started
       exec coord entrypoint -- "$$@"
     - sh

@@ -212,8 +212,8 @@ def _usable(path: Path) -> Iterator[None]:
         who = f" for user {unix.geteuid()}, who should own all of it" if is_denied else ""
         place = "" if error.filename in (None, str(path)) else f" ({error.filename})"
         raise DataFolderError(
-            f"The data folder {path} cannot be used: {error.strerror}{who}{place}. Check the path,"
-            " its permissions and the disk."
+            f"The data folder {path} cannot be used: {error.strerror}{who}{place}. Check that its"
+            " disk is mounted, and only then the path and its permissions."
         ) from error
 
 

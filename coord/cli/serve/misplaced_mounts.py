@@ -11,7 +11,7 @@ from pathlib import Path
 from coord.storage.file_systems import is_anonymous, mount_of
 
 
-def misplaced_file(expected: Path) -> str:
+def misplaced_file(expected: Path, volume: Path) -> str:
     """Describe a failed attempt to mount a configuration at `expected`, with its cure; else ""."""
     folder = expected.parent
     way = (
@@ -22,9 +22,9 @@ def misplaced_file(expected: Path) -> str:
         if folder.is_file():
             return f"{folder} is a file, but must be a folder. {way}"
         root = folder.parent.parent
-        places = (folder.parent, root, root / "conf")  # /etc, the working folder, ZooKeeper's
-        files = [file for each in places for file in each.glob("coord*.toml")]
-        if files := files or [*folder.rglob("*.toml")]:
+        files = [*folder.parent.glob("coord*.toml"), *root.glob("coord*.toml")]
+        files += [*folder.rglob("*.toml"), *volume.glob("*.toml"), *root.glob("conf/*.toml")]
+        if files:
             return f"{min(files)} is not read. {way}"
         if not any(folder.iterdir()):  # as Docker mounts a misspelt folder of the host
             return f"{folder} is empty. {way}"

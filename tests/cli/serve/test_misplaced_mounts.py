@@ -18,7 +18,8 @@ def slip_with(root, *mounted):
     for name in mounted:
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).mkdir() if name.endswith("/") else (root / name).touch()
-    return misplaced_file(root / "etc/coord/coord.toml").replace(str(root), "")
+    slip = misplaced_file(root / "etc/coord/coord.toml", root / "var/lib/coord")
+    return slip.replace(str(root), "")
 
 
 @pytest.mark.parametrize(
@@ -27,7 +28,8 @@ def slip_with(root, *mounted):
         ("etc/coord.toml", "/etc/coord.toml is not read"),
         ("etc/coord-1.toml", "/etc/coord-1.toml is not read"),
         ("coord.toml", "/coord.toml is not read"),
-        ("conf/coord.toml", "/conf/coord.toml is not read"),
+        ("conf/replica.toml", "/conf/replica.toml is not read"),
+        ("var/lib/coord/coord.toml", "/var/lib/coord/coord.toml is not read"),
         ("etc/coord/replica.toml", "/etc/coord/replica.toml is not read"),
         ("etc/coord/10.0.0.1/coord.toml", "/etc/coord/10.0.0.1/coord.toml is not read"),
         ("etc/coord/", "/etc/coord is empty"),

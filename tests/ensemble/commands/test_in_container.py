@@ -107,19 +107,31 @@ def test_a_folder_that_cannot_be_read_starts_no_open_server(container):
     assert "/etc/coord/coord.toml cannot be read" in done.stderr
 
 
-def test_only_the_first_start_of_a_generated_container_takes_over_its_folders(container, tmp_path):
+@pytest.mark.parametrize(
+    ("words", "first_mode"),
+    [
+        ("serve file", "700"),
+        ("restore /backup file", "700"),
+        ("backup --follow folder", "700"),
+        ("backup check folder", "755"),
+        ("rescue folder", "755"),
+    ],
+)
+def test_a_generated_container_takes_over_its_folders_only_at_its_first_start_and_to_fill_them(
+    container, tmp_path, words, first_mode
+):
     coord_here("init", "--compose=coord", f"--output={tmp_path}", "a")
     service = yaml.safe_load((tmp_path / "a/compose.yaml").read_text())["services"]["replica"]
     # The namespace has only root, so the mode shows what the owner would.
     script = service["entrypoint"][2].replace("-o 2181", "-o 0").replace("$$", "$")
     (tmp_path / "start").write_text(script.replace("/.started", "/mnt/.started"))
     done = container(
-        """mkdir /etc/coord /run/secrets; install -m 644 a/coord.toml /run/secrets/
+        f"""mkdir /etc/coord /run/secrets; install -m 644 a/coord.toml /run/secrets/
         for boot in first later; do
             rmdir /var/lib/coord; mkdir -m 755 /var/lib/coord
-            sh -e start serve
+            sh -e start {words}
             stat --format=%a /var/lib/coord /etc/coord/coord.toml
         done""",
-        SHOWING_WORDS,
+        "import sys; sys.exit(print(*sys.argv[3:]))",
     )
-    assert done.stdout.split() == ["serve", "700", "600", "serve", "755", "600"]
+    assert done.stdout.splitlines() == [words, first_mode, "600", words, "755", "600"]

@@ -5,8 +5,10 @@ hosts=(10.0.0.1 10.0.0.2 10.0.0.3)
 # at HOST COMMAND: runs it in the host's folder. worker WORDS: Compose for the worker.
 at() { ssh $1 "cd coord && $2"; }
 worker() { docker compose --progress quiet --project-directory /path/to/your/project "$@"; }
-acknowledged() { worker logs --no-log-prefix | grep -oP '^wrote \K.*'; }
+acknowledged() { logs project-worker-1 | grep -oP '^wrote \K.*'; }
 writes_more_than() { (($(acknowledged | wc -l) > $1)); }
+backup_check() { at 10.0.0.3 'docker compose run --rm backup backup check /var/lib/coord-backup'; }
+is_backup_beyond() { [ "$(backup_check)" != "$1" ]; }
 serves() { eventually coord status --strict; }
 
 has_all_writes() {
@@ -18,7 +20,7 @@ has_all_writes() {
 # still_holds WHAT: the worker has never lost its lock, and goes on writing.
 still_holds() {
     eventually writes_more_than $(acknowledged | wc -l)
-    says '^1$' grep -c ^holds <(worker logs --no-log-prefix)
+    says '^1$' grep -c ^holds <(logs project-worker-1)
     has_all_writes
     met "the lock and $(wc -l <expected) writes outlast $1"
 }
@@ -98,18 +100,24 @@ ssh root@10.0.0.2 'rm -r /var/lib/coord/*-2'
 at 10.0.0.2 "$(text operating-empty)"
 at 10.0.0.2 'docker compose up --detach'
 serves
+old=$(at 10.0.0.2 "$(text operating-empty)")
+at 10.0.0.2 "docker compose run --rm replica sh -c 'cd /var/lib/coord && mv $old/* .' && docker compose up --detach"
+serves
 still_holds "a lost data folder"
 
 echo "== a restore"
 worker stop
-eventually says rehears at 10.0.0.3 'docker compose logs --no-log-prefix rehearsal'
-says 'has every moment' at 10.0.0.3 'docker compose run --rm backup backup check /var/lib/coord-backup'
+eventually says rehears at 10.0.0.3 'docker compose logs rehearsal'
+says 'has every moment' backup_check
 for host in "${hosts[@]}"; do at $host "$(text operating-empty)"; done
 at 10.0.0.3 "$(text operating-restore)"
 for host in 10.0.0.1 10.0.0.2; do at $host 'docker compose up --detach'; done
 serves
 has_all_writes
 met "a restore has all $(wc -l <expected) writes"
+before=$(backup_check)
+coord put /restored yes
+eventually is_backup_beyond "$before"
 
 echo "== down --volumes, and a boot without the data's disk"
 for host in "${hosts[@]}"; do at $host 'docker compose down --volumes && docker compose up --detach'; done
@@ -118,6 +126,7 @@ for host in "${hosts[@]}"; do ssh root@$host touch /disk-is-late; done
 boot
 for host in "${hosts[@]}"; do
     eventually says 'Permission denied' at $host 'docker compose logs replica'
+    at $host '! docker compose run --rm replica rescue /var/lib/coord'
     says '^$' ssh root@$host 'find /var/lib/coord -type f -o ! -user root'
 done
 at 10.0.0.1 'docker compose logs --tail 1 replica'

@@ -58,7 +58,7 @@ hands_over() {
     start $1-standby "${worker[@]}"
     eventually says waits logs $1-standby
     local began=$(date +%s%3N)
-    docker $3 $1 >/dev/null
+    docker $3 $1 >/dev/null # ACTION may have several words
     eventually says holds logs $1-standby
     local entered=$(logs --timestamps $1-standby | grep -oP '^\S+(?= holds)')
     local took=$(($(date --date $entered +%s%3N) - began))
@@ -70,4 +70,6 @@ hands_over handler 1 stop
 hands_over no-handler 20 stop --env HANDLER=no
 hands_over init 10 stop --env HANDLER=no --init
 hands_over killed 10 kill
+hands_over paused 10 pause
+hands_over cut-off 10 'network disconnect project_default'
 docker compose --progress quiet down --volumes
