@@ -532,8 +532,10 @@ def _table_of_users(value: object, where: str, faults: list[str]) -> dict[str, s
 
 def _is_setting(key: str, value: object) -> bool:
     """Whether a line in a table of users is a setting: TOML ends a table only at the next one."""
-    is_key = key in keys_of(Config) or key in keys_of(ReplicaConfig)
-    return is_key and not (key in _ALSO_USERS and isinstance(value, str))
+    name = key.lower().replace("-", "_")
+    is_key = name in keys_of(Config) or name in keys_of(ReplicaConfig)
+    is_password = isinstance(value, str) and value.lower() not in ("true", "false")
+    return is_key and not (name in _ALSO_USERS and is_password)
 
 
 def load(path: Path) -> Config:

@@ -13,6 +13,9 @@ relay"). The *copy* keeps the new ensemble's znodes equal to ZooKeeper's.
 5. The relay opens to the new ensemble.
 
 So each ephemeral znode, and with it each lock, has one owner at any moment and keeps that owner.
+
+One case is not covered. A follower of ZooKeeper that is cut off from its leader answers pings until
+its syncLimit ends, so the relay takes a session for alive that the leader may have expired.
 """
 
 from collections.abc import Awaitable, Callable
