@@ -1672,8 +1672,8 @@ class Operations:
             zk.add_auth("digest", "ann:secret")
             zk.create("/mine", acl=[Acl(Permission.ALL, Id("auth", ""))])
 
-        Raises AuthFailed; the client then reconnects. If that error is about a password that this
-        call replaces, repeat the call."""
+        Raises AuthFailed; the client then reconnects. If this call replaces a refused password,
+        repeat it once: the first error may still be that password's."""
 
     def who_am_i(self) -> list[tuple[str, str]]:
         """Return the scheme and id of each of this client's identities.

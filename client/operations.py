@@ -472,8 +472,8 @@ class Operations(Curated):
             await zk.add_auth("digest", "ann:secret")
             await zk.create("/mine", acl=[Acl(Permission.ALL, Id("auth", ""))])
 
-        Raises AuthFailed; the client then reconnects. If that error is about a password that this
-        call replaces, repeat the call.
+        Raises AuthFailed; the client then reconnects. If this call replaces a refused password,
+        repeat it once: the first error may still be that password's.
         """
         notice_call(self._calls.loop)
         secret = credential.encode() if isinstance(credential, str) else credential

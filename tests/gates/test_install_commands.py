@@ -19,7 +19,8 @@ INSTALLER = rf"\b(?:{PIP}|uvx|uv\s+(?:add|pip|tool)|uv\s+run(?=.*--with))"
 COMMAND = re.compile(rf"""{INSTALLER}["']?[\s,](?:(?!&&|\|\||\s#)[^;`\n])*""")
 BY_NAME = r"coord(?:\[[\w, -]*\])?(?:\s*[<>=!~]=?\s*\d[^\s\"']*)?"
 """A requirement of coord that names no file, folder or repository."""
-ARGUMENT = re.compile(rf"""(?<!-package)[\s"'=]{BY_NAME}(?!\s*@)(?=[\s"']|$)""", re.IGNORECASE)
+WORD_ENDS = r"""(?=[\s"'),>]|\.?$|\.\s)"""
+ARGUMENT = re.compile(rf"""(?<!-package)[\s"'=]{BY_NAME}(?!\s*@){WORD_ENDS}""", re.IGNORECASE)
 REQUIREMENT = re.compile(
     rf"^[ \t]*{BY_NAME}[ \t]*(?:#.*|; *\w+_\w+.*)?$", re.IGNORECASE | re.MULTILINE
 )
@@ -43,6 +44,10 @@ def asking_an_index(text):
         "pip install --no-index --find-links wheels coord && pip install 'coord[server]'",
         "python3 -m pip install --upgrade \\\n    coord==0.16",
         "Run `uv pip install\n--python /opt/coord coord`.",
+        "(umask 022 && /opt/coord/bin/pip install --upgrade coord) &&",
+        "(pip install coord[server])",
+        "Run pip install coord.",
+        "run pip install coord, then retry",
         "uvx coord dev",
         "uv run --with coord job.py",
         "pipx install Coord  # not --no-index",

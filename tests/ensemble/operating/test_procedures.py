@@ -242,6 +242,7 @@ def test_a_backup_from_before_a_change_of_the_super_password_does_not_revive_the
     # The restore discards the change itself, so only its step in the replica's file is needed here.
     empty.run(1, line("access", "forget-digest", "/etc/"), block("failures", "empty-folder"))
     keep = f"{{ {block('backups', 'keep-super-password')} }} <<< another"
+    empty.run(1, f"if {keep.removesuffix('another')}''; then exit 1; fi")
     assert "password comes from /etc/coord.toml" in empty.run(1, keep, block("backups", "restore"))
     empty.run(DESK, SOURCED, "COORD_AUTH=digest:super:another coord user list")
     empty.run(DESK, AT_DESK, "if coord user list; then exit 1; fi")
