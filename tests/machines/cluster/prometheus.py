@@ -71,13 +71,15 @@ def prometheus_for(cluster: Cluster, namespace: str, *, is_secure: bool) -> Iter
 def _configuration(namespace: str, *, is_secure: bool) -> dict:
     """Return the shipped prometheus.yaml, adapted to `namespace` as its comments advise.
 
-    The result also has short scrape and evaluation intervals, and no TLS unless `is_secure`.
+    The result also has short scrape and evaluation intervals, and TLS and the label for backups
+    only if `is_secure`.
     """
     text = (DEPLOYMENT / "kubernetes/prometheus.yaml").read_text()
     text = text.replace("[coord]", f"[{namespace}]").replace(".coord.svc", f".{namespace}.svc")
     configuration = yaml.safe_load(text)
     if not is_secure:
-        _replicas, gateways = configuration["scrape_configs"]
+        replicas, gateways = configuration["scrape_configs"]
+        replicas["relabel_configs"].remove({"target_label": "backup", "replacement": "followed"})
         del gateways["scheme"], gateways["tls_config"]
     return {**configuration, "global": {"scrape_interval": "3s", "evaluation_interval": "1s"}}
 
