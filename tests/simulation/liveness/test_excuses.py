@@ -46,7 +46,7 @@ KNOWN_FAILURES = [
     known(Limit.CHANGE_AS_A_BURST_BEGINS, 21228, 92),
     known(Limit.RESTART_WHILE_DISKS_STALL, 53, 90),
     known(Limit.LOSSY_LEADER_ALONE_IN_ITS_SITE, 969, 99, leader_sites="A"),
-    known("over 1% of the packets are lost", 24359, 90, loss=0.1, holder_sites="ABC"),
+    known("over 1% of the packets are lost", 24359, 90, loss=0.1, holder_sites=MANY),
 ]
 FAR = {"distance": "continents", "crowd": 0}
 
