@@ -56,7 +56,7 @@ for name in own zoo; do
     docker exec $name bash -ec "TIMEFORMAT='%3U %3S'; for _ in {1..9}; do time $check >/dev/null; done" 2>times
     costs=($(awk '{ print int(($1 + $2) * 1000) }' times | sort -n))
     met "a health check of '$name' takes ${costs[0]} to ${costs[8]} ms of processor time (median ${costs[4]})"
-    ((costs[0] <= 200)) # other work on the machine makes the rest dearer
+    ((costs[4] <= 200))
 done
 runs_as own 2181
 runs_as zoo 1000
