@@ -5,7 +5,7 @@ A *guardian* is the process that ends the command of `coord lock` before the loc
 
 import signal
 import subprocess
-from contextlib import nullcontext
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from types import SimpleNamespace
 
@@ -166,6 +166,19 @@ async def stage(servers, monkeypatch, autojump_clock):
     )
     async with servers.connect() as zk:
         yield SimpleNamespace(zk=zk, children=children, send=send.send_nowait)
+
+
+def fail_after_connect(servers, monkeypatch):
+    """Stop all replicas as soon as the command of `stage` has its session."""
+
+    @asynccontextmanager
+    async def connected(_config):
+        async with servers.connect(session_timeout=TIMEOUT_S) as zk:
+            for replica in servers.replicas:
+                servers.stop(replica)
+            yield zk
+
+    monkeypatch.setattr("coord.cli.child.running.connected", connected)
 
 
 def holding(**changed):

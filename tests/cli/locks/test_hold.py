@@ -24,6 +24,7 @@ from tests.cli.scripted import (
     NotedChild,
     ScriptedChild,
     ScriptedGuardian,
+    fail_after_connect,
     holding,
     stage,
     status_of,
@@ -361,11 +362,7 @@ async def test_skip_runs_the_command_if_the_lock_is_free(stage):
 
 
 async def test_skip_does_not_take_an_outage_for_a_holder(stage, servers, monkeypatch, capsys):
-    async def fail():
-        for replica in servers.replicas:
-            servers.stop(replica)
-
-    monkeypatch.setattr("coord.cli.locks.hold.say_if_guessed", fail)  # after the connect
+    fail_after_connect(servers, monkeypatch)
     assert await status_of(holding(skip=True)) == 75
     assert "no server answered" in capsys.readouterr().err
 

@@ -84,7 +84,13 @@ def test_of_several_ensembles_none_is_chosen(shell):
 
 @pytest.mark.parametrize(
     ("command", "status"),
-    [("status", 1), ("shell -- ls /", 69), ("lock /a -- true", 69), ("member list", 69)],
+    [
+        ("status", 1),
+        ("shell -- ls /", 69),
+        ("lock /a -- true", 69),
+        ("get /a", 69),
+        ("member list", 69),
+    ],
 )
 def test_a_command_that_finds_no_server_says_that_no_hosts_are_set(shell, command, status):
     done = shell(f"coord {command}")
@@ -92,24 +98,35 @@ def test_a_command_that_finds_no_server_says_that_no_hosts_are_set(shell, comman
     assert "neither --hosts nor COORD_HOSTS is set" in done.stderr
 
 
+PATIENT = "sed -i s/0.2$/60/ coord\n"
+SERVE_HERE = "sed s/0.0.5/0.0.1/g 5.toml > 1.toml; coord serve --log-level error 1.toml &\n"
 WRITERS = """
-mkdir files; echo 1 > files/a
-coord lock /l -- true; coord elect /e -- true; coord shell -- create /a
-printf 'set /a 1\\nset /a 2\\n' | coord shell
-coord config apply files /app --yes; coord settings --ttl
+coord shell -- create /a; printf 'set /a 1\\nset /a 2\\n' | coord shell; coord settings --ttl
 """
 QUIET = """
-coord shell -- ls /; coord watch --once /a; coord config diff files /app; coord member list
-coord lock --hosts 127.0.0.1:2181 /l -- true; COORD_HOSTS=127.0.0.1:2181 coord shell -- set /a 3
+coord shell -- ls /; coord member list
+coord lock --hosts 127.0.0.1:2181 /l -- true; COORD_HOSTS=127.0.0.1:2181 coord put /a 3
 """
-PATIENT = "sed -i s/0.2$/60/ coord\n"
+ONLY_AT_DEV = (
+    "lock /l -- echo held",
+    "put /a 1",
+    "config apply files /app --yes",
+    "config fetch --follow copy /app",
+)
+"""One command for each of the ways in which those for znodes, locks and configuration connect."""
 
 
-def test_a_command_that_holds_or_writes_says_that_it_has_guessed_the_servers(shell):
-    serve = "sed s/0.0.5/0.0.1/g 5.toml > 1.toml; coord serve --log-level error 1.toml &"
-    done = shell(f"{PATIENT}{serve}{WRITERS}echo QUIET >&2{QUIET}")
+def test_the_shell_and_the_ensembles_commands_warn_before_they_write_at_a_guess(shell):
+    done = shell(f"{PATIENT}{SERVE_HERE}{WRITERS}echo QUIET >&2{QUIET}")
     said, by_the_others = done.stderr.split("QUIET")
-    assert (said.count("has guessed 127.0.0.1:2181"), by_the_others) == (6, "\n")
+    assert (said.count("has guessed 127.0.0.1:2181"), by_the_others) == (3, "\n")
+
+
+def test_the_other_commands_refuse_a_server_that_nobody_has_named(shell):
+    commands = "".join(f"coord {each}; echo $?\n" for each in ONLY_AT_DEV)
+    done = shell(f"{PATIENT}{SERVE_HERE}mkdir files; echo 1 > files/a\n{commands}")
+    assert done.stdout.split() == ["2"] * len(ONLY_AT_DEV)
+    assert done.stderr.count("127.0.0.1:2181 is not `coord dev`") == len(ONLY_AT_DEV)
 
 
 @pytest.mark.parametrize("options", ["", "--data kept"])
