@@ -1,11 +1,13 @@
 """`fetch --follow` keeps the files of a deleted subtree, and warns of world-readable secrets."""
 
+import math
 from functools import partial
 
 import pytest
 import trio
 
 from coord.client import Acl, Id, Permission
+from coord.client._configuration.readers import watch_reports
 from coord.publishing.following import FolderFollower
 from coord.publishing.release_folder import SwitchedFolder
 from tests.publishing.folders import files_in
@@ -17,11 +19,12 @@ def _room_for_threads(autojump_clock):
     autojump_clock.autojump_threshold = 0.005
 
 
-async def follow(zk, nursery, folder):
+async def follow(zk, nursery, folder, **options):
     """Start `fetch --follow` of /app into a folder; return a channel of its output lines."""
     send, lines = trio.open_memory_channel(100)
     say = {"tell": send.send_nowait, "warn": send.send_nowait}
-    nursery.start_soon(FolderFollower(folder=folder, path="/app", name="f", **say).run, zk)
+    follower = FolderFollower(folder=folder, path="/app", name="f", **say, **options)
+    nursery.start_soon(follower.run, zk)
     assert "has release" in await lines.receive()
     return lines
 
@@ -78,3 +81,25 @@ async def test_follow_keeps_all_local_files_if_the_subtree_is_deleted_recursivel
             assert "does not exist" in await lines.receive()
             nursery.cancel_scope.cancel()
     assert files_in(folder.link) == files
+
+
+@pytest.mark.parametrize("reports_reasons", [False, True])
+async def test_the_output_of_a_check_is_logged_and_reported_only_on_request(
+    servers, tmp_path, autojump_clock, reports_reasons
+):
+    folder = SwitchedFolder(tmp_path / "conf")
+    options = {"check": "! grep hunter2 url", "reports_reasons": reports_reasons}
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        await zk.put("/app/url", b"db")
+        autojump_clock.autojump_threshold, autojump_clock.rate = math.inf, 1  # the check is real
+        with folder.locked():
+            lines = await follow(zk, nursery, folder, **options)
+            await zk.put("/app/url", b"hunter2@db")
+            assert "hunter2@db" in await lines.receive()
+            autojump_clock.autojump_threshold = 0.005
+            async for reports in watch_reports(zk, "/app"):
+                if problems := "".join(each for report in reports for each in report.problems):
+                    break
+            nursery.cancel_scope.cancel()
+    assert "the --check command ended with status 1" in problems
+    assert ("hunter2" in problems) == reports_reasons

@@ -62,7 +62,7 @@ def host(ensemble, tmp_path):
 
 
 def test_a_bad_missing_empty_or_closed_release_leaves_the_old_files(host):
-    host.follow()
+    host.follow("--report-reasons")
     host.reports("uses")
     host.publish("bad")
     host.reports("refuses", "the --check command ended with status 1, so the old files stay")

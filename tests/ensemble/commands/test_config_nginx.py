@@ -76,7 +76,8 @@ class NginxHost:
         unit = self.localized(example(page("operating/history"), "nginx-unit"))
         unit = unit.replace("systemctl reload nginx", f"{self.command} -s reload")
         (command,) = re.findall(r"ExecStart=\S+ (.*)", unit.replace("\\\n", ""))
-        follower = start_coord(*shlex.split(command), *options, COORD_HOSTS=self.hosts)
+        words = (*shlex.split(command), "--report-reasons", *options)
+        follower = start_coord(*words, COORD_HOSTS=self.hosts)
         self.stack.enter_context(follower)
         self.stack.callback(follower.terminate)
         return follower

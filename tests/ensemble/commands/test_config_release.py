@@ -99,6 +99,7 @@ class Shop:
         follower = start_coord(
             *("config", "fetch", "--follow", str(self.place / "live"), "/shop", "--name", "proxy"),
             *("--check", "haproxy -c -f haproxy.cfg", "--reload", RELOAD.format(self.pid_file)),
+            "--report-reasons",
             COORD_HOSTS=self.hosts,
         )
         self.stack.enter_context(follower)

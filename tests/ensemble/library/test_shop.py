@@ -172,7 +172,8 @@ def test_the_shop_ships_through_killed_workers_a_bad_release_and_a_killed_replic
     # The packing worker and the leader die during a bad release, and are replaced.
     refused = shop.publish(*waiting, price="0")
     assert refused.returncode == 3
-    assert "price must be positive" in refused.stdout + refused.stderr
+    assert "a check of the reader's class refuses a value" in refused.stdout
+    shop.wait_for(lambda: "price must be positive" in shop.web.output, "the log has the reason")
     shop.kill_holder(SHIPPING)
     leader = shop.kill_holder(ELECTION)
     shop.wait_for(lambda: len(set(shop.contenders(ELECTION)) - {leader}) == 2, "a new one stands")
