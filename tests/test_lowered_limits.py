@@ -32,7 +32,7 @@ test_a_quota = answers(
 
 async def is_full(zk):
     with suppress(trio.WouldBlock):
-        async with zk.semaphore("/s", 3, wait=5):
+        async with zk.semaphore("/s", 3, timeout=5):
             return False
     return True
 
@@ -59,7 +59,7 @@ async def test_an_entry_with_more_attempts_than_a_new_worker_allows_is_dead(serv
                 async with zk.queue("/q", attempts=5).claim():
                     raise OSError
         await zk.queue("/q").put(b"new")
-        async with zk.queue("/q", attempts=2).claim(wait=5) as claim:
+        async with zk.queue("/q", attempts=2).claim(timeout=5) as claim:
             assert claim.data == b"new"
         assert [entry.data for entry in await zk.queue("/q").dead()] == [b"tried"]
 
@@ -71,7 +71,7 @@ async def test_a_queue_keeps_its_order_when_its_buckets_become_smaller(servers):
         queue = zk.queue("/q", bucket_entries=2)
         assert await queue.size() == 10
         for number in range(10):
-            async with queue.claim(wait=5) as claim:
+            async with queue.claim(timeout=5) as claim:
                 assert claim.data == b"%d" % number
 
 

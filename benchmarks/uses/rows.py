@@ -170,7 +170,7 @@ ROWS = {
         round_trips.entering(lambda zk, path: zk.lock(f"{path}/{uuid.uuid4()}")),
     ),
     "try": _trips(
-        "entering with wait=False", round_trips.entering(lambda zk, path: zk.lock(path, wait=False))
+        "entering with timeout=0", round_trips.entering(lambda zk, path: zk.lock(path, timeout=0))
     ),
     "pass": _trips("a lock passes", round_trips.passing(lambda zk, path: zk.lock(path))),
     "term": _trips("a leadership passes", round_trips.passing(lambda zk, path: zk.lead(path, b""))),

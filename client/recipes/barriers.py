@@ -44,13 +44,14 @@ from datetime import timedelta
 from functools import partial
 
 import attrs
+import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client._requests.watch_set import WatchSet
-from coord.client.errors import ReplyLost, WouldBlock
+from coord.client.errors import ReplyLost
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.janitor import Janitor
 from coord.client.recipes._locking.joining import Displaced, create, join
@@ -136,7 +137,7 @@ class Barrier:
                 if await self._calls.find(self._full, watch=True) is None:
                     return
                 if not wait:
-                    raise WouldBlock(
+                    raise trio.WouldBlock(
                         f"the barrier {self.path} is closed: try later, or pass a longer timeout"
                     )
                 with self._calls.waiting_for("the opening of the barrier", self._full):
@@ -276,8 +277,8 @@ class DoubleBarrier(Acquirer):
                         raise self._would_block(f"has fewer than {self.count} participants")
                     await watched.wait()
 
-    def _would_block(self, why: str) -> WouldBlock:
-        return WouldBlock(
+    def _would_block(self, why: str) -> trio.WouldBlock:
+        return trio.WouldBlock(
             f"the barrier {self.calls.user_path(self.parent)} {why}: try later, or pass a longer"
             " timeout"
         )

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
+import trio
 from starlette.responses import Response
 
 from coord import client
@@ -49,7 +50,7 @@ it."""
 _REFUSALS: Final[dict[type[Exception], tuple[str, str]]] = {
     client.NotEmpty: ("conflict", "the znode has children: delete those first"),
     client.NoChildrenForEphemerals: ("conflict", "an ancestor is ephemeral: use another path"),
-    client.WouldBlock: ("conflict", ""),
+    trio.WouldBlock: ("conflict", ""),
     client.QuotaExceeded: ("no-room", "a quota or a disk is full: delete znodes, or raise it"),
     client.Unimplemented: ("old-servers", "upgrade all replicas to coord 0.5 or later"),
     client.InvalidAcl: ("login", "the gateway's default ACL needs a user: log in"),

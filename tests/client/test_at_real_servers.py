@@ -82,5 +82,5 @@ async def test_a_lease_goes_by_the_clock_of_the_servers(zk, hosts):
         async with zk.lease("/l", 1.5, b"me") as lease:
             assert await is_waited_for(other.lease("/l", 1.5), 2)
             await zk.counter("/c").add(guard=lease.guard())
-        async with other.lease("/l", 1.5, wait=False) as second:
+        async with other.lease("/l", 1.5, timeout=0) as second:
             assert second.token > lease.token

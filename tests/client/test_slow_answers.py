@@ -53,7 +53,7 @@ async def test_the_limit_of_a_wait_is_for_its_requests_too(line, servers, hold):
     async with line.connect() as zk, servers.connect() as other:
         line.delay, began = DELAY, trio.current_time()
         with pytest.raises(trio.WouldBlock):
-            async with hold(zk, wait=0.5 * DELAY):
+            async with hold(zk, timeout=0.5 * DELAY):
                 pass
         assert trio.current_time() - began <= 0.5 * DELAY + 1
         with trio.fail_after(25):  # shorter than an expiry of the session would take

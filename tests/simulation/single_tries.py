@@ -99,7 +99,7 @@ class SingleTries:
         async def try_once() -> None:
             try:
                 await self._call(zk, self._rng.choice(self._exclusive), 0, hold)
-            except client.WouldBlock as refusal:
+            except client.TimedOut as refusal:
                 require(isinstance(refusal, client.Taken), f"61: {when}, a try got {refusal!r}")
                 await answered()
 
@@ -116,7 +116,7 @@ class SingleTries:
         """
         await self._call(zk, self._rng.choice(self._exclusive), 5, partial(self._disconnect, user))
         user.line.lag(self._rng.choice((0, 1)))
-        with suppress(client.WouldBlock):
+        with suppress(client.TimedOut):
             await self._call(zk, self._rng.choice(self._group), timeout, zk.sync)
 
     async def _call_at_random(self, user, zk: client.Client) -> None:
@@ -127,16 +127,14 @@ class SingleTries:
             if rng.random() < 0.15:
                 user.line.lag(0.2)
             body = partial(self._disconnect, user, 0.05) if rng.random() < 0.3 else pause
-            with suppress(client.WouldBlock, client.WouldDeadlock):
+            with suppress(client.TimedOut, client.WouldDeadlock):
                 await self._call(zk, rng.choice(self._group), rng.choice((0, 0, 0.001, 0.1)), body)
 
     async def _call(
         self, zk: client.Client, recipe: str, timeout: float, body: Callable[[], Awaitable[None]]
     ) -> None:
-        has_wait = not timeout and recipe not in ("reserve", "member")
-        limit = {"wait": False} if has_wait and self._rng.random() < 0.3 else {"timeout": timeout}
         with self._world.refusals.checking(zk, PATH) as call:
-            async with RECIPES[recipe](zk, call.label, **limit):
+            async with RECIPES[recipe](zk, call.label, timeout=timeout):
                 await body()
                 if recipe not in NESTED:
                     self._world.refusals.note_release(call)

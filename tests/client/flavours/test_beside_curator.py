@@ -53,7 +53,7 @@ def test_our_locks_and_elections_exclude_curators(zk, curator, layout):
             waiting = threads.submit(curator, "acquire")
             until_contended(zk, "/x")
         assert waiting.result() == "acquired"
-        assert is_taken(zk.lock("/x", layout=layout, wait=False))
+        assert is_taken(zk.lock("/x", layout=layout, timeout=0))
         threads.submit(lambda: (until_contended(zk, "/x"), curator("release")))
         with zk.lock("/x", layout=layout):
             pass
@@ -65,7 +65,7 @@ def test_our_locks_and_elections_exclude_curators(zk, curator, layout):
         assert curator("leader") == "ours"
     assert curator("await") == "leading"
     assert next(iter(zk.observe("/svc", layout=layout))).data == b"theirs"
-    assert is_taken(zk.lead("/svc", b"ours", layout=layout, wait=False))
+    assert is_taken(zk.lead("/svc", b"ours", layout=layout, timeout=0))
     assert curator("leave") == "left"
     with zk.lead("/svc", b"ours", layout=layout):
         pass
@@ -74,25 +74,25 @@ def test_our_locks_and_elections_exclude_curators(zk, curator, layout):
 def test_read_locks_and_semaphores_are_shared_with_curator(zk, curator):
     with zk.read_lock("/x", layout="curator") as ours:
         assert curator("try read") == "true"
-        assert is_taken(ours.upgrade(wait=False))
-        assert is_taken(zk.write_lock("/x", layout="curator", wait=False))
+        assert is_taken(ours.upgrade(timeout=0))
+        assert is_taken(zk.write_lock("/x", layout="curator", timeout=0))
         assert curator("unread") == "released"
         assert curator("try write") == "false"
-        with ours.upgrade(wait=False):
+        with ours.upgrade(timeout=0):
             assert curator("try read") == "false"
     with zk.write_lock("/x", layout="curator"):
         assert curator("try read") == "false"
         assert curator("try write") == "false"
     assert curator("try write") == "true"
-    assert is_taken(zk.read_lock("/x", layout="curator", wait=False))
+    assert is_taken(zk.read_lock("/x", layout="curator", timeout=0))
     assert curator("unwrite") == "released"
 
     with zk.semaphore("/s", 1, layout="curator"):
         assert curator("try permit") == "false"
     assert curator("try permit") == "true"
-    assert is_taken(zk.semaphore("/s", 1, layout="curator", wait=False))
+    assert is_taken(zk.semaphore("/s", 1, layout="curator", timeout=0))
     assert curator("return") == "returned"
-    assert not is_taken(zk.semaphore("/s", 1, layout="curator", wait=False))
+    assert not is_taken(zk.semaphore("/s", 1, layout="curator", timeout=0))
 
 
 def test_a_semaphore_of_one_in_curators_layout_excludes_its_semaphore_mutex(zk, curator):
@@ -102,9 +102,9 @@ def test_a_semaphore_of_one_in_curators_layout_excludes_its_semaphore_mutex(zk, 
             until_contended(zk, "/s/leases")
             assert not wait([waiting], WAITS_S).done
         assert waiting.result() == "entered"
-    assert is_taken(zk.semaphore("/s", 1, layout="curator", wait=False))
+    assert is_taken(zk.semaphore("/s", 1, layout="curator", timeout=0))
     assert curator("give back") == "given back"
-    assert not is_taken(zk.semaphore("/s", 1, layout="curator", wait=False))
+    assert not is_taken(zk.semaphore("/s", 1, layout="curator", timeout=0))
 
 
 def test_each_of_our_recipes_excludes_each_of_curators_on_one_path(zk, curator):

@@ -42,12 +42,12 @@ def go(program, hosts):
 def test_a_go_lock_is_kept_out_of_our_layout_and_blocks_no_contender(hosts, zk, go, hold):
     with getattr(zk, hold)("/x"):
         assert "strconv.Atoi" in go("lock")
-    assert not is_taken(zk.lock("/x", wait=False))
+    assert not is_taken(zk.lock("/x", timeout=0))
     assert SHIELD in go("lock")
     assert run_coord("lock", "--hosts", hosts, "--no-wait", "/x", "--", "true").returncode == 0
     zk.delete("/x", recursive=True)
     assert go("lock") == DONE
-    assert is_taken(getattr(zk, hold)("/x", wait=False))
+    assert is_taken(getattr(zk, hold)("/x", timeout=0))
     with ThreadPoolExecutor() as threads:
         unlocked = threads.submit(lambda: (until_contended(zk, "/x"), go("unlock")))
         with getattr(zk, hold)("/x"):
@@ -61,9 +61,9 @@ def test_a_go_lock_takes_turns_with_ours_in_the_layout_zk(zk, go):
             until_contended(zk, "/x")
             assert not waiting.done()
         assert waiting.result() == DONE
-    assert is_taken(zk.lock("/x", layout="zk", wait=False))
+    assert is_taken(zk.lock("/x", layout="zk", timeout=0))
     assert go("unlock") == DONE
-    assert not is_taken(zk.lock("/x", layout="zk", wait=False))
+    assert not is_taken(zk.lock("/x", layout="zk", timeout=0))
 
 
 @pytest.mark.coord_only

@@ -58,7 +58,7 @@ def test_our_lock_and_kazoos_exclude_each_other(zk, kazoo, ours, theirs, layout)
             until_contended(zk, "/x")
             assert not waiting.done()
         assert waiting.result()
-        assert is_taken(take(wait=False))
+        assert is_taken(take(timeout=0))
         leaving = threads.submit(lambda: (until_contended(zk, "/x"), lock.release()))
         with take():
             leaving.result()
@@ -80,9 +80,9 @@ def test_readers_of_both_libraries_share_and_an_upgrade_waits_for_all(zk, kazoo)
     with zk.read_lock("/x", layout="kazoo") as ours:
         with reading:
             assert not writing.acquire(blocking=False)
-            assert is_taken(ours.upgrade(wait=False))
-            assert is_taken(zk.write_lock("/x", layout="kazoo", wait=False))
-        with ours.upgrade(wait=False):
+            assert is_taken(ours.upgrade(timeout=0))
+            assert is_taken(zk.write_lock("/x", layout="kazoo", timeout=0))
+        with ours.upgrade(timeout=0):
             assert not reading.acquire(blocking=False)
 
 
@@ -100,9 +100,9 @@ def test_a_semaphore_that_is_shared_with_kazoo_keeps_its_limit(zk, kazoo, layout
             with pytest.raises(ValueError, match='pass layout="kazoo"'), zk.semaphore("/s", 1):
                 raise AssertionError
         else:
-            assert is_taken(zk.semaphore("/s", 1, layout=layout, wait=False))
+            assert is_taken(zk.semaphore("/s", 1, layout=layout, timeout=0))
             zk.set_limit("/s", 2)
-            assert not is_taken(zk.semaphore("/s", layout=layout, wait=False))
+            assert not is_taken(zk.semaphore("/s", layout=layout, timeout=0))
 
 
 @pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's, from Python 3.12 on
@@ -112,9 +112,9 @@ def test_our_lease_and_kazoos_exclude_each_other(zk, kazoo):
     with zk.lease("/l", 60):
         assert not kazoo.NonBlockingLease("/l", a_minute, "theirs")
     assert kazoo.NonBlockingLease("/l", a_minute, "theirs")
-    assert is_taken(zk.lease("/l", 60, wait=False))
+    assert is_taken(zk.lease("/l", 60, timeout=0))
     assert kazoo.NonBlockingLease("/l", no_time, "theirs")  # renewed, but already expired
-    with zk.lease("/l", 60, wait=False):
+    with zk.lease("/l", 60, timeout=0):
         assert not kazoo.NonBlockingLease("/l", a_minute, "theirs")
 
 

@@ -53,7 +53,7 @@ def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, un
             with ours():
                 assert release(f"zk.{theirs}, wait=False)") == f"taken by {holders}"
             assert release(f"zk.{theirs})") == "held"
-            with pytest.raises(trio.WouldBlock), ours(wait=False):
+            with pytest.raises(trio.WouldBlock), ours(timeout=0):
                 raise AssertionError
             assert release("") == "released"
         queue = zk.queue("/q", bucket_entries=1)

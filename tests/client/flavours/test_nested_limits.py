@@ -22,7 +22,7 @@ HOLDS = {
 pytestmark = pytest.mark.parametrize("hold", HOLDS.values(), ids=HOLDS)
 
 ORDERS = {"outer": (SOON, LATE, LATE), "inner": (LATE, SOON, LATE), "wait": (LATE, LATE, SOON)}
-"""Three limits in seconds (outer scope, inner scope, `wait=`), keyed by the one that ends first."""
+"""Limits in seconds (outer scope, inner scope, `timeout=`), keyed by the one that ends first."""
 
 
 @contextmanager
@@ -47,21 +47,21 @@ async def nest(servers, hold, limit, too_slow):
     async with servers.connect() as zk, servers.connect() as other:
         for path in ("/taken", "/own"):
             await zk.queue(f"{path}-jobs").put(b"")
-        async with hold(other, "/taken"), hold(zk, "/own", wait=LATE):
+        async with hold(other, "/taken"), hold(zk, "/own", timeout=LATE):
             for first, (outer, inner, wait) in ORDERS.items():
                 ended = []
                 with noting(ended, "outer", too_slow):
                     async with limit(outer):
                         with (
                             noting(ended, "inner", too_slow),
-                            noting(ended, "wait", trio.WouldBlock),
+                            noting(ended, "wait", client.TimedOut),
                         ):
-                            async with limit(inner), hold(zk, "/taken", wait=wait):
+                            async with limit(inner), hold(zk, "/taken", timeout=wait):
                                 raise AssertionError
                         await zk.sync()
                 assert ended == [first]
         await zk.queue("/taken-jobs").put(b"")
-        async with hold(other, "/taken", wait=LATE):  # the cancelled waits have left no znode
+        async with hold(other, "/taken", timeout=LATE):  # the cancelled waits have left no znode
             pass
 
 
@@ -85,20 +85,20 @@ def test_the_earliest_of_nested_limits_counts_in_threads(hold):
     ):
         for path in ("/taken", "/own"):
             zk.queue(f"{path}-jobs").put(b"")
-        with hold(other, "/taken"), hold(zk, "/own", wait=LATE):
+        with hold(other, "/taken"), hold(zk, "/own", timeout=LATE):
             for first, (outer, inner, wait) in ORDERS.items():
-                error = trio.WouldBlock if first == "wait" else TimeoutError
+                error = client.TimedOut if first == "wait" else TimeoutError
                 with blocking.fail_after(outer):
                     with pytest.raises(error), blocking.fail_after(inner):
-                        with hold(zk, "/taken", wait=wait):
+                        with hold(zk, "/taken", timeout=wait):
                             pass
                     if first == "outer":
-                        with pytest.raises(TimeoutError), hold(zk, "/taken", wait=LATE):
+                        with pytest.raises(TimeoutError), hold(zk, "/taken", timeout=LATE):
                             pass
                     else:
                         zk.sync()
         zk.queue("/taken-jobs").put(b"")
-        with hold(other, "/taken", wait=LATE):
+        with hold(other, "/taken", timeout=LATE):
             pass
 
 
@@ -108,8 +108,8 @@ async def test_the_limit_of_a_wait_ends_when_the_body_begins(servers, hold):
             await zk.queue(f"{path}-jobs").put(b"")
         async with hold(other, "/taken"):
             began = trio.current_time()
-            with pytest.raises(trio.WouldBlock, match=r"^timed out after 20 s"):
-                async with hold(zk, "/own", wait=2), hold(zk, "/taken", wait=20):
+            with pytest.raises(client.TimedOut, match=r"^timed out after 20 s"):
+                async with hold(zk, "/own", timeout=2), hold(zk, "/taken", timeout=20):
                     pass
             assert trio.current_time() - began == pytest.approx(20, abs=0.1)
 
@@ -119,6 +119,6 @@ async def test_limits_that_end_in_the_same_moment_are_reported_by_the_outer_one(
         await zk.queue("/taken-jobs").put(b"")
         async with hold(other, "/taken"):
             with trio.move_on_after(5) as outer:
-                async with hold(zk, "/taken", wait=5):
+                async with hold(zk, "/taken", timeout=5):
                     raise AssertionError
             assert outer.cancelled_caught

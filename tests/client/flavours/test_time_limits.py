@@ -32,10 +32,10 @@ def test_a_thread_is_told_which_lock_it_waited_for():
             pass
         with (
             pytest.raises(trio.WouldBlock, match="its turn to acquire /a"),
-            zk.lock("/a", wait=0.2),
+            zk.lock("/a", timeout=0.2),
         ):
             pass
-        with zk.lock("/b", wait=20) as held:
+        with zk.lock("/b", timeout=20) as held:
             held.check()
 
 
@@ -81,7 +81,7 @@ async def test_a_task_is_told_which_lock_it_waited_for(servers, zk):
         for caught in (by_timeout, by_wait_for):
             assert "\nwaited for its turn to acquire /a\n" in told(caught.value)
         with pytest.raises(trio.WouldBlock, match="its turn to acquire /a"):
-            await enter(zk.lock("/a", wait=0.2))
+            await enter(zk.lock("/a", timeout=0.2))
 
 
 def test_a_task_is_told_that_no_server_answered(dead):

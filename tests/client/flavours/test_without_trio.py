@@ -20,10 +20,9 @@ def kit():
 def test_a_refused_try_is_an_error_of_the_library_and_still_trios(kit):
     servers, zk = kit
     with zk.lock("/l"), servers.connect() as other:
-        with pytest.raises(client.WouldBlock) as caught, other.lock("/l", wait=False):
+        with pytest.raises(client.TimedOut) as caught, other.lock("/l", timeout=0):
             pass
     assert isinstance(caught.value, trio.WouldBlock)
-    assert not isinstance(caught.value, TimeoutError)
 
 
 @pytest.mark.parametrize("timeout", [0, 0.05])

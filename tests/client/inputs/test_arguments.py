@@ -30,34 +30,28 @@ OF_NO_ROOT = ("counter", "value", "lock", "lead", "queue", "barrier")
 
 
 @pytest.mark.parametrize("name", HOLDS)
-async def test_wait_is_a_time_limit_where_it_is_a_number(fake, zk, name):
+async def test_a_timeout_limits_only_the_wait(fake, zk, name):
     hold, rival = HOLDS[name], {"read_lock": "write_lock", "claim": "lock"}.get(name, name)
     async with fake.connect() as other, HOLDS[rival](other):
         began = trio.current_time()
         with pytest.raises(trio.WouldBlock, match=r"timed out after 3 s: waited for .*/a"):
-            await enter(hold(zk, wait=3))
+            await enter(hold(zk, timeout=3))
         assert trio.current_time() - began == pytest.approx(3, abs=0.5)
-        with pytest.raises(ValueError, match="wait must be True, False or seconds, not '3s'"):
-            hold(zk, wait="3s")
+        with pytest.raises(TypeError, match="unexpected keyword argument 'wait'"):
+            hold(zk, wait=False)
     if name == "claim":
         await zk.queue("/all").put(b"")
-    async with hold(zk, wait=timedelta(seconds=3)):
+    async with hold(zk, timeout=timedelta(seconds=3)):
         await trio.sleep(5)  # the limit applies only to the wait, not to the body
 
 
-async def test_wait_still_accepts_values_that_count_as_true_or_false(fake, zk):
-    async with fake.connect() as other, other.read_lock("/a"):
-        for wait in (0, -1, None, ""):
-            with pytest.raises(trio.WouldBlock, match="held by another client"):
-                await enter(zk.lock("/a", wait=wait))
-        for wait in (1, "yes"):
-            with pytest.raises(trio.TooSlowError), trio.fail_after(3):
-                await enter(zk.lock("/a", wait=wait))
-        with pytest.raises(trio.WouldBlock, match=r"timed out after 2\.5 s"), trio.fail_after(5):
-            await enter(zk.lock("/a", wait=Decimal("2.5")))
+async def test_any_kind_of_number_is_a_timeout(zk, other):
+    async with other.read_lock("/a"):
+        with pytest.raises(client.Taken, match=r"timed out after 2\.5 s"):
+            await enter(zk.lock("/a", timeout=Decimal("2.5")))
         async with zk.read_lock("/a") as reading:
-            with pytest.raises(trio.WouldBlock, match=r"timed out after 0\.5 s"):
-                await enter(reading.upgrade(wait=0.5))
+            with pytest.raises(client.Taken, match=r"timed out after 0\.5 s"):
+                await enter(reading.upgrade(timeout=0.5))
 
 
 FLAGS = {

@@ -600,6 +600,6 @@ async def test_a_write_of_a_block_whose_ticket_was_entered_again_raises_lock_los
 async def test_an_http_caller_cannot_release_a_ticket_that_a_block_uses(zk, other):
     ticket = await zk.reserve("/x", 600)
     async with zk.reservation("/x", ticket.id) as held:
-        with pytest.raises(client.WouldBlock):
+        with pytest.raises(client.TimedOut):
             await other._reservations.release("/x", ticket.id, ticket.token)
         await guarded_write(zk, held.guard())

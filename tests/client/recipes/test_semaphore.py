@@ -39,14 +39,14 @@ async def test_a_semaphore_refuses_the_path_of_curators(zk, other):
 async def test_a_try_takes_no_permit_while_another_client_waits_at_a_door(zk, waiter, error, why):
     await zk.create(waiter, sequence=True, makepath=True)
     with pytest.raises(error, match=why):
-        async with zk.semaphore("/s", 2, wait=False):
+        async with zk.semaphore("/s", 2, timeout=0):
             pass
 
 
 async def test_a_semaphore_leaves_foreign_data_and_uses_its_own_limit(fake, zk, other):
     await zk.create("/s", b"exports")
     async with zk.semaphore("/s", 1):
-        assert await is_taken(other.semaphore("/s", 1, wait=False))
+        assert await is_taken(other.semaphore("/s", 1, timeout=0))
     assert fake.tree["/s"].data == b"exports"
 
 
@@ -54,7 +54,7 @@ async def test_a_try_does_not_wait_for_a_permit_that_goes_while_it_passes_the_do
     await zk.set_limit("/s", 1)
     await zk.create("/s/permits")
     fake.before(OpCode.CREATE2, partial(fake.tree.put, "/s/permits/theirs", b""))
-    assert await is_taken(zk.semaphore("/s", wait=False))
+    assert await is_taken(zk.semaphore("/s", timeout=0))
 
 
 async def test_the_limit_0_closes_a_semaphore(zk):
@@ -113,7 +113,7 @@ async def test_the_stored_limit_overrides_the_argument(fake, zk):
     with pytest.raises(ValueError, match="no limit yet"):
         await zk.semaphore("/s").__aenter__()
     async with zk.semaphore("/s", 1):
-        assert await is_taken(zk.semaphore("/s", 5, wait=False))
+        assert await is_taken(zk.semaphore("/s", 5, timeout=0))
     assert (await zk.get("/s")).data == b"1"
     # After the client has read the limit.
     fake.before(OpCode.MULTI, lambda: fake.tree.put("/s", b"0"))

@@ -118,14 +118,6 @@ async def test_a_single_try_ends_even_if_no_server_answers(fake, zk):
         await enter(zk.lock("/a", timeout=-0.5))
 
 
-@pytest.mark.parametrize("wait", [-1, -0.5, timedelta(seconds=-1), False])
-async def test_a_negative_wait_tries_once_and_raises_no_timeout_error(zk, other, wait):
-    async with other.lock("/a"):
-        with trio.fail_after(1), pytest.raises(trio.WouldBlock) as caught:
-            await enter(zk.lock("/a", wait=wait))
-    assert not isinstance(caught.value, TimeoutError)
-
-
 @pytest.mark.parametrize("late", [-1, -0.5, -math.inf, timedelta(seconds=-1)])
 async def test_the_other_waits_take_a_negative_timeout_as_a_single_try_too(zk, other, late):
     async with (
@@ -155,9 +147,7 @@ async def test_a_reservation_takes_a_negative_timeout_as_a_single_try(servers, l
                 await enter(other.reservation("/a", ticket.id, timeout=late))
 
 
-@pytest.mark.parametrize(
-    "limit", [{"timeout": True}, {"timeout": math.nan}, {"timeout": 1, "wait": False}]
-)
+@pytest.mark.parametrize("limit", [{"timeout": True}, {"timeout": math.nan}])
 async def test_a_timeout_without_a_clear_meaning_is_refused(zk, limit):
     with pytest.raises(ValueError, match="timeout"):
         zk.lock("/a", **limit)

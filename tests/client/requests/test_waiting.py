@@ -11,9 +11,9 @@ from tests.client.support.waiting import enter, told
 
 async def test_a_timedelta_as_the_limit_of_a_wait_keeps_its_fraction(zk, other):
     async with other.lock("/x"):
-        for seconds in (1.5, 1):  # one second is a limit, although 1 equals True
+        for seconds in (1.5, 1):
             with pytest.raises(trio.WouldBlock, match=f"timed out after {seconds} s"):
-                async with zk.lock("/x", wait=timedelta(seconds=seconds)):
+                async with zk.lock("/x", timeout=timedelta(seconds=seconds)):
                     pass
 
 

@@ -61,14 +61,14 @@ async def cut_off(fake: StagedEnsemble) -> AsyncIterator[None]:
 
 
 async def is_taken(hold: Hold) -> bool:
-    """Return whether entering a lock or similar recipe raises WouldBlock with a message.
+    """Return whether entering a lock or similar recipe raises TimedOut with a message.
 
-    Make `hold` with `wait=False` or `timeout=0`, or the call waits while it is taken.
+    Make `hold` with `timeout=0`, or the call waits while it is taken.
     """
     try:
         async with hold:
             return False
-    except trio.WouldBlock as error:
+    except TimeoutError as error:
         return str(error) != ""  # the error must say what is taken
 
 

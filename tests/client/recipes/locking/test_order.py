@@ -31,8 +31,8 @@ async def test_readers_share_and_writers_are_alone_in_the_order_they_came(fake, 
 
 async def test_a_lock_waits_for_readers_in_every_layout(zk):
     async with zk.read_lock("/x"), zk.read_lock("/k", layout="kazoo"):
-        assert await is_taken(zk.lock("/x", wait=False))
-        assert await is_taken(zk.lock("/k", layout="kazoo", wait=False))
+        assert await is_taken(zk.lock("/x", timeout=0))
+        assert await is_taken(zk.lock("/k", layout="kazoo", timeout=0))
 
 
 async def test_a_reader_is_woken_by_nobody_but_the_writer_before_it(fake, zk, other):
@@ -128,10 +128,10 @@ async def test_an_upgrade_that_is_tried_would_block_beside_readers(fake, zk, oth
         async with other.read_lock("/x"):
             await until_quiet()  # let the holders' INTRODUCE writes finish before noting the zxid
             zxid = fake.tree.zxid
-            assert await is_taken(reading.upgrade(wait=False))
+            assert await is_taken(reading.upgrade(timeout=0))
             assert fake.tree.zxid == zxid
-        async with reading.upgrade(wait=False):
-            assert await is_taken(other.read_lock("/x", wait=False))
+        async with reading.upgrade(timeout=0):
+            assert await is_taken(other.read_lock("/x", timeout=0))
         reading.check()
 
 
