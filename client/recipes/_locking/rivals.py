@@ -14,11 +14,11 @@ from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import LayoutName
 from coord.client.recipes._locking.places import Place
 from coord.client.session import Session
-from coord.wire.locks.names import BARE_KAZOO, SWEEPS, TERM
+from coord.wire.locks.names import BARE_KAZOO, LOCK_SIGN, TERM
 from coord.wire.reservations import SIGN
 
 _PERMITS: dict[LayoutName, tuple[str, str]] = {
-    "coord": ("permits", rf"(?!{SWEEPS}|{SIGN})[0-9a-f]{{32}}-[0-9a-f]{{16}}-\d{{10,}}"),
+    "coord": ("permits", rf"(?!{LOCK_SIGN}|{SIGN})[0-9a-f]{{32}}-[0-9a-f]{{16}}-\d{{10,}}"),
     "curator": ("leases", r"_c_[0-9a-f-]{36}-lease-\d{10,}"),
 }
 """The child under which a library keeps its permits, and their names. A lock may be there too."""

@@ -18,9 +18,9 @@ Kind = Literal["write", "read", "upgrade"]
 
 NUMBER = r"(-?\d{10,19})$"
 
-SWEEPS: Final = "c002d000"
+LOCK_SIGN: Final = "c002d000"
 """The prefix of the random ids in the contender names that coord's client creates with the layouts
-"coord" and "zk". It tells them from the names of go-zookeeper and of older coord clients."""
+"coord" and "zk". It tells them from the names of go-zookeeper and of a semaphore's permits."""
 
 BARE_KAZOO = lazy_pattern("[0-9a-f]{32}")
 """kazoo's name for a permit, and for a member of a double barrier: the marker alone."""
@@ -53,7 +53,7 @@ _WRITER_LETTERS: Final = _OURS_LETTERS + 11
 FOREIGN_TAGS: Final = "up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-"
 _THEIRS = lazy_pattern(f"({FOREIGN_TAGS}){NUMBER}")
 _DOUBTFUL = lazy_pattern(r"(?!_c_).*(lock|latch)-\d+")
-GO_NAME = lazy_pattern(rf"_c_(?!{SWEEPS})[0-9a-f]{{32}}-lock-\d{{10,}}")
+GO_NAME = lazy_pattern(rf"_c_(?!{LOCK_SIGN})[0-9a-f]{{32}}-lock-\d{{10,}}")
 _UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
 
 
@@ -129,7 +129,7 @@ def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], 
     others: set[str] = set()
     for name in names:
         # Fast path: recognise coord's most common names without regular expressions.
-        if len(name) >= _WRITER_LETTERS and name.startswith(SWEEPS):
+        if len(name) >= _WRITER_LETTERS and name.startswith(LOCK_SIGN):
             first = ord(name[_OURS_LETTERS])
             second = ord(name[_OURS_LETTERS + 1])
             if second in (ord("_"), ord("l")) and first in (ord("_"), ord("-")):

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from coord.lazy import lazy_pattern
 from coord.wire.locks.fetched import Znodes
-from coord.wire.locks.names import BARE_KAZOO, OURS, SWEEPS
+from coord.wire.locks.names import BARE_KAZOO, LOCK_SIGN, OURS
 from coord.wire.reservations import SIGN
 
 ENDINGS: Final = {
@@ -50,7 +50,7 @@ class SemaphorePlace(NamedTuple):
             is_likely = has_permit or (permits == [] and self.limit(znodes) is not None)
             return is_likely and znodes.children(self.door) is not None
         names = [*(permits or ()), *(znodes.children(self.door) or ())]
-        if not names or any(name.startswith((SWEEPS, SIGN)) for name in names):
+        if not names or any(name.startswith((LOCK_SIGN, SIGN)) for name in names):
             return False  # only a lock's contenders have these prefixes
         has_twin = any(map(_TWIN.match, znodes.children(self.path) or ()))
         return self.limit(znodes) is not None or has_twin

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from coord import client
-from coord.wire.locks.strays import SHIELD
 from tests.client.flavours.scripted_programs import scripted_program
 from tests.client.flavours.single_try import is_taken
 from tests.client.support.waiting import until_contended
@@ -39,13 +38,14 @@ def go(program, hosts):
 
 
 @pytest.mark.parametrize("hold", ["lock", "read_lock", "lead"])
-def test_a_go_lock_is_kept_out_of_our_layout_and_blocks_no_contender(hosts, zk, go, hold):
+def test_a_go_lock_fails_beside_our_layout_and_only_unlock_deletes_its_znode(hosts, zk, go, hold):
     with getattr(zk, hold)("/x"):
         assert "strconv.Atoi" in go("lock")
+    [stray] = zk.get_children("/x")
+    assert is_taken(zk.lock("/x", timeout=0))
+    assert zk.get_children("/x") == [stray]
+    assert run_coord("unlock", "--hosts", hosts, "--yes", "/x").returncode == 0
     assert not is_taken(zk.lock("/x", timeout=0))
-    assert SHIELD in go("lock")
-    assert run_coord("lock", "--hosts", hosts, "--no-wait", "/x", "--", "true").returncode == 0
-    zk.delete("/x", recursive=True)
     assert go("lock") == DONE
     assert is_taken(getattr(zk, hold)("/x", timeout=0))
     with ThreadPoolExecutor() as threads:
