@@ -92,8 +92,7 @@ function create(path, isBelow) {
     const below = name.value.trim().replace(/^\/+|\/+$/g, "");
     if (isBelow && !below) throw new Error("give the new znode a name");
     const whole = isBelow ? `${path === "/" ? "" : path}/${below}` : path;
-    await post("create", { path: whole, data: toBase64(new TextEncoder().encode(area.value)) }).catch((error) =>
-      Promise.reject(error.status === 405 ? new Error("this replica runs an older release, which cannot create znodes. Use coord put") : error));
+    await post("create", { path: whole, data: toBase64(new TextEncoder().encode(area.value)) });
     return () => {
       dialog.close();
       location.hash = `#tree${whole.split("/").map(encodeURIComponent).join("/")}`;

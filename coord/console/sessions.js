@@ -31,8 +31,8 @@ export async function draw(root) {
     told.is_cut_off && el("p", { class: "note" }, "The console has not read all sessions and ephemeral znodes, so some are missing here."));
 }
 
-// A place in a queue is shown once, however many znodes it has. An older replica lists only znodes.
-function owned({ count: total, ephemerals, places = [], place_count: placeCount = 0, others = ephemerals, other_count: otherCount = total }) {
+// A place in a queue is shown once, however many znodes it has.
+function owned({ places, place_count: placeCount, others, other_count: otherCount }) {
   const state = ({ what, holds }) => (holds === null ? "queues at" : !holds ? "waits for" : what === "election" ? "leads" : "holds");
   const line = (word, path, isHeld, href) => el("p", {}, el("span", { class: isHeld ? "badge leads" : "badge" }, word), el("a", { class: "path", href }, path));
   const more = (number, noun, plural) => number > 0 && el("p", { class: "note" }, `and ${counted(number, noun, plural)}`);

@@ -81,7 +81,7 @@ const item = (parent) => (each) => el("li", {},
     : [each.kind === "persistent" ? "" : each.kind, each.children ? counted(each.children, "child", "children") : each.bytes ? bytes(each.bytes) : ""]
       .filter(Boolean).join(", ")));
 
-// The znode among its siblings, with its children below it. An older replica names no siblings.
+// The znode among its siblings, with its children below it.
 function family(told, again) {
   const cut = told.path.lastIndexOf("/");
   const parent = told.path.slice(0, cut) || "/";

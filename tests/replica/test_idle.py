@@ -109,7 +109,7 @@ def test_a_window_stays_open_while_the_ensemble_is_idle():
 def test_a_peer_on_a_new_link_allows_nothing_until_it_has_reported():
     """The leader sends heartbeats at the full rate until a reconnected peer has reported.
 
-    The peer may have restarted with an older release, which needs every heartbeat.
+    The peer may have restarted, and then needs every heartbeat.
     """
     ensemble, _client = idle()
     leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]

@@ -2,12 +2,9 @@
 
 from types import SimpleNamespace
 
-import attrs
 import pytest
 
-from coord import jute
 from coord.replica.lag import CALM_MS, STEP_MS, STEPS_KEPT, CommitTimes, Lag, WritePace
-from coord.replica.messages import Echo
 
 pytestmark = pytest.mark.short
 
@@ -82,12 +79,9 @@ def test_a_replica_that_has_sent_clients_away_stays_unready_when_writes_become_s
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
-def test_under_an_older_leader_only_a_replica_that_waits_for_entries_turns_clients_away(is_busy):
-    older = jute.encode(Echo(1, 0, is_short=False, room_bytes=7, are_writes_quick=True))[:-1]
-    echo = jute.decode_all(Echo, older)
-    assert echo == attrs.evolve(echo, room_bytes=7, are_writes_quick=None)
+def test_while_writes_are_slow_only_a_replica_that_waits_for_entries_turns_clients_away(is_busy):
     follower = Follower()
-    follower.lag.are_writes_quick = bool(echo.are_writes_quick)
+    follower.lag.are_writes_quick = False
     follower.lags_by(14_900, is_busy=is_busy)
     lag = follower.lags_by(15_000)
     assert lag.turns_away != is_busy
