@@ -138,7 +138,7 @@ def test_pages_about_http_locks_use_no_example_znode_under_slash_locks():
 
 def test_the_table_of_versions_has_this_version_and_every_release():
     versions = page("reference/versions")
-    assert re.search(rf"^\| {__version__} \| .* \| {FORMAT_LEVEL} \|", versions, re.MULTILINE)
+    assert re.search(rf"^\| {FORMAT_LEVEL} \| {__version__} ", versions, re.MULTILINE)
     assert [commit for commit in RELEASES if f"`{commit}`" not in versions] == []
     assert f"This is version {__version__}." in PAGES["README.md"]
 

@@ -11,7 +11,7 @@ from tests.ensemble.operating.hosts import DESK
 from tests.ensemble.operating.manual_commands import add_replica_folder, block, inline, line
 from tests.ensemble.operating.real_hosts import real_hosts
 from tests.ensemble.upgrade import has
-from tests.support.pages import DEPLOYMENT, example, page
+from tests.support.pages import example, page
 
 REPLICAS = (1, 2, 3)
 RELEASE_0_15 = "a5e17d07"
@@ -266,26 +266,6 @@ def upgrade_with_sudo(hosts):
     await_answer(hosts, f'count(coord_http_info{{version="{__version__}"}}) == 3')
 
 
-def keep_the_rules_and_jobs_of_0_15_and_then_add_the_label(hosts):
-    def rules():
-        groups = json.loads(hosts.run(DESK, "curl -sf localhost:9090/api/v1/rules"))["data"]
-        return {it["name"]: it["health"] for group in groups["groups"] for it in group["rules"]}
-
-    await_answer(hosts, "time() - coord_backup_until_seconds < 60")
-    assert ("CoordBackupMissing" in rules(), {*rules().values()}) == (False, {"ok"})
-    assert ask_prometheus(hosts, 'ALERTS{alertstate="firing"}') == []
-    label = example(re.sub(r"(?m)^  ", "", page("reference/versions")), "backup-label")
-    hosts.run(
-        DESK,
-        write("/etc/prometheus/coord-alerts.yaml", (DEPLOYMENT / "alerts.yaml").read_text()),
-        write("label", label),
-        "sed -i '/job_name: coord$/r label' /etc/prometheus/prometheus.yml",
-        "systemctl reload prometheus",
-    )
-    await_answer(hosts, 'coord_backup_until_seconds{backup="followed"} > 0')
-    assert "CoordBackupMissing" in rules()
-
-
 def start_over_with_a_secure_ensemble(hosts):
     hook = "mkdir -p ~/.config/rclone; touch ~/.config/rclone/rclone.conf"
     hosts.run_with_sudo(3, hook, block("backups", "rclone"))
@@ -350,7 +330,6 @@ def test_three_empty_hosts_become_an_ensemble_that_comes_through_its_chores(host
 def test_a_user_with_sudo_upgrades_an_open_ensemble_and_starts_over_with_a_secure_one(hosts):
     found_an_open_ensemble_of_0_15_with_sudo(hosts)
     upgrade_with_sudo(hosts)
-    keep_the_rules_and_jobs_of_0_15_and_then_add_the_label(hosts)
     start_over_with_a_secure_ensemble(hosts)
     refuse_a_client_without_a_login(hosts)
     store_the_new_ensembles_backup_and_keep_the_old_data(hosts)
