@@ -47,6 +47,14 @@ def test_a_replica_is_ready_when_it_serves_and_asks_for_patience_before(manager)
     service_manager.close()
 
 
+def test_a_watchdog_hears_nothing_before_the_replica_is_ready_and_all_beats_afterwards(manager):
+    service_manager = ServiceManager({"NOTIFY_SOCKET": manager.address, "WATCHDOG_USEC": "2000000"})
+    for now, serves in enumerate((False, False, True, False)):
+        service_manager.notify(serves=serves, status="", now=now)
+    assert manager.told() == [PATIENCE, "READY=1\nWATCHDOG=1", "WATCHDOG=1"]
+    service_manager.close()
+
+
 def test_a_watchdog_hears_twice_in_its_time(manager):
     watched = {"NOTIFY_SOCKET": manager.address, "WATCHDOG_USEC": "2000000"}
     service_manager = ServiceManager(watched)
