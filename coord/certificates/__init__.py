@@ -1,1 +1,1 @@
-"""The certificate authority behind `coord init --secure` and `coord certificates`."""
+"""The certificate authority behind `coord init` and `coord certificates`."""

@@ -141,7 +141,7 @@ def test_the_lines_that_dev_suggests_take_the_file_away(file):
 
 
 def test_the_steps_for_an_open_ensemble_take_the_file_away(file):
-    done = CliRunner().invoke(main, ["init", "10.0.0.1"])
+    done = CliRunner().invoke(main, ["init", "--open", "10.0.0.1"])
     assert "unset COORD_ENV_FILE; export COORD_HOSTS=10.0.0.1:2181\n" in done.output
 
 

@@ -1,6 +1,6 @@
 """Makes the Secrets that the manifests in docs/deployment/kubernetes/secure mount.
 
-The folder has the layout of `coord init --secure`, with one subfolder for all pods, so `coord
+The folder has the layout of `coord init`, with one subfolder for all pods, so `coord
 certificates` renews it. A kustomization turns the files into Secrets with cert-manager's names.
 """
 

@@ -246,7 +246,7 @@ def found_an_open_ensemble_of_0_15_with_sudo(hosts):
         hosts.run(host, "rm .ssh/authorized_keys")
         said = hosts.run_with_sudo(host, old_wheels, block("install", "install-wheels"), "umask")
         assert said.endswith("0027\n")
-    init = block("install", "init").replace(" --secure", "")
+    init = block("install", "init")  # that release's default is open
     steps = ("start-replicas-with-sudo", "first-user", "team-shell")
     hosts.run_as_admin(DESK, init, *(block("install", name) for name in steps))
     start_prometheus(hosts, "/home/admin")

@@ -1,6 +1,6 @@
 # A single server with and without a TOML file: its data, its user, and slips in its mounts.
 enter mounts
-docker run --rm --user 1001 --volume "$PWD:/out" --entrypoint coord coord init --output /out/files 127.0.0.1 &>/dev/null
+docker run --rm --user 1001 --volume "$PWD:/out" --entrypoint coord coord init --open --output /out/files 127.0.0.1 &>/dev/null
 install -m 644 files/localhost/coord.toml .
 export COORD_HOSTS=127.0.0.1
 file=(--volume ./coord.toml:/etc/coord/coord.toml:ro)

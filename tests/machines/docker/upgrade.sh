@@ -6,7 +6,7 @@ echo "== install with 0.17"
 use release:0.17
 docker tag coord localhost/coord:NEW
 load localhost/coord:{TAG,NEW}
-block operating-install
+source <(text operating-install | sed 's/^coord init/& --secure/') # not yet the default
 says 'driver: local' at 10.0.0.1 'cat compose.yaml'
 start_worker
 
