@@ -1,11 +1,15 @@
 """The warnings about a configuration file that differs from the ensemble's live settings."""
 
+from functools import reduce
+
 import attrs
+import pytest
 
 from coord import jute
 from coord.config import structure
 from coord.config.config import FileFacts
 from coord.config.drift import drift as differences
+from coord.config.drift import is_of_another_open_ensemble, is_open_against
 from coord.consensus.configuration import Configuration, MemberRole
 from coord.state.genesis import Settings
 
@@ -88,3 +92,31 @@ def test_a_zoo_cfg_that_wants_times_to_live_too_late_is_told_the_command():
     [difference] = drift(attrs.evolve(FILE, ttl=True, file=FileFacts(is_zoo_cfg=True)), RULING)
     assert "extendedTypesEnabled" in difference
     assert "`coord settings --ttl`" in difference
+
+
+def test_a_file_that_says_open_need_not_change_when_the_ensemble_is_closed():
+    closed = jute.encode(jute.decode_all(Settings, SETTINGS).with_access("closed"))
+    assert drift(attrs.evolve(FILE, access="open"), attrs.evolve(RULING, settings=closed)) == ()
+
+
+@pytest.mark.parametrize(
+    ("access", "stored_digest", "modes", "is_against", "is_foreign"),
+    [
+        ("closed", "super:other", ["open"], True, True),
+        ("closed", None, ["open"], True, True),
+        ("closed", "super:own", ["open"], True, False),
+        ("closed", "super:changed", ["closed", "open"], True, False),
+        ("closed", "super:changed", ["closed", "open", "open"], True, False),
+        ("closed", "super:changed", ["closed"], False, False),
+        ("open", "super:other", ["open"], False, False),
+        (None, "super:other", ["open"], False, False),
+    ],
+)
+def test_a_closed_file_tells_another_open_ensemble_from_its_own_that_was_opened(
+    access, stored_digest, modes, is_against, is_foreign
+):
+    file = attrs.evolve(FILE, access=access, super_digest="super:own")
+    founded = attrs.evolve(jute.decode_all(Settings, SETTINGS), super_digest=stored_digest)
+    settings = reduce(Settings.with_access, modes, founded)
+    assert is_open_against(file, settings) == is_against
+    assert is_of_another_open_ensemble(file, settings) == is_foreign
