@@ -35,7 +35,7 @@ async def _run(
     history: Path | None,
     command: Sequence[str],
     *,
-    stop_on_error: bool = False,
+    stop_on_error: bool = True,
 ) -> int:
     async with trio.open_nursery() as nursery:
         opened = Shell(nursery, COMMANDS, hosts, output)
@@ -50,13 +50,14 @@ async def _run(
 
             await Prompt(opened, history).run()
         else:
-            await run_script(opened, sys.stdin.buffer, stop_on_error=stop_on_error)
+            stops = stop_on_error and not opened.is_interactive  # who types sees the error
+            await run_script(opened, sys.stdin.buffer, stop_on_error=stops)
         await opened.connection.close()
         nursery.cancel_scope.cancel()
     return opened.status
 
 
-async def run_script(opened: Shell, script: BinaryIO, *, stop_on_error: bool = False) -> None:
+async def run_script(opened: Shell, script: BinaryIO, *, stop_on_error: bool = True) -> None:
     """Run a script's lines. If the script is a file, check its encoding first."""
     is_file = _is_file(script)
     try:

@@ -8,7 +8,7 @@ import trio.testing
 
 from coord.cli.child.running import UNAVAILABLE
 from coord.cli.connecting import no_answer
-from coord.cli.shell import running
+from coord.cli.shell import command, running
 from coord.cli.shell.running import _run, run_script
 from coord.cli.znodes.watch import Watching
 from tests.cli.shell.in_memory import HOSTS, outcome, shell
@@ -73,12 +73,24 @@ async def test_a_script_runs_from_the_files_current_position_up_to_quit(shell, c
 
 
 @pytest.mark.parametrize(("line", "status"), [("set /none 1", 1), ("sett /a 1", 2), ("ls '", 2)])
-async def test_a_script_can_stop_at_its_first_failure(shell, capfd, line, status):
+async def test_a_script_stops_at_its_first_failure(shell, capfd, line, status):
     script = io.BytesIO(f"create /a\n{line}\ncreate /b\n".encode())
-    await run_script(shell, script, stop_on_error=True)
+    await run_script(shell, script)
     assert shell.status == status
     assert await (await shell.zk()).exists("/b") is None
     assert (await outcome(shell, capfd))[0] == "/a"
+
+
+async def test_a_script_that_is_told_to_keep_going_runs_its_later_lines(shell):
+    await run_script(shell, io.BytesIO(b"set /none 1\ncreate /b\n"), stop_on_error=False)
+    assert await (await shell.zk()).exists("/b")
+
+
+@pytest.mark.parametrize(
+    ("words", "stops"), [([], True), (["-e"], True), (["--keep-going"], False)]
+)
+def test_only_keep_going_lets_a_script_go_on(words, stops):
+    assert command.shell.make_context("shell", words).params["stop_on_error"] is stops
 
 
 async def test_a_single_command_that_fails_does_not_wait_for_its_watch(shell):

@@ -171,7 +171,7 @@ def through_zkcli(hosts: str, base: str) -> Meaning:
 def through_coord(hosts: str, base: str) -> Meaning:
     """Run the script in `coord shell --json`, and return its results, events and errors."""
     commands = [line.replace("BASE", base) for line in SCRIPT.split("\n") if line]
-    shell = (sys.executable, "-m", "coord", "shell", "--json", "--hosts", hosts)
+    shell = (sys.executable, "-m", "coord", "shell", "--json", "--keep-going", "--hosts", hosts)
     process = run_command(*shell, typed="\n".join(commands))
     assert process.stderr == ""
     values = [json.loads(line.replace(base, "BASE")) for line in process.stdout.splitlines()]
