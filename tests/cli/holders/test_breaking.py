@@ -1,6 +1,6 @@
 """What `coord unlock` and recursive deletes do to the holders and waiters of locks."""
 
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 import trio
@@ -10,7 +10,7 @@ from coord.cli.holders.survey import Survey
 from coord.cli.shell.output import Output
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.table import COMMANDS
-from coord.client import LockLost
+from coord.client import LockLost, testing
 from coord.wire.locks.strays import SHIELD
 
 pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("autojump_clock")]
@@ -141,7 +141,7 @@ async def test_the_znode_of_a_failed_go_client_can_be_removed(servers):
 
 @pytest.mark.parametrize("root", ["/app/x", "/app"])
 @pytest.mark.parametrize(("recipe", "arguments", "layout"), RECIPES)
-async def test_after_a_recursive_rm_only_the_holder_loses_the_lock_and_all_waiters_get_it(
+async def test_after_a_recursive_delete_only_the_holder_loses_the_lock_and_all_waiters_get_it(
     servers, capfd, root, recipe, arguments, layout
 ):
     async def remove(zk):
@@ -179,6 +179,44 @@ async def test_after_a_recursive_delete_in_the_shell_all_waiters_still_get_the_l
     ends = await queue_up(servers, take, remove)
     assert sorted(ends) == ["a done", "b done", "c done", "stuck lost"]
     assert "use `coord unlock`" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+@pytest.mark.parametrize(
+    ("recipe", "arguments"), [("lock", ()), ("lead", ()), ("semaphore", (1,)), ("lease", (9,))]
+)
+async def test_rm_refuses_a_subtree_for_as_long_as_its_lock_is_in_use(
+    servers, monkeypatch, recipe, arguments, is_large
+):
+    if is_large:
+        monkeypatch.setattr("coord.client._requests.subtree_delete.FRAME_BYTES_MAX", 10)
+    async with servers.connect() as zk:
+        await zk.put("/app/other", b"")
+        async with getattr(zk, recipe)("/app/x", *arguments):
+            with pytest.raises(breaking.InUseError, match="`coord unlock /app/x`"):
+                await breaking.delete_unless_in_use(zk, "/app", -1)
+            assert await zk.exists("/app/other")
+        assert await breaking.delete_unless_in_use(zk, "/app", -1) != is_large
+
+
+@pytest.mark.parametrize("delay_ms", range(0, 200, 20))
+async def test_rm_never_deletes_a_lock_that_is_taken_while_it_runs(delay_ms):
+    async def remove():
+        with suppress(breaking.InUseError):
+            assert await breaking.delete_unless_in_use(other, "/app", -1)
+
+    async with (
+        testing.ensemble(1, latency=0.02) as far,
+        far.connect() as zk,
+        far.connect() as other,
+        trio.open_nursery() as nursery,
+    ):
+        await zk.put("/app/x", b"")
+        nursery.start_soon(remove)
+        await trio.sleep(delay_ms / 1000)
+        async with zk.lock("/app/x") as held:
+            await trio.sleep(5)
+            assert held.lost is None
 
 
 async def test_delete_with_locks_deletes_a_plain_subtree_but_declines_on_a_version_mismatch(
