@@ -114,6 +114,15 @@ def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
     help="Let up to N commands hold PATH at once, as a semaphore. All must give the same N. They"
     " hold different tokens at the same time, so they cannot share one fence.",
 )
+@option(
+    "--background",
+    cls=LeadingOption,
+    metavar="TIME",
+    callback=parsed(seconds_of),
+    show_default="1m",
+    help="Wait this long for the processes that COMMAND leaves running, then end them. With this"
+    " option, the exit status stays COMMAND's.",
+)
 @_options
 def lock(**options: Any) -> None:
     """Run COMMAND while holding the lock PATH.
@@ -128,14 +137,15 @@ def lock(**options: Any) -> None:
 
     If the lock is lost, or `coord lock` is told to end, stopped or killed, all descendants of
     COMMAND are ended before the lock passes on; on macOS and BSD, only its group. If COMMAND ends
-    by itself, the rest of its group gets 4 s to finish under the lock, and is then ended with a
-    warning. Daemons that have left the group stay. A process of another user cannot be ended, so
-    write `sudo coord lock`, not `-- sudo COMMAND`. After `coord unlock` the lock passes on at once,
-    while COMMAND may still run.
+    by itself, the rest of its group gets a minute to finish under the lock, and is then ended.
+    Daemons that have left the group stay. A process of another user cannot be ended, so write `sudo
+    coord lock`, not `-- sudo COMMAND`. After `coord unlock` the lock passes on at once, while
+    COMMAND may still run.
 
     Exit status: that of COMMAND, or 128 + n after signal n; 1 the servers refuse; 2 wrong usage, or
     PATH has another limit or kind of holder; 69 the lock was lost, or no server answers; 75 the
-    lock is taken (--no-wait, --timeout); 126 or 127 COMMAND cannot be started.
+    lock is taken (--no-wait, --timeout); 124 COMMAND exited with 0, but a background process had to
+    be ended; 126 or 127 COMMAND cannot be started.
     """
     _hold("lock", options)
 

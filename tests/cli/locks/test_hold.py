@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from coord.cli.child import guardian
-from coord.cli.locks.hold import FINISH_S, SAME_STOP_S, Holding
+from coord.cli.locks.hold import BACKGROUND_S, SAME_STOP_S, Holding
 from coord.client import testing
 from coord.wire.numbers import OpCode
 from tests.cli.scripted import (
@@ -95,7 +95,7 @@ async def test_a_client_with_the_same_hosts_finds_the_znode_of_the_lock(noted_ho
             assert stat.ephemeral_owner == zk.session.id
 
 
-@pytest.mark.parametrize(("rest_s", "released_s"), [(0, 0), (1, 1), (inf, FINISH_S + GRACE_S)])
+@pytest.mark.parametrize(("rest_s", "released_s"), [(0, 0), (1, 1), (inf, BACKGROUND_S + GRACE_S)])
 async def test_the_lock_is_released_when_nothing_of_the_command_is_left(stage, rest_s, released_s):
     async def take_over():
         [name] = await stage.zk.get_children("/a")
@@ -104,15 +104,15 @@ async def test_the_lock_is_released_when_nothing_of_the_command_is_left(stage, r
             assert not child.has_left_some
             assert trio.current_time() - child.exits_at == pytest.approx(released_s, abs=0.2)
 
-    stage.children.append(child := ScriptedChild(2 * TIMEOUT_S, 3, rest_s))
+    stage.children.append(child := ScriptedChild(1.5 * TIMEOUT_S, 3, rest_s))
     assert await status_of(holding(layout="kazoo"), take_over) == 3
 
 
 @pytest.mark.parametrize(
     ("number", "status", "spares", "ended_s"),
     [
-        (None, 3, True, FINISH_S + GRACE_S),
-        (signal.SIGUSR1, 0, True, FINISH_S + GRACE_S),
+        (None, 3, True, BACKGROUND_S + GRACE_S),
+        (signal.SIGUSR1, 3, True, BACKGROUND_S + GRACE_S),
         (None, 128 + signal.SIGINT, False, GRACE_S),
         (signal.SIGINT, 0, False, GRACE_S),
         (signal.SIGTERM, 0, False, TIMEOUT_S / 2),
@@ -148,16 +148,44 @@ async def test_leftovers_may_finish_in_silence_for_four_seconds(stage, capsys, o
     assert (child.signals, capsys.readouterr().err) == ([], "")
 
 
-@pytest.mark.parametrize(
-    ("what", "status", "waited_s"), [("lock", 0, 4), ("lead", 0, 0), ("lock", 141, 0)]
-)
-async def test_leftovers_are_ended_with_a_warning(stage, capsys, what, status, waited_s):
-    stage.children.append(child := ScriptedChild(2, status, inf))
-    assert await status_of(holding(what=what)) == status
-    assert trio.current_time() - child.exits_at == pytest.approx(waited_s + GRACE_S, abs=0.2)
+@pytest.mark.parametrize("options", [{}, {"at_least": 1}, {"limit": 2}])
+async def test_slow_leftovers_are_named_and_may_finish_within_a_minute(stage, capsys, options):
+    stage.children.append(child := ScriptedChild(2, 0, rest_s=59))
+    assert (await status_of(holding(**options)), child.signals) == (0, [])
     [line] = capsys.readouterr().err.splitlines()
-    assert line.startswith(ENDED)
+    assert "for process 8 (tar), which job has left running" in line
+
+
+@pytest.mark.parametrize(
+    ("options", "own", "status", "waited_s"),
+    [
+        ({}, 0, 124, 60),
+        ({}, 3, 3, 60),
+        ({}, 141, 141, 0),
+        ({"background": 0}, 0, 0, 0),
+        ({"background": 80}, 0, 0, 80),
+        ({"what": "lead"}, 0, 0, 0),
+    ],
+)
+async def test_leftovers_are_ended_with_a_warning(stage, capsys, options, own, status, waited_s):
+    stage.children.append(child := ScriptedChild(2, own, inf))
+    assert await status_of(holding(**options)) == status
+    assert trio.current_time() - child.exits_at == pytest.approx(waited_s + GRACE_S, abs=0.2)
+    *waiting, line = capsys.readouterr().err.splitlines()
+    assert (len(waiting), line.startswith(ENDED)) == (bool(waited_s), True)
     assert ("setsid" in line) == child.spares
+
+
+@pytest.mark.parametrize(("number", "status"), [(None, 69), (signal.SIGTERM, 143)])
+async def test_a_job_whose_leftovers_are_interrupted_fails(stage, number, status):
+    async def interrupt():
+        if number:
+            stage.send(number)
+        else:
+            await stage.zk.delete(child.variables["COORD_LOCK_ZNODE"])
+
+    stage.children.append(child := FrailChild(0, 0, inf))
+    assert await status_of(holding(), interrupt) == status
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

@@ -284,7 +284,8 @@ def test_a_job_that_leaves_only_a_daemon_gets_no_warning(brisk):
 def test_a_leftover_is_named_where_the_system_tells(brisk, tmp_path, command, system, status):
     like = {} if system == "linux" else environment_like(system, tmp_path)
     script = f"sleep 300 & until grep -q sleep /proc/$!/comm; do :; done; echo $$ $!; exit {status}"
-    done = run(*COORD, command, f"--hosts={brisk.hosts}", "/left", "--", "sh", "-c", script, **like)
+    words = command, f"--hosts={brisk.hosts}", *["--background=0.2"] * (command == "lock"), "/left"
+    done = run(*COORD, *words, "--", "sh", "-c", script, **like)
     group, pid = done.stdout.split()
     name = f"{pid} (sleep)" if system == "linux" else f"group {group}"
     assert f"coord: ended process {name}, which sh had left running." in done.stderr

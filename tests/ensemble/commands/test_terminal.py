@@ -137,7 +137,7 @@ def test_ctrl_c_and_ctrl_z_reach_a_locked_command_once_and_keys_a_pager(coord, b
 def test_ctrl_c_ends_the_wait_for_a_locked_commands_leftovers(coord, base, tmp_path):
     script = tmp_path / "leaving.py"
     script.write_text(LEAVING)
-    patient = coord_after("from coord.cli.locks import hold; hold.FINISH_S = 600")
+    patient = coord_after("from coord.cli.locks import hold; hold.BACKGROUND_S = 600")
     words = "lock", f"--hosts={coord.hosts}", f"{base}/lock", "--", sys.executable, str(script)
     with PseudoTerminal(*patient, *words, home=tmp_path) as terminal:
         pid = terminal.read_until(r"(\d+) is in the background")[1]
