@@ -256,8 +256,8 @@ def test_a_killed_coord_dev_takes_the_descendants_of_its_command_along(tmp_path)
 def test_a_daemon_stays_when_the_command_ends_by_itself(brisk):
     daemon = "setsid sh -c 'echo >&4; exec 4>&-; read line <&3; echo stayed'"
     script = f"exec 3<&0; sleep 300 & left=$({daemon} 4>&1 >&5 &)"
-    words = "lock", f"--hosts={brisk.hosts}", "/daemon", "--", "sh", "-c", f"exec 5>&1; {script}"
-    with started(*words) as holder:
+    words = "lock", f"--hosts={brisk.hosts}", "--background=0", "/daemon", "--", "sh", "-c"
+    with started(*words, f"exec 5>&1; {script}") as holder:
         assert holder.wait(PATIENCE_S) == 0
         holder.stdin.write(b"\n")
         assert rest_of(holder) == b"stayed\n"

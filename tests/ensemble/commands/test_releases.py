@@ -188,11 +188,12 @@ def test_one_revert_restores_everything_that_a_recursive_delete_removed(
     assert name_at(zk) == name
 
 
-def test_the_shells_recursive_delete_is_atomic_even_if_the_subtree_has_a_lock_in_use(
-    coord, apply, zk
-):
+def test_a_recursive_delete_is_refused_beside_a_lock_in_use_and_atomic_after_it(coord, apply, zk):
     apply({"a": b"1", "d/b": b"1"})
-    zk.create(f"/app/lock/{'a' * 32}__lock__", ephemeral=True, sequence=True, makepath=True)
-    assert "is in use as a lock" in coord("shell", "--", "delete", "-r", "/app").stderr
+    lock = zk.create(f"/app/lock/{'a' * 32}__lock__", ephemeral=True, sequence=True, makepath=True)
+    assert "is in use as a lock" in coord("rm", "-r", "/app", status=1).stderr
+    zk.delete(lock)
+    coord("rm", "-r", "/app")
     told = map(json.loads, coord("history", "/app", "-r", "--json").stdout.splitlines())
-    assert len({each["zxid"] for each in told if each["action"] == "deleted"}) == 1
+    deleted = [each for each in told if each["action"] == "deleted" and each["path"] != lock]
+    assert len({each["zxid"] for each in deleted}) == 1
