@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from coord.cli.child import guardian
-from coord.cli.locks.hold import BACKGROUND_S, SAME_STOP_S, Holding
+from coord.cli.locks.hold import BACKGROUND_S, GRACE_SHARE, SAME_STOP_S, Holding
 from coord.client import testing
 from coord.wire.numbers import OpCode
 from tests.cli.scripted import (
@@ -310,6 +310,29 @@ async def test_a_session_resumed_after_an_outage_holds_the_lock_until_an_unkilla
     stage.children.append(child := ForeignChild(70))
     assert await status_of(holding(), take_over) == 69
     assert "The command ran on until now" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_at_coord", [True, False])
+@pytest.mark.parametrize("what", ["lock", "lead"])
+async def test_at_coords_servers_the_grace_period_follows_the_loss(
+    stage, servers, monkeypatch, what, is_at_coord
+):
+    def tell(_guardian, line):
+        told.append((trio.current_time(), line))
+        return True
+
+    told, grace_s = [], stage.zk.session.timeout * GRACE_SHARE
+    monkeypatch.setattr(ScriptedGuardian, "tell", tell)
+    if not is_at_coord:
+        monkeypatch.setattr("coord.client._session.introduction.WHEREABOUTS", "unknown")
+    stage.children.append(ScriptedChild(inf))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(holding(what=what)._work, stage.zk)
+        await trio.sleep(3)
+        servers.partition(stage.zk)
+    *_, (told_at, deadline), (lost_at, _end) = told
+    assert deadline - lost_at == pytest.approx(grace_s * is_at_coord, abs=0.001)
+    assert lost_at - told_at < 0.02
 
 
 async def test_the_lock_counts_as_lost_if_the_guardian_ended_the_command(stage, monkeypatch):
