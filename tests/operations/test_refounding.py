@@ -4,7 +4,7 @@ import pytest
 
 from coord.consensus.configuration import Configuration
 from coord.operations.machine import StateMachine
-from coord.operations.refounding import ZXIDS_APART, refound
+from coord.operations.refounding import STAYS_AHEAD, ZXIDS_APART, refound
 from coord.state.dict_store import DictStore
 from coord.state.tree import DataTree
 from tests.operations.server import TIME_MS, configuration
@@ -57,3 +57,22 @@ def test_zxids_go_on_from_the_time_of_day_with_a_warning_if_that_seems_early(tim
     assert refound(store, founding, time_us, warnings.append) == time_us + 1
     assert len(warnings) == len(said)
     assert all(words in warnings[0] for words in said)
+
+
+DAY_US = 86_400_000_000
+
+
+@pytest.mark.parametrize("lead_us", [DAY_US // 24, 2 * DAY_US, 30 * DAY_US, 5000 * DAY_US])
+def test_each_restore_of_a_state_that_is_ahead_of_the_clock_gives_higher_tokens(lead_us):
+    """ZooKeeper's zxids are ahead after an export, or after very many elections."""
+    zxids = [TIME_US + lead_us]
+    for later_us in (-(10**6), 10**6, 60 * 10**6, 3 * DAY_US, 40 * DAY_US):
+        store, warnings = DictStore(), []
+        StateMachine(store).configure(configuration(), TIME_MS)
+        tree = DataTree(store)
+        tree.zxid = zxids[0]
+        tree.save()
+        founding = Configuration.decode(configuration())
+        zxid = refound(store, founding, TIME_US + later_us, warnings.append)
+        assert (zxid > zxids[-1] + 10**6, warnings[0]) == (True, STAYS_AHEAD)
+        zxids.append(zxid)
