@@ -37,12 +37,17 @@ class Trigger:
         self._say = say
         self._request = Request.NONE
         self._changed = trio.Event()
+        self.is_forced = False
+        """Whether the present request is to switch beside clients that bypass the relay."""
 
-    def ask(self) -> None:
+    def ask(self, is_forced: bool = False) -> None:  # noqa: FBT001, FBT002 - for `run_sync_soon`
         """Take a signal. It must not start another attempt when the present one is refused."""
         if self._request is Request.TAKEN:
-            self._say("not switched by this SIGUSR1: an earlier one is still being handled")
-        elif self._request is Request.NONE:
+            self._say("not switched by this signal: an earlier one is still being handled")
+        elif self._request is Request.ASKED:
+            self.is_forced |= is_forced
+        else:
+            self.is_forced = is_forced
             self._become(Request.ASKED)
 
     async def wait(self) -> None:

@@ -89,4 +89,4 @@ async def test_a_signal_during_a_switch_starts_no_second_one_after_a_refusal(tri
     trigger.ask()
     trigger.finish()
     assert not trigger.take()
-    assert said == ["not switched by this SIGUSR1: an earlier one is still being handled"]
+    assert said == ["not switched by this signal: an earlier one is still being handled"]

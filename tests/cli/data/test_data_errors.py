@@ -41,7 +41,7 @@ client = "127.0.0.1:2181"
         (restore, "gone c.toml", 2, "gone cannot be used: No such file or directory"),
         (restore, ". c.toml", 2, "holds no backup"),
         (restore, "junk junk", 2, "junk: "),
-        (migrate, "--from 127.0.0.1:1 --hosts 127.0.0.1:1", 2, "name the same ensemble"),
+        (migrate, "--from 127.0.0.1:1 --hosts 127.0.0.1:1 --listen c", 2, "name the same ensemble"),
     ],
 )
 def test_an_error_is_one_line(tmp_path, monkeypatch, command, arguments, status, line):

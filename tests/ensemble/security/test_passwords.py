@@ -154,10 +154,10 @@ def test_a_migration_finds_the_algorithm_and_names_clients_that_bypass_it(
         assert ask("past the relay").endswith(him)
         bob.create("/parent/child", makepath=True)
         with kazoo(f"127.0.0.1:{port}"), writing(bob, "/bob"):
-            refusal = ask("switched", signal.SIGUSR1)
+            refusal = ask("switched", signal.SIGUSR2)
             assert "it changed /bob. " in refusal
             assert refusal.endswith(f"writing {him}")
-        assert "switched in" in ask("switched", signal.SIGUSR1)
+        assert "switched in" in ask("switched", signal.SIGUSR2)
         assert ask("still work with ZooKeeper").endswith(him)
         bob.create("/late")
         assert "it changed /late after the switch" in ask("still writes")
@@ -181,7 +181,7 @@ def test_a_migration_that_may_not_probe_goes_by_the_length_of_hashes(old, tmp_pa
             with migrating(old.hosts, new.hosts, reserve_ports(1)[0]) as ask:
                 assert "because the old one's ACLs hold such hashes" in ask("now hashes passwords")
                 ask("znodes are there")
-                assert "switched in" in ask("switched", signal.SIGUSR1)
+                assert "switched in" in ask("switched", signal.SIGUSR2)
         finally:
             zk.delete(full, recursive=True)
         only_bob_reads(new, "/bob")
