@@ -212,7 +212,7 @@ def importing(run: NeighbourRun, count: int) -> None:
             snapshot.write(part)
             checksum = adler32(part, checksum)
         snapshot.write(f.int64(checksum) + f.text("/"))
-    command = [*COORD, "import", str(folder), str(folder / "backup")]
+    command = [*COORD, "import", str(folder), str(folder / "backup"), "--accept-loss"]
     begun, megabytes = time.monotonic(), 0.0
     with (
         (folder / "output").open("wb") as output,

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 from zlib import adler32
 
-from coord.backups.backup_file import Advance, read
+from coord.backups.backup_file import Advance, BackupSummary, read
 from coord.state import record as znode
 from coord.state.genesis import CONFIG_PATH
 from coord.state.paths import ROOT, child_of
@@ -30,6 +30,15 @@ _TOLD_EVERY: Final = 1000
 @contextmanager
 def state_in(file: BinaryIO, scratch: Path, advance: Advance) -> Iterator[TreeStore]:
     """Unpack a backup into a temporary tree below `scratch`. Raises StorageError."""
+    with unpacked(file, scratch, advance) as (store, _summary):
+        yield store
+
+
+@contextmanager
+def unpacked(
+    file: BinaryIO, scratch: Path, advance: Advance
+) -> Iterator[tuple[TreeStore, BackupSummary]]:
+    """Like `state_in`, but yield the backup's summary too."""
     with scratch_folder(".export-", scratch) as folder:
         path = folder / "tree"
         target = SnapshotWriter(path)
@@ -41,7 +50,7 @@ def state_in(file: BinaryIO, scratch: Path, advance: Advance) -> Iterator[TreeSt
         finally:
             target.abort()
         with closing(TreeStore.open(path)) as store:
-            yield store
+            yield store, reading.summary
 
 
 def write_snapshot(file: BinaryIO, store: TreeStore, advance: Advance) -> tuple[int, int]:

@@ -17,7 +17,7 @@ LOG = b"ZKLG" + (2).to_bytes(4) + bytes(1000)
     ("files", "status", "said"),
     [
         ({"snapshot.0.snappy": SNAPPY, "log.1": LOG}, 0, ""),
-        ({"snapshot.0.snappy": SNAPPY}, 0, "holds no log: what was written after the snapshot"),
+        ({"snapshot.0.snappy": SNAPPY}, 1, "holds no log: what was written after the snapshot"),
         ({"log.1": LOG}, 0, ""),
         ({"log.100000001": LOG}, 0, ""),
         ({"log.300000001": LOG}, 2, "holds no snapshot, and the logs begin with 0x300000001"),

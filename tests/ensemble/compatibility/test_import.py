@@ -219,7 +219,7 @@ def compress_snapshot(folder):
 @pytest.mark.parametrize(
     ("change", "lost", "said"),
     [
-        (cut_tail, 1, "cannot be read, so any writes after"),
+        (cut_tail, 1, "ends with an unfinished write after"),
         (damage_snapshot, 0, "so the import skips this snapshot; an older snapshot is used"),
         (compress_snapshot, 0, ""),
     ],
@@ -241,7 +241,7 @@ def test_a_snapshot_is_imported_without_logs_or_with_older_logs(folder):
     for log in reversed(files(folder, "log")):
         log.unlink()
         if int(log.suffix[1:], 16) <= tree.zxid:
-            assert imported(folder).startswith(f"zxid 0x{newest_zxid:x}, ")
+            assert imported(folder, "--accept-loss").startswith(f"zxid 0x{newest_zxid:x}, ")
 
 
 def test_a_fuzzy_snapshot_without_its_log_is_reported(folder):
@@ -249,7 +249,7 @@ def test_a_fuzzy_snapshot_without_its_log_is_reported(folder):
     newest.replace(older)
     for log in files(folder, "log"):
         log.unlink()
-    assert f"the logs end at 0x{older.suffix[1:]}" in imported(folder)
+    assert f"the logs end at 0x{older.suffix[1:]}" in imported(folder, "--accept-loss")
 
 
 def lose_log(folder):

@@ -200,7 +200,9 @@ def test_history_records_znodes_created_by_a_grant_and_hides_them_from_other_tea
 
 def test_an_export_warns_that_zookeeper_cannot_store_users_and_grants(teams, tmp_path):
     assert teams.command_line(SUPER, "backup", str(tmp_path / "file")).returncode == 0
-    said = coord_here("export", str(tmp_path / "file"), str(tmp_path / "out")).stdout
+    said = coord_here(
+        "export", str(tmp_path / "file"), str(tmp_path / "out"), "--accept-loss"
+    ).stdout
     assert "(users: 2, grants: 2)" in said
     assert "access is closed here" in said
     assert "digest:NAME:# match no password in ZooKeeper (znodes: 2, such as for " in said

@@ -27,7 +27,8 @@ def test_restore_and_rescue_keep_reservations_and_export_omits_them(tmp_path):
         assert four_letter_word(old.address(1), "dump").count(f"/job/{SIGN}") == 5
         said("backup", "--hosts", old.hosts, backup)
     said("backup", "check", "--rehearse", backup)
-    assert "reservations, so they are left out (1 in" in said("export", backup, tmp_path / "zoo")
+    exported = said("export", backup, tmp_path / "zoo", "--accept-loss")
+    assert "reservations, so they are left out (1 in" in exported
     assert SIGN.encode() not in next(tmp_path.glob("zoo/*/snapshot.*")).read_bytes()
     assert "Later ones are forgotten" in said("restore", backup, tmp_path / "new/1/coord.toml")
     rescued = said("rescue", "--yes", tmp_path / "new/1/data")

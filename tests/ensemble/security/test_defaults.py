@@ -39,7 +39,9 @@ def test_a_file_without_access_serves_existing_data_but_founds_no_ensemble(tmp_p
 def test_a_closed_file_serves_an_ensemble_that_was_opened_but_not_another_open_one(tmp_path):
     with EditedReplica(tmp_path, super_digest=OWN) as replica:
         replica.start_with(access="closed", super_digest=OTHER, wait=False)
-        wait_for(lambda: "holds an open ensemble" in replica.processes[1].output, "its log says why")
+        wait_for(
+            lambda: "holds an open ensemble" in replica.processes[1].output, "its log says why"
+        )
 
         replica.start_with(access="closed", super_digest=OWN)
         as_super = f"{replica.hosts}?auth=digest:super:own"

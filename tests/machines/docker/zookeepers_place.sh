@@ -65,6 +65,7 @@ docker cp --quiet zoo1:/tmp/old .
 compose down --volumes
 compose create
 mkdir -p empty/version-2
+touch empty/version-2/log.1 # the import refuses a server that has no log at all
 for name in zoo{1,2,3}; do
     docker cp --quiet old/version-2 $name:/data/
     docker cp --quiet empty/version-2 $name:/datalog/
