@@ -1,7 +1,7 @@
 """Decides what a document without values means. A failed pipeline publishes such documents.
 
 1. A document is *emptied* if it has no bytes, only white space, or only YAML's `---` and `...`.
-   It never replaces settings that a reader has. A program may start on it, with a warning.
+   It never replaces settings that a reader has.
 2. A comment asks for the declared defaults: the field's, or else those of the field's class.
    Without such defaults, the document counts as emptied. So does YAML in the configuration's own
    znode, whose comments give no object.
@@ -9,6 +9,8 @@
 4. For a field that may be None, YAML with only comments or `---` is that None.
 5. A znode without bytes and without a format's suffix may be a folder whose last file was deleted.
    It counts as emptied only for a reader whose settings came from that znode's own data.
+6. A reader without settings starts only on a *placeholder*: an emptied document that nobody has
+   written since its creation. It then warns.
 
 JSON needs no rule, because its parser refuses all of these. `allow_empty` turns the rules off.
 """
@@ -22,6 +24,7 @@ from coord.client._conversion.field_types import alternatives, has_fields
 from coord.client._conversion.formats import EMPTY_TOML, is_blank
 from coord.client._conversion.yaml_format import is_empty_yaml
 from coord.client.conversion import TOML, YAML, Codec
+from coord.client.znodes import Znode
 from coord.text.textfile import decoded
 
 
@@ -86,3 +89,17 @@ def lost_settings(empty: Mapping[str, Meaning], filled: Mapping[str, bool]) -> l
         for path in sorted(empty.keys() & filled.keys())
         if empty[path] is Meaning.EMPTIED or filled[path]
     ]
+
+
+def overwritten(empty: Mapping[str, Meaning], znodes: Mapping[str, Znode]) -> list[str]:
+    """Return the paths of the empty documents of a release that are no placeholders (rule 6)."""
+
+    def is_overwritten(path: str) -> bool:
+        if path == "/":  # then every file is empty
+            return any(each.stat.version for each in znodes.values())
+        stat = znodes[path].stat
+        if empty[path] is Meaning.FOLDER_OR_EMPTIED:
+            return stat.mzxid > stat.pzxid  # otherwise the loss of a child has come last
+        return stat.version != 0
+
+    return sorted(filter(is_overwritten, empty))

@@ -1,6 +1,6 @@
 """How `zk.config` treats a file without values: empty, blank, or with only a comment or `---`.
 
-A reader that is already running and one that is just starting may differ.
+A running reader and a new one refuse a file that has become empty. Both accept a placeholder.
 """
 
 from dataclasses import dataclass, field, make_dataclass
@@ -23,15 +23,15 @@ class Rate:
 class Emptied:
     """The expected outcome for a document that counts as emptied by accident.
 
-    A running `zk.config` reader refuses it and keeps its settings. A reader that starts on it logs
-    a warning and gets `value`.
+    Every reader refuses it after a full document. If it is a placeholder, a reader that starts on
+    it logs a warning and gets `value`.
     """
 
     value: object
 
 
 class Unnoticed(Emptied):
-    """The expected outcome for an emptied document that a starting reader does not warn of.
+    """The expected outcome for a placeholder that a starting reader does not warn of.
 
     That reader takes the empty znode for a folder without files. Otherwise this is like `Emptied`.
     """
@@ -120,6 +120,10 @@ async def test_a_document_without_values_changes_nothing_unless_it_asks_for_defa
             await until_quiet()
             assert bool(running.refused) == is_refused, data
             assert running.current == (before if is_refused else expected), data
+        late = await anext(zk.config("/app", cls, codec=codec))
+        assert isinstance(late, BadConfig) if is_refused else late == expected, data
+        await zk.delete(path)
+        await zk.create(path, data)
         caplog.clear()
         async with zk.config("/app", cls, codec=codec) as starting:
             first = await anext(starting)
@@ -223,3 +227,31 @@ async def test_a_restart_prefers_its_cache_file_to_an_emptied_file(zk, tmp_path,
         await zk.put_many({"/app/other": b"1", f"/app/{file}": data})
         async with zk.config("/app", settings_with("list"), cache_file=tmp_path / "c") as config:
             assert (await config.ready()).a == [5]
+
+
+async def test_a_new_reader_starts_on_a_folder_that_has_lost_its_last_file(zk):
+    await zk.put_many({"/app/other": b"1", "/app/a": b"[5]"})
+    await zk.put_many({"/app/a": b"", "/app/a/last": b"5"})
+    await zk.delete("/app/a/last")
+    assert (await anext(zk.config("/app", settings_with("list")))).a == []
+
+
+async def test_a_new_reader_refuses_an_emptied_file_that_typed_has_updated(zk):
+    await zk.put_many({"/app/other": b"1", "/app/a": b"[5]"})
+    await zk.typed("/app/a", list[int]).update(lambda old: [*old, 6])  # which makes children
+    await zk.put("/app/a", b"")
+    assert "has become empty" in (await anext(zk.config("/app", settings_with("list")))).problems[0]
+
+
+async def test_a_new_reader_of_toml_refuses_a_folder_whose_only_file_has_become_empty(zk):
+    for data in (b"rate = 5", b""):
+        await zk.put("/app/a.toml", data)
+    assert isinstance(await anext(zk.config("/app", dict[str, Rate], codec=TOML)), BadConfig)
+
+
+async def test_a_restart_knows_a_rewritten_placeholder_from_its_cache_file(zk, tmp_path):
+    cls = settings_with("list")
+    for other in (1, 2):
+        await zk.put_many({"/app/other": b"%d" % other, "/app/a.yaml": b""})
+        async with zk.config("/app", cls, cache_file=tmp_path / "c") as config:
+            assert await config.ready() == cls(other, [])
