@@ -11,7 +11,6 @@ import pytest
 from coord import client
 from coord.client._flavours import asyncio_tasks, thread_calls
 from tests.client.flavours.clients import in_asyncio, zk  # noqa: F401
-from tests.support.pages import PYTHON_PROGRAMS
 from tests.support.processes import PATIENCE_S
 
 
@@ -225,8 +224,7 @@ def test_an_async_check_runs_in_the_callers_loop_and_is_cancelled_if_it_hangs(zk
     assert len(set(loops)) == 1
 
 
-def test_the_guides_way_to_run_blocking_code_keeps_a_shard_until_its_thread_has_ended():
-    exec(PYTHON_PROGRAMS["in_thread"].partition("def export")[0], guide := {})
+def test_in_thread_keeps_a_shard_until_its_thread_has_ended():
     stop, may_end = threading.Event(), threading.Event()
 
     def batch():
@@ -236,7 +234,7 @@ def test_the_guides_way_to_run_blocking_code_keeps_a_shard_until_its_thread_has_
     async def program(zk):  # noqa: F811
         async def work(_shard):
             started.set_result(asyncio.current_task())
-            await guide["in_thread"](batch)
+            await client.asyncio.in_thread(batch)
 
         started = asyncio.Future()
         worker = asyncio.create_task(zk.run_shards("/w", 1, work, stop=stop, grace=0))

@@ -3,12 +3,15 @@
 import asyncio  # noqa: TID251  (the examples are written with it)
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 
 import anyio
 import pytest
 
+from coord.client.asyncio import in_thread
 from tests.client.flavours.clients import in_asyncio
-from tests.support.pages import PYTHON_PROGRAMS, example, page
+from tests.support.pages import example, page
 from tests.support.processes import PATIENCE_S
 
 CHILD = """
@@ -68,7 +71,6 @@ def test_the_lock_is_held_until_the_subprocess_has_ended(canceller):
 
 
 def test_in_thread_keeps_the_lock_until_its_thread_has_ended_and_waits_idly():
-    in_thread = copied(PYTHON_PROGRAMS["in_thread"], "in_thread")
     may_end = threading.Event()
 
     async def program(zk):
@@ -93,5 +95,31 @@ def test_in_thread_keeps_the_lock_until_its_thread_has_ended_and_waits_idly():
 
 def test_in_thread_works_where_anyio_is_not_installed(monkeypatch):
     monkeypatch.setitem(sys.modules, "anyio", None)
-    in_thread = copied(PYTHON_PROGRAMS["in_thread"], "in_thread")
     assert asyncio.run(in_thread(abs, -1)) == 1
+
+
+def test_in_thread_passes_on_arguments_context_and_errors():
+    async def main():
+        variable.set("mine")
+        assert await in_thread(variable.get) == "mine"
+        assert await in_thread(dict, function=1) == {"function": 1}
+        with pytest.raises(ZeroDivisionError):
+            await in_thread(divmod, 1, 0)
+
+    variable = ContextVar("variable")
+    asyncio.run(main())
+
+
+def test_in_thread_begins_no_work_after_a_cancellation():
+    async def main():
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        busy = loop.run_in_executor(None, may_end.wait, PATIENCE_S)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(in_thread(calls.append, "late"), 0.01)
+        may_end.set()
+        assert await busy
+
+    may_end, calls = threading.Event(), []
+    asyncio.run(main())
+    assert calls == []
