@@ -19,6 +19,7 @@ import trio.testing
 
 from coord import jute, server
 from coord.config import structure
+from coord.config.config import FileFacts
 from coord.consensus.configuration import Configuration
 from coord.driver.admin.console_site import AdminSite
 from coord.driver.admin.http_server import only_metrics
@@ -45,6 +46,7 @@ from coord.storage.storage import Storage
 from coord.wire.address import Address
 from coord.wire.records import Id
 from tests.backups.restores import config, survivor
+from tests.storage.survivors import StoredReplica
 from tests.support.processes import reserve_ports
 
 __all__ = ["survivor"]
@@ -281,6 +283,17 @@ async def test_a_quarantined_replica_starts_alone_only_by_rescuing_itself(
         await starts.run(file)
     assert (len(starts.servers), len(records_in(survivor))) == (is_last, not is_last)
     assert_released(file)
+
+
+async def test_a_script_that_cannot_be_read_stops_only_the_first_start(starts, tmp_path):
+    file = loopback(tmp_path)
+    beside_script = attrs.evolve(file, file=FileFacts(unread_scripts=("java.env cannot be read",)))
+    with pytest.raises(StartError, match=r"java\.env cannot be read"):
+        await starts.run(beside_script)
+    assert not file.data_dir.exists()
+    StoredReplica(file.data_dir, voters=[1]).storage.close()
+    await starts.run(beside_script)
+    assert len(starts.servers) == 1
 
 
 async def test_a_removed_replica_ends_with_a_warning_and_no_error(starts, tmp_path, caplog):

@@ -25,7 +25,9 @@ from coord.driver.net.listeners import Listeners
 from coord.driver.net.poller import Poller
 from coord.driver.net.sockets import listen
 from coord.replica.driver_interface import Driver
-from coord.status.admin_pages import AdminRequest, Page, page
+from coord.status.admin_pages import AdminRequest, Page, lists_paths, page
+
+NO_PATHS = b"the port for Prometheus lists no paths: set admin.serverPort, and ask at that port\n"
 
 
 def editing_rules(config: Config) -> EditingRules:
@@ -59,6 +61,7 @@ class AdminSite:
         self.admin = Admin(sockets, self._answer, driver.complain, takes_posts=takes_posts)
         self._monitoring = monitoring
         self._console_refusal = config.file.console_refusal
+        self._lists_paths = config.file.lists_paths
         self._is_unasked = takes_posts and os.environ.get("COORD_DEV") == "1"
         """`coord dev` opens this site beside a browser, so rule 2 of editing covers /commands."""
         self._logins = ConsoleLogins(replica)
@@ -86,6 +89,8 @@ class AdminSite:
         """Verify or strip the request's credentials, so that no handler sees unverified ones."""
         if self._console_refusal and request.path.startswith(ROOT):
             return Page(404, "text/plain", f"{self._console_refusal}\n".encode())
+        if not self._lists_paths and lists_paths(request.path):
+            return Page(404, "text/plain", NO_PATHS)
         is_closed = self._monitoring.replica.machine.access.is_closed
         places = (ROOT, "/commands/") if is_closed else ROOT
         if not (request.path.startswith(places) and self._console.rules.is_own(request.host)):

@@ -153,14 +153,15 @@ def test_the_port_for_prometheus_has_no_console_and_one_key_brings_it_back_on_lo
     with host.serving(), kazoo(host.hosts) as zk:
         zk.create("/secret", SECRET)
         assert not gets_data(host.metrics)
-        paths = ["/", "/metrics", "/health", "/commands", "/commands/stat", "/console"]
-        assert [path for path in paths if not page(host.metrics, path)] == ["/console"]
+        shown = ["/", "/metrics", "/health", "/commands", "/commands/stat"]
+        hidden = ["/console", "/commands/dump", "/commands/wchc", "/commands/watches_by_path"]
+        assert [path for path in shown + hidden if page(host.metrics, path)] == shown
     host.write(metrics, f"admin.serverAddress=127.0.0.1\nadmin.serverPort={host.admin}")
     with host.serving():
         assert (gets_data(host.admin), gets_data(host.metrics)) == (True, False)
 
 
-def test_with_a_flag_that_demands_a_login_only_a_folder_that_has_served_starts(host):
+def test_a_flag_that_demands_a_login_is_refused_with_and_without_data(host):
     def assert_refused(*words):
         done = run_coord(*words, str(host.file))
         assert (done.returncode, "demands a login" in done.stderr) == (2, True)
@@ -171,20 +172,13 @@ def test_with_a_flag_that_demands_a_login_only_a_folder_that_has_served_starts(h
     with host.serving():
         assert run_coord("backup", backup, "--hosts", host.hosts).returncode == 0
     script.write_text(DEMAND)
-    with host.serving() as process:
-        wait_for(lambda: "demands a login" in process.output, "the log warns")
-        assert "demands a login" in run_coord("status", "--hosts", host.hosts).stdout
-    (host.folder / "data/log/ahead").unlink(missing_ok=True)  # the first release has no such file
-    assert run_coord("serve", "--check", str(host.file)).returncode == 0
+    assert_refused("serve", "--check")
+    assert_refused("serve")
 
     shutil.rmtree(host.folder / "data")
     assert_refused("serve", "--check")
     assert_refused("serve")
     assert_refused("restore", backup)
-    script.unlink()
-    assert run_coord("restore", backup, str(host.file)).returncode == 0
-    script.write_text(DEMAND)
-    assert_refused("serve", "--check")
 
 
 def test_the_advice_on_times_to_live_works_after_the_founding(host):
