@@ -214,10 +214,10 @@ async def test_repeating_add_succeeds_only_with_the_same_password_and_grants(ope
     assert (repeated.exit_code, "keeps its other grants" in repeated.stderr) == (0, True)
 
 
-async def test_changing_the_super_password_warns_about_open_connections_and_the_backup_service(
+async def test_changing_the_super_password_names_the_files_and_the_backup_service(
     operator,
 ):
     assert (await operator.run("--ttl", command=settings)).stderr == ""
     changed = await operator.run(f"--super-digest {digest_id(b'super:new')}", command=settings)
-    assert "keep their rights until a rolling restart" in changed.stderr
+    assert "write the new digest into each replica's file" in changed.stderr
     assert "the backup service needs the new password" in changed.stderr

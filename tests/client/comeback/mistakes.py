@@ -103,7 +103,7 @@ async def removed_chroot(_servers, root):
 @asynccontextmanager
 async def changed_super_password(servers, root):
     await ReconfigClient(root).change(f"super_digest={digest_id(b'super:new')}")
-    await servers.restart(1)  # open connections keep their rights
+    await servers.restart(1)  # the connection that made the change has kept its rights
     yield
     async with servers.connect(auth=["digest:super:new"]) as new:
         await ReconfigClient(new).change(f"super_digest={digest_id(b'super:secret')}")

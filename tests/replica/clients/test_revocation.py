@@ -8,12 +8,14 @@ import pytest
 
 from coord.replica.clients import revocation
 from coord.replica.clients.connections import InFlightRequest
+from coord.state.passwords import digest_id
 from coord.wire import requests as r
 from coord.wire.errors import NoAuth
 from coord.wire.numbers import OpCode
 from coord.wire.records import Id
 from tests.operations.server import grant
 from tests.replica.company import TIMEOUT_MS, Company
+from tests.replica.ensemble import superuser
 
 LOSSES = {
     "removed": ["remove shop"],
@@ -192,3 +194,27 @@ def test_a_dropped_certificate_identity_does_not_protect_a_session_from_revocati
     company.change("revoke shop w:/shop")
     company.run(1500, holder)
     assert company.is_barred(holder) == sheds
+
+
+@pytest.mark.parametrize("mode", ["open", "closed"])
+def test_a_new_super_password_ends_the_old_logins_but_not_its_author_or_other_users(mode):
+    company = Company(mode)
+    old, asking, shop = (company.client(each) for each in ("super:secret",) * 2 + ("shop:pw",))
+    wanted = r.ReconfigRequest(f"super_digest={digest_id(b'super:new')}", None, None, -1)
+    author = superuser(company.ensemble, company.follower)
+    author.send(OpCode.ALTER, r.AlterRequest(wanted, False))
+    asking.send(OpCode.ALTER, r.AlterRequest(r.ReconfigRequest("ttl=true", None, None, -1), True))
+    company.ensemble.until(lambda: bool(author.connection.outbox))
+    assert [each.connection.ending for each in (old, asking)] == [True, True]
+    assert [each.connection.ending for each in (author, shop)] == [False, False]
+
+
+def test_a_new_super_password_spares_the_super_users_of_the_replicas_file():
+    company = Company()
+    operator = Id("x509", "CN=operator")
+    client = company.client("super:secret", shown=(operator,))
+    scanner = client.served.clients.revocation
+    scanner.end_super_logins("super:new", frozenset({operator}))
+    assert not client.connection.ending
+    scanner.end_super_logins("super:new", frozenset())
+    assert client.connection.ending
