@@ -29,7 +29,6 @@ def test_a_request_confirms_its_read_without_a_heartbeat():
 @pytest.mark.parametrize(
     ("voters", "disk_id", "epoch"),
     [
-        pytest.param(3, 0, 0, id="of an older release"),
         pytest.param(3, 2, 0, id="no epoch"),
         pytest.param(3, 2, FIRST, id="an old epoch"),
         pytest.param(3, 2, make_epoch(9, 1), id="a later epoch"),

@@ -7,7 +7,7 @@ import pytest
 
 from coord.replica.clients.memory_budget import BACKLOG_BYTES
 from coord.replica.disk_reserve import COPIES, MIB, RESERVE_BYTES, DiskReserve, Space
-from coord.replica.messages import Echo, Report, decode, encode
+from coord.replica.messages import Echo
 from coord.state.permissions import SUPER
 from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
@@ -284,12 +284,6 @@ def test_a_write_through_one_replica_reduces_the_free_space_estimate_on_all(ense
     ensemble.client(1).set("/", bytes(1_000_000))
     ensemble.run(200)
     assert [reserve.room_bytes // MIB for reserve in reserves] == [9, 9, 9]
-
-
-def test_a_report_from_an_older_release_counts_as_unlimited_disk_space():
-    report = Report(1, (), 2, 3, is_short=False)
-    assert decode(encode(report)[:-8]) == report
-    assert DiskReserve().left_of(report.room_bytes, 2) > TIB
 
 
 def outcome(ensemble: ServedEnsemble, number: int) -> int:

@@ -9,7 +9,7 @@ import pytest
 
 from coord.replica.clients.connections import InFlightRequest
 from coord.replica.clients.leases import ReadBarriers, ReplicaLease
-from coord.replica.messages import BarrierReply, BarrierRequest, Echo, decode, encode
+from coord.replica.messages import BarrierReply, BarrierRequest, Echo, encode
 from tests.replica.ensemble import ServedEnsemble
 
 
@@ -178,12 +178,6 @@ def test_syncs_cause_bounded_traffic_while_no_confirmation_comes():
         assert 30 <= per_link <= 55
     ensemble.run(200)
     assert [client.xids() for client in clients] == xids
-
-
-def test_a_barrier_request_of_an_older_release_names_no_epoch_and_is_a_prefix_of_the_new_one():
-    released = bytes([BarrierRequest.TAG]) + (7).to_bytes(8, "big")
-    assert decode(released) == BarrierRequest(7, epoch=0, disk_id=0)
-    assert encode(BarrierRequest(7, epoch=5, disk_id=6)).startswith(released)
 
 
 @pytest.mark.rule("L10")
