@@ -1,10 +1,12 @@
 """Semaphores: how many holders enter, the stored limit and its changes, and lost replies."""
 
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 
 import pytest
 import trio
 
+from coord import client
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.recipes.occupancy import Occupancy
@@ -145,6 +147,40 @@ async def test_a_semaphore_survives_the_loss_of_any_reply(fake, zk):
         async with zk.semaphore(f"/s{opcode}", 2):
             assert len(ephemerals(fake)) == 2
         assert ephemerals(fake) == []
+
+
+async def admitted(zk, limit):
+    """Return how many callers with this limit hold a permit at once."""
+    count = 0
+    async with AsyncExitStack() as permits:
+        with suppress(client.Taken):
+            while count < 10:
+                await permits.enter_async_context(zk.semaphore("/s", limit, timeout=0))
+                count += 1
+    return count
+
+
+@pytest.mark.parametrize("was_emptied", [False, True])
+@pytest.mark.parametrize(("passed", "expected"), [(2, 2), (5, 4), (None, 4)])
+async def test_an_earlier_callers_limit_does_not_override_a_lower_one(
+    zk, other, caplog, passed, expected, was_emptied
+):
+    if was_emptied:
+        await other.set_limit("/s", 9)
+        await other.set("/s", b"")
+    async with other.semaphore("/s", 4):
+        pass
+    assert await admitted(zk, passed) == expected
+    assert len(caplog.messages) == (passed is not None)
+
+
+@pytest.mark.parametrize("has_callers_limit", [False, True])
+async def test_a_limit_that_was_set_on_purpose_takes_precedence(zk, other, has_callers_limit):
+    if has_callers_limit:
+        async with other.semaphore("/s", 2):
+            pass
+    await other.set_limit("/s", 4)
+    assert (await admitted(zk, 2), await admitted(zk, 5)) == (4, 4)
 
 
 async def test_a_limit_that_differs_from_the_stored_one_is_warned_of_once(zk, caplog):
