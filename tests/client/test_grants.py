@@ -105,7 +105,7 @@ WORK = {
     "zk's lock": lambda zk, path: entered(zk.lock(path, layout="zk")),
     "lead": lambda zk, path: entered(zk.lead(path)),
     "semaphore": lambda zk, path: entered(zk.semaphore(f"{path}/s", 2)),
-    "lease": lambda zk, path: entered(zk.lease(path, 10)),
+    "lease": lambda zk, path: entered(zk.lease(f"{path}/lease", 10)),
     "member": lambda zk, path: entered(zk.member(path)),
     "keep": lambda zk, path: entered(zk.keep(f"{path}/k", b"1")),
     "barrier": lambda zk, path: entered(zk.double_barrier(path, 1)),
@@ -263,7 +263,7 @@ async def test_watches_and_locks_end_with_an_error_when_their_access_is_revoked(
         servers.requests.clear()
         await take(root)
 
-    await root.set("/teams/shop", b"{}")
+    await root.set("/teams/shop", b"" if follow == "lease" else b"{}")
     ends = (LockLost,) if follow in ("lock", "lease") else (NoAuth, AuthFailed)
     async with servers.connect(auth=SHOP, session_timeout=TIMEOUT_S) as zk:
         nursery.start_soon(later)

@@ -14,6 +14,7 @@ from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import LayoutName
 from coord.client.recipes._locking.places import Place
 from coord.client.session import Session
+from coord.wire.locks.leases import alive_beside
 from coord.wire.locks.names import BARE_KAZOO, LOCK_SIGN, TERM
 from coord.wire.reservations import SIGN
 
@@ -56,10 +57,12 @@ async def semaphore_at(
 
 
 async def has_lease(calls: Calls, path: str, names: Collection[str], own: Place) -> bool:
-    """Whether the lease at `path` was running, by the servers' clock, when `own` was created."""
+    """Whether the lease at `path` was running when `own` was created: see rule 1 of `lease`."""
     terms = [name for name in names if TERM.fullmatch(name)]
     if not terms and kazoo_lease.NAME not in names:
         return False
+    if any(alive_beside(name) in names for name in terms):
+        return True
     stat = await calls.exists(own.path, session=own.session)
     now = 0.0 if stat is None else stat.ctime_ms / 1000
     for name in terms:

@@ -65,6 +65,7 @@ KAZOO_LEASE = "lease_holder"
 _OF_A_HOLD = lazy_pattern(
     f"/{OURS}(-|__)"  # contenders and permits
     "|/[0-9a-f]{32}(-permit|__party__)$"
+    "|/alive-[0-9a-f]{32}$"  # beside the term of a lease
     r"|/[0-9a-f]{32}(-up)?__r?lock__\d{10}$"
     r"|/_c_[0-9a-f-]{32,36}-(lock-|latch-|lease-|(up-)?__(WRIT|READ)__)\d{10}$"
 )

@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 
 from coord.wire.locks.fetched import Znodes, child
 from coord.wire.locks.holders import holder_count
-from coord.wire.locks.leases import Term, term_in
+from coord.wire.locks.leases import Term, alive_beside, term_in
 from coord.wire.locks.names import (
     KAZOO_LEASE,
     TERM,
@@ -124,7 +124,9 @@ def _lease(znodes: Znodes, path: str, names: set[str], now_ms: float) -> LockSta
             running.append(Contender(0, name, "write"))  # rule 4
         elif term := term_in(name, znode.data, znode.mtime_ms):
             terms[name] = term
-            (running if term.until_ms > now_ms else expired).append(Contender(0, name, "write"))
+            is_alive = name != KAZOO_LEASE and alive_beside(name) in names
+            runs = is_alive or term.until_ms > now_ms
+            (running if runs else expired).append(Contender(0, name, "write"))
     return LockState("lease", path, path, running, expired=expired, terms=terms)
 
 

@@ -182,7 +182,9 @@ async def test_after_a_recursive_delete_in_the_shell_all_waiters_still_get_the_l
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-@pytest.mark.parametrize(("recipe", "arguments"), [("lock", ()), ("lead", ()), ("semaphore", (1,))])
+@pytest.mark.parametrize(
+    ("recipe", "arguments"), [("lock", ()), ("lead", ()), ("semaphore", (1,)), ("lease", (9,))]
+)
 async def test_rm_refuses_a_subtree_for_as_long_as_its_lock_is_in_use(
     servers, monkeypatch, recipe, arguments, is_large
 ):

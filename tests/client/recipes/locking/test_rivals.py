@@ -71,6 +71,8 @@ async def test_the_later_recipe_is_refused_and_may_come_back_afterwards(
             async with OURS[later](other, "/x"):
                 pytest.fail("two holders")
         held.check()
+    if later == "lease":
+        await zk.set("/x", b"")  # a lease would not replace the semaphore's limit
     assert await outcome(OURS[later](other, "/x", timeout=0)) == "enters"
 
 
