@@ -66,22 +66,33 @@ async def test_a_batch_gives_each_request_its_outcome_once_it_was_sent(zk):
             answer.result()
 
 
-async def test_unread_failures_of_a_batch_are_only_logged(fake, zk, caplog):
-    async with zk.batch() as batch:
-        kept = batch.set("/none", b"")
-        batch.exists("/none")
-        batch.create("/made")
-        for number in range(10):
-            batch.set(f"/missing/{number}", b"x")
-        batch.create("/made")
-    assert "never read: 10 NoNode; first /missing/0" in caplog.text
+async def test_a_batch_raises_the_first_failure_whose_answer_was_dropped(fake, zk):
+    with pytest.raises(client.NoNode, match="/missing/0") as caught:
+        async with zk.batch() as batch:
+            kept = batch.set("/none", b"")
+            batch.exists("/none")
+            for number in range(10):
+                batch.set(f"/missing/{number}", b"x")
+            batch.create("/made")
+            batch.create("/made")
+    assert "10 NoNode, 1 NodeExists" in caught.value.__notes__[-1]
     assert "/made" in fake.tree, "the others were carried out"
     with pytest.raises(client.NoNode, match="/none"):
         kept.result()
+
+
+async def test_a_batch_raises_for_a_dropped_create_delete_or_lost_write(fake, zk):
+    await zk.create("/a")
+    with pytest.raises(client.NodeExists):
+        async with zk.batch() as batch:
+            batch.create("/a", b"never stored")
+    with pytest.raises(client.NoNode):
+        async with zk.batch() as batch:
+            batch.delete("/misspelt")
     fake.drop_reply(OpCode.SET_DATA)
-    async with zk.batch() as batch:
-        batch.set("/made", b"1")
-    assert "1 OutcomeUnknown; first set /made" in caplog.text
+    with pytest.raises(client.OutcomeUnknown, match="set /a"):
+        async with zk.batch() as batch:
+            batch.set("/a", b"1")
 
 
 async def test_reads_of_a_batch_are_repeated_and_lost_writes_are_unknown(fake, zk):
