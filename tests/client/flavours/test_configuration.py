@@ -10,9 +10,13 @@ import attrs
 import pytest
 
 from coord import client
-from coord.client import blocking
+from coord.client import blocking, testing
+from coord.client._configuration.cache_file import CacheFile
+from coord.client.config import Hosts
+from coord.client.releases import Release, digest_of
 from tests.client.flavours.clients import in_asyncio, zk
 from tests.client.support.sample_settings import Limits
+from tests.support.processes import PATIENCE_S
 
 __all__ = ["zk"]
 
@@ -75,7 +79,7 @@ def test_a_slow_validator_does_not_stop_the_client_for_other_threads(zk, use):
         thread.join()
 
 
-def test_threads_and_asyncio_start_from_the_file_while_no_server_answers(zk, tmp_path):
+def test_threads_and_asyncio_start_from_the_file_while_no_server_answers(tmp_path):
     async def in_a_task():
         async with (
             client.asyncio.connect(hosts, wait=False) as away,
@@ -84,12 +88,11 @@ def test_threads_and_asyncio_start_from_the_file_while_no_server_answers(zk, tmp
             assert (await config.ready(), config.is_stale) == (Limits(1), True)
 
     file = tmp_path / "app.json"
-    zk.put("/app/rate", b"1")
-    with zk.config("/app", Limits, cache_file=file) as config:
-        config.ready()
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         hosts = f"127.0.0.1:{deaf.getsockname()[1]}"
+        files = {"/": b'{"rate": 1}'}
+        CacheFile(file, "/app", Hosts.parse(hosts)).store(Release(digest_of(files), 1), files)
         asyncio.run(in_a_task())
         shared = blocking.shared(hosts, wait=False)
         try:
@@ -97,3 +100,31 @@ def test_threads_and_asyncio_start_from_the_file_while_no_server_answers(zk, tmp
                 assert (config.ready(), config.is_stale) == (Limits(1), True)
         finally:
             shared.close()
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_each_loop_of_a_thread_sees_each_change_and_keeps_the_configuration_alive(is_shared):
+    with blocking.entered(testing.ensemble(1)) as servers, servers.intercept():
+        with servers.connect() as zk, blocking.fail_after(PATIENCE_S):
+            config = (blocking.shared("one:1") if is_shared else zk).config("/rate", int)
+            loops = [iter(config), iter(iter(config))]
+            del config
+            for rate in (1, 2, 3):
+                zk.put("/rate", b"%d" % rate)
+                assert [next(each) for each in loops] == [rate, rate]
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_each_loop_of_an_asyncio_task_sees_each_change(is_shared):
+    async def program():
+        async with client.asyncio.entered(testing.ensemble(1)) as servers, servers.connect() as zk:
+            with servers.intercept():
+                config = (client.asyncio.shared("one:1") if is_shared else zk).config("/rate", int)
+                loops = [aiter(config), aiter(config)]
+                for rate in (1, 2, 3):
+                    await zk.put("/rate", b"%d" % rate)
+                    assert await asyncio.gather(*map(anext, loops)) == [rate, rate]
+                config.stop()
+                assert [await anext(each, None) for each in loops] == [None, None]
+
+    asyncio.run(asyncio.wait_for(program(), PATIENCE_S))
