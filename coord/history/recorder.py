@@ -96,6 +96,8 @@ class ChangeRecorder:
         self.zxid = machine.zxid
         self.time_ms = machine.time_ms
         self.changes: list[ZnodeChange] = []
+        self.marks = {each.zxid: each for each in machine.forget_marks.all}
+        """The orders to forget, of the backup and of the entries, by zxid."""
         self.states: Znodes = {}
         """The recorded znodes that exist now."""
         if record := store.get(scope.path):
@@ -141,6 +143,8 @@ class ChangeRecorder:
                     outcome = self._apply([payload[at:end]], goes_on=True)
                     fields = APPLIES[opcode][2].fields(payload, body)
                     self._note(outcome, (opcode, fields), session, identities)
+                    if opcode == OpCode.FORGET:
+                        self.marks |= {e.zxid: e for e in self._machine.forget_marks.all[-1:]}
             at = end
 
     def _is_skipped(self, opcode: int, payload: bytes, at: int) -> bool:

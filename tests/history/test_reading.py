@@ -242,3 +242,14 @@ def test_a_pass_that_is_given_up_early_loses_no_change(night, monkeypatch):
     told = night.told("/app", advance=lambda *done: progress.append(done))
     assert told == [FIRST, "set 1 a", "set 2 b"]
     assert progress[-1] == (3, 3)  # KiB
+
+
+@pytest.mark.parametrize("path", ["/app", "/app.coord-readers"])
+def test_the_history_of_a_backup_does_not_show_a_forgotten_value(night, path):
+    night.run(
+        "set /app secret; create /app.coord-readers; create:1 /app.coord-readers/r secret;"
+        " set /app harmless; forget /app; set /app new; set /app.coord-readers/r new"
+    )
+    changes = night.changes(path, is_recursive=True)
+    values = {side.data for each in changes for side in (each.before, each.after) if side}
+    assert (b"secret" in values, b"new" in values) == (False, True)

@@ -2,6 +2,7 @@
 
 import json
 import threading
+from itertools import chain
 
 import pytest
 
@@ -17,6 +18,7 @@ from coord.history.segments import (
     locked,
     segments_in,
 )
+from coord.history.stored_changes import forget_before_writing
 from coord.state.unwritten_changes import ChangeBatch
 from tests.history.own_folders import own
 
@@ -251,3 +253,34 @@ def test_a_query_reports_why_a_forgotten_value_is_not_yet_erased_from_disk(own):
     assert json.loads(own.answer("/db"))["why_not_forgotten"] == own.why_behind
     own.compact()
     assert not json.loads(own.answer("/db"))["why_not_forgotten"]
+
+
+REPORTS = (
+    "create /app; create /app/db; create /app/db/key secret; create /other;"
+    " create /app.coord-readers; create /app/db.coord-readers; create /other.coord-readers;"
+    " create:1 /other.coord-readers/r theirs; create /app.coord-readers/file lasting;"
+    " 2: login bob; 2: create:1 /app.coord-readers/r secret sasl:bob:31;"
+    " 2: create:1 /app/db.coord-readers/r secret sasl:bob:31; set /app/db/key harmless"
+)
+
+
+@pytest.mark.parametrize(("path", "is_recursive"), [("/app/db/key", False), ("/app", True)])
+def test_forget_erases_the_reports_of_the_paths_readers(own, path, is_recursive):
+    own.run(f"{REPORTS}; 2: set /app.coord-readers/r fine; 2: close")
+    own.forget(path, is_recursive=is_recursive)
+    assert own.values("/") - {"harmless"} >= {"theirs", "lasting"}
+    assert "secret" not in own.values("/")
+    own.compact()
+    assert not own.holds(b"secret")
+
+
+def test_forget_erases_a_report_that_its_reader_replaces_only_later(own):
+    own.run(REPORTS)
+    own.forget("/app/db/key")
+    own.compact()
+    own.shell.run("2: set /app.coord-readers/r later; 2: close")
+    taken = own.unwritten.take()
+    for batch in chain(*taken):
+        forget_before_writing(batch, own.machine.forget_marks.all)
+    own.write(taken)
+    assert (own.holds(b"secret"), "later" in own.values("/")) == (False, True)

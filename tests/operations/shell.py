@@ -10,7 +10,7 @@ A script such as `create /a x; set /a y 0; get /a` returns the reply to its last
     login USER (as if a SASL login had succeeded)     access MODE
     user ACTION NAME [PASSWORD] [r:PATH] [w:PATH] (as super user; returns the refusal, if any)
     setwatches ZXID DATA EXIST CHILD (comma-separated paths; - for none)
-    close         sync PATH               wait MS (advance the clock)
+    close         sync PATH               forget PATH         wait MS (advance the clock)
     reap (delete the containers and TTL znodes that are due)
     takeover (another connection resumes the session)     expire ATTACHMENT
     multi WRITE + check PATH VERSION + …  multiread get PATH + ls PATH + …
@@ -129,6 +129,7 @@ REQUESTS: dict[str, tuple[OpCode, Callable[..., Fields], Callable[[Any], object]
         lambda reply: ",".join(f"{a.id.scheme}:{a.id.id}:{a.perms}" for a in reply.acl),
     ),
     "sync": (OpCode.SYNC, plain, lambda reply: reply.path),
+    "forget": (OpCode.FORGET, lambda _, path: (path, False), lambda reply: reply.refusal),
     "auth": (OpCode.AUTH, lambda _, scheme, text: (0, scheme, text.encode()), lambda _: ""),
     "whoami": (
         OpCode.WHO_AM_I,
