@@ -221,3 +221,15 @@ async def test_changing_the_super_password_names_the_files_and_the_backup_servic
     changed = await operator.run(f"--super-digest {digest_id(b'super:new')}", command=settings)
     assert "write the new digest into each replica's file" in changed.stderr
     assert "the backup service needs the new password" in changed.stderr
+
+
+async def test_after_ctrl_c_a_change_of_a_user_says_that_it_may_have_happened(
+    operator, monkeypatch
+):
+    def interrupted(*_arguments):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("coord.cli.ensemble.reconfiguration.run_connected", interrupted)
+    for words in ("add shop", "passwd shop", "remove shop"):
+        ended = await operator.run(words)
+        assert (ended.exit_code, "may or may not have happened" in ended.stderr) == (130, True)
