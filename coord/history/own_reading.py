@@ -180,7 +180,7 @@ def _below(path: bytes) -> bytes:
 def _gap(share: str, since_ms: int | None, until_ms: int, zxid: int) -> Gap:
     if share == FLEETING:
         return Gap(None, until_ms, FLEETING_LOST)
-    reason = "the replica's history begins here"
+    reason = "the replica's history begins here, as after a restore or when it was switched on"
     if since_ms is not None:
         reason = "the replica was cut off for long, or could not write or read its history"
     return Gap(since_ms, until_ms, reason, (-1, zxid))

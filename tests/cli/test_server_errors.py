@@ -18,7 +18,7 @@ from tests.cli.in_memory import KitCommands
     [
         ("backup old", "old was not written"),
         ("backup -", "the backup is incomplete"),
-        ("config apply . /app --yes", "changes may have been written"),
+        ("config apply . /app --yes", "nothing was written"),
         ("config diff . /app", "nothing was written"),
         ("config fetch . /app --yes", "nothing was written"),
         ("config status /app", "nothing was written"),

@@ -1,10 +1,11 @@
 """Writes and reads folders and subtrees, and runs `apply` and `fetch` on them."""
 
 from coord.publishing.applying import plan_apply, require_publishable, with_acls, with_parents
-from coord.publishing.edits import commit, transactions_of
-from coord.publishing.fetching import carry_out, plan_fetch
+from coord.publishing.drafts import drafted
+from coord.publishing.fetching import plan_fetch
 from coord.publishing.folder import read_folder
 from coord.publishing.subtree import read_subtree
+from coord.publishing.transactions import Headway, Transactions
 
 
 def write(folder, files):
@@ -31,9 +32,14 @@ async def planned(zk, folder, root="/app", deletes=False):
 
 async def apply(zk, folder, root="/app", deletes=False):
     plan = await planned(zk, folder, root, deletes)
-    for some in transactions_of(plan.edits):
-        await commit(zk, some)
+    if plan.edits:
+        await Transactions(root, plan.edits).write(zk, [], Headway(""))
     return plan
+
+
+def carry_out(plan):
+    with drafted(plan, {}) as put_in_place:
+        put_in_place()
 
 
 async def fetch(zk, folder, root="/app", deletes=False):

@@ -3,14 +3,15 @@
 import os
 
 import pytest
+import trio
 
-from coord.client import Acl, Id, Permission
+from coord.client import Acl, ConnectionLoss, Id, OutcomeUnknown, Permission
 from coord.publishing.edits import (
+    SENDS_MAX,
     ChangedMeanwhile,
     PublishError,
     ZnodeEdit,
     commit,
-    transactions_of,
 )
 from coord.wire.numbers import OpCode
 from tests.client.conftest import autojump_clock, fake
@@ -101,16 +102,53 @@ async def test_a_change_after_the_last_check_is_noticed(fake, zk, after, theirs)
         await commit(zk, [edit])
 
 
-async def test_a_large_tree_takes_several_transactions(zk, tmp_path):
-    write(tmp_path, {name: bytes(400_000) for name in "abcde"})
-    assert [len(each) for each in transactions_of((await apply(zk, tmp_path)).edits)] == [3, 2, 1]
-    assert [*map(len, transactions_of([ZnodeEdit("/a", None, b"")] * 2001))] == [1000, 1000, 1]
-    text = "\u00e9" * 300_000
-    for edit in (
-        ZnodeEdit(text, None, b""),
-        ZnodeEdit("/a", None, b"", [Acl(1, Id("x509", text))]),
-    ):
-        assert len([*transactions_of([edit, edit])]) == 2
+@pytest.mark.parametrize("lose", ["drop_reply", "drop_request"])
+@pytest.mark.parametrize("files", [{"a": b"1"}, {"a": b"0", "b": b"1"}, {}])
+async def test_a_transaction_is_applied_once_although_the_connection_breaks(
+    fake, zk, tmp_path, lose, files
+):
+    await zk.put("/app/a", b"0")
+    write(tmp_path, files)
+    plan = await planned(zk, tmp_path, deletes=True)
+    getattr(fake, lose)(OpCode.MULTI)
+    await commit(zk, plan.edits)
+    assert await data_below(zk, "/app") == {"": b""} | {f"/{k}": v for k, v in files.items()}
+
+
+@pytest.mark.parametrize(
+    ("lose", "theirs", "error", "ours"),
+    [
+        ("drop_next_request", "/a", ChangedMeanwhile, b"0"),
+        ("drop_next_request", "/a /b", ChangedMeanwhile, b"theirs"),
+        ("drop_next_reply", "/a", OutcomeUnknown, b"1"),
+    ],
+)
+async def test_a_write_of_somebody_else_after_a_lost_reply_gives_no_wrong_answer(
+    servers, lose, theirs, error, ours
+):
+    async def interfere():
+        await lost.wait()
+        servers.partition(zk)
+        await other.put_many(dict.fromkeys(theirs.split(), b"theirs"))
+        servers.heal()
+
+    async with servers.connect() as zk, servers.connect() as other, trio.open_nursery() as nursery:
+        await zk.put_many({"/a": b"0", "/b": b"0"})
+        edits = [ZnodeEdit(path, await zk.get(path), b"1") for path in ("/a", "/b")]
+        lost = getattr(servers, lose)(zk, OpCode.MULTI)
+        nursery.start_soon(interfere)
+        with pytest.raises(error):
+            await commit(zk, edits)
+        assert (await zk.get("/b")).data == ours
+
+
+async def test_a_transaction_that_always_breaks_the_connection_is_given_up(servers):
+    async with servers.connect() as zk:
+        for _ in range(SENDS_MAX):
+            servers.drop_next_request(zk, OpCode.MULTI)
+        with pytest.raises(ConnectionLoss, match="broke 5 times"):
+            await commit(zk, [ZnodeEdit("/a", None, b"")])
+        assert await zk.exists("/a") is None
 
 
 async def test_all_ancestors_of_an_ephemeral_znode_are_kept(zk, tmp_path):

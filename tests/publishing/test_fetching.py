@@ -10,11 +10,11 @@ import pytest
 
 from coord.client import Acl, Id, Permission
 from coord.publishing.edits import ChangedMeanwhile, PublishError
-from coord.publishing.fetching import carry_out, plan_fetch
+from coord.publishing.fetching import plan_fetch
 from coord.publishing.folder import ignored, read_folder, uncommitted, write_file
 from coord.publishing.subtree import read_subtree
 from tests.client.conftest import autojump_clock, fake
-from tests.publishing.folders import apply, fetch, files_in, planned, write
+from tests.publishing.folders import apply, carry_out, fetch, files_in, planned, write
 from tests.support.commands import committed, run
 
 pytestmark = pytest.mark.short

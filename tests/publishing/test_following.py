@@ -1,6 +1,7 @@
 """`fetch --follow` keeps the files of a deleted subtree, and warns of world-readable secrets."""
 
 import math
+import shutil
 from functools import partial
 
 import pytest
@@ -8,6 +9,7 @@ import trio
 
 from coord.client import Acl, Id, Permission
 from coord.client._configuration.readers import watch_reports
+from coord.publishing.edits import PublishError
 from coord.publishing.following import FolderFollower
 from coord.publishing.release_folder import SwitchedFolder
 from tests.publishing.folders import files_in
@@ -103,3 +105,31 @@ async def test_the_output_of_a_check_is_logged_and_reported_only_on_request(
             nursery.cancel_scope.cancel()
     assert "the --check command ended with status 1" in problems
     assert ("hunter2" in problems) == reports_reasons
+
+
+@pytest.mark.parametrize(("mode", "of_secret"), [(None, 0o600), (0o640, 0o640)])
+async def test_follow_gives_a_new_secret_file_the_mode_600(servers, tmp_path, mode, of_secret):
+    folder = SwitchedFolder(tmp_path / "conf", mode)
+    (tmp_path / "usual").touch()
+    async with servers.connect(auth=[("digest", "ann:word")]) as zk, trio.open_nursery() as nursery:
+        await zk.put("/app/open", b"1")
+        await zk.create("/app/secret", b"2", [Acl(Permission.ALL, Id("auth", ""))])
+        with folder.locked():
+            await follow(zk, nursery, folder)
+            nursery.cancel_scope.cancel()
+    modes = [(tmp_path / e).stat().st_mode & 0o777 for e in ("conf/secret", "conf/open", "usual")]
+    assert modes[:2] == [of_secret, mode or modes[2]]
+
+
+async def test_follow_makes_its_hidden_folder_again_and_locks_it(servers, tmp_path):
+    folder = SwitchedFolder(tmp_path / "conf")
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        await zk.put("/app/a", b"1")
+        with folder.locked():
+            lines = await follow(zk, nursery, folder)
+            shutil.rmtree(tmp_path / ".conf.releases")
+            assert "has release" in await lines.receive()
+            assert files_in(folder.link) == {"a": b"1"}
+            with pytest.raises(PublishError, match="another"), SwitchedFolder(folder.link).locked():
+                pass
+            nursery.cancel_scope.cancel()

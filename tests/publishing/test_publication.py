@@ -11,6 +11,7 @@ from coord.publishing import publication
 from coord.publishing.edits import ChangedMeanwhile
 from coord.publishing.folder import read_layers
 from coord.publishing.subtree import SubtreeCache
+from coord.publishing.transactions import Headway, Transactions
 from tests.publishing.folders import data_below, write
 
 
@@ -27,7 +28,7 @@ async def at_once(tmp_path, commits, root_acl="world:anyone:cdrwa"):
 
     async def apply(number):
         with suppress(ChangedMeanwhile), SubtreeCache(zk) as subtrees:
-            await job(number).write(zk, subtrees, plans[number], lambda *_: None)
+            await job(number).write(zk, subtrees, plans[number], Headway(""))
             applied.append({"": b""} | {f"/{k}": v for k, v in commits[number].items()})
 
     applied = []
@@ -67,7 +68,7 @@ async def test_of_two_concurrent_releases_one_succeeds_and_the_other_writes_noth
 async def test_a_concurrent_release_is_detected_even_if_version_checks_do_not_fit(
     tmp_path, monkeypatch, commits
 ):
-    monkeypatch.setattr(publication, "fitting", lambda *_: [])
+    monkeypatch.setattr(Transactions, "_fitting", lambda *_: [])
     assert len((await at_once(tmp_path, commits))[0]) < 2
 
 

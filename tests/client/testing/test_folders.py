@@ -12,6 +12,7 @@ from coord.client.testing import load_config
 from coord.publishing.folder import read_layers
 from coord.publishing.publication import Publication
 from coord.publishing.subtree import SubtreeCache
+from coord.publishing.transactions import Headway
 
 
 @dataclass
@@ -37,7 +38,7 @@ async def published(zk, folder, **options):
     publication = Publication("/app", read_layers([folder], "/app"), None, deletes=True)
     with SubtreeCache(zk) as subtrees:
         preview = await publication.preview(zk, subtrees)
-        await publication.write(zk, subtrees, preview.plan, lambda *_: None)
+        await publication.write(zk, subtrees, preview.plan, Headway(""))
     return await anext(zk.config("/app", Settings, **options))
 
 

@@ -166,13 +166,32 @@ def test_reverting_to_the_release_name_of_a_single_value_restores_no_children(co
 
 
 @pytest.mark.parametrize("path", ["/app", "/app/big"])
-def test_a_multi_transaction_release_and_its_revert_are_each_reverted_completely(
-    coord, apply, zk, path
-):
-    names = [apply({f"big/{n}": letter * 400_000 for n in "abc"}) for letter in (b"x", b"y")]
-    for name in names:
-        coord("history", "revert", path, "-r", "--yes")
-        assert name_at(zk) == name
+def test_a_release_in_parts_is_reverted_completely(coord, apply, zk, path):
+    releases = [{f"big/{n}": letter * 400_000 for n in "abc"} for letter in (b"x", b"y")]
+    names = [apply(files, "--in-parts") for files in releases]
+    coord("history", "revert", path, "-r", "--yes", "--in-parts")
+    assert name_at(zk) == names[0]
+
+
+def test_a_release_of_12_mb_and_its_revert_are_one_transaction_and_a_lock_is_kept(tmp_path):
+    def written_by(*words):
+        done = coord_here(*map(str, words), "--yes", "--hosts", servers.hosts)
+        assert done.returncode == 0, done.stderr
+        files = [zk.get(f"/app/{number}", sync=True) for number in range(15)]
+        [(letter, _zxid)] = {(each.data[:1], each.stat.mzxid) for each in files}
+        return letter
+
+    with (
+        CoordEnsemble(tmp_path, history=True, request_bytes_max=16 << 20) as servers,
+        client.blocking.connect(servers.hosts) as zk,
+        zk.lock("/job"),
+    ):
+        for letter in (b"x", b"y"):
+            write(tmp_path / "conf", {str(number): letter * 800_000 for number in range(15)})
+            assert (
+                written_by("config", "apply", tmp_path / "conf", "/app", "--hide-values") == letter
+            )
+        assert written_by("history", "revert", "/app", "-r") == b"x"
 
 
 @pytest.mark.parametrize("is_whole", [True, False])
