@@ -114,3 +114,22 @@ async def test_a_late_deletion_leaves_no_orphan_in_a_cache(root, shop):
         await set_acls(root, f"{PATH}/a", CLOSED)
         await root.delete(f"{PATH}/a", recursive=True)
         assert list(await cache.wait_until(lambda tree: "/a" not in tree)) == ["/"]
+
+
+@pytest.mark.parametrize("private_seconds", [0, 30])
+@pytest.mark.parametrize("folder", [PATH, f"{PATH}/folder"])
+async def test_a_cache_sees_a_znode_that_was_created_private_and_then_shared(
+    root, shop, folder, private_seconds
+):
+    await root.put(f"{PATH}/folder", b"")
+    async with shop.cache(PATH) as cache:
+        for name in ("a", "a/child"):
+            await root.create(f"{folder}/{name}", b"1", acl=CLOSED)
+        await root.create(
+            f"{folder}/sibling"
+        )  # the cache reads the folder's Stat, which counts both
+        await trio.sleep(private_seconds)
+        await set_acls(root, f"{folder}/a", client.OPEN_ACL)
+        with trio.fail_after(30):
+            tree = await cache.wait_until(lambda tree: f"{folder}/a".removeprefix(PATH) in tree)
+        assert tree[f"{folder}/a/child".removeprefix(PATH)].data == b"1"
