@@ -9,6 +9,7 @@ import pytest
 from coord.__main__ import SERVER_EXTRA
 from coord.host.installer import install_command
 from tests.support.commands import ROOT, run
+from tests.zookeeper.files import SNAPPY
 
 pytestmark = pytest.mark.short
 
@@ -28,6 +29,13 @@ def test_a_missing_package_of_the_extra_is_named_in_one_line(module, line):
     assert done.returncode == 1
     assert f"package {module} is not installed" in said
     assert said.endswith(install_command("coord[server]"))
+
+
+def test_an_import_without_cramjam_names_that_package(tmp_path):
+    (tmp_path / "snapshot.0.snappy").write_bytes(SNAPPY)
+    done = coord_without("cramjam", f"import {tmp_path} {tmp_path / 'backup'}")
+    (said,) = done.stderr.splitlines()
+    assert (done.returncode, "package cramjam is not installed" in said) == (1, True)
 
 
 def test_another_missing_module_keeps_its_traceback():
