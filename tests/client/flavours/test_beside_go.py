@@ -41,7 +41,9 @@ def go(program, hosts):
 def test_a_go_lock_fails_beside_our_layout_and_only_unlock_deletes_its_znode(hosts, zk, go, hold):
     with getattr(zk, hold)("/x"):
         assert "strconv.Atoi" in go("lock")
+        assert "failed" in run_coord("locks", "--hosts", hosts, "/x").stdout
     [stray] = zk.get_children("/x")
+    assert "failed" not in run_coord("locks", "--hosts", hosts, "/x").stdout
     assert is_taken(zk.lock("/x", timeout=0))
     assert zk.get_children("/x") == [stray]
     assert run_coord("unlock", "--hosts", hosts, "--yes", "/x").returncode == 0
