@@ -20,8 +20,8 @@ AUTHORITIES = os.environ.get("PIP_CERT", "/etc/ssl/certs/ca-certificates.crt")
 """This host's CA bundle, which pip also uses inside the image build."""
 BUILD = ("buildah", "build", "--pull-never", "--layers", "--format=docker")
 CONTAINERFILE = DEPLOYMENT / "Containerfile"
-RELEASE = "1d699245"
-"""The commit of version 0.9, which a scenario upgrades by applying the current manifests."""
+RELEASE = "8eeda265"
+"""The commit of version 0.18, which a scenario upgrades by applying the current manifests."""
 NOT_INSTALLED = ("docs", "tests", "benchmarks")
 """Folders that the image build ignores, so that changes in them keep its cached layers valid."""
 UNPACK = """

@@ -97,7 +97,7 @@ def trial(cluster: Cluster) -> None:
 
 
 def over_a_release(cluster: Cluster) -> str:
-    """Install coord 0.9 without TLS, and upgrade it to this checkout while clients hold locks."""
+    """Install coord 0.18 without TLS, and upgrade it to this checkout while clients hold locks."""
     apply = "sed s/coord:latest/{}/ | kubectl -n old apply -f -"
     done = "kubectl -n old rollout status statefulset/coord"
     shell = "kubectl -n old exec coord-0 -- env COORD_HOSTS=coord coord"

@@ -73,7 +73,7 @@ def isolation(cluster: Cluster) -> None:
             cluster, "unknown", "containerStatuses[0].state.waiting.reason", "ImagePullBackOff"
         )
         start(cluster, "old", container("coord --version", image="coord:released"))
-        cluster.eventually("kubectl logs old | grep -F 0.9")
+        cluster.eventually("kubectl logs old | grep -F 0.18")
 
 
 def streams(cluster: Cluster) -> None:
