@@ -12,7 +12,7 @@ from coord.wire.errors import AuthFailed
 from coord.wire.numbers import ABILITIES_PATH, ACCESS, OpCode
 from coord.wire.pings import NO_PROOF, PROOF
 from coord.wire.requests import GetDataReply
-from tests.compare.older_revisions import Fake
+from tests.client.support.fake import Fake
 
 
 class UnreliableServers(Fake):

@@ -14,8 +14,8 @@ from coord.client.client import running
 from coord.wire.errors import NoAuth, ThrottledOp
 from coord.wire.numbers import OpCode
 from coord.wire.pings import NO_PROOF, PROOF
-from tests.compare.older_revisions import make_clients_switch
 from tests.compare.story import Story
+from tests.simulation.replica_switching import make_clients_switch
 
 PORTS = (1, 2, 3)
 PASSWORDS = (b"ann:1", b"ann:2", b"bob:1", b"bob:2")
@@ -91,15 +91,8 @@ class SessionStory(Story, client.Instrument):
     def _boot(self):
         return trio.current_time() + self.slept
 
-    def _part(self, name):
-        """Return the named component of the client's session loop.
-
-        In release 0.13 the loop has no components, so return the loop itself.
-        """
-        return getattr(self.loop, name, self.loop)
-
     def _look(self):
-        life = self._part("life")
+        life = self.loop.life
         flags = life.is_ending, life.is_refused, life.has_failed, self.loop.has_just_moved
         self.note("standing:", self.zk.standing, flags, *self.zk.pending())
 
@@ -149,7 +142,7 @@ class SessionStory(Story, client.Instrument):
     async def hurry(self):
         """Ask the client to retry a refused login now, and start a read; do so 1 or 4 times."""
         for _ in range(self.rng.choice((1, 4))):
-            self._part("logins").hurry()
+            self.loop.logins.hurry()
             self.start(self.read)
             await trio.sleep(self.rng.uniform(0, 1))
 

@@ -16,7 +16,6 @@ SEEDS = re.compile(r"(\w+):(\d+):(\d+)")
 
 
 def record_seeds(kind, seeds, write):
-    from tests.compare.older_revisions import rename_counts
     from tests.compare.recorder import Recorder
     from tests.compare.stories import story_of
     from tests.simulation.__main__ import PARTS
@@ -39,8 +38,6 @@ def record_seeds(kind, seeds, write):
                     raise
                 recorder.note_outcome(f"failed, {error!r}", has_failed=True)
             else:
-                if kind != "stories":
-                    rename_counts(run.world.counts)
                 recorder.note_outcome(f"passed, {run}", has_failed=False)
 
 

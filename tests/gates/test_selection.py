@@ -210,7 +210,7 @@ def test_the_short_selection_has_tests_of_every_package_and_of_nine_in_ten_fault
 
     packages = {path.parent.name for path in ROOT.glob("coord/[a-z]*/__init__.py")}
     tested = {test.split("/")[1] for test in tests if test.startswith("tests/")}
-    assert packages - tested == {"tasks"}  # it exists only for replicas of an older release
+    assert packages - tested == set()
 
 
 def test_the_test_command_of_the_readme_is_plain_pytest():

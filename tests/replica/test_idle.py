@@ -63,7 +63,7 @@ def test_heartbeats_are_as_frequent_as_the_least_patient_replica_needs_them():
     assert 18 <= heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 21
 
 
-def test_a_replica_of_an_older_release_gets_every_heartbeat():
+def test_a_replica_that_reports_no_idleness_gets_every_heartbeat():
     ensemble, _client = idle()
     sessions = ensemble[ensemble.followers[0]].replica.sessions
     sessions.take_report = lambda state, now_ms, _, take=sessions.take_report, **_new: take(

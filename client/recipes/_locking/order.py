@@ -52,7 +52,7 @@ class Listing:
         return True
 
     def leave_out(self, names: Collection[str]) -> None:
-        """Drop contenders that have been deleted, or that turned out to be none."""
+        """Drop the names that have turned out to be no contenders."""
         self.queue = [each for each in self.queue if each.name not in names]
         self.foreign = [each for each in self.foreign if each.name not in names]
         self._writers = None
@@ -83,11 +83,6 @@ class Listing:
                 " this reader: leave the read lock, then take zk.write_lock()"
             )
         return [each for each in ahead if each.name != base]
-
-    def behind(self, number: int) -> Iterator[Contender]:
-        """Yield the contenders that have joined after the one with this number."""
-        first = bisect_left(self.queue, (number + 1,))
-        return (self.queue[at] for at in range(first, len(self.queue)))
 
 
 def nearest_groups(blockers: Sequence[Contender]) -> list[list[Contender]]:
