@@ -72,8 +72,8 @@ restore() {
     at 10.0.0.3 "sed -i '/^super_digest /s/:.*/:$(openssl rand -base64 20 | tr / +)\"/' coord.toml"
     says 'has every moment' backup_check
     everywhere "cd coord && $(text operating-empty)"
-    grep -oP 'digest:super:\K.*' coord-ensemble/super.env | at 10.0.0.3 "$(text operating-keep-password)"
-    at 10.0.0.3 "$(text operating-restore)"
+    says 'add --super-password backup' at 10.0.0.3 "! ($(text operating-restore)) 2>&1"
+    at 10.0.0.3 "$(text operating-restore | sed 's#/etc/coord/coord.toml#& --super-password backup#')"
     for host in 10.0.0.1 10.0.0.2; do at $host "$(text operating-start-others)"; done
     serves # the page's loop has no time limit
     says shop block operating-await
