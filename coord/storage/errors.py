@@ -51,6 +51,10 @@ class DamagedLog(Damaged):
     """The log's pages or its stored epochs are damaged: the folder counts as a lost disk."""
 
 
+class LostFrames(DamagedLog):
+    """The write-ahead file is cut short or gone, so the log may lack its newest writes."""
+
+
 class UnmatchedLog(DataFolderError, DamagedLog):  # noqa: N818 - says what happened
     """The log does not belong to the tree: a wrong volume is mounted, or the log has lost writes.
 
