@@ -80,6 +80,8 @@ class ReplicaSettings:
     """Takes the audit log's entries; None: there is no audit log."""
     access_log: Callable[[str], None] | None = None
     """Called with a log line for each change of users, grants, access mode or super password."""
+    remember_ensemble: Callable[[], None] | None = None
+    """Records durably that this empty disk has met an ensemble: see `has_met_ensemble`."""
     history: UnwrittenChanges | None = None
     """The buffer that collects changes for this replica's history; None if history is off."""
     budget: Budget = BUDGET
