@@ -19,7 +19,7 @@ from coord.state.store import SumCheck
 from coord.status.diagnosis import diagnose
 from coord.status.event_log import EventLog
 from coord.status.four_letter_words import NOT_SERVING, answer
-from coord.status.status import NO_TREE, Status
+from coord.status.status import NO_TREE, RELOADED, Status
 from tests.replica.served import ServedClient
 from tests.status.rows import reports, row_of
 
@@ -304,6 +304,49 @@ def test_a_voter_that_needs_a_snapshot_itself_withholds_none_from_another(ensemb
     assert not sessions.may_send_tree(receiver, machine, now_ms)
     leader.node._log._new_base = LogPosition(sound.index + 1, 1, 1)
     assert sessions.may_send_tree(receiver, machine, now_ms)
+
+
+def told_to_reload(leader, replica, sum_check, **changed):
+    """Report to the leader in a replica's name, and return whether the echo says to reload."""
+    own = leader.sessions.take_report(leader.machine, leader.now_ms, 0)
+    report = attrs.evolve(own, sum_check=sum_check, **changed)
+    return bool(leader.sessions.reported(replica, report, leader.now_ms).differs_at)
+
+
+@pytest.mark.parametrize("own", SumCheck)
+def test_only_a_leader_with_a_right_sum_tells_a_stale_follower_to_reload(ensemble, own):
+    leader = ensemble[ensemble.leader].replica
+    leader.machine.store.sum_check = lambda: own
+    assert told_to_reload(leader, ensemble.followers[0], SumCheck.WRONG) == (own is SumCheck.RIGHT)
+
+
+def test_a_stale_voter_waits_until_the_one_before_it_has_a_tree_with_a_right_sum(ensemble):
+    leader, (first, second) = ensemble[ensemble.leader].replica, ensemble.followers
+    leader.machine.store.sum_check = lambda: SumCheck.RIGHT
+    assert told_to_reload(leader, first, SumCheck.WRONG)
+    for sum_check, changed in (
+        (SumCheck.WRONG, {}),
+        (SumCheck.RIGHT, {"index": 0}),
+        (SumCheck.PENDING, {}),
+    ):
+        told_to_reload(leader, first, sum_check, **changed)
+        assert not told_to_reload(leader, second, SumCheck.WRONG)
+    told_to_reload(leader, first, SumCheck.RIGHT)
+    assert told_to_reload(leader, second, SumCheck.WRONG)
+
+
+def test_a_new_leader_waits_for_the_first_reports_but_not_for_ever():
+    assert [DivergenceCheck().take_turn(2, {3: None}, ms) for ms in (0, WAIT_MS)] == [False, True]
+
+
+def test_a_replica_that_has_reloaded_keeps_warning_of_its_disk(ensemble):
+    number = ensemble.followers[0]
+    ensemble.stop(number)
+    ensemble.hosts[number].disk.distrust_tree()
+    ensemble.start(number)
+    ensemble.run(5000)
+    status = Status(ensemble[number].replica)
+    assert (status.serving, status.warnings) == (True, (RELOADED,))
 
 
 def test_replicas_without_any_tree_name_the_way_out(ensemble):
