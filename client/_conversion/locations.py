@@ -5,7 +5,7 @@ also puts the names of union members into a location. Those steps are skipped.
 """
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set, ValuesView
 from contextlib import suppress
 from typing import Any
 
@@ -59,13 +59,12 @@ def child_at(value: Any, step: Any, raw: Any = None) -> Any:
 
 
 def field_name(model: Any, key: Any) -> str | None:
-    """Return the name of the pydantic field that is read from or written to `key`, if any."""
+    """Return the name of the pydantic field that is read from `key`, if any."""
     fields: dict[str, Any] = getattr(type(model), "__pydantic_fields__", {})
     for name, field in fields.items():
         if any(path[0] == key for path in alias_paths(name, field)):
             return name
-    written = {field.serialization_alias or name: name for name, field in fields.items()}
-    return written.get(key)
+    return None
 
 
 def _item_at(mapping: Mapping[Any, Any], step: Any, raw: Any) -> Any:
@@ -103,13 +102,15 @@ def objects_within(value: Any) -> Iterator[Any]:
 
 
 def _parts_of(value: Any) -> Iterable[Any]:
-    if isinstance(value, str | int | float):
+    if isinstance(value, str | bytes | bytearray | int | float):
         return ()
+    if hasattr(type(value), "get_secret_value"):
+        return [value.get_secret_value()]
     if is_model(type(value)):
         return [*vars(value).values(), *(value.model_extra or {}).values()]
     if isinstance(value, Mapping):
         return value.values()
-    if isinstance(value, _COLLECTIONS):
+    if isinstance(value, Sequence | Set | ValuesView):
         return value
     return [getattr(value, name, None) for name in _attribute_names(type(value))]
 
