@@ -203,8 +203,8 @@ class EventLog:
                     " check that it runs, and the network to it",
                 )
             is_early = self._now_ms - self._started_ms < STARTING * self._election_ms
-            is_explained = peer in self._replica.links.refusals or is_outside(self._replica)
-            if is_early or is_explained:
+            is_refusal = peer in self._replica.links.refusals or peer in self._replica.links.too_old
+            if is_early or is_refusal or is_outside(self._replica):
                 return NOTHING
             return Line(
                 Level.WARNING,
@@ -327,8 +327,8 @@ class EventLog:
         told, writes = self._topics["hope"].told, self._topics["writes"].told
         is_without = writes.level == Level.ERROR and self._now_ms - self._well_ms > HOPELESS_MS
         links = self._replica.links
-        # Peers that refuse this replica, or accept but hang, still have their data.
-        are_there = bool(links.refusals or links.mute)
+        # Peers that refuse this replica, are too old for it, or hang, still have their data.
+        are_there = bool(links.refusals or links.too_old or links.mute)
         return HOPELESS if is_without and not are_there and RESCUE not in writes.text else told
 
     def _newer_rules(self) -> Line:

@@ -6,6 +6,7 @@ import attrs
 import pytest
 
 from coord.replica.disk_reserve import MIB, SHORT_ENSEMBLE, Space
+from coord.replica.peers.links import TOO_OLD
 from coord.replica.peers.snapshot_transfers import Transfers
 from coord.state.genesis import FORMAT_LEVEL
 from coord.status import event_log
@@ -448,6 +449,16 @@ def test_a_lost_vote_is_logged(quiet):
     quiet.start(lost)
     quiet.run(500)
     assert (WARNING, f"replica {lost} has no vote: {event_log.VOTELESS}") in quiet.news(leader)
+
+
+def test_beside_too_old_replicas_the_advice_is_to_upgrade_and_not_to_rescue(quiet):
+    quiet.stop(2, 3)
+    replica = quiet[1].replica
+    for _ in range(7):
+        replica.links.too_old.update({2: replica.now_ms, 3: replica.now_ms})
+        quiet.run(10_000)
+    assert HOPELESS not in quiet.lines[1]
+    assert Line(ERROR, f"replica 2 {TOO_OLD}") in quiet.lines[1]
 
 
 def test_no_rescue_is_advised_while_another_replica_accepts_connections(quiet):
