@@ -64,6 +64,7 @@ each_command = pytest.mark.parametrize("name", COMMANDS)
 def run(coord, base, tmp_path):
     (tmp_path / "folder").mkdir()
     (tmp_path / "folder/file").write_text("local")
+    (tmp_path / "folder/@data").write_text("remote")
     (tmp_path / "registers.toml").write_text('registers.R0 = "A A"\nquorums.R0 = "0*1"\n')
     with blocking.connect(coord.hosts) as zk:
         zk.put(base, b"remote")
