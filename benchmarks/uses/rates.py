@@ -15,6 +15,7 @@ import itertools
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -265,8 +266,10 @@ def _tasks(stage: Setup, tasks: int, step: TaskStep) -> Part:
     async def main(report: Report) -> None:
         async with stage.connect_trio(f"{host}:{port}") as zk:
             async with zk.batch() as batch:
-                for name in names:
-                    batch.create(name, b"")
+                made = [batch.create(name, b"") for name in names]
+            for each in made:
+                with suppress(client.NodeExists):
+                    each.result()
             begin, end = report(None)
             async with trio.open_nursery() as nursery:
                 for name in names:
