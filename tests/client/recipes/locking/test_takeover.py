@@ -89,9 +89,9 @@ async def test_a_ticket_outlasts_a_worker_that_gives_up_after_a_long_wait(zk, ti
 
 
 @pytest.mark.parametrize("fault", ["crash", "cancel", "disconnect"])
-@pytest.mark.parametrize("after_ms", range(5, 300, 20))
+@pytest.mark.parametrize("requests", range(1, 17))
 async def test_no_fault_in_a_takeover_voids_the_ticket_or_repeats_a_token(
-    servers, zk, ticket, fault, after_ms
+    servers, zk, ticket, fault, requests
 ):
     async def work(worker):
         with scope, suppress(client.ClientClosed, client.LockLost):
@@ -101,8 +101,10 @@ async def test_no_fault_in_a_takeover_voids_the_ticket_or_repeats_a_token(
 
     scope = trio.CancelScope()
     async with servers.connect() as worker, trio.open_nursery() as nursery:
+        servers.requests.clear()
         nursery.start_soon(work, worker)
-        await trio.sleep(after_ms / 1000)
+        while servers.requests.total() < requests and nursery.child_tasks:  # noqa: ASYNC110
+            await trio.sleep(0.0005)
         scope.cancel() if fault == "cancel" else getattr(servers, fault)(worker)
     async with zk.reservation("/x", ticket.id, timeout=10) as held:
         assert held.token > ticket.token
