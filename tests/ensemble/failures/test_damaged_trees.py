@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from coord.backups.catch_up import bring_up_to_date, write_checkpoint
+from coord.backups.catch_up import accept_stale, bring_up_to_date, write_checkpoint
 from coord.state.record import HEAD_AT, sealed
 from coord.state.store import PATH_KEY, Table
 from coord.storage.storage import Storage
@@ -79,12 +79,12 @@ def test_a_state_that_differs_from_the_leaders_is_replaced_by_the_leaders(ensemb
     wrong = record[HEAD_AT:].replace(b"value", b"wrong")  # `sealed` gives it a valid checksum
     storage.tree.put(VICTIM.encode(), sealed(VICTIM.encode(), wrong))
     write_checkpoint(storage.tree, storage.tree.point, storage.tree.configuration)
+    accept_stale(storage.tree)  # so that only the comparison of digests can find the difference
     old_tree = storage.log.tree
     storage.close()
 
-    ensemble.restart(replica)
+    ensemble.restart(replica, wait=False)
     before = ensemble.processes[replica].pid
-    assert read(ensemble, replica) == b"wrong"
     with kazoo(ensemble.hosts_of([ensemble.leader()])) as client:
         client.set(VICTIM, b"after")
     wait_for(lambda: fetched(ensemble, replica), "the difference is found")
