@@ -54,13 +54,12 @@ class Entry:
         key = self._key
         while True:
             self.may_leave = False
-            asked_at = self._calls.loop.clock()
             stage = await self._look()
             if stage == Stage.WAITING:
                 await self._await_turn(deadlines)
             elif stage != Stage.HELD:
                 return stage
-            elif await self._enter(takeover_ms, asked_at):
+            elif await self._enter(takeover_ms):
                 self._own, self.may_leave = (key.token, key.reply.version), True
                 return Stage.HELD
 
@@ -79,16 +78,16 @@ class Entry:
         key.token = 0  # a takeover changes the token
         return await key.change(Act.WAIT, 0, self._block)
 
-    async def _enter(self, takeover_ms: int, asked_at: float) -> bool:
+    async def _enter(self, takeover_ms: int) -> bool:
         """Enter the reservation that the probe has shown; return whether the block may begin."""
-        key = self._key
+        key, probed_at = self._key, self._key.sent_at
         # A reply has a version only while a block is inside, and the probe was not refused.
         replaces = key.reply.version != 0 and (key.token, key.reply.version) != self._own
         self.may_leave = not replaces
         if await key.change(Act.RENEW, 0, self._block, takeover_ms) != Stage.HELD:
             return False
         # If this process has stood still, a block may have come and fallen silent since the probe.
-        is_late = self._calls.loop.clock() - asked_at >= takeover_ms / 1000 * (1 - DRIFT)
+        is_late = self._calls.loop.clock() - probed_at >= takeover_ms / 1000 * (1 - DRIFT)
         is_new = (key.token, key.reply.version) != self._own
         if not (replaces or (is_late and is_new and key.reply.version > 1)):
             return True

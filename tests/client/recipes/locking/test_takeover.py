@@ -63,6 +63,20 @@ async def test_a_kept_ticket_keeps_its_token_and_its_place(zk, nursery):
             assert (held.token, tokens) == (ticket.token, [])
 
 
+async def test_a_kept_ticket_keeps_its_token_if_its_retry_waits_out_an_outage(servers, zk, nursery):
+    async def heal():
+        await trio.sleep(6)
+        servers.heal()
+
+    ticket = await zk.reserve("/x", 600)
+    async with zk.reservation("/x", ticket.id) as held:
+        held.keep()
+    servers.partition(zk)
+    nursery.start_soon(heal)
+    async with zk.reservation("/x", ticket.id, timeout=60, takeover=5) as held:
+        assert held.token == ticket.token
+
+
 async def test_a_takeover_goes_behind_the_waiters_and_keeps_its_turn(zk, ticket, nursery):
     tokens = [ticket.token]
     await start_waiter(nursery, zk, tokens, 30)
