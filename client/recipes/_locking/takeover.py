@@ -16,10 +16,11 @@ ticket, and goes on from there. Both reservations wait for as long as the ticket
 import logging
 from typing import Final
 
+import trio
+
 from coord.client._requests.calls import Calls
-from coord.client._requests.waiting import Deadlines, StillTaken
+from coord.client._requests.waiting import Deadlines, WaitOver
 from coord.client._runtime.proofs import DRIFT
-from coord.client.errors import Taken
 from coord.client.recipes._locking.reserving import ReservationKey, Reservations
 from coord.wire.errors import NoAuth
 from coord.wire.reservations import Act, Stage
@@ -49,7 +50,8 @@ class Entry:
     async def attempt(self, takeover_ms: int, deadlines: Deadlines) -> int:
         """Enter, or renew again. Return HELD, OVER, or REFUSED while another block is inside.
 
-        Raises Taken if the ticket still waits for its turn at the deadline.
+        Raises WouldBlock if the ticket still waits for its turn at the deadline. That is no Taken,
+        which tells a worker to drop its task because another one runs it.
         """
         key = self._key
         while True:
@@ -130,8 +132,8 @@ class Entry:
         if await self._reservations.resume(self._key, deadlines.waiting):
             return
         if deadlines.waits:
-            raise StillTaken
-        raise Taken(
+            raise WaitOver
+        raise trio.WouldBlock(
             f"the worker of this ticket has stopped, and {self._calls.user_path(self._key.path)}"
             " has passed to a waiter. The ticket keeps its turn: try again later, or pass a longer"
             " timeout"

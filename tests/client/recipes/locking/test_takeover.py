@@ -81,9 +81,10 @@ async def test_a_takeover_goes_behind_the_waiters_and_keeps_its_turn(zk, ticket,
     tokens = [ticket.token]
     await start_waiter(nursery, zk, tokens, 30)
     for timeout in (0, 10):
-        with pytest.raises(client.Taken):
+        with pytest.raises(client.TimedOut) as late:
             async with zk.reservation("/x", ticket.id, timeout=timeout):
                 pytest.fail("two holders")
+        assert not isinstance(late.value, client.Taken), "the worker would drop the task"
     await start_waiter(nursery, zk, tokens, 0)
     await trio.sleep(40)
     async with zk.reservation("/x", ticket.id) as held:
