@@ -7,6 +7,8 @@ A followed backup may hold several ensembles, one after the other.
 2. A restored ensemble may have served for a while before its first backup. For a time in between,
    the folder has only the earlier ensemble's last state, which may hold the very mistake that the
    restore has undone. An ensemble that began empty has undone nothing, so such a time is allowed.
+3. An ensemble may return after an empty one, as when its volumes are mounted again. It has its data
+   then, and counts as a restored one.
 """
 
 from datetime import UTC, datetime
@@ -40,7 +42,7 @@ def require_meant(folder: Path, moment: WantedState) -> None:
 def _require_data(files: FollowedFiles, ensembles: list[_Ensemble]) -> None:
     """Rule 1. A supervisor may have restarted the replicas on empty folders more than once."""
     first = len(ensembles) - 1
-    while first and _began_empty(ensembles[first][0]):
+    while first and _began_empty(files, ensembles[first][0]):
         first -= 1
     if first == len(ensembles) - 1:
         return
@@ -57,7 +59,7 @@ def _require_known_time(files: FollowedFiles, ensembles: list[_Ensemble], time_m
     """Rule 2."""
     for earlier, (later, *_others) in pairwise(ensembles):
         is_between = earlier[-1].summary.taken_ms < time_ms < later.summary.taken_ms
-        if not is_between or _began_empty(later):
+        if not is_between or _began_empty(files, later):
             continue
         if (last_ms := _last_ms(files, earlier[-1])) < time_ms:
             raise FollowedBackupError(
@@ -68,8 +70,11 @@ def _require_known_time(files: FollowedFiles, ensembles: list[_Ensemble], time_m
             )
 
 
-def _began_empty(first: KeptBackup) -> bool:
+def _began_empty(files: FollowedFiles, first: KeptBackup) -> bool:
     """Tell by an ensemble's number, as `ensemble_number` makes it, whether it began empty."""
+    earlier = (ensemble for at, (ensemble, _index) in files.places.items() if at < first.number)
+    if first.summary.ensemble in earlier:  # rule 3
+        return False
     number = int(first.summary.ensemble, 16)
     if number < 1 << 63:  # an early release's number does not tell, but a restore's zxids do
         return first.summary.zxid < ZXIDS_APART

@@ -71,6 +71,16 @@ def test_after_two_empty_ensembles_the_first_advice_leads_to_the_data(followed):
     assert advised(followed) == [(data, ""), (newest, ""), (between, "")]
 
 
+def test_an_ensemble_that_has_returned_after_an_empty_one_needs_no_time(followed):
+    """The replicas ran on empty folders until their volumes were mounted again."""
+    original = Configuration.decode(followed.replica.server.machine.configuration).ensemble
+    replace(followed, empty())
+    _first, newest = replace(followed, original)
+    assert restored(followed) == (newest, "")
+    _first, lost = replace(followed, empty(2))
+    assert advised(followed) == [(newest, ""), (lost, "")]
+
+
 def test_the_only_ensemble_and_a_restored_one_need_no_time(followed):
     assert restored(followed) == (followed.replica.server.machine.zxid, "")
     replace(followed, empty())
