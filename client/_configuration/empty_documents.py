@@ -24,7 +24,7 @@ from coord.client._conversion.field_types import alternatives, has_fields
 from coord.client._conversion.formats import EMPTY_TOML, is_blank
 from coord.client._conversion.yaml_format import is_empty_yaml
 from coord.client.conversion import TOML, YAML, Codec
-from coord.client.znodes import Znode
+from coord.client.znodes import Stat, Znode
 from coord.text.textfile import decoded
 
 
@@ -96,10 +96,15 @@ def overwritten(empty: Mapping[str, Meaning], znodes: Mapping[str, Znode]) -> li
 
     def is_overwritten(path: str) -> bool:
         if path == "/":  # then every file is empty
-            return any(each.stat.version for each in znodes.values())
+            return any(e.stat.version and not _only_grew(e.stat) for e in znodes.values())
         stat = znodes[path].stat
         if empty[path] is Meaning.FOLDER_OR_EMPTIED:
             return stat.mzxid > stat.pzxid  # otherwise the loss of a child has come last
         return stat.version != 0
 
     return sorted(filter(is_overwritten, empty))
+
+
+def _only_grew(stat: Stat) -> bool:
+    """`coord config apply` rewrites a folder's data in the transaction that adds a file to it."""
+    return stat.mzxid == stat.pzxid and stat.cversion == stat.num_children

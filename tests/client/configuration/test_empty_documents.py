@@ -249,6 +249,14 @@ async def test_a_new_reader_of_toml_refuses_a_folder_whose_only_file_has_become_
     assert isinstance(await anext(zk.config("/app", dict[str, Rate], codec=TOML)), BadConfig)
 
 
+async def test_a_new_reader_of_toml_starts_on_a_placeholder_that_apply_has_added(zk):
+    await zk.create("/app")
+    async with zk.transaction() as as_apply_does:
+        as_apply_does.create("/app/a.toml")
+        as_apply_does.set_data("/app", b"")
+    assert await anext(zk.config("/app", dict[str, Rate], codec=TOML)) == {}
+
+
 async def test_a_restart_knows_a_rewritten_placeholder_from_its_cache_file(zk, tmp_path):
     cls = settings_with("list")
     for other in (1, 2):
