@@ -4,7 +4,7 @@ A *location* is a path of keys and indices, such as `("labels", "team")`. In its
 also puts the names of union members into a location. Those steps are skipped.
 """
 
-from collections import deque
+from collections import UserString, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set, ValuesView
 from contextlib import suppress
 from typing import Any
@@ -102,7 +102,7 @@ def objects_within(value: Any) -> Iterator[Any]:
 
 
 def _parts_of(value: Any) -> Iterable[Any]:
-    if isinstance(value, str | bytes | bytearray | int | float):
+    if isinstance(value, str | bytes | bytearray | int | float | UserString):
         return ()
     if hasattr(type(value), "get_secret_value"):
         return [value.get_secret_value()]

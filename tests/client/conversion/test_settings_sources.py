@@ -1,6 +1,6 @@
 """A `BaseSettings` is read, but never written: it may hold secrets of its environment."""
 
-from collections import UserList, deque, namedtuple
+from collections import UserList, UserString, deque, namedtuple
 from dataclasses import make_dataclass
 from typing import Any
 
@@ -86,3 +86,9 @@ def test_typed_reads_a_base_settings_and_writes_none(cls):
         assert (data, stat.version, stat.cversion) == (b'{"rate":2}', 0, 0)
         read = zk.typed("/shop", Shop).get().value
         assert read == next(zk.config("/shop", Shop)) == Shop(rate=2, shop_password="hunter2")
+
+
+def test_the_search_for_settings_ends_at_a_text_whose_items_are_texts():
+    converter = strict_converter()
+    converter.register_unstructure_hook(UserString, str)
+    assert Codec(converter).encode([UserString("ab")], list[UserString]) == b'["ab"]'
