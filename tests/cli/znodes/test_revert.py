@@ -6,6 +6,8 @@ import pytest
 
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes.history import history
+from coord.client.releases import digest_of
+from coord.history.queries import decoded
 from tests.publishing.theatre import Fault, theatre
 
 GOOD = {"a": b"good", "db/b": b"good"}
@@ -133,3 +135,52 @@ def test_a_release_of_over_a_thousand_files_and_its_revert_are_one_transaction_e
     assert (stage.apply(many, fault=second).status, stage.files()) == (0, many)
     second.number = 2
     assert (stage.revert(fault=second).status, stage.files()) == (0, GOOD)
+
+
+@pytest.mark.parametrize("later", [0, 1], ids=["the zxid of a release", "a zxid between two"])
+def test_a_revert_to_a_zxid_does_not_read_the_releases_long_before_it(stage, monkeypatch, later):
+    stage.apply(BAD)
+    stage.apply(GOOD)
+    zxid = stage.do(stage.zk.exists, "/app/a").mzxid
+    stage.apply(BAD)
+    answers = []
+
+    def kept(*arguments):
+        answers.append(decoded(*arguments))
+        return answers[-1]
+
+    monkeypatch.setattr("coord.cli.znodes.history.decoded", kept)
+    assert (stage.revert("--to", hex(zxid + later)).status, stage.files()) == (0, GOOD)
+    assert min(change.zxid for each in answers for change in each.events) == zxid
+
+
+@pytest.mark.usefixtures("one_by_one")
+def test_a_revert_refuses_any_zxid_between_an_interrupted_release_and_the_next(stage):
+    stage.apply(BAD, "--in-parts", fault=ctrl_c())
+    stage.do(stage.zk.put, "/other", b"")
+    later = stage.do(stage.zk.exists, "/other").mzxid
+    stage.apply(BAD | {"a": b"worse"}, "--in-parts")
+    refused = stage.revert("--in-parts", "--to", hex(later))
+    assert (refused.status, "had not completed" in refused.said) == (1, True)
+
+
+def test_a_revert_to_a_zxid_notices_a_new_file_in_an_old_empty_folder(stage):
+    def publish(_session):
+        stage.apply(BAD | {"empty/new": b"theirs"})
+
+    stage.apply(BAD | {"empty": b""})
+    stage.apply(GOOD | {"empty": b""})
+    good = hex(stage.do(stage.zk.exists, "/app/a").mzxid)
+    stage.apply(BAD | {"empty": b""})
+    assert stage.revert("--to", good, fault=Fault("before", publish)).status == 1
+
+
+@pytest.mark.usefixtures("one_by_one")
+def test_the_advice_after_ctrl_c_finishes_a_revert_to_a_name(stage):
+    name = digest_of({"/": b"", "/db": b""} | {f"/{path}": data for path, data in GOOD.items()})
+    stage.apply(BAD, "--in-parts")
+    words = ["revert", "/app", "--yes", "--in-parts"]
+    ended = stage.run(history, [*words, "--to", name], ctrl_c())
+    assert (ended.status, stage.files()) == (130, BAD | {"a": b"good"})
+    options = ended.said.rpartition("run it again with")[2].split()
+    assert (stage.run(history, [*words, *options]).status, stage.files()) == (0, GOOD)
