@@ -106,8 +106,9 @@ class Transactions:
         count, size = len(self.edits), self._bytes_needed
         fact = f"the release needs about {size:,} bytes, but a transaction holds {self.limit:,}"
         way = (
-            f"Set `request_bytes_max = {min(2 * size, RAISED_BYTES_MAX)}` in each replica's file,"
-            " and restart the replicas one by one"
+            "If the servers are coord 0.19 or later, set `request_bytes_max ="
+            f" {min(2 * size, RAISED_BYTES_MAX)}` in each replica's file, and restart the replicas"
+            " one by one"
         )
         if count > EDITS_MAX:
             fact = f"the release has {count:,} changes, but a transaction holds {EDITS_MAX:,}"
@@ -179,12 +180,15 @@ class Transactions:
     async def _commit(self, zk: Client, edits: Sequence[ZnodeEdit], note: Note) -> None:
         """Commit edits with their note. A note without a message is left out if need be."""
         if note != Note():
+            noted: list[ZnodeEdit] = []
             try:
                 noted = [*edits, await edit_for(zk, note, self.root, edits)]
                 if self._size_of(noted) <= self.limit:
                     await commit(zk, noted, is_long=self._is_long(noted))
                     return
             except (NoAuth, NoNode, QuotaExceeded) as error:
+                if isinstance(error, NoAuth) and any(e.path in error.args for e in noted[:-1]):
+                    raise  # the note is not the cause
                 if note.message:
                     error.add_note(
                         f"--message needs the rights to create and delete a child of {self.root}"

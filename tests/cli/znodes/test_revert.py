@@ -184,3 +184,18 @@ def test_the_advice_after_ctrl_c_finishes_a_revert_to_a_name(stage):
     assert (ended.status, stage.files()) == (130, BAD | {"a": b"good"})
     options = ended.said.rpartition("run it again with")[2].split()
     assert (stage.run(history, [*words, *options]).status, stage.files()) == (0, GOOD)
+
+
+def test_a_user_who_may_not_write_a_file_is_told_so_and_not_of_a_revert(stage):
+    stage.apply(BAD)
+    stage.apply(GOOD)
+    stage.do(stage.zk.set_acls, "/app/a", parse_acl("world:anyone:r"))
+    refused = stage.revert()
+    assert (refused.status, "NoAuth: /app/a" in refused.said) == (1, True)
+
+
+def test_a_user_who_may_not_write_the_parent_can_bring_a_file_back(stage):
+    stage.do(stage.zk.set_acls, "/app", parse_acl("world:anyone:rcd"))
+    stage.apply(GOOD | {"new": b"1"})
+    stage.apply(GOOD)
+    assert (stage.revert().status, stage.files()) == (0, GOOD | {"new": b"1"})
