@@ -209,3 +209,20 @@ def test_a_demand_that_is_written_only_for_zkcli_is_ignored(read):
 def test_the_key_settles_a_shared_demand(read, script):
     lines = f"{TRUST}=authority.pem\nsessionRequireClientSASLAuth=false"
     assert read(script.replace("FLAG\n", f"{SASL}\n"), lines)[1] == []
+
+
+@pytest.mark.parametrize("script", ["OLD={}", "JVMFLAGS={}\nJVMFLAGS=-Xmx1g"])
+def test_a_whitelist_that_java_never_gets_allows_no_word(read, script):
+    config, [warning] = read(script.format("-Dzookeeper.4lw.commands.whitelist=dump"))
+    assert (config.four_letter_words, "coord ignores" in warning) == (
+        ("mntr", "ruok", "srvr"),
+        True,
+    )
+
+
+@pytest.mark.parametrize("host", ["$MY_IP", "$(hostname -i)", "`hostname`"])
+def test_a_computed_admin_address_stops_no_start_and_admits_no_stranger(read, caplog, host):
+    script = f'JVMFLAGS="-Dzookeeper.admin.serverAddress={host}"'
+    config, _warnings = read(script, f"{TRUST}=authority.pem\nadmin.serverPort=8080")
+    assert str(config.admin_address) == "127.0.0.1:8080"
+    assert "listens only on 127.0.0.1" in caplog.text
