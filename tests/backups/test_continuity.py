@@ -95,7 +95,7 @@ def test_a_time_before_a_restored_ensembles_first_backup_is_refused(followed, en
         followed.replica.server.time_ms += 500
         followed.back_up()
     first, _newest = replace(followed, RESTORED)
-    assert [zxid for zxid, _said in advised(followed, "--at", BETWEEN)] == [before, first]
+    assert advised(followed, "--at", BETWEEN) == [(before, ""), (first, "")]
     assert restored(followed, "--at", "2023-11-14T22:13:24") == (before - 1, "")
 
 

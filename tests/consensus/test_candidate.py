@@ -167,6 +167,27 @@ def test_a_single_voter_founds_nothing_once_it_has_met_an_ensemble():
     assert not core.may_stand
 
 
+def lone_founder(**settings):
+    own = NodeSettings(id=1, disk_id=101, members=MEMBERS[:1], quorums="majority", **settings)
+    return Node(own, Recovered(), SimulatedDisk(101), min, 0)
+
+
+def test_a_lone_voter_whose_ensemble_may_have_grown_listens_before_it_founds_one():
+    node = lone_founder(may_have_grown=True, election_ms=1000)
+    for now_ms in range(0, 5000, 100):
+        node.tick(now_ms)
+        assert now_ms >= 2000 or node.role is RoleName.FOLLOWER
+    assert node.role is not RoleName.FOLLOWER
+
+
+@pytest.mark.parametrize("settings", [{"may_found": False}, {"has_met_ensemble": True}])
+def test_a_lone_voter_founds_nothing_if_its_file_or_an_earlier_start_forbids_it(settings):
+    node = lone_founder(**settings)
+    for now_ms in range(0, 5000, 100):
+        node.tick(now_ms)
+    assert node.role is RoleName.FOLLOWER
+
+
 def test_a_candidate_asks_the_best_voter_again_once_all_have_failed_to_stand():
     _, core = standing()
     for _ in range(3):
