@@ -172,8 +172,9 @@ def lone_founder(**settings):
     return Node(own, Recovered(), SimulatedDisk(101), min, 0)
 
 
-def test_a_lone_voter_whose_ensemble_may_have_grown_listens_before_it_founds_one():
-    node = lone_founder(may_have_grown=True, election_ms=1000)
+@pytest.mark.parametrize("election_ms", [300, 1000])
+def test_a_lone_voter_whose_ensemble_may_have_grown_listens_before_it_founds_one(election_ms):
+    node = lone_founder(may_have_grown=True, election_ms=election_ms)
     for now_ms in range(0, 5000, 100):
         node.tick(now_ms)
         assert now_ms >= 2000 or node.role is RoleName.FOLLOWER
