@@ -60,7 +60,9 @@ exits 75 docker exec zoo1 coord lock /job --no-wait -- true
 remove gateway
 
 echo "== the steps for three servers whose anonymous volumes hold ZooKeeper's data"
-docker exec zoo1 sh -c 'coord backup /tmp/file && coord export /tmp/file /tmp/old && chmod -R a+rX /tmp/old'
+docker exec zoo1 coord backup /tmp/file
+exits 1 docker exec zoo1 coord export /tmp/file /tmp/old # ZooKeeper cannot keep the lock of /job
+docker exec zoo1 sh -c 'coord export --accept-loss /tmp/file /tmp/old && chmod -R a+rX /tmp/old'
 docker cp --quiet zoo1:/tmp/old .
 compose down --volumes
 compose create
