@@ -10,7 +10,7 @@ import attrs
 
 from tests.simulation.plan import Plan, draw_quorums, with_fast
 
-PINNED = frozenset((*range(21), 32, 48, 71, 102, 103, 140, 148, 265, 300, 514, 892, 710070))
+PINNED = frozenset((*range(21), 32, 48, 71, 102, 103, 140, 148, 265, 300, 514, 892))
 """Seeds that get no added feature, because tests and known bugs rely on their exact runs."""
 
 COMBINATIONS = {

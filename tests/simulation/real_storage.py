@@ -34,7 +34,7 @@ from tests.storage.samples import write_without_flush
 JOURNALED = CheckpointLimits(pages=2, records=4, piece_bytes=300, turn=2)
 """Checkpoint limits so small that a checkpoint writes a journal, and takes several transactions."""
 FIRST_STAMPED_SEED = 1000
-PINNED = (710070, 820003, 820229)
+PINNED = (820229,)
 """Seeds whose exact runs tests and known bugs rely on, besides those below FIRST_STAMPED_SEED.
 
 In these runs the log skips the transaction that marks the start of its write-ahead file (the

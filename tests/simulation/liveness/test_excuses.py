@@ -73,7 +73,7 @@ def far_cut(meets):
         run._injector._cut(world.machines_in("A"), world.machines_in("B"))
         await trio.sleep(8)
 
-    return Story(story, fault=Fault.SITES_CUT, preferred="B", holder_sites=10 * "A", **FAR)
+    return Story(story, fault=Fault.SITES_CUT, preferred="B", holder_sites=10 * "A", seed=1, **FAR)
 
 
 def restart_beside_a_large_write(meets):
