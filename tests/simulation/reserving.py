@@ -145,6 +145,9 @@ class Witness(Audience):
             self._require(reply.stage == Stage.OVER, f"83: a request has revived {token}")
         elif request.act == Act.RELEASE or (request.act == Act.LEAVE and not is_held):
             del self.living[token]
+        elif request.act == Act.WAIT:
+            if not is_held:  # a block probes a holder with WAIT, which renews nothing
+                self._promise(token, reply.stage, request.time_ms)
         elif request.act != Act.LEAVE:
             self._promise(token, reply.stage, request.time_ms or reply.time_ms)
 
