@@ -343,6 +343,7 @@ async def test_a_member_that_is_removed_is_neither_dialled_nor_counted_as_mute(t
     async with opened(2, tmp_path) as served:
         node = served.replica.node
         listeners = served.listeners
+        node.membership = SimpleNamespace(is_voter=True)
         mute = served.replica.links.mute
         for _ in range(2):
             task = listeners._mesh._dialing[1]
