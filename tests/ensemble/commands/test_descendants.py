@@ -170,8 +170,9 @@ def test_a_signal_before_the_guardian_reports_the_start_treats_the_command_as_ru
 ):
     file = tmp_path / "held"
     path = f"/{tmp_path.name}"
-    words = "lock", f"--hosts={brisk.hosts}", LONG, "--at-least=5m", path, "--", sys.executable
-    command = [*SLOW_FORKS, *COORD, *words, "-ISc", HASTY, str(file), f"SIG{name}"]
+    words = "lock", f"--hosts={brisk.hosts}", LONG, "--at-least=5m", "--background=4s", path
+    hasty = sys.executable, "-ISc", HASTY, str(file), f"SIG{name}"
+    command = [*SLOW_FORKS, *COORD, *words, "--", *hasty]
     with Background(command, env=ENVIRONMENT) as holder:
         assert (holder.wait(PATIENCE_S), is_free(file)) == (status, True)
     with blocking.connect(brisk.hosts) as zk:
@@ -210,7 +211,7 @@ def test_the_lock_stays_held_while_an_unkillable_child_of_another_user_runs(
     brisk, tmp_path, script, number, status
 ):
     path = f"/{tmp_path.name}"
-    words = "lock", f"--hosts={brisk.hosts}", "--session-timeout=8", path
+    words = "lock", f"--hosts={brisk.hosts}", "--session-timeout=8", "--background=4s", path
     with blocking.connect(brisk.hosts) as zk, with_a_foreign_process(script, *words) as both:
         holder, pid = both
         holder.send_signal(number)
