@@ -101,7 +101,9 @@ def everything_public(flavour):
     for the blocking client also `scope`.
     """
     lines = ["# mypy: disallow-any-expr", "from coord import client"]
-    lines += [f"print(client.{flavour}.{each})" for each in getattr(client, flavour).__all__]
+    # The type of every coroutine function has `Any`, for what the coroutine yields.
+    exported = [each for each in getattr(client, flavour).__all__ if each != "in_thread"]
+    lines += [f"print(client.{flavour}.{each})" for each in exported]
     members = defaultdict(set)
     for each in names():
         cls, _, member = each.name.partition(".")
