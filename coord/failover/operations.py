@@ -1,0 +1,118 @@
+"""What an operator does to an election: read it, switch its primary, and forget a copy."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from coord.client import BadVersion, Cache, Client, NodeExists, NoNode, Znode
+from coord.failover import znodes
+from coord.failover.rules.candidates import best_standby, objection
+from coord.failover.rules.state import Election, Switch, View
+from coord.failover.znodes import STATE, SWITCH, RefusedError
+
+
+async def read(zk: Client, path: str) -> View:
+    """Return the election's present state. Raises RefusedError."""
+    async with zk.cache(path) as cache:
+        return await _current(zk, cache, path)
+
+
+async def switch(zk: Client, path: str, to: str | None, *, force: bool = False) -> str:
+    """Make a standby the primary, by default the best; return its name. Raises RefusedError.
+
+    The request lasts as long as the session of `zk`.
+    """
+    async with zk.cache(path) as cache:
+        view = await _current(zk, cache, path)
+        election = view.election
+        if to is None and election.is_unused:
+            raise RefusedError(znodes.unused_advice(path))
+        if to is None and (to := best_standby(view)) is None:
+            raise RefusedError(f"{path} has no standby. Start `coord failover run` beside one")
+        if election.primary and to == election.primary:
+            return to
+        if not (election.primary or election.is_unused or force):
+            raise RefusedError(
+                f"there is no primary to hand over; --force promotes anyway. {_see_status(path)}"
+            )
+        request = Switch(to, election.token, force)
+        _refuse_unfit(view, request, path)
+        await _submit(zk, cache, path, request)
+        await cache.wait_until(lambda tree: _has_succeeded(_view_of(tree), request, path))
+        return to
+
+
+async def forget(zk: Client, path: str, name: str) -> None:
+    """Remove a copy whose sidecar is gone from the election. Raises RefusedError."""
+    async with zk.cache(path) as cache:
+        while True:
+            view = await _current(zk, cache, path)
+            if name in view.reports:
+                raise RefusedError(
+                    f"the sidecar of {name} lives, or its session has not expired yet. Stop it, and"
+                    " wait for its --timeout"
+                )
+            if name not in view.names:
+                raise RefusedError(f"{path} has no member {name}. {_see_status(path)}")
+            with suppress(BadVersion):  # as after any sidecar has joined
+                async with zk.transaction() as transaction:
+                    znodes.store(transaction, path, view, view.election.forgetting(name))
+                return
+
+
+def _view_of(tree: Mapping[str, Znode]) -> View:
+    return znodes.view_of(tree, if_missing=Election(), if_spoilt=Election())
+
+
+async def _current(zk: Client, cache: Cache, path: str) -> View:
+    await cache.sync()
+    if STATE not in cache:
+        with suppress(NoNode):
+            await zk.get(path + STATE)  # raises NoAuth, where a cache only omits the znode
+        raise RefusedError(f"no sidecar has run at {path}. Check the path with `coord ls`")
+    view = _view_of(cache)
+    if view.is_spoilt:
+        raise RefusedError(znodes.spoilt_advice(path))
+    return view
+
+
+async def _submit(zk: Client, cache: Cache, path: str, request: Switch) -> None:
+    # A void request may still be there, because a session can outlive its command.
+    is_left_over = SWITCH in cache and _view_of(cache).switch is None
+    try:
+        async with zk.transaction() as transaction:
+            if is_left_over:
+                transaction.delete(path + SWITCH)
+            transaction.create(path + SWITCH, znodes.encoded(request), ephemeral=True)
+    except NodeExists:
+        raise RefusedError(f"another switch is under way. {_see_status(path)}") from None
+    except NoNode:  # the left-over has just vanished
+        await _current(zk, cache, path)
+        await _submit(zk, cache, path, request)
+
+
+def _has_succeeded(view: View, request: Switch, path: str) -> bool:
+    """Whether the switch has made its target the primary. Raises RefusedError if it never will."""
+    election = view.election
+    if election.token != request.token:
+        if election.primary == request.to and election.is_switch:
+            return True
+        if election.primary:
+            raise RefusedError(
+                f"the switch was given up, and an election has made {election.primary} the primary."
+                f" {_see_status(path)}"
+            )
+        if election.is_unused:
+            raise RefusedError(f"the promotion of {request.to} has failed. {_see_status(path)}")
+    # Once the primary has stepped down, the target has T/2 to recover, and an election follows.
+    if election.primary or election.is_unused or request.force:
+        _refuse_unfit(view, request, path)
+    return False
+
+
+def _refuse_unfit(view: View, request: Switch, path: str) -> None:
+    if why := objection(view, request.to, force=request.force):
+        raise RefusedError(f"{request.to} cannot be promoted: {why}. {_see_status(path)}")
+
+
+def _see_status(path: str) -> str:
+    return f"See `coord failover status {path}`"
