@@ -1,0 +1,33 @@
+#!/bin/sh
+# Points HAProxy at the primary of Redis. `haproxy.sh run` follows the election. It needs socat.
+#
+#   ELECTION        the election's path, such as /redis/primary
+#   HAPROXY_CONFIG  the file with the lines of haproxy.cfg; by default Debian's
+#   HAPROXY_SOCKET  its `stats socket` with `level admin`; by default Debian's
+server=redis/redis-primary
+
+tell() { echo "$1" | socat - "unix:${HAPROXY_SOCKET:-/run/haproxy/admin.sock}"; }
+
+case $1 in
+run)
+    # With --fail the watch ends if HAProxy does not answer, and systemd tries again.
+    exec coord watch --fail "$ELECTION" -- "$0" point
+    ;;
+point)
+    primary=$(cat)
+    case $primary in *[!0-9.:]*) echo "the primary's name is not IP:PORT" >&2 && exit 1 ;; esac
+    # The file is for HAProxy's next start or reload.
+    sed -i "s/^\( *server redis-primary\) .*/\1 ${primary:-127.0.0.1:1 disabled}/" \
+        "${HAPROXY_CONFIG:-/etc/haproxy/haproxy.cfg}" || exit
+    # A restart of this script must not cut the connections to the right primary.
+    in_use=$(tell 'show servers state redis' | awk '$6 == 2 { print $5 ":" $19 }')
+    [ -n "$primary" ] && [ "$primary" = "$in_use" ] && exit
+    orders="set server $server state maint; shutdown sessions server $server"
+    if [ -n "$primary" ]; then
+        orders="$orders; set server $server addr ${primary%:*} port ${primary##*:}"
+        orders="$orders; set server $server state ready"
+    fi
+    tell "$orders" >/dev/null
+    ;;
+*) echo "usage: $0 run" >&2 && exit 2 ;;
+esac
