@@ -14,7 +14,7 @@ from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.commands import run, run_python
 
 RUN_BY_OTHER_FILES = {"client", "ensemble", "floor", "hang", "neighbours", "papers", "uses"}
-NEED_ROOT = {"drill", "links", "outages", "sites", "stalls"}
+NEED_ROOT = {"drill", "failover", "links", "outages", "sites", "stalls"}
 
 
 def command(name, options, **constants):

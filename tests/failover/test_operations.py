@@ -1,0 +1,71 @@
+"""What `switch` refuses, and `forget`. The rules for a switch are in test_sidecar.py."""
+
+import pytest
+import trio
+
+from coord.failover.operations import forget, read
+from coord.failover.znodes import STATE, RefusedError
+from tests.failover.service import PATH, T
+
+
+async def test_a_switch_to_the_primary_or_to_a_stranger_demotes_nobody(service):
+    await service.begin()
+    assert await service.switch("a") == "a"
+    with pytest.raises(RefusedError, match="d cannot be promoted: its sidecar is not connected"):
+        await service.switch("d")
+    assert service.ran("demote") == []
+
+
+async def test_a_second_switch_is_refused_while_the_first_is_under_way(service):
+    a, _, _ = await service.begin()
+    a.seconds["demote"] = T / 4
+    service.nursery.start_soon(service.switch, "b")
+    await service.until(lambda: not service.primary)
+    with pytest.raises(RefusedError, match="there is no primary to hand over"):
+        await service.switch("c")
+    with pytest.raises(RefusedError, match="another switch is under way"):
+        await service.switch("c", force=True)
+    await service.elects("b")
+
+
+async def test_a_first_promotion_that_fails_leaves_the_path_unused(service):
+    service["a"].failing.add("promote")
+    with pytest.raises(RefusedError, match="the promotion of a has failed"):
+        await service.begin()
+    assert (await read(service.zk, PATH)).election.is_unused
+
+
+async def test_a_forgotten_host_is_no_longer_listed_or_fenced(service):
+    a, _, _ = await service.begin()
+    a.lose_power()
+    with pytest.raises(RefusedError, match="the sidecar of a lives"):
+        await forget(service.zk, PATH, "a")
+    await service.elects("b")
+    await forget(service.zk, PATH, "a")
+    await service.settle()
+    assert await service.states() == {"b": "primary", "c": "standby"}
+    await service.switch()
+    assert service.given("promote", "UNFENCED") == [""]
+    with pytest.raises(RefusedError, match="has no member a"):
+        await forget(service.zk, PATH, "a")
+
+
+async def test_forgetting_the_last_hosts_empties_path_and_makes_no_stranger_a_candidate(service):
+    a, _, _ = await service.begin()
+    for each in service.copies:
+        each.lose_power()
+    await trio.sleep(1.5 * T)
+    assert await service.states() == {"a": "unfenced", "b": "absent", "c": "absent"}
+    for name in "abc":
+        await forget(service.zk, PATH, name)
+    a.start()
+    await trio.sleep(T / 4)
+    assert (service.primary, await service.states()) == ("", {"a": "behind"})
+
+
+async def test_an_election_that_is_missing_or_spoilt_is_refused_with_advice(service):
+    with pytest.raises(RefusedError, match="no sidecar has run at /db/primary"):
+        await read(service.zk, PATH)
+    await service.zk.create(PATH + STATE, b"{}", makepath=True)
+    with pytest.raises(RefusedError, match="/db/primary/state has foreign data"):
+        await read(service.zk, PATH)
