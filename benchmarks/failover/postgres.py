@@ -90,8 +90,15 @@ def _session(announced: Callable[[], bytes]) -> Callable[[Writer], None]:
     return session
 
 
+def _do_all_run() -> bool:
+    time.sleep(1)  # each look costs a session
+    states = [each["state"] for each in status()["members"]]
+    return len(states) == 3 and set(states) <= {"primary", "standby", "behind"}
+
+
 def _rewind_the_diverged(lab: Lab, primary: Machine) -> None:
     """Do an operator's work for each standby that has not followed within T."""
+    wait_for(_do_all_run, "all servers run")
     time.sleep(TIMEOUT_S)
     for member in status()["members"]:
         if member["state"] == "behind":
