@@ -9,8 +9,9 @@ from math import inf
 import pytest
 import trio
 import trio.testing
+from click.testing import CliRunner
 
-from coord.cli.znodes.watch import Watching
+from coord.cli.znodes.watch import Watching, watch
 from tests.cli.scripted import NotedChild, ScriptedChild, stage, status_of, watching
 from tests.support.episodes import twice_async
 
@@ -104,3 +105,38 @@ async def test_watch_says_why_it_has_no_data(stage, capsys):
     await stage.zk.put("/a/b", b"1")
     await status_of(watching(once=True))
     assert "/a is empty. To watch the znodes below it, add --recursive" in capsys.readouterr().err
+
+
+async def test_with_leader_the_command_runs_for_each_term_and_vacancy(stage):
+    tokens = []
+
+    async def lead_twice():
+        for data in (b"a", b"b"):
+            await trio.sleep(1)
+            async with stage.zk.lead("/a", data) as term:
+                tokens.append(str(term.token))
+                await trio.sleep(1)
+
+    children = [ScriptedChild(0) for _ in range(5)]
+    stage.children.extend(children)
+    with trio.move_on_after(9):
+        await status_of(watching("job", leader=True), lead_twice)
+    told = [[each.variables[f"COORD_WATCH_{n}"] for n in ("EXISTS", "TOKEN")] for each in children]
+    assert told == [["0", ""], ["1", tokens[0]], ["0", ""], ["1", tokens[1]], ["0", ""]]
+
+
+async def test_with_leader_watch_prints_the_leaders_data_and_without_it_points_there(stage, capsys):
+    await status_of(watching(leader=True, once=True))
+    async with stage.zk.lead("/a", b"web-1") as term:
+        for flags in ({"leader": True}, {"leader": True, "as_json": True}, {}):
+            await status_of(watching(once=True, **flags))
+    printed = capsys.readouterr()
+    state = {"path": "/a", "exists": True, "token": term.token, "data": "web-1"}
+    assert printed.out.splitlines() == ["(no leader)", "web-1", json.dumps(state), ""]
+    assert "run `coord watch --leader /a`" in printed.err
+
+
+@pytest.mark.parametrize("other", ["--recursive", "--since=1"])
+def test_leader_excludes_the_options_that_show_every_change(other):
+    done = CliRunner().invoke(watch, ["--leader", other, "/a"])
+    assert (done.exit_code, "--leader excludes" in done.stderr) == (2, True)
