@@ -15,11 +15,12 @@ from tests.failover.service import PATH, Copy, T
 
 async def test_a_name_is_announced_only_between_its_promotion_and_the_next(service):
     a, b, _ = await service.begin()
-    b.seconds["promote"] = T / 4
+    a.seconds["demote"] = b.seconds["promote"] = T / 4
     a.failing.add("check")
-    await service.until(lambda: service.ran("promote"))
-    await trio.sleep(T / 5)
-    assert service.announced == ["a", ""]
+    for hook in ("demote", "promote"):
+        await service.until(lambda hook=hook: service.ran(hook))
+        await trio.sleep(T / 5)
+        assert service.announced == ["a", ""]
     await service.elects("b")
     assert (service.announced, service.primaries) == (["a", "", "b"], ["b"])
 
@@ -28,6 +29,7 @@ async def test_each_term_has_a_greater_token_which_its_demotion_gets_too(service
     await service.begin()
     for name in "ba":
         await service.switch(name)
+        await trio.sleep(T / 4)
     demoted = [int(each) for each in service.given("demote", "TOKEN")]
     promoted = [int(each) for each in service.given("promote", "TOKEN")]
     assert demoted[0] < promoted[0] == demoted[1] < promoted[1]
@@ -232,7 +234,6 @@ async def test_a_primary_whose_sidecar_vanishes_is_unfenced_until_it_is_demoted(
     a, _, _ = await service.begin()
     a.kill_sidecar()
     await service.elects("b")
-    await service.switch("b")
     await trio.sleep(T / 4)
     await service.switch("c")
     assert service.given("promote", "UNFENCED") == ["a", "a"]
