@@ -1,6 +1,8 @@
 """PostgreSQL with streaming replication: switches, a dead host, a rewind, fencing, a power cut."""
 
+import os
 import shutil
+import signal
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -136,6 +138,7 @@ class _Faults:
         lab.measure("the host dies", writer, lambda: self._primary().kill(), self._repair, 1)
         lab.measure("it dies, and has diverged", writer, self._diverge, self._repair, 1)
         lab.measure("its sidecar dies", writer, self._kill_sidecar, self._repair, 1)
+        lab.measure("PostgreSQL hangs", writer, self._hang, self._repair, 1)
 
     def _primary(self) -> Machine:
         return self._lab.named(status()["primary"])
@@ -165,6 +168,12 @@ class _Faults:
         psql = (postgres_programs() or Path()) / "psql"
         old.run(psql, f"postgresql://postgres@{old.name}", "-c", "insert into log values (0)")
         old.kill()
+
+    def _hang(self) -> None:
+        old = self._primary()
+        pid_file = Path(old.processes[SIDECAR].environment["PGDATA"], "postmaster.pid")
+        os.kill(int(pid_file.read_text().split()[0]), signal.SIGSTOP)
+        time.sleep(2 * TIMEOUT_S)  # open connections go on writing until the demotion
 
     def _kill_sidecar(self) -> None:
         old = self._primary()

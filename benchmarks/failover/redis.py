@@ -1,5 +1,6 @@
 """Redis with sidecars behind HAProxy, and Redis with Sentinel, under the same faults."""
 
+import signal
 import socket
 import time
 from contextlib import suppress
@@ -30,6 +31,14 @@ def with_sidecars(lab: Lab) -> None:
     def primary() -> Machine:
         return lab.named(status()["primary"])
 
+    def hang() -> None:
+        primary().processes["redis"].signal(signal.SIGSTOP)
+
+    def kill_sidecar() -> None:
+        (old := primary()).processes[SIDECAR].kill()
+        wait_for_states("primary", "standby", "unfenced")
+        lab.demand(redis(old.ip, PORT, "ROLE")[0] == "slave", "the old primary is not fenced")
+
     with Writer(example.redis_session(lambda: (lab.proxy.ip, lab.proxy.port))) as writer:
         lab.measure("Redis is killed", writer, lambda: primary().processes["redis"].kill(), recover)
         lab.measure("the host dies", writer, lambda: primary().kill(), recover)
@@ -40,6 +49,8 @@ def with_sidecars(lab: Lab) -> None:
             lab.measure(title, writer, partial(upkeep, lab), recover, 1)
             lab.demand(status()["token"] == token, f"a fail-over when {title}")
         lab.measure("all hosts are killed", writer, lab.cut_power, recover, 1)
+        lab.measure("Redis hangs", writer, hang, recover, 1)
+        lab.measure("its sidecar dies", writer, kill_sidecar, recover, 1)
 
 
 def _print_idle_time(lab: Lab) -> None:

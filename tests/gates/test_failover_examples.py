@@ -1,0 +1,23 @@
+"""The files of docs/examples/failover, read by their tools. `benchmarks failover` runs them."""
+
+import pytest
+
+from tests.support.commands import run
+from tests.support.failover_hosts import EXAMPLES, UNIT, missing
+
+
+def said(*command):
+    if reason := missing(command[0]):
+        pytest.skip(reason)
+    done = run(*map(str, command))
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_the_scripts_are_plain_shell_that_passes_shellcheck():
+    assert said("shellcheck", "--shell=sh", *EXAMPLES.glob("*.sh")) == (0, "")
+
+
+def test_systemd_understands_every_line_of_the_unit_and_finds_the_script(tmp_path):
+    unit = tmp_path / "coord-failover@redis.service"
+    unit.write_text(UNIT.read_text().replace("/etc/coord/failover", str(EXAMPLES)))
+    assert said("systemd-analyze", "verify", "--man=no", unit) == (0, "")
