@@ -75,7 +75,7 @@ class Copy:
                 parts = process.zk, path, memory, self._hook, self.said.append, trio.current_time
                 try:
                     process.result = await Sidecar(*parts).run(process.received)
-                except (RefusedError, client.ZooKeeperError) as error:
+                except (RefusedError, client.ZooKeeperError, client.ClientClosed) as error:
                     process.result = error
         process.ended.set()
 

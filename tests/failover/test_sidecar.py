@@ -154,6 +154,14 @@ async def test_a_primary_without_coord_is_demoted_before_another_is_promoted(ser
     assert await service.states() == {"a": "standby", "b": "primary", "c": "standby"}
 
 
+async def test_a_sidecar_whose_client_fails_for_good_demotes_before_it_exits(service):
+    a, _, _ = await service.begin()
+    service.servers.crash(a.process.zk)
+    await a.process.ended.wait()
+    assert isinstance(a.process.result, client.ClientClosed)
+    assert service.primaries == []
+
+
 async def test_a_primary_outlasts_a_short_outage_of_coord(service):
     await service.begin()
     service.servers.stop(1)
