@@ -5,6 +5,7 @@ import socket
 import time
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 
 from benchmarks.failover.lab import PORT, TIMEOUT_S, Lab, Machine
 from tests.support import failover_hosts as example
@@ -103,7 +104,8 @@ def _are_sentinels_settled(lab: Lab) -> bool:
     time.sleep(0.5)
     for host in lab.hosts:
         for kind, flag in (("replicas", "slave"), ("sentinels", "sentinel")):
-            if redis(host.ip, SENTINEL_PORT, "SENTINEL", kind, "service").count(flag) != 2:
+            fields = redis(host.ip, SENTINEL_PORT, "SENTINEL", kind, "service")
+            if list(pairwise(fields)).count(("flags", flag)) != 2:
                 return False
     return sum("connected" in redis(host.ip, PORT, "ROLE") for host in lab.hosts) == 2
 
