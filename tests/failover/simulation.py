@@ -62,7 +62,7 @@ class Host:
             self._finish(self.running.action, self.running.view)
             self.memory.observe(self.view, now, is_joined=self.is_joined)
         if not self.running and (action := decide(self.view, self.memory, now)):
-            self.memory.begin(action)
+            self.memory.begin(action, now)
             seconds = self.world.chance.choice([0, 0, 0, 0.05, timing.SHORT_LIMIT])
             self.running = Running(action, self.view, now + seconds)
             if action is Task.PROMOTE:

@@ -51,6 +51,13 @@ async def test_three_failed_checks_in_a_row_end_a_term_and_two_do_not(service):
     assert service.announced == ["a", "", "b"]
 
 
+async def test_checks_run_every_tenth_of_the_timeout_although_they_take_time(service):
+    a, _, _ = await service.begin()
+    a.seconds["check"] = T / 30
+    await trio.sleep(T)
+    assert service.ran("check").count("a") == 10
+
+
 async def test_a_copy_whose_check_fails_is_not_promoted_even_by_force(service):
     a, b, _ = await service.begin()
     b.failing.add("check")

@@ -8,7 +8,7 @@ TIMEOUT_MIN_S: Final = 4
 GLANCE: Final = 0.02
 """The interval of looks at the clock, and of probes while a switch waits for a standby."""
 CHECK_INTERVAL: Final = 0.1
-"""The pause between two probes, and before a failed action is repeated."""
+"""The interval of probes, and the pause before a failed action is repeated."""
 FOLLOW_INTERVAL: Final = 1.0
 """The pause between two successful runs of --follow."""
 SHORT_LIMIT: Final = 0.25
