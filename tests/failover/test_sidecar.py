@@ -353,6 +353,28 @@ async def test_a_switch_fails_if_the_demotion_has_cost_the_primary_its_last_writ
         await service.switch("b")
 
 
+async def test_a_switch_fails_if_the_primary_has_just_lost_its_last_writes(service):
+    a, b, c = await service.begin()
+    b.is_lagging = c.is_lagging = True
+    a.writes += 1
+    await trio.sleep(T / 8)
+    a.writes -= 1
+    await service.until(lambda: any("lost data" in each for each in a.said))
+    with pytest.raises(RefusedError, match="given up"):
+        await service.switch("b")
+
+
+async def test_a_switch_fails_if_the_primarys_host_reboots_instead_of_handing_over(service):
+    a, b, c = await service.begin()
+    b.is_lagging = c.is_lagging = True
+    a.writes += 1
+    a.lose_power()
+    a.writes -= 1
+    a.start()
+    with pytest.raises(RefusedError, match="given up"):
+        await service.switch("b")
+
+
 # Rule 10
 
 

@@ -22,7 +22,7 @@ The rules have the numbers of docs/guarantees.md. To find all code of one, searc
  8. Standbys follow a healthy primary. A starting sidecar demotes its copy.
     `decisions.may_follow`, `decisions.must_demote`
  9. A switch promotes the standby once that has the primary's final position.
-    `term.must_end`, `vacancy.is_switch_ready`
+    `term.must_end`, `term.last_position`, `vacancy.is_switch_ready`
 10. At an unused PATH, sidecars only check until an operator names the first primary.
     `first_primary`
 11. Foreign data end no term. A PATH that was deleted or restored is unused again.
