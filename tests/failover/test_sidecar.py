@@ -406,6 +406,26 @@ async def test_the_first_primary_is_not_demoted_but_all_others_are_before_it(ser
     assert "a is demoted" not in a.said
 
 
+async def test_one_failed_check_after_its_demotion_does_not_hide_a_copy_that_is_ahead(service):
+    a, b, _ = service.copies
+    a.is_primary, a.seconds["demote"] = True, T / 20
+    for each in (a, b):
+        each.start()
+    await trio.sleep(T / 4)
+
+    async def write_and_restart():
+        await service.until(lambda: "a" in service.ran("demote"))
+        a.writes += 1
+        a.failing.add("check")
+        await trio.sleep(T / 10)
+        a.failing.clear()
+
+    service.nursery.start_soon(write_and_restart)
+    with pytest.raises(RefusedError, match="b cannot be promoted: it is far behind a"):
+        await service.switch("b")
+    assert service.ran("promote") == []
+
+
 # Rule 11
 
 
