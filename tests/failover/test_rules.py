@@ -2,6 +2,10 @@
 
 import pytest
 
+from coord.failover.rules.actions import Outcome, Task
+from coord.failover.rules.decisions import decide
+from coord.failover.rules.memory import Memory
+from coord.failover.rules.state import Election, Phase, Report, Switch, View
 from tests.failover.simulation import World
 
 
@@ -17,3 +21,18 @@ def test_no_fault_makes_two_primaries_or_promotes_a_stale_copy_and_a_primary_ret
     trouble = world.chance.choice([None, "lag", "history", "empty"])
     dead = world.lose_primary(trouble)
     assert world.view.election.primary in ({""} if trouble else set("abc") - {dead})
+
+
+def test_the_first_primary_is_not_demoted_if_its_claim_has_to_be_repeated():
+    """The write fails if another sidecar has just joined, or coord is slow."""
+    report = Report(position=5)
+    memory = Memory(
+        name="a", timeout=1, has_position=True, has_follow=True, trusted_until=1, report=report
+    )
+    view = View(Election(candidates=()), {"a": report}, Switch("a", 0))
+    memory.observe(view, 0, is_joined=True)
+    claim = decide(view, memory, 0)
+    assert claim.phase is Phase.PROMOTING
+    memory.begin(claim, 0)
+    memory.end(Task.STORE_ELECTION, view, 0, Outcome())
+    assert decide(view, memory, 0) == claim
