@@ -1,6 +1,6 @@
 """What an operator does to an election: read it, switch its primary, and forget a copy."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from coord.client import BadVersion, Cache, Client, NodeExists, NoNode, Znode
@@ -16,7 +16,9 @@ async def read(zk: Client, path: str) -> View:
         return await _current(zk, cache, path)
 
 
-async def switch(zk: Client, path: str, to: str | None, *, force: bool = False) -> str:
+async def switch(
+    zk: Client, path: str, to: str | None, *, force: bool, say: Callable[[str], None]
+) -> str:
     """Make a standby the primary, by default the best; return its name. Raises RefusedError.
 
     The request lasts as long as the session of `zk`.
@@ -29,6 +31,8 @@ async def switch(zk: Client, path: str, to: str | None, *, force: bool = False) 
         if to is None and (to := best_standby(view)) is None:
             raise RefusedError(f"{path} has no standby. Start `coord failover run` beside one")
         if election.primary and to == election.primary:
+            # Status 0 must not pass for a switch without loss: a fail-over may have come first.
+            say(f"{to} is the primary already, so nothing was switched")
             return to
         if not (election.primary or election.is_unused or force):
             raise RefusedError(

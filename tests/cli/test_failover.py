@@ -87,6 +87,12 @@ def test_a_switch_without_a_result_in_time_exits_with_75(coord):
     )
 
 
+def test_a_switch_to_the_primary_says_that_it_has_done_nothing(coord):
+    status, lines = coord("switch --to=a", TERM, a=Report(position=9))
+    assert status == 0
+    assert set(lines) == {"a", "coord: a is the primary already, so nothing was switched"}
+
+
 def test_forget_exits_with_1_only_while_the_sidecar_lives(coord):
     assert [coord(f"forget {name}", TERM, a=Report())[0] for name in "ab"] == [1, 0]
 

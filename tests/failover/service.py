@@ -161,7 +161,7 @@ class Service:
     async def switch(self, to=None, *, force=False):
         async with self.servers.connect() as zk:
             with trio.fail_after(3 * T):
-                return await operations.switch(zk, PATH, to, force=force)
+                return await operations.switch(zk, PATH, to, force=force, say=print)
 
     async def states(self):
         view = await operations.read(self.zk, PATH)
