@@ -98,11 +98,13 @@ def _has_succeeded(view: View, request: Switch, path: str) -> bool:
     """Whether the switch has made its target the primary. Raises RefusedError if it never will."""
     election = view.election
     if election.token != request.token:
-        if election.primary == request.to and election.is_switch:
+        # Rule 9. Another request for the same copy may be forced, or follow a fail-over.
+        if election.primary and election.begun_by == request:
             return True
         if election.primary:
+            cause = "another switch" if election.begun_by else "an election"
             raise RefusedError(
-                f"the switch was given up, and an election has made {election.primary} the primary."
+                f"the switch was given up, and {cause} has made {election.primary} the primary."
                 f" {_see_status(path)}"
             )
         if election.is_unused:

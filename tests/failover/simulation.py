@@ -165,12 +165,12 @@ class World:
         for other in self.hosts.values():
             assert not other.is_primary or other.is_excused, "two primaries"
             assert not other.is_primary or other.name in (host.name, *election.unfenced), "untold"
-        is_named = election.is_switch and host.name == "a"
+        is_named = election.begun_by and host.name == "a"
         assert election.last_primary or is_named, "a first term that nobody has asked for"
         if self.token:
             assert host.data == self.written[: len(host.data)], "a copy of another history"
             lost = self.written[len(host.data) :]
-            assert not (election.is_switch and lost), "a switch has lost writes"
+            assert not (election.begun_by and lost), "a switch has lost writes"
             assert len(lost) * STEP < timing.LAG_MAX + 1, "a copy that is far behind"
         self.token, self.terms = election.token, self.terms + 1
         host.is_primary, host.source = True, None

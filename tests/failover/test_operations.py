@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from coord.failover.operations import forget, read
+from coord.failover.operations import forget, read, switch
 from coord.failover.znodes import STATE, RefusedError
 from tests.failover.service import PATH, T
 
@@ -26,6 +26,33 @@ async def test_a_second_switch_is_refused_while_the_first_is_under_way(service):
     with pytest.raises(RefusedError, match="another switch is under way"):
         await service.switch("c", force=True)
     await service.elects("b")
+
+
+@pytest.mark.parametrize("force", [True, False], ids=["forced", "after a fail-over"])
+async def test_a_switch_does_not_take_another_operators_for_its_own_success(service, force):
+    a, b, c = await service.begin()
+    b.is_lagging = c.is_lagging = True
+    a.writes += 1
+    a.seconds["demote"] = T / 4
+
+    async def overtake(zk):
+        await service.until(lambda: not service.primary)
+        service.servers.partition(zk)
+        await service.servers.expire(zk)
+        if not force:
+            a.lose_power()
+            b.failing.add("check")
+            await service.elects("c")
+            b.failing.clear()
+            await service.settle()
+        assert await service.switch("b", force=force) == "b"
+        service.servers.heal()
+
+    async with service.servers.connect() as zk:
+        service.nursery.start_soon(overtake, zk)
+        with pytest.raises(RefusedError, match="given up, and another switch has made b the"):
+            await switch(zk, PATH, "b", force=False, say=print)
+    assert b.writes < a.writes
 
 
 async def test_a_first_promotion_that_fails_leaves_the_path_unused(service):
