@@ -6,7 +6,7 @@
 #
 #   ELECTION     the election's path, such as /postgres/primary
 #   NAME         this server's IP:PORT
-#   TIMEOUT      the sidecar's --timeout in seconds; 10 by default
+#   TIMEOUT      the sidecar's --timeout in whole seconds; 10 by default
 #   REPLICATION  further words of primary_conninfo, such as user=replicator
 #   PGDATA, PGBIN, PGSTART, PGPASSFILE  see below; the defaults are Debian's
 #
@@ -18,6 +18,7 @@
 #   [Service]
 #   ExecStartPre=install -o postgres -m 600 /dev/null /var/lib/postgresql/15/main/standby.signal
 me=${COORD_FAILOVER_DATA:-$NAME}
+timeout=${TIMEOUT:-10}
 : "${PGSTART:=systemctl restart --no-block postgresql@15-main}"
 export PGDATA="${PGDATA:-/var/lib/postgresql/15/main}"
 export PGPASSFILE="${PGPASSFILE:-/var/lib/postgresql/.pgpass}"
@@ -34,10 +35,12 @@ is_stopped() {
     as_postgres pg_ctl status >/dev/null
     [ $? = 3 ]
 }
+tenths() { echo "$((timeout * $1 / 10)).$((timeout * $1 % 10))"; } # of the timeout, in seconds
+stop_within() { as_postgres timeout --foreground "$1" pg_ctl -s stop -m "$2"; }
 stop() {
-    # A fast stop sends the last WAL to the standbys.
-    is_stopped || as_postgres pg_ctl -s stop -m fast -t 2 ||
-        as_postgres pg_ctl -s stop -m immediate -t 1 || {
+    # A fast stop sends the last WAL to the standbys. The two waits together must stay below a
+    # third of the timeout.
+    is_stopped || stop_within "$(tenths 2)" fast || stop_within "$(tenths 1)" immediate || {
         pid=$(head -n 1 "$PGDATA/postmaster.pid")
         # shellcheck disable=SC2046 # one word for each child
         kill -s KILL $(cat "/proc/$pid/task/$pid/children") "$pid"
@@ -55,7 +58,7 @@ start_as_standby() {
 
 case $1 in
 run)
-    exec coord failover run "$ELECTION" --data "$NAME" --timeout "${TIMEOUT:-10}s" \
+    exec coord failover run "$ELECTION" --data "$NAME" --timeout "${timeout}s" \
         --check "$0 check" --promote "$0 promote" --demote "$0 demote" \
         --follow "$0 follow" --position "$0 position"
     ;;

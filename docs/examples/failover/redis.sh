@@ -3,13 +3,14 @@
 #
 #   ELECTION       the election's path, such as /redis/primary
 #   NAME           this Redis's IP:PORT
-#   TIMEOUT        the sidecar's --timeout in seconds; 10 by default
+#   TIMEOUT        the sidecar's --timeout in whole seconds; 10 by default
 #   REDISCLI_AUTH  Redis's password, if it has one
 #   REDIS_PIDFILE  by default Debian's
 #
 # Each redis.conf needs `appendonly yes`, and `replicaof 127.0.0.1 1` to start as a replica of
 # nobody. Never run CONFIG REWRITE, which removes that line on the primary.
 me=$COORD_FAILOVER_DATA
+timeout=${TIMEOUT:-10}
 
 at() { # SECONDS IP:PORT COMMAND...
     seconds=$1 address=$2
@@ -17,10 +18,15 @@ at() { # SECONDS IP:PORT COMMAND...
     # Without --foreground, `timeout` would leave the process group that the sidecar kills.
     timeout --foreground "$seconds" redis-cli -e -h "${address%:*}" -p "${address##*:}" "$@"
 }
+tenths() { echo "$((timeout * $1 / 10)).$((timeout * $1 % 10))"; } # of the timeout, in seconds
+kill_redis() {
+    # It hangs, and might wake up as a primary. systemd starts it again.
+    kill -s KILL "$(cat "${REDIS_PIDFILE:-/run/redis/redis-server.pid}")"
+}
 
 case $1 in
 run)
-    exec coord failover run "$ELECTION" --data "$NAME" --timeout "${TIMEOUT:-10}s" \
+    exec coord failover run "$ELECTION" --data "$NAME" --timeout "${timeout}s" \
         --check "$0 check" --promote "$0 promote" --demote "$0 demote" \
         --follow "$0 follow" --position "$0 position"
     ;;
@@ -53,12 +59,15 @@ promote)
     at 60 "$me" REPLICAOF NO ONE >/dev/null
     ;;
 demote)
-    answer=$(LC_ALL=C at 2 "$me" ROLE 2>&1)
+    # The two waits together must stay below a third of the timeout.
+    answer=$(LC_ALL=C at "$(tenths 2)" "$me" ROLE 2>&1)
     case $answer in
     slave* | *"Connection refused"*) ;;
-    master*) at 1 "$me" REPLICAOF 127.0.0.1 1 >/dev/null ;;
-    "" | BUSY*) # It hangs, and might wake up as a primary. systemd starts it again.
-        kill -s KILL "$(cat "${REDIS_PIDFILE:-/run/redis/redis-server.pid}")" ;;
+    master*)
+        at "$(tenths 1)" "$me" REPLICAOF 127.0.0.1 1 >/dev/null ||
+            { [ $? = 124 ] && kill_redis; } # 124: no answer in time
+        ;;
+    "" | BUSY*) kill_redis ;;
     *) echo "$answer" >&2 && exit 1 ;;
     esac
     ;;
