@@ -4,7 +4,7 @@
 #
 #   ELECTION  the election's path, such as /web/address
 #   NAME      this host's name
-#   TIMEOUT   the sidecar's --timeout in seconds; 10 by default
+#   TIMEOUT   the sidecar's --timeout in whole seconds; 10 by default
 #   ADDRESS   the virtual address, such as 10.0.0.100
 #   DEVICE    the network device, such as eth0
 #   SERVICE   a shell line that succeeds if this host can serve, such as `curl -fs localhost/health`
@@ -13,6 +13,8 @@ timeout=${TIMEOUT:-10}
 has_address() { [ -n "$(ip -o address show to "$ADDRESS/32")" ]; }
 hold_address() {
     # Each check renews the address. If the sidecar dies or stops, the kernel removes the address.
+    # That must come before another host's promotion, which can follow after 0.8 of the timeout. The
+    # last check may be 0.1 of it old, so a sidecar that restarts has 0.6 to renew the address.
     lifetime=$((timeout * 7 / 10))
     ip address replace "$ADDRESS/32" dev "$DEVICE" valid_lft $lifetime preferred_lft $lifetime
 }
