@@ -18,6 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
+from coord import client
+from coord.failover.znodes import member
 from tests.support.commands import ROOT, coord_here
 from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
 
@@ -99,6 +101,12 @@ def wait_for_states(*states: str) -> dict[str, Any]:
         if time.monotonic() > deadline:
             raise TimeoutError(f"the members are not {states}: {shown}")
         time.sleep(0.3)  # each look costs a session
+
+
+def session_of(host: Host) -> int:
+    """Return the session in which this host's sidecar has joined the election."""
+    with client.blocking.connect() as zk:
+        return zk.get(ELECTION + member(host.name))[1].ephemeral_owner
 
 
 def switch(*words: str) -> str:

@@ -1,6 +1,8 @@
 """`coord failover` as processes: its hooks, the guide's story of Redis, and ZooKeeper."""
 
+import json
 import signal
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -8,9 +10,10 @@ import pytest
 import trio
 
 from coord.failover.hooks import HookError, run_hook
+from coord.failover.rules import timing
 from tests.support import failover_hosts as example
-from tests.support.commands import coord_here, start_coord
-from tests.support.failover_hosts import ELECTION, Host, Writer, redis, wait_for_states
+from tests.support.commands import coord_here, run, start_coord
+from tests.support.failover_hosts import ELECTION, EXAMPLES, Host, Writer, redis, wait_for_states
 from tests.support.processes import reserve_ports, stretched, wait_for
 from tests.support.secure_servers import SecureCoordEnsemble
 
@@ -81,6 +84,54 @@ def test_a_switch_and_sigint_move_the_primary(ensemble, monkeypatch):
 
 
 @pytest.fixture
+def lone_redis(tmp_path):
+    """A host whose Redis is a primary."""
+    if reason := example.missing("redis-server"):
+        pytest.skip(reason)
+    host = Host(tmp_path / "host", "127.0.0.1", *reserve_ports(1))
+    try:
+        example.start_redis([host])
+        yield host
+    finally:
+        host.kill()
+
+
+def demote(host, timeout_s):
+    pid_file = str(host.folder / "redis/pid")
+    variables = {"COORD_FAILOVER_DATA": host.name, "REDIS_PIDFILE": pid_file}
+    return run(str(EXAMPLES / "redis.sh"), "demote", TIMEOUT=str(timeout_s), **variables).returncode
+
+
+def test_a_hanging_redis_is_killed_sooner_if_the_timeout_is_shorter(lone_redis):
+    """The script waits for T/5, which is 2 s by default."""
+    lone_redis.processes["redis"].signal(signal.SIGSTOP)
+    began = time.monotonic()
+    assert demote(lone_redis, timing.TIMEOUT_MIN_S) == 0
+    assert timing.TIMEOUT_MIN_S / 5 <= time.monotonic() - began < stretched(2)
+    wait_for(lambda: not lone_redis.processes["redis"].running, "Redis is dead")
+
+
+def test_a_slow_redis_is_spared_for_longer_if_the_timeout_is_longer(lone_redis):
+    assert redis(lone_redis.ip, lone_redis.port, "CLIENT", "PAUSE", "2500") == ["OK"]
+    assert demote(lone_redis, 600) == 0
+    assert redis(lone_redis.ip, lone_redis.port, "ROLE")[0] == "slave"
+
+
+@pytest.mark.parametrize(("timeout_s", "lifetime_s"), [(10, 7), (60, 42)])
+def test_an_address_lapses_before_another_host_can_take_it(timeout_s, lifetime_s):
+    """The guide's 6 s for a restart are this lifetime, less the interval of the checks."""
+    alone = ("unshare", "--map-root-user", "--net")
+    if example.missing("ip", "unshare") or run(*alone, "true").returncode:
+        pytest.skip("no network namespace can be made")
+    lines = "ip link set lo up; ip address add $ADDRESS/32 dev lo; $0 check; ip -j a s to $ADDRESS"
+    variables = {"ADDRESS": "10.0.0.100", "DEVICE": "lo", "COORD_FAILOVER_ROLE": "primary"}
+    script = str(EXAMPLES / "address.sh")
+    done = run(*alone, "sh", "-ec", lines, script, TIMEOUT=str(timeout_s), **variables)
+    [address] = filter(None, json.loads(done.stdout)[0]["addr_info"])
+    assert lifetime_s - stretched(2) <= address["valid_life_time"] <= lifetime_s
+
+
+@pytest.fixture
 def hosts(tmp_path, monkeypatch):
     """Three hosts for Redis and one for HAProxy, with a team's login at a secure replica."""
     if reason := example.missing("redis-server", "haproxy", "socat"):
@@ -98,7 +149,8 @@ def hosts(tmp_path, monkeypatch):
 def test_redis_behind_haproxy_is_adopted_switched_deployed_and_replaced(hosts):
     a, b, c, proxy = hosts
     example.start_redis([a, b, c])
-    example.start_redis_sidecars([a, b, c], round(stretched(10)))
+    # A restart must take under 0.8 T, and the load may rise after T is chosen.
+    example.start_redis_sidecars([a, b, c], round(stretched(20)))
     assert "is demoted" not in a.processes["sidecar"].output
     example.start_proxy(proxy)
     with Writer(example.redis_session(lambda: (proxy.ip, proxy.port))) as writer:
@@ -108,7 +160,9 @@ def test_redis_behind_haproxy_is_adopted_switched_deployed_and_replaced(hosts):
         assert example.lost_in_redis(writer.acknowledged, b.ip, b.port) == set()
 
         token = wait_for_states("primary", "standby", "standby")["token"]
+        session = example.session_of(b)
         b.restart_sidecar()
+        wait_for(lambda: example.session_of(b) != session, "the new sidecar has taken over")
         writer.wait_for_writes()
         proxy.processes["haproxy"].kill()
         proxy.boot()
