@@ -13,6 +13,8 @@ class NotShownError(Exception):
     def __init__(self, status: int, why: str) -> None:
         super().__init__(why)
         self.status = status
+        self.details: dict[str, Any] = {}
+        """Further fields of the answer."""
 
 
 def in_hex(number: int) -> str:

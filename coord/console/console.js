@@ -1,27 +1,28 @@
-// The page's frame: it draws the chosen view, and marks answers that are old. A hidden page asks nothing.
+// The page's frame: it draws the chosen view, and starts afresh when the user changes. A hidden page asks nothing.
 
-import { RefusedError, SilenceError, duration, el, heard, sentence, show, signIn, time, user } from "/console/drawing.js";
-import { rights } from "/console/editor.js";
+import { AbandonedError, RefusedError, SilenceError, ask, el, heard, prose, show } from "/console/drawing.js";
+import * as editor from "/console/editor.js";
 import * as ensemble from "/console/ensemble.js";
 import * as locks from "/console/locks.js";
+import * as login from "/console/login.js";
 import * as readers from "/console/readers.js";
 import * as sessions from "/console/sessions.js";
 import * as simulator from "/console/simulator.js";
+import * as staleness from "/console/staleness.js";
 import * as top from "/console/top.js";
 import * as tree from "/console/tree.js";
 import * as users from "/console/users.js";
 
 const VIEWS = { ensemble, tree, locks, readers, sessions, top, users, simulator };
 const RETRY_MS = 2000;
-const OLD_AFTER_MS = 3500; // beyond a view's interval; a replica waits up to 2 s for the others
-const RETURN_MS = 1000; // a hidden page asks nothing, so on its return the replica gets this long to answer
+const PROBE_MS = 3000;
 
 const main = document.querySelector("main");
-const old = el("p", { id: "old", role: "alert", hidden: true });
-const last = { replica: 0, serving: true, isBehind: false, drawnAt: 0, returnedAt: 0, isMissed: false, hasUsers: false };
 let timer = 0;
 let shown = "";
 let root = null;
+let hasUsers = false;
+let signOuts = history.state?.signOuts ?? 0;
 
 // Split the address behind "#" into a view and its argument, as in "#tree/a/path".
 const place = () => {
@@ -29,32 +30,42 @@ const place = () => {
   return Object.hasOwn(VIEWS, name) ? { name, rest } : { name: "ensemble", rest: "" };
 };
 
+// A page cannot delete entries of the browser's history. So each entry is stamped, and loses its path or
+// filter when it is visited after a sign-out.
+function guardAddress() {
+  const stamp = history.state?.signOuts;
+  if (stamp === undefined) history.replaceState({ ...history.state, signOuts }, "");
+  else if (stamp !== signOuts) clearAddress();
+}
+
+function clearAddress() {
+  const { name } = place();
+  history.replaceState({ signOuts }, "", `#${name === "users" ? "ensemble" : name}`);
+}
+
 async function draw() {
   clearTimeout(timer);
+  guardAddress();
   if (document.visibilityState === "hidden") return;
   const { name, rest } = place();
   const view = VIEWS[name];
-  if (shown !== name) {
-    shown = name;
-    last.drawnAt = 0;
-    document.title = `coord: ${view.title}`;
-    root = el("div", { class: `view ${name}` }); // a late answer draws on the previous element
-    main.replaceChildren(old, root);
-  }
-  drawViews();
+  if (shown !== name) open(name);
   const target = root;
   let waitMs = view.everyMs;
+  // A view may wait a minute for a long answer. A quick request tells meanwhile whether the replica is there.
+  const probes = view.patienceMs && setInterval(() => ask("login", {}, PROBE_MS).catch(() => {}), PROBE_MS);
   markAge();
   try {
     await view.draw(target, rest, draw);
-    if (target === root) last.drawnAt = Date.now();
+    if (target === root) staleness.noteDrawn();
   } catch (error) {
     waitMs = RETRY_MS;
-    if (error instanceof RefusedError && !last.isMissed) {
-      show(target, el("p", { class: "card bad" }, sentence(error.message)));
-      last.drawnAt = 0;
-    } else if (!(error instanceof RefusedError || error instanceof SilenceError)) console.error(error);
+    if (error instanceof RefusedError && target === root) {
+      show(target, el("p", { class: "card bad live" }, prose(error.message)));
+      staleness.noteEmptied();
+    } else if (![AbandonedError, RefusedError, SilenceError].some((kind) => error instanceof kind)) console.error(error);
   }
+  clearInterval(probes);
   markAge();
   if (waitMs && target === root) {
     clearTimeout(timer);
@@ -62,64 +73,53 @@ async function draw() {
   }
 }
 
+function open(name) {
+  shown = name;
+  staleness.noteEmptied();
+  document.title = `coord: ${VIEWS[name].title}`;
+  root = el("div", { class: `view ${name}` }); // a late answer draws on the previous element
+  main.replaceChildren(staleness.banner, root);
+  drawViews();
+}
+
 function drawViews() {
-  const offered = Object.entries(VIEWS).filter(([each]) => each !== "users" || each === shown || last.hasUsers);
+  const offered = Object.entries(VIEWS).filter(([each]) => each !== "users" || each === shown || hasUsers);
   show(document.querySelector("nav"), offered.map(([each, { title }]) =>
     el("a", { href: `#${each}`, "aria-current": each === shown ? "page" : null }, title)));
 }
 
-// Say when the page may no longer be true: its replica is silent, or has no leader.
-function markAge() {
-  const { everyMs, patienceMs = 0 } = VIEWS[shown] ?? {};
-  const ageMs = Date.now() - last.drawnAt;
-  const isOverdue = ageMs > everyMs + patienceMs + OLD_AFTER_MS && Date.now() - last.returnedAt > RETURN_MS;
-  const isSilent = last.isMissed || (everyMs > 0 && last.drawnAt > 0 && isOverdue);
-  const name = last.replica ? `Replica ${last.replica}` : "This replica";
-  const state = document.querySelector("#state");
-  const trouble = last.isBehind ? "is behind" : last.serving ? "" : "has no leader";
-  state.className = isSilent || trouble ? "bad" : "";
-  show(state, isSilent ? "no answer" : last.replica && `replica ${last.replica} ${trouble || "serves"}`);
-  old.hidden = !everyMs || (!isSilent && !trouble);
-  old.className = isSilent ? "warning bad" : "warning";
-  show(old, isSilent
-    ? [`${name} does not answer. `, last.drawnAt && ["This page is from ", time(last.drawnAt, true), `, ${duration(ageMs)} ago. `],
-      "Try the console of another replica."]
-    : `${name} ${trouble}, so its znodes, locks and sessions may be old.`);
-}
+const markAge = () => shown && staleness.mark(VIEWS[shown]);
 
-function drawUser() {
-  const become = (name, password) => {
-    signIn(name, password);
-    drawUser();
-    draw();
-  };
-  const submit = (event) => {
-    event.preventDefault();
-    become(event.target.elements.user.value, event.target.elements.password.value);
-  };
-  show(document.querySelector("#user"), user.name
-    ? el("button", { onclick: () => become("", "") }, `Sign out ${user.name}`)
-    : el("details", {}, el("summary", {}, "Sign in"), el("form", { onsubmit: submit },
-      el("input", { name: "user", placeholder: "User", "aria-label": "User", autocomplete: "username", required: true }),
-      el("input", { name: "password", type: "password", placeholder: "Password", "aria-label": "Password", autocomplete: "current-password" }),
-      el("button", { class: "primary" }, "Sign in"))));
-}
+// This waits for no answer, so that it works while the replica is down too.
+login.changed.tell = (hasLeft) => {
+  if (hasLeft) {
+    signOuts++;
+    clearAddress();
+  }
+  hasUsers = false;
+  editor.discard();
+  open(place().name);
+  draw();
+};
 
-heard.tell = ({ replica, serving, is_behind, has_editors, may_edit, anybody_edits, has_history, has_users }) => {
-  Object.assign(last, { replica, serving, isBehind: is_behind, isMissed: false, hasUsers: has_users });
+heard.tell = (told) => {
+  staleness.noteAnswer(told);
+  editor.noteAnswer(told);
+  hasUsers = Boolean(told.has_users);
   drawViews();
-  Object.assign(rights, { has_editors, may_edit, anybody_edits, has_history });
+  login.recheck(told);
 };
 
-heard.miss = () => {
-  last.isMissed = true;
-};
+heard.miss = staleness.noteSilence;
 
-drawUser();
+login.drawForm();
 addEventListener("hashchange", draw);
 document.addEventListener("visibilitychange", () => {
-  last.returnedAt = Date.now();
+  staleness.noteReturn();
   draw();
 });
-setInterval(markAge, 1000);
+setInterval(() => {
+  guardAddress(); // a view may have replaced the entry, and its stamp
+  markAge();
+}, 1000);
 draw();

@@ -18,6 +18,7 @@ const visible = (text) => String(text).replace(HIDDEN, (letter) => {
 // Make an element. Of the properties, functions are listeners; null and false leave one out.
 export function el(tag, properties = {}, ...children) {
   const made = SVG_TAGS.has(tag) ? document.createElementNS(SVG, tag) : document.createElement(tag);
+  if (tag === "input") made.autocomplete = "off"; // the browser would suggest one user's paths to the next
   for (const [name, value] of Object.entries(properties)) {
     if (typeof value === "function") made[name] = value;
     else if (value !== null && value !== undefined && value !== false)
@@ -68,25 +69,46 @@ export function table(heads, rows) {
         el("td", { "data-label": name(heads[place + 1]), class: kind(heads[place + 1]) }, cell ?? "–"))))));
 }
 
-// The replica refuses a request.
+// The replica refuses a request. `told` is its whole answer.
 export class RefusedError extends Error {
-  constructor(message, status) {
+  constructor(message, status, told = {}) {
     super(message);
     this.status = status;
+    this.told = told;
   }
 }
 
 // The replica does not answer.
 export class SilenceError extends Error {}
 
+// The user has changed since the request was sent.
+export class AbandonedError extends Error {}
+
 let credentials = null;
+let requests = new AbortController(); // of the present user
+const memories = new Map();
 export const user = { name: "" }; // "": nobody is signed in
+
+// Return an object in which a view keeps what it has learnt between drawings. It is reset when the user changes.
+export function perUser(initial) {
+  const memory = initial();
+  memories.set(memory, initial);
+  return memory;
+}
+
+// The replica takes UTF-8, and a header holds one byte for each character.
+const credentialsOf = (name, password) => `digest ${String.fromCharCode(...new TextEncoder().encode(`${name}:${password}`))}`;
 
 // Send this login with each request, until the page is closed. Authorization is left to a proxy's own login.
 export function signIn(name, password) {
-  const encoded = new TextEncoder().encode(`${name}:${password}`);
-  credentials = name ? `digest ${String.fromCharCode(...encoded)}` : null;
+  credentials = name ? credentialsOf(name, password) : null;
   user.name = name;
+  requests.abort();
+  requests = new AbortController();
+  for (const [memory, initial] of memories) {
+    Object.keys(memory).forEach((key) => delete memory[key]);
+    Object.assign(memory, initial());
+  }
 }
 
 // Say that a view may be incomplete. `reasons` has a text for each value of `limited_by` that affects the view.
@@ -100,26 +122,39 @@ export const partial = ({ limited_by: limit, anybody_edits: isOpen }, reasons, h
 // The page's frame sets these: it hears of each answer, and of each request without one.
 export const heard = { tell: () => {}, miss: () => {} };
 
-async function request(place, { headers, ...options }, withinMs, login = credentials) {
-  let answer, told;
-  try {
-    answer = await fetch(`/console/${place}`, {
-      ...options,
-      headers: { ...headers, ...(login && { "Coord-Login": login }) },
-      signal: AbortSignal.timeout(withinMs),
-    });
-    told = answer.headers.get("Content-Type") === "application/json" ? await answer.json() : null;
-  } catch {
-    heard.miss();
-    throw new SilenceError("the replica does not answer: try again, or use the console of another replica");
-  }
-  if (told?.replica) heard.tell(told);
-  else heard.miss(); // a proxy may have answered
-  if (!answer.ok || !told) throw new RefusedError(told?.error ?? `${answer.status} ${answer.statusText}`, answer.status);
-  return told;
+const SILENCE = "the replica does not answer: try again, or use the console of another replica";
+const ANSWER_MS = 8000;
+
+// Return the response and its JSON; null if something other than the console has answered.
+async function exchange(place, { headers, ...options }, withinMs, login) {
+  const answer = await fetch(`/console/${place}`, {
+    ...options,
+    headers: { ...headers, ...(login && { "Coord-Login": login }) },
+    signal: AbortSignal.any([requests.signal, AbortSignal.timeout(withinMs)]),
+  });
+  const told = answer.headers.get("Content-Type") === "application/json" ? await answer.json() : null;
+  if (told?.replica) return { answer, told };
+  if (answer.status > 501) throw new SilenceError(); // a proxy does not reach the replica
+  return { answer, told: null };
 }
 
-export function ask(place, query = {}, withinMs = 8000) {
+const refusal = ({ answer, told }) =>
+  new RefusedError(told?.error ?? `the request has failed with the HTTP status ${answer.status}: check the logs of the replica, and of any proxy before it`, answer.status, told ?? {});
+
+async function request(place, options, withinMs, login = credentials) {
+  const { signal } = requests;
+  const reply = await exchange(place, options, withinMs, login).catch(() => null);
+  if (reply?.told && !signal.aborted) heard.tell(reply.told); // this may sign the user out
+  if (signal.aborted) throw new AbandonedError();
+  if (!reply) {
+    heard.miss();
+    throw new SilenceError(SILENCE);
+  }
+  if (!reply.answer.ok || !reply.told) throw refusal(reply);
+  return reply.told;
+}
+
+export function ask(place, query = {}, withinMs = ANSWER_MS) {
   const text = new URLSearchParams(query).toString();
   return request(`${place}${text && `?${text}`}`, {}, withinMs);
 }
@@ -129,7 +164,19 @@ export const post = (place, body) =>
   request(place, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) }, 65000,
     credentials ?? "digest anonymous:");
 
+// Return the replica's verdict on a login, without signing in.
+export async function tryLogin(name, password) {
+  const reply = await exchange("login", {}, ANSWER_MS, credentialsOf(name, password)).catch(() => null);
+  if (!reply) throw new SilenceError(SILENCE);
+  if (!reply.told?.login) throw refusal(reply);
+  return reply.told.login;
+}
+
 export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}${text.endsWith(".") ? "" : "."}`;
+
+// Show a message of the replica, which puts commands and keys between backticks.
+export const coded = (text) => text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? el("code", {}, part) : part));
+export const prose = (text) => coded(sentence(text));
 
 export const counted = (number, noun, plural = `${noun}s`) => `${count(number)} ${number === 1 ? noun : plural}`;
 

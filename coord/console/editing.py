@@ -20,9 +20,12 @@ import attrs
 from coord.console.answers import NotShownError
 from coord.console.tree import VisibleTree, first_names, revision_of, text_of
 from coord.state import record as znode
+from coord.state.access import TO_WRITE, ancestors_of
 from coord.state.passwords import algorithms_of
-from coord.state.paths import ROOT, child_of
+from coord.state.paths import ROOT, child_of, parent_of
+from coord.state.permissions import permits
 from coord.status.admin_pages import JSON, AdminRequest
+from coord.wire.numbers import Permission
 from coord.wire.records import StatRecord
 
 DELETED_MAX: Final = 1000
@@ -42,7 +45,6 @@ class EditingRules:
     """The replica's own names, in lower case."""
     proxies: frozenset[str] = frozenset()
     """`console_hosts`, in lower case. A proxy may replace the Host, so its Origin may differ."""
-    has_history: bool = False
 
     @property
     def is_open(self) -> bool:
@@ -114,6 +116,34 @@ def _host_of(url: str) -> str:
         return ""
 
 
+def permitted_edits(tree: VisibleTree, path: bytes) -> list[str]:
+    """Name the edits of a path that grants and ACLs allow, so that the page offers no others."""
+
+    def allows(acl_path: bytes, permission: Permission) -> bool:
+        record = tree.store.get(acl_path)
+        if record is None:
+            return False
+        return permits(znode.acl_of(record), tree.identities, int(permission))
+
+    if tree.visitor is not None and not tree.visitor.may(path, TO_WRITE):
+        return []
+    record = tree.store.get(path)
+    if record is None:
+        above = [each for each in (ROOT, *ancestors_of(path)) if tree.store.get(each) is not None]
+        return ["create"] if above and allows(above[-1], Permission.CREATE) else []
+    is_ephemeral = record[znode.KIND_AT] == znode.NodeKind.EPHEMERAL
+    edits = {
+        "set": allows(path, Permission.WRITE),
+        "add_child": not is_ephemeral and allows(path, Permission.CREATE),
+        "delete": not _is_the_ensembles(path) and allows(parent_of(path), Permission.DELETE),
+    }
+    return [name for name, is_allowed in edits.items() if is_allowed]
+
+
+def _is_the_ensembles(path: bytes) -> bool:
+    return path == ROOT or (path + b"/").startswith(b"/zookeeper/")
+
+
 def unchanged(tree: VisibleTree, path: bytes, seen: str) -> bytes | None:
     """Return a znode's record if it still has the revision `seen`; "" stands for no znode."""
     record = None if tree.store.get(path) is None else tree.record(path)
@@ -144,7 +174,7 @@ def missing(tree: VisibleTree, path: bytes) -> tuple[list[bytes], bytes]:
 
 def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:
     """Return the znodes that a delete would remove, parents first."""
-    if top == ROOT or (top + b"/").startswith(b"/zookeeper/"):
+    if _is_the_ensembles(top):
         raise NotShownError(
             400,
             f"{text_of(top)} belongs to the ensemble itself, and cannot be deleted: choose another"

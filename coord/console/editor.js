@@ -1,41 +1,89 @@
 // Editing a znode, in a dialog: each write shows first what it would change.
 
-import { HIDDEN, SilenceError, ask, count, counted, el, post, sentence, time, user } from "/console/drawing.js";
+import { SilenceError, ask, coded, count, counted, el, perUser, post, prose, show, time, user } from "/console/drawing.js";
+import { formOf, fromBase64, toBase64 } from "/console/text_form.js";
 
-export const rights = { has_editors: false, may_edit: false, anybody_edits: false, has_history: false }; // of the last answer
+export { fromBase64 };
+
+const NOT_CANCELLED = "The write was sent already, and cannot be cancelled.";
+const NO_OUTCOME = "The replica does not answer. The write may have happened: look at the znode before you repeat it.";
 
 const dialog = document.querySelector("dialog");
+const rights = perUser(() => ({ isEditor: false, hasEditors: false, may: [] })); // of the last answer about a znode
 let turn = 0; // an answer for an earlier step, or a closed dialog, is dropped
 let redraw = () => {};
-dialog.onclose = () => {
-  if (!dialog.open) turn++; // the event comes late: the dialog may be open again
+let writing = null; // the write that awaits its outcome
+let hasTyped = () => false;
+
+export function noteAnswer(told) {
+  if (told.may) Object.assign(rights, { isEditor: told.may_edit || told.anybody_edits, hasEditors: told.has_editors, may: told.may });
+}
+
+// Close the dialog, and drop all that it holds.
+export function discard() {
+  turn++;
+  writing = null;
+  hasTyped = () => false;
+  dialog.close();
+  dialog.replaceChildren();
   redraw();
+}
+
+// The dialog stays open until the user has seen the outcome of a write.
+function leave() {
+  if (!writing) return discard();
+  writing.wasLeft = true;
+  say("status", `${NOT_CANCELLED} Waiting for its outcome …`);
+}
+
+function escape(event) {
+  event.preventDefault();
+  if (writing || !hasTyped()) leave();
+  else say("status", "Your text is not saved. To discard it, press Cancel.");
+}
+
+// A browser lets a page refuse only the first of several cancel events, so catch the key before that.
+addEventListener("keydown", (event) => event.key === "Escape" && !event.isComposing && dialog.open && escape(event));
+dialog.oncancel = escape;
+dialog.onclose = () => {
+  if (!dialog.open && dialog.firstChild) dialog.showModal(); // the browser has closed it all the same
 };
 
 // The buttons for a znode; `znode` is null if it does not exist.
 export function buttons(path, znode, again) {
   redraw = again;
-  if (!rights.may_edit && !rights.anybody_edits) return rights.has_editors && znode && el("p", { class: "note" },
-    user.name ? `${user.name} is not in console_editors, or the password is wrong.` : "Sign in to edit.");
+  if (!rights.isEditor) return rights.hasEditors && znode && el("p", { class: "note" },
+    user.name ? `${user.name} is not in console_editors.` : "Sign in to edit.");
+  const may = (what) => rights.may.includes(what);
   const button = (name, begin) => el("button", { onclick: () => {
     step(name, path, el("p", { class: "note" }, "Loading …"));
     attempt(() => begin(path));
   } }, name);
   return el("div", { class: "forms" },
-    znode ? button("Edit", edit) : button("Create", () => create(path, false)),
-    znode && znode.kind !== "ephemeral" && button("New child", () => create(path, true)),
-    rights.has_history && button("History", history), znode && path !== "/" && button("Delete", remove));
+    znode && !may("set") && el("span", { class: "note" }, user.name ? `${user.name} may not edit this znode.` : "Sign in to edit."),
+    may("set") && button("Edit", edit), may("create") && button("Create", () => create(path, false)),
+    may("add_child") && button("New child", () => create(path, true)),
+    button("History", history), may("delete") && button("Delete", remove));
 }
 
 // A step of the dialog. An action is [name, function, class]; the function may return the next step.
-function step(title, path, contents, actions = [], leave = "Cancel") {
+function step(title, path, contents, actions = [], leaving = "Cancel") {
   turn++;
   dialog.replaceChildren(
     el("h2", {}, `${title} `, el("span", { class: "path" }, path)),
     ...[contents].flat().filter(Boolean),
     el("p", { class: "warning bad", role: "alert", hidden: true }),
-    el("div", { class: "forms" }, el("button", { onclick: () => dialog.close() }, leave), actions.filter(Boolean).map(action)));
+    el("p", { class: "warning", role: "status", hidden: true }),
+    el("div", { class: "forms" }, el("button", { onclick: leave }, leaving), actions.filter(Boolean).map(action)));
   if (!dialog.open) dialog.showModal();
+}
+
+// Show a text in the dialog's "alert" or "status"; without a text, hide that.
+function say(role, text) {
+  const line = dialog.querySelector(`[role=${role}]`);
+  line.hidden = !text;
+  show(line, text && prose(text));
+  if (text) line.scrollIntoView({ block: "nearest" });
 }
 
 const action = ([name, run, kind]) => el("button", { class: kind, "data-action": true, onclick: () => attempt(run) }, name);
@@ -44,18 +92,35 @@ async function attempt(run) {
   const mine = turn;
   const disable = (is) => dialog.querySelectorAll("[data-action]").forEach((each) => { each.disabled = is; });
   disable(true);
+  say("alert", "");
   try {
     const next = await run();
     if (mine === turn) next();
   } catch (error) {
     if (mine !== turn) return;
-    const alert = dialog.querySelector("[role=alert]");
-    alert.hidden = false;
-    alert.replaceChildren(el("span", {}, error instanceof SilenceError
-      ? "The replica does not answer. If this was a write, look at the znode before you repeat it." : sentence(error.message)));
-    alert.scrollIntoView({ block: "nearest" });
+    say("status", "");
+    say("alert", error.message);
     disable(false);
   }
+}
+
+// Post a write, and return the next step. `done` says what has happened, and `next` is the znode to show then.
+async function write(place, change, done, next) {
+  const mine = writing = { wasLeft: false };
+  say("status", "Writing …");
+  try {
+    await post(place, change);
+  } catch (error) {
+    throw error instanceof SilenceError ? new Error(NO_OUTCOME) : error;
+  } finally {
+    if (writing === mine) writing = null;
+  }
+  return () => {
+    hasTyped = () => false;
+    if (next) location.hash = `#tree${next.split("/").map(encodeURIComponent).join("/")}`;
+    if (!mine.wasLeft) return discard();
+    step(done, change.path, el("p", { class: "warning" }, `${NOT_CANCELLED} The znode has been ${done.toLowerCase()}.`), [], "Close");
+  };
 }
 
 async function edit(path) {
@@ -73,15 +138,16 @@ async function edit(path) {
       znode = { ...newest, isOthers: true };
       throw new Error(`somebody has changed ${path} meanwhile. Review again to compare your text with theirs`);
     }
-    return review({ path, seen: znode.revision, data: toBase64(edited) }, write,
+    return review({ path, seen: znode.revision, data: toBase64(edited) }, () => toEditor,
       znode.isOthers && "Somebody changed this znode while you edited. Saving replaces their version.",
       wasJson && !isJson(area.value) && "The data was JSON, and the new data is not. Check it before you save.");
   }
-  const write = () => {
+  const toEditor = () => {
+    hasTyped = () => area.value !== form.text;
     step("Edit", path, [area, form.note && el("p", { class: "note" }, form.note)], [["Review", toReview, "primary"]]);
     area.focus();
   };
-  return write;
+  return toEditor;
 }
 
 // Create the znode at a path, or one below it.
@@ -92,14 +158,11 @@ function create(path, isBelow) {
     const below = name.value.trim().replace(/^\/+|\/+$/g, "");
     if (isBelow && !below) throw new Error("give the new znode a name");
     const whole = isBelow ? `${path === "/" ? "" : path}/${below}` : path;
-    await post("create", { path: whole, data: toBase64(new TextEncoder().encode(area.value)) });
-    return () => {
-      dialog.close();
-      location.hash = `#tree${whole.split("/").map(encodeURIComponent).join("/")}`;
-    };
+    return write("create", { path: whole, data: toBase64(new TextEncoder().encode(area.value)) }, "Created", whole);
   }
   name.onkeydown = ({ key }) => { if (key === "Enter") dialog.querySelector("[data-action]").click(); };
   return () => {
+    hasTyped = () => Boolean(name.value || area.value);
     step(isBelow ? "New znode below" : "Create", path,
       [isBelow && name, area, el("p", { class: "note" }, "The znode is persistent, and gets its parent’s ACL. Missing parents are created too.")],
       [["Create", save, "primary"]]);
@@ -110,53 +173,75 @@ function create(path, isBelow) {
 async function review(change, back, ...warnings) {
   const { difference } = await post("preview-save", change);
   const isChange = difference.length > 0 || !change.seen;
-  const save = async () => {
-    await post("save", change);
-    return () => dialog.close();
+  const save = () => write("save", change, "Saved");
+  return () => {
+    step("Review", change.path,
+      [isChange ? lines(difference) : el("p", {}, "The data is unchanged, so there is nothing to save."), ...warnings.map((text) => text && el("p", { class: "warning" }, text))],
+      [["Back", back], isChange && ["Save", save, "primary"]]);
+    dialog.querySelector("mark")?.scrollIntoView({ block: "nearest" });
   };
-  return () => step("Review", change.path,
-    [isChange ? lines(difference) : el("p", {}, "The data is unchanged, so there is nothing to save."), ...warnings.map((text) => text && el("p", { class: "warning" }, text))],
-    [["Back", () => back], isChange && ["Save", save, "primary"]]);
 }
 
 async function remove(path) {
   const { paths, seen } = await post("preview-delete", { path });
-  const confirm = async () => {
-    await post("delete", { path, seen });
-    return () => {
-      dialog.close();
-      location.hash = location.hash.replace(/\/+$/, "").replace(/[^/]*$/, "");
-    };
-  };
+  const confirm = () => write("delete", { path, seen }, "Deleted", path.slice(0, path.lastIndexOf("/")) || "/");
   return () => step("Delete", path, el("pre", { class: "data difference", tabindex: "0" }, paths.map((each) => el("del", {}, each))),
     [[`Delete ${counted(paths.length, "znode")}`, confirm, "primary bad"]]);
 }
 
 async function history(path) {
-  const { events, older } = await post("history", { path });
+  const { events, older, has_hidden: hasHidden, backup } = await post("history", { path });
+  const mayRevert = ["set", "create"].some((what) => rights.may.includes(what));
   const revert = (zxid) => async () => {
     const now = await ask("znode", { path }).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
-    return review({ path, seen: now?.revision ?? "", zxid }, list, !now && "The znode is created again, with its last ACL.");
+    return review({ path, seen: now?.revision ?? "", zxid }, () => history(path), !now && "The znode is created again, with its last ACL.");
   };
   const gap = (event) => el("li", { class: "note" }, "Writes",
-    event.since_ms && [" after ", time(event.since_ms)], event.until_ms && [" before ", time(event.until_ms)], ` are not known: ${event.gap}.`);
+    event.since_ms && [" after ", time(event.since_ms)], event.until_ms && [" before ", time(event.until_ms)], coded(` are not known: ${event.gap}.`));
   const change = (event) => el("li", {},
     el("div", { class: "heading" },
       el("p", {}, event.version !== null && el("b", {}, `Version ${event.version} `), event.action,
         event.users.length > 0 && ` by ${event.users.join(", ")}`, event.address && ` from ${event.address}`,
         el("br"), el("span", { class: "note" }, time(event.time_ms))),
-      event.zxid && action(["Revert to this", revert(event.zxid)])),
+      mayRevert && event.zxid && action(["Revert to this", revert(event.zxid)])),
     lines(event.difference));
-  const list = () => step("History of", path, [
+  return () => step("History of", path, [
+    backup && el("p", { class: backup.lacks_changes ? "warning" : "note" }, "This history comes from a backup, which ends at ", time(backup.end_ms), ". ",
+      backup.lacks_changes ? coded("The znode has changed since, and those changes are missing here. Check that `coord backup --follow` runs.")
+        : "Later changes would be missing here."),
     el("ul", { class: "versions" }, events.map((event) => (event.gap ? gap(event) : change(event)))),
-    events.every((event) => event.gap) && el("p", {}, "The backup has no change of this znode."),
-    older > 0 && el("p", { class: "note" }, `coord history shows ${count(older)} older changes.`),
+    !hasHidden && events.every((event) => event.gap) && el("p", {}, "The history has no change of this znode."),
+    hasHidden && el("p", { class: "note" }, "Versions that you may not read are left out. A super user sees them all."),
+    older > 0 && el("p", { class: "note" }, coded(`\`coord history\` shows ${count(older)} older changes.`)),
   ], [], "Close");
-  return list;
 }
 
-const lines = (difference) => difference.length > 0 && el("pre", { class: "data difference", tabindex: "0" },
-  difference.map((line) => el({ "+": "ins", "-": "del" }[line[0]] ?? "span", { class: line[0] === "@" && "note" }, line)));
+function lines(difference) {
+  const partners = partnersIn(difference);
+  return difference.length > 0 && el("pre", { class: "data difference", tabindex: "0" }, difference.map((line, place) =>
+    el({ "+": "ins", "-": "del" }[line[0]] ?? "span", { class: line[0] === "@" && "note" }, partners.has(place) ? marked(line, partners.get(place)) : line)));
+}
+
+// Pair each removed line with the added line that stands in its place.
+function partnersIn(difference) {
+  const partners = new Map();
+  const signs = difference.map((line) => line[0]).join("");
+  for (const { indices: [, gone, come] } of signs.matchAll(/(-+)@?(\++)/dg))
+    for (let [one, other] = [gone[0], come[0]]; one < gone[1] && other < come[1]; one++, other++)
+      partners.set(one, difference[other]).set(other, difference[one]);
+  return partners;
+}
+
+// Mark a line from its first to its last character that differs from its partner's.
+function marked(line, partner) {
+  const [own, other] = [[...line], [...partner]];
+  const shortest = Math.min(own.length, other.length);
+  let [start, end] = [2, 0];
+  while (start < shortest && own[start] === other[start]) start++;
+  while (start + end < shortest && own.at(-1 - end) === other.at(-1 - end)) end++;
+  const part = (...range) => own.slice(...range).join("");
+  return [part(0, start), el("mark", {}, part(start, own.length - end)), part(own.length - end)];
+}
 
 function isJson(text) {
   try {
@@ -166,33 +251,3 @@ function isJson(text) {
     return false;
   }
 }
-
-// How data goes into a text area and back, byte for byte. A text area turns every line end into LF,
-// and cannot hold what is no UTF-8. So all but plain text with one kind of line end is escaped.
-function formOf(data) {
-  const encode = (text) => new TextEncoder().encode(text);
-  let text = null;
-  try {
-    text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(data);
-  } catch { /* binary */ }
-  if (text !== null && text.search(HIDDEN) < 0) return { text, toBytes: encode };
-  const withLf = text?.replaceAll("\r\n", "\n");
-  if (text !== null && withLf.search(HIDDEN) < 0 && !/(?<!\r)\n/.test(text))
-    return { text: withLf, toBytes: (edited) => encode(edited.replaceAll("\n", "\r\n")), note: "Lines end with CR LF, and are saved so." };
-  const escaped = (bytes) => [...bytes].map((byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("");
-  return {
-    text: text === null
-      ? latin1(data).replaceAll("\\", "\\\\").replace(/[^\n -~]/g, (letter) => escaped([letter.charCodeAt(0)]))
-      : text.replaceAll("\\", "\\\\").replace(HIDDEN, (letter) => escaped(encode(letter))),
-    toBytes: (edited) => bytesOf(latin1(encode(edited)).replace(/\\(\\|x[0-9a-f]{2})?/gi, (_all, code) => {
-      if (!code) throw new Error("the text has a lone backslash: write \\\\ for a backslash, or \\xNN for a byte");
-      return code === "\\" ? code : String.fromCharCode(parseInt(code.slice(1), 16));
-    })),
-    note: "This data is not plain text. \\xNN stands for one byte, and \\\\ for a backslash.",
-  };
-}
-
-const latin1 = (data) => Array.from(data, (byte) => String.fromCharCode(byte)).join("");
-const bytesOf = (text) => Uint8Array.from(text, (letter) => letter.charCodeAt(0));
-const toBase64 = (data) => btoa(latin1(data));
-export const fromBase64 = (text) => bytesOf(atob(text));

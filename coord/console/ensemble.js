@@ -1,6 +1,6 @@
 // The ensemble: who leads, what is wrong and what to do, each replica, and the recent past.
 
-import { ask, bytes, count, counted, el, places, sentence, show, table } from "/console/drawing.js";
+import { ask, bytes, coded, count, counted, el, places, prose, show, table } from "/console/drawing.js";
 import * as timeline from "/console/timeline.js";
 
 const seen = new Map(); // replica -> its counters in the last answer, and their rates
@@ -38,7 +38,7 @@ function render(root, told, choose) {
   const member = told.members.find((each) => each.id === chosen);
   show(root,
     summary(told),
-    el("section", { class: "card replicas", "aria-label": "Replicas" },
+    el("section", { class: "card replicas live", "aria-label": "Replicas" },
       el("div", {}, replicas(told, choose),
         member && el("div", { class: "without", "aria-live": "polite" },
           el("h2", {}, `If replica ${member.id} died now`), el("p", {}, member.without))),
@@ -50,19 +50,18 @@ function render(root, told, choose) {
       el("section", { class: "card" },
         el("h2", {}, "Quorums ", el("code", {}, told.quorums.text)),
         quorums(told.quorums, told.members))),
-    sites(told.sites, told.members.map((member) => member.id)));
+    sites(told.sites, told.members));
 }
 
-// The findings and warnings are those of `coord status`. Only the findings are free of users' text.
+// The findings and warnings are those of `coord status`.
 function summary(told) {
-  const coded = (text) => text.split("`").map((part, place) => (place % 2 ? el("code", {}, part) : part));
   const health = !told.leader ? "down" : told.is_well && !told.warnings.length ? "well" : "unwell";
   const headline = health === "down" ? "Writes have stopped." : health === "well" ? "All is well."
     : told.is_well ? `The ensemble works, with ${counted(told.warnings.length, "warning")}.` : "The ensemble needs attention.";
-  return el("section", { class: `card summary ${health}` },
+  return el("section", { class: `card summary live ${health}` },
     el("p", { class: "verdict" }, headline, " ", told.leader ? `Replica ${told.leader} leads.` : "No replica leads."),
-    el("ul", { class: "findings" }, told.findings.map((text) => el("li", {}, coded(sentence(text))))),
-    told.warnings.map((text) => el("p", { class: "warning" }, text)));
+    el("ul", { class: "findings" }, told.findings.map((text) => el("li", {}, prose(text)))),
+    told.warnings.map((text) => el("p", { class: "warning" }, coded(text))));
 }
 
 function role(member, told) {
@@ -119,17 +118,22 @@ function drawing(told, choose) {
     "aria-label": `${told.members.length} replicas; the table says the same` }, links, circles);
 }
 
-function sites({ site_of, leader_sites, round_trips_ms, unlinked, site_loss }, ids) {
+function sites({ site_of, leader_sites, round_trips_ms, unlinked, site_loss }, members) {
+  const ids = members.map((member) => member.id);
+  const silent = members.filter((member) => !member.is_heard).map((member) => member.id);
   const hasSites = ids.some((id) => site_of[id]);
   const time = (ms) => (ms === undefined ? null : `${ms || "< 1"} ms`);
-  const cell = (pair) => (unlinked.includes(pair) ? el("span", { class: "badge bad" }, "no link") : time(round_trips_ms[pair]));
+  const cell = (from, to) => {
+    if (unlinked.includes(`${from}_${to}`)) return el("span", { class: "badge bad" }, "no link");
+    return silent.includes(from) || silent.includes(to) ? null : time(round_trips_ms[`${from}_${to}`]);
+  };
   return (hasSites || ids.length > 1) && el("section", { class: "card sites" },
     el("h2", {}, hasSites ? "Sites and round trips" : "Round trips"),
     table(["Replica", ...ids.map((id) => `To ${id}#`)], ids.map((from) => [{},
       site_of[from] ? `${from} in ${site_of[from]}` : String(from),
-      ...ids.map((to) => cell(`${from}_${to}`))])),
+      ...ids.map((to) => cell(from, to))])),
     leader_sites.length > 0 && el("p", {}, `Leader sites, in order of preference: ${leader_sites.join(", ")}.`),
-    site_loss.map((text) => el("p", {}, sentence(text))));
+    site_loss.map((text) => el("p", {}, prose(text))));
 }
 
 function figures(told) {

@@ -7,6 +7,8 @@ A visitor sees the znodes that it has a grant to read. Of an ancestor of a grant
 only the names of the children that lead to that path.
 """
 
+from collections.abc import Sequence
+from enum import StrEnum
 from functools import cached_property
 from typing import Any
 
@@ -17,7 +19,7 @@ from coord.operations.users import grantees_in
 from coord.replica.replica import Replica
 from coord.state.access import EVERYBODY, REPORTS, TO_EXIST, TO_WRITE, ancestors_of
 from coord.state.genesis import CONFIG_PATH
-from coord.state.passwords import proof_of
+from coord.state.passwords import algorithms_of, proof_of, proven_in
 from coord.state.paths import ROOT, child_of
 from coord.state.permissions import SUPER, authenticate, digests_among
 from coord.status.viewer import Viewer
@@ -52,6 +54,31 @@ def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
         return ()
     proven = replica.machine.access.recognise(proof_of(credential))
     return shown if proven is None else (*(each for each in shown if each == SUPER), proven)
+
+
+class LoginVerdict(StrEnum):
+    """What a replica can say of a name and password."""
+
+    VERIFIED = "verified"
+    WRONG = "wrong"
+    """The name is that of a user, a super user or an editor, but the password is not."""
+    UNKNOWN = "unknown"
+    """The ensemble has users, but none of this name. An ACL may still hold the login's hash."""
+    UNCHECKED = "unchecked"
+    """The ensemble has no users, so any login counts for the ACLs that hold its hash."""
+
+
+def verdict_on(replica: Replica, credential: bytes, editors: Sequence[str]) -> LoginVerdict:
+    """Judge a `user:password` that was verified before. `editors` are `console_editors`."""
+    identities = identities_of(replica, b"digest " + credential)
+    digests = [each.removeprefix("digest:") for each in editors if each != "*"]
+    is_editor = any(algorithms_of(credential, each) for each in digests)
+    if is_editor or any(each == SUPER or proven_in(each)[0] for each in identities):
+        return LoginVerdict.VERIFIED
+    name = proof_of(credential).name
+    if replica.machine.knows_name(name) or any(name == e.partition(":")[0] for e in digests):
+        return LoginVerdict.WRONG
+    return LoginVerdict.UNKNOWN if replica.machine.access.is_used else LoginVerdict.UNCHECKED
 
 
 class ConsoleVisitor(Viewer):

@@ -5,15 +5,16 @@ The browser may load and run only these files, and never treats what users wrote
 """
 
 import json
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
+from http import HTTPStatus
 from typing import Any, Final, TypeVar, cast
 from urllib.parse import parse_qsl
 
-from coord.console.answers import NotShownError, Steps
-from coord.console.editing import EditingRules
+from coord.console.answers import NotShownError, Steps, in_hex
+from coord.console.editing import EditingRules, permitted_edits
 from coord.console.ensemble import OtherReplicas, ensemble
-from coord.console.grants import ConsoleVisitor, identities_of
+from coord.console.grants import ConsoleVisitor, credential_in, identities_of, verdict_on
 from coord.console.held_since import HoldDates
 from coord.console.lock_counts import Census, QueueReader, census
 from coord.console.locks import LockView
@@ -24,9 +25,11 @@ from coord.console.sessions import Possessions, SessionLoads, Whereabouts, posse
 from coord.console.simulator.runs import Simulator
 from coord.console.simulator.simulation import Draw
 from coord.console.timeline import ReplicaTimeline
-from coord.console.tree import VisibleTree
+from coord.console.tree import VisibleTree, key_of
+from coord.replica.clients.leases import NEVER
 from coord.replica.driver_interface import Driver
 from coord.replica.replica import Replica
+from coord.state.forget_marks import ForgetMark
 from coord.state.passwords import proven_in
 from coord.status.admin_pages import JSON, AdminRequest, Page
 from coord.status.event_log import Line
@@ -39,8 +42,11 @@ SCRIPTS: Final = [
     "editor",
     "ensemble",
     "locks",
+    "login",
     "readers",
     "sessions",
+    "staleness",
+    "text_form",
     "timeline",
     "top",
     "tree",
@@ -70,6 +76,7 @@ REFUSAL_HEADERS: Final[dict[int, tuple[tuple[str, str], ...]]] = {
     401: (("WWW-Authenticate", 'Coord-Login realm="console"'),),
     405: (("Allow", "GET, HEAD, OPTIONS"),),
 }
+UNAVAILABLE: Final = 503
 RELOADING: Final = (
     "this replica is fetching its state from the leader: wait, or use the console of another"
     " replica"
@@ -115,11 +122,10 @@ class Console:
         self._simulator = Simulator(chance)
         self._answers: dict[str, Answer] = {
             "/ensemble": self._ensemble,
-            "/znode": lambda query, who: self.tree(who).znode(
-                query.get("path", ""), query.get("after", ""), is_whole="whole" in query
-            ),
+            "/znode": self._znode,
             "/search": self._search,
             "/locks": self._locks,
+            "/login": self._login,
             "/readers": lambda _query, who: self._while_loaded(self._readers(self.tree(who))),
             "/sessions": self._sessions,
             "/timeline": lambda _query, _who: self._timeline.samples(),
@@ -157,7 +163,7 @@ class Console:
                 found = yield from found
         except NotShownError as refused:
             status = refused.status
-            found = {"error": str(refused)}
+            found = {"error": str(refused), **refused.details}
         except UnicodeError:
             status = 400
             found = {"error": "the query in the URL is not valid UTF-8: percent-encode it as UTF-8"}
@@ -173,18 +179,36 @@ class Console:
             "replica": self._replica.id,
             "serving": self._replica.serves,
             "is_behind": self._replica.lag.is_behind,
+            "stale_ms": self._stale_ms(),
             "has_editors": bool(self.rules.editors),
             "may_edit": may_edit,
             "anybody_edits": anybody_edits,
-            "has_history": (may_edit or anybody_edits) and self.rules.has_history,
         }
         if is_own:
             visitor = self.visitor(who)
             common["limited_by"] = self._limit_of(visitor)
             if visitor.access.is_used and visitor.rights.is_super:
                 common["has_users"] = True
+            # A replica that has dropped its state has forgotten which passwords it verified.
+            if (credential := credential_in(who)) is not None and status != UNAVAILABLE:
+                common["login"] = verdict_on(self._replica, credential, self.rules.editors)
         headers = HEADERS + REFUSAL_HEADERS.get(status, ())
         return Page(status, JSON, json.dumps(content | common).encode() + b"\n", headers)
+
+    def _stale_ms(self) -> int | None:
+        """Return how long ago the replica's state was known to be current; None if it never was."""
+        replica = self._replica
+        if replica.serves:
+            return replica.lag.ms
+        if replica.lease.echoed_ms == NEVER:
+            return None
+        return max(replica.lag.ms, self._clocks.now_ms() - replica.lease.echoed_ms)
+
+    def _login(self, _query: Query, _authorization: bytes) -> dict[str, Any]:
+        """Answer with nothing but the common fields, which have the verdict on the login."""
+        if self._replica.reload.is_needed:
+            raise NotShownError(UNAVAILABLE, RELOADING)
+        return {}
 
     def _limit_of(self, visitor: ConsoleVisitor) -> str | None:
         """Name the strictest rule that may hide something from a visitor; None if there is none.
@@ -200,6 +224,26 @@ class Console:
     def _ensemble(self, _query: Query, _authorization: bytes) -> dict[str, Any]:
         described = ensemble(self._replica, self._status(), self._others)
         return described | {"events": self._timeline.events()}
+
+    def _znode(self, query: Query, authorization: bytes) -> dict[str, Any]:
+        tree = self.tree(authorization)
+        path = query.get("path", "")
+        try:
+            found = tree.znode(path, query.get("after", ""), is_whole="whole" in query)
+        except NotShownError as refused:
+            if refused.status == HTTPStatus.NOT_FOUND:
+                refused.details = {"may": permitted_edits(tree, key_of(path))}
+            raise
+        marks = (each for each in self.forget_marks if each.names(key_of(path)))
+        return found | {
+            "may": permitted_edits(tree, key_of(path)),
+            "forgotten": "data" in found and in_hex(max((each.zxid for each in marks), default=0)),
+        }
+
+    @property
+    def forget_marks(self) -> Sequence[ForgetMark]:
+        """The requests of `coord history forget` that the replica has applied."""
+        return self._replica.machine.forget_marks.all
 
     def _locks(self, query: Query, authorization: bytes) -> Steps:
         status = self._status()
@@ -277,7 +321,7 @@ class Console:
                 except StopIteration as end:
                     return cast("T", end.value)
                 yield
-        raise NotShownError(503, RELOADING)
+        raise NotShownError(UNAVAILABLE, RELOADING)
 
     def _timeout_ms(self, session_id: int) -> int | None:
         session = self._replica.machine.session(session_id)
@@ -308,7 +352,7 @@ class Console:
         lacks a login that the setting `require_auth` demands.
         """
         if self._replica.reload.is_needed:
-            raise NotShownError(503, RELOADING)
+            raise NotShownError(UNAVAILABLE, RELOADING)
         visitor = self.visitor(authorization)
         demanded = self._replica.settings.limits.require_auth
         if not self._is_admitted(visitor):

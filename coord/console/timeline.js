@@ -1,6 +1,6 @@
 // The recent past of the replica that serves the page: three charts, and its events.
 
-import { ask, count, el, time } from "/console/drawing.js";
+import { ask, coded, count, el, time } from "/console/drawing.js";
 
 const SPANS = { "10 min": 600e3, "1 h": 3600e3, "4 h": 14400e3 };
 const REFRESH_MS = 5000;
@@ -64,5 +64,5 @@ function chart(spanName, isCurrent, name, unit, valueOf) {
 export const events = (told) => [
   el("h2", {}, "Events ", el("span", { class: "note" }, `from the log of replica ${told.replica}, in ${time(Date.now()).textContent.slice(20)}`)),
   el("ul", { class: "events", tabindex: "0" }, told.events.map((event) =>
-    el("li", { "data-level": event.level }, time(event.time_ms, true), el("span", {}, event.text)))),
+    el("li", { "data-level": event.level }, time(event.time_ms, true), el("span", {}, coded(event.text))))),
 ];

@@ -1,6 +1,6 @@
 // Top: the busiest users, hosts and subtrees of all replicas.
 
-import { ask, bytes, count, el, partial, show, table } from "/console/drawing.js";
+import { ask, bytes, coded, count, el, partial, show, table } from "/console/drawing.js";
 
 export const title = "Top";
 export const everyMs = 1000;
@@ -20,7 +20,7 @@ export async function draw(root) {
     el("div", {},
       el("p", { class: "verdict" }, "The busiest users, hosts and subtrees"),
       el("p", { class: "note" }, `The rates are estimated from a sample. Each table has at most ${told.rows_max} rows.`)),
-    told.missing.map(({ replica, reason }) => el("p", { class: "warning" }, `The clients of replica ${replica} are not counted: ${reason}.`)),
+    told.missing.map(({ replica, reason }) => el("p", { class: "warning" }, coded(`The clients of replica ${replica} are not counted: ${reason}.`))),
     Object.entries(TABLES).map(([key, heading]) => el("section", { class: "card" }, table([heading, ...FIGURES], told[key].map(row)))));
 }
 

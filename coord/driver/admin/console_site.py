@@ -13,6 +13,7 @@ import trio
 from coord.config import Config
 from coord.console.answers import NotShownError
 from coord.console.editing import EditingRules
+from coord.console.grants import LoginVerdict
 from coord.console.pages import FILES, ROOT, Console
 from coord.driver.admin.console_edits import ConsoleEdits
 from coord.driver.admin.console_logins import ConsoleLogins
@@ -38,7 +39,6 @@ def editing_rules(config: Config) -> EditingRules:
         config.console_editors,
         frozenset(host.lower() for host in hosts),
         frozenset(host.lower() for host in config.console_hosts),
-        has_history=config.console_history is not None,
     )
 
 
@@ -99,7 +99,8 @@ class AdminSite:
             await self._logins.verify(request)
         except NotShownError as refused:
             stranger = attrs.evolve(request, authorization=b"")
-            return self._console.json_page(stranger, refused.status, {"error": str(refused)})
+            told = {"error": str(refused), "login": LoginVerdict.WRONG}
+            return self._console.json_page(stranger, refused.status, told)
         return await self._route(request)
 
     async def _route(self, request: AdminRequest) -> Page:

@@ -222,6 +222,7 @@ def sign_in(tab, login):
     for field, text in zip(("user", "password"), login.split(":"), strict=True):
         tab.fill(f"[name={field}]", text)
     tab.click("Sign in", "#user form")
+    tab.shows("#user", "Sign out")
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
