@@ -1,6 +1,6 @@
-"""How each copy stands in the election, for `coord failover status`."""
+"""How each copy stands in the election, for `coord failover status` and the console."""
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from coord.failover.rules.candidates import objection
 from coord.failover.rules.state import Report, View
@@ -33,3 +33,13 @@ def standing(view: View, name: str) -> Standing:
         state = "waiting" if election.is_unused else "standby"
     report = report or Report()
     return Standing(name, state, report.position, report.why or why)
+
+
+def status_record(view: View) -> dict[str, Any]:
+    """Return the primary, its token and each copy's row, as `--json` prints them."""
+    election = view.election
+    return {
+        "primary": election.primary or None,
+        "token": election.token if election.primary else None,
+        "members": [standing(view, name)._asdict() for name in view.names],
+    }
