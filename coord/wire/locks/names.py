@@ -135,8 +135,8 @@ def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], 
             second = ord(name[_OURS_LETTERS + 1])
             if second in (ord("_"), ord("l")) and first in (ord("_"), ord("-")):
                 continue  # a twin
-            if len(name) == _WRITER_LETTERS and _usual_number(name) >= 0:
-                queue.append(contender_named(name, "write"))
+            if len(name) == _WRITER_LETTERS and (number := _usual_number(name)) >= 0:
+                queue.append(_new_tuple(Contender, (number, name, "write")))
                 continue
         if found := _OUR_NAME.match(name):
             if found[2]:
