@@ -109,6 +109,21 @@ class Visibility:
         is_admin = permits(acl, self._who, int(Permission.ADMIN))
         return version if is_admin else attrs.evolve(version, encoded_acl=masked_acl(acl))
 
+    def shown_changes(self, changes: Iterable[ZnodeChange]) -> tuple[list[ZnodeChange], int]:
+        """Return the changes without the versions that the user may not read.
+
+        Also return the zxid of the newest change that has lost a version so; -1 if there is none.
+        """
+        shown = []
+        closed = -1
+        for each in changes:
+            before, after = (self.shown(each.path, side) for side in (each.before, each.after))
+            if after or (before and not each.after):
+                shown.append(attrs.evolve(each, before=before, after=after))
+            if (each.before and not before) or (each.after and not after):
+                closed = max(closed, each.zxid)
+        return shown, closed
+
     def _allows(self, path: str, zxid: int) -> bool:
         """Return whether the user may read the znode that was at `path` at the time of `zxid`."""
         if self.is_closed(path):

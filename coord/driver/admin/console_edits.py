@@ -6,12 +6,10 @@ the same checks and the same audit log as any client's write. `coord.console.edi
 
 import json
 import os
-import socket
 import sys
 from base64 import b64decode, b64encode
-from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from subprocess import CalledProcessError
 from typing import Any, Final
@@ -24,28 +22,23 @@ from coord.console.answers import NotShownError
 from coord.console.editing import CHANGED, missing, revision_of_all, subtree, unchanged
 from coord.console.pages import ROOT, Console
 from coord.console.tree import VisibleTree, text_of
+from coord.driver.admin.console_session import Admit, ConsoleSession
 from coord.state import record as znode
 from coord.state.access import TO_READ, TO_WRITE
 from coord.state.paths import is_path
 from coord.state.permissions import AclList
 from coord.status.admin_pages import AdminRequest, Page
 from coord.wire import errors
-from coord.wire.connection import PASSWORD_BYTES, ClientConnection, ClientEvent, Reply
 from coord.wire.locks.deletion_order import in_order_of_deletion
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
-from coord.wire.numbers import OpCode, Xid
-from coord.wire.records import ConnectRequest, StatRecord
+from coord.wire.multi import MultiOperation
+from coord.wire.numbers import OpCode
+from coord.wire.records import StatRecord
 from coord.wire.requests import (
-    AuthRequest,
     CreateRequest,
     DeleteRequest,
-    ErrorReply,
     SetDataRequest,
-    SyncRequest,
 )
 
-SESSION_TIMEOUT_MS: Final = 10_000
-CLOSE_WITHIN_S: Final = 1.0
 WRITE_WITHIN_S: Final = 10.0
 JOB_WITHIN_S: Final = 50.0
 """The limit for a subprocess. With a write, it fits into the 60 s that an HTTP request may take."""
@@ -82,9 +75,6 @@ REFUSALS: Final[dict[int, tuple[int, str]]] = {
     ),
 }
 
-Admit = Callable[[socket.socket, str], object]
-"""Gives the replica a client's socket, with the client's address."""
-
 
 @attrs.frozen
 class PostedEdit:
@@ -116,61 +106,6 @@ class PostedEdit:
             "the request is malformed: write the body as"
             ' {"path": "/a", "seen": "…", "data": "base64"}',
         )
-
-
-class ConsoleSession:
-    """A minimal ZooKeeper client, which sends one request at a time."""
-
-    def __init__(self, admit: Admit, browser: str) -> None:
-        """Connect for a user at the address `browser`; close `stream` afterwards.
-
-        The replica sees the address `console@HOST:PORT`, which names the browser in the audit log.
-        It matches no `ip` ACL, because behind a proxy or a tunnel HOST is not the user's host.
-        """
-        ours, theirs = socket.socketpair()
-        theirs.settimeout(0)
-        admit(theirs, f"console@{browser}")
-        self.stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
-        self._protocol = ClientConnection()
-        self._events: deque[ClientEvent] = deque()
-
-    async def begin(self, credential: bytes) -> None:
-        """Log in, and wait until the replica has applied all that was committed before."""
-        greeting = ConnectRequest(0, 0, SESSION_TIMEOUT_MS, 0, bytes(PASSWORD_BYTES))
-        await self._exchange(self._protocol.connect_frame(greeting))
-        await self.call(OpCode.AUTH, AuthRequest(0, "digest", credential), Xid.AUTH)
-        await self.call(OpCode.SYNC, SyncRequest("/"))
-
-    async def end(self) -> None:
-        """Close the session. If that fails, it expires."""
-        with trio.move_on_after(CLOSE_WITHIN_S), suppress(trio.BrokenResourceError):
-            await self.call(OpCode.CLOSE_SESSION)
-
-    async def call(self, opcode: OpCode, request: object = None, xid: int = 1) -> bytes:
-        """Return the reply's body; raises ZooKeeperError, EncodeError, BrokenResourceError."""
-        reply = await self._exchange(self._protocol.encode_request(int(xid), int(opcode), request))
-        assert isinstance(reply, Reply), (
-            "a bug in coord: the console's session sets no watch, so it must get only replies"
-        )
-        if reply.error:
-            raise errors.error_for(reply.error)
-        return reply.body
-
-    async def multi(self, operations: Iterable[MultiOperation]) -> None:
-        """Apply all writes or none; raises as `call` does."""
-        body = await self.call(OpCode.MULTI, MultiRequest(tuple(operations)))
-        for result in MultiReply.from_jute(body, 0)[0].results:
-            if isinstance(result.reply, ErrorReply) and result.reply.code:
-                raise errors.error_for(result.reply.code)
-
-    async def _exchange(self, frame: bytes) -> ClientEvent:
-        await self.stream.send_all(frame)
-        while not self._events:
-            data = await self.stream.receive_some()
-            if not data:
-                raise trio.BrokenResourceError
-            self._events += self._protocol.receive(bytes(data))
-        return self._events.popleft()
 
 
 class ConsoleEdits:
