@@ -190,7 +190,7 @@ async function remove(path) {
 }
 
 async function history(path) {
-  const { events, older, has_hidden: hasHidden, backup } = await post("history", { path });
+  const { events, older, has_hidden: hasHidden, backup, silent } = await post("history", { path });
   const mayRevert = ["set", "create"].some((what) => rights.may.includes(what));
   const revert = (zxid) => async () => {
     const now = await ask("znode", { path }).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
@@ -212,6 +212,7 @@ async function history(path) {
     el("ul", { class: "versions" }, events.map((event) => (event.gap ? gap(event) : change(event)))),
     !hasHidden && events.every((event) => event.gap) && el("p", {}, "The history has no change of this znode."),
     hasHidden && el("p", { class: "note" }, "Versions that you may not read are left out. A super user sees them all."),
+    silent.length > 0 && el("p", { class: "warning" }, `Replica ${silent.join(" or ")} may know more changes, but does not answer.`),
     older > 0 && el("p", { class: "note" }, coded(`\`coord history\` shows ${count(older)} older changes.`)),
   ], [], "Close");
 }
@@ -226,7 +227,7 @@ function lines(difference) {
 function partnersIn(difference) {
   const partners = new Map();
   const signs = difference.map((line) => line[0]).join("");
-  for (const { indices: [, gone, come] } of signs.matchAll(/(-+)@?(\++)/dg))
+  for (const { indices: [, gone, come] } of signs.matchAll(/(?<!-)(-+)@?(\++)/dg))
     for (let [one, other] = [gone[0], come[0]]; one < gone[1] && other < come[1]; one++, other++)
       partners.set(one, difference[other]).set(other, difference[one]);
   return partners;

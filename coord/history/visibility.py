@@ -109,14 +109,19 @@ class Visibility:
         is_admin = permits(acl, self._who, int(Permission.ADMIN))
         return version if is_admin else attrs.evolve(version, encoded_acl=masked_acl(acl))
 
-    def shown_changes(self, changes: Iterable[ZnodeChange]) -> tuple[list[ZnodeChange], int]:
-        """Return the changes without the versions that the user may not read.
+    def shown_events(
+        self, events: Iterable[ZnodeChange | Gap]
+    ) -> tuple[list[ZnodeChange | Gap], int]:
+        """Return the events without the versions that the user may not read.
 
         Also return the zxid of the newest change that has lost a version so; -1 if there is none.
         """
-        shown = []
+        shown: list[ZnodeChange | Gap] = []
         closed = -1
-        for each in changes:
+        for each in events:
+            if isinstance(each, Gap):
+                shown.append(each)
+                continue
             before, after = (self.shown(each.path, side) for side in (each.before, each.after))
             if after or (before and not each.after):
                 shown.append(attrs.evolve(each, before=before, after=after))

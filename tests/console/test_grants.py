@@ -14,6 +14,7 @@ from coord.wire.records import Acl, Id
 from coord.wire.requests import CreateRequest
 from tests.console.queues import HEX, QueueStage
 from tests.console.teams import SUPER, TwoTeams, children, data
+from tests.console.visitors import Visitor
 
 pytestmark = pytest.mark.short
 
@@ -172,3 +173,23 @@ def test_a_visitor_gets_the_same_answer_whether_or_not_anything_is_hidden(teams,
     empty = QueueStage()
     empty.ensemble[1].replica.machine.access.set_mode("closed")
     assert teams.visitor.told(route) == empty.visitor.told(route)
+
+
+@pytest.mark.parametrize(
+    ("login", "verdict"),
+    [
+        *((login, "verified") for login in ("shop:pw", SUPER, "ann:secret")),
+        *((login, "wrong") for login in ("shop:guess", "super:guess", "ann:guess")),
+        ("nobody:pw", "unknown"),
+    ],
+)
+def test_each_answer_has_the_verdict_on_its_login(login, verdict):
+    visitor = TwoTeams("open").signed_in(login)
+    visitor.console.rules = EditingRules((f"digest:{digest_id(b'ann:secret')}",))
+    assert visitor.told("login")["login"] == visitor.told("timeline")["login"] == verdict
+
+
+def test_an_ensemble_without_users_refuses_no_unknown_name():
+    assert (
+        Visitor(QueueStage().visitor.console, b"digest a:b").told("login")["login"] == "unchecked"
+    )

@@ -92,3 +92,8 @@ def test_metrics_and_console_show_sites_and_round_trips():
 def test_a_leader_that_an_operator_chose_is_reported():
     (note,) = leader_notes(reports(rows_with(leader_pinned="1")))
     assert note.startswith("automatic hand-overs are suspended while replica 1 leads")
+
+
+def test_no_site_is_said_to_be_dispensable_while_no_replica_leads():
+    rows = [row | {"coord_serving": "0"} for row in rows_with(**SITES)]
+    assert loss_verdicts(reports(rows)) == ["writes have stopped already, because no replica leads"]

@@ -8,7 +8,7 @@ import json
 import os
 import sys
 from base64 import b64decode, b64encode
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from subprocess import CalledProcessError
@@ -22,7 +22,10 @@ from coord.console.answers import NotShownError
 from coord.console.editing import CHANGED, missing, revision_of_all, subtree, unchanged
 from coord.console.pages import ROOT, Console
 from coord.console.tree import VisibleTree, text_of
+from coord.driver.admin.console_history import UNREACHED, histories_at, history_at
+from coord.driver.admin.console_job import CLOSED
 from coord.driver.admin.console_session import Admit, ConsoleSession
+from coord.driver.admin.peer_queries import Neighbours
 from coord.state import record as znode
 from coord.state.access import TO_READ, TO_WRITE
 from coord.state.paths import is_path
@@ -32,7 +35,7 @@ from coord.wire import errors
 from coord.wire.locks.deletion_order import in_order_of_deletion
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import OpCode
-from coord.wire.records import StatRecord
+from coord.wire.records import StatRecord, is_masked
 from coord.wire.requests import (
     CreateRequest,
     DeleteRequest,
@@ -111,10 +114,14 @@ class PostedEdit:
 class ConsoleEdits:
     """Answers the posts to one replica's console."""
 
-    def __init__(self, console: Console, admit: Admit, history: Path | None) -> None:
+    def __init__(
+        self, console: Console, admit: Admit, backup: Path | None, others: Neighbours | None = None
+    ) -> None:
+        """`backup` is `console_history`. `others` may be asked for their histories."""
         self._console = console
         self._admit = admit
-        self._folder = history
+        self._backup = backup
+        self._others = others
         self._one_history = trio.Lock()
         self._one_difference = trio.Lock()
         self._actions = {
@@ -160,7 +167,8 @@ class ConsoleEdits:
         record = unchanged(self._tree(request), edit.path.encode(), edit.seen)
         sides = (None if record is None else znode.data_of(record), data)
         job = {"sides": [None if each is None else b64encode(each).decode() for each in sides]}
-        return await _run(job, self._one_difference)
+        async with _in_turn(self._one_difference):
+            return _unless_refused(await _run(job))
 
     async def _save(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
         data, past = await self._new_data(request, edit)
@@ -174,6 +182,12 @@ class ConsoleEdits:
                         " znodes from the history. Create it instead",
                     )
                 acl = jute.decode_all(AclList, b64decode(past["acl"])).acls
+                if any(map(is_masked, acl or ())):
+                    raise NotShownError(
+                        403,
+                        f"{edit.path} comes back with its last ACL, whose password hashes you may"
+                        " not read: sign in as a user with the ADMIN permission on it",
+                    )
                 await session.call(OpCode.CREATE, CreateRequest(edit.path, data, acl, 0))
                 return {"version": 0}
             before = znode.stat_of(record)
@@ -214,7 +228,7 @@ class ConsoleEdits:
         return {"deleted": len(znodes)}
 
     async def _history(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
-        return await _run(self._history_job(request, edit.path, None), self._one_history)
+        return await self._past(request, edit.path, None)
 
     async def _new_data(
         self, request: AdminRequest, edit: PostedEdit
@@ -226,35 +240,65 @@ class ConsoleEdits:
             raise NotShownError(
                 400, "the request does not say what to write: give `data` or `zxid` in its body"
             )
-        version = await _run(self._history_job(request, edit.path, edit.zxid), self._one_history)
+        version = await self._past(request, edit.path, edit.zxid)
         return b64decode(version["data"]), version
 
-    def _history_job(self, request: AdminRequest, path: str, zxid: int | None) -> dict[str, Any]:
-        if self._folder is None:
+    async def _past(self, request: AdminRequest, path: str, zxid: int | None) -> dict[str, Any]:
+        """Return a znode's changes, or one version. Ask this replica, the others, the backup."""
+        job = {"path": path, "zxid": zxid}
+        async with _in_turn(self._one_history):
+            own = await self._own_history(request, path)
+            result = await _run(job, [own]) if own else {}
+            silent: list[int] = []
+            if self._others and not result.get("is_complete"):
+                more, silent = await histories_at(self._others, _credential_of(request), path)
+                result = await _run(job, [*filter(None, [own]), *more]) if more else result
+            result = result or await _run(job | self._backup_job(request, path, silent))
+        return _unless_refused(result) | {"silent": silent}
+
+    async def _own_history(self, request: AdminRequest, path: str) -> bytes | None:
+        """Ask this replica. Afterwards it knows all earlier requests to forget."""
+        self._tree(request)  # raises if `require_auth` excludes this user
+        session = ConsoleSession.at_own_replica(self._admit, request.peer)
+        try:
+            return await history_at(session, _credential_of(request), path)
+        except (errors.NoAuth, errors.AuthFailed):
+            raise NotShownError(403, CLOSED.format(path)) from None
+        except (errors.ZooKeeperError, *UNREACHED):
             raise NotShownError(
-                404,
-                "this replica has no history to show: set console_history in its configuration"
-                " file",
+                503,
+                "this replica reaches no leader, so it cannot tell which values are forgotten."
+                " Check the Ensemble page",
+            ) from None
+
+    def _backup_job(self, request: AdminRequest, path: str, silent: list[int]) -> dict[str, Any]:
+        if self._backup is None:
+            raise NotShownError(
+                503 if silent else 404,
+                "neither this replica nor another that it reaches keeps a history: set"
+                " `history = true` in its configuration file, or try `coord history`",
             )
         tree = self._tree(request)
         live = None
         if tree.store.get(path.encode()) is not None:
             record = tree.record(path.encode())  # raises unless the present ACL lets the user read
-            live = [znode.czxid_of(record), znode.acl_of(record).hex()]
-        identities = [[each.scheme, each.id] for each in tree.identities]
-        job = {"folder": str(self._folder), "path": path, "identities": identities, "zxid": zxid}
-        return job | {"live": live}
+            live = [znode.czxid_of(record), znode.acl_of(record).hex(), znode.mzxid_of(record)]
+        return {
+            "folder": str(self._backup),
+            "identities": [[each.scheme, each.id] for each in tree.identities],
+            "live": live,
+            "marks": [jute.encode(each).hex() for each in self._console.forget_marks],
+        }
 
     @asynccontextmanager
     async def _session(self, request: AdminRequest, path: str) -> AsyncIterator[ConsoleSession]:
         self._tree(request)  # raises if `require_auth` excludes this user
-        credential = request.authorization.partition(b" ")[2]
         has_begun = False
-        session = ConsoleSession(self._admit, request.peer)
+        session = ConsoleSession.at_own_replica(self._admit, request.peer)
         try:
             with trio.fail_after(WRITE_WITHIN_S):
                 async with session.stream, AsyncExitStack() as stack:
-                    await session.begin(credential)
+                    await session.begin(_credential_of(request))
                     stack.push_async_callback(session.end)
                     has_begun = True
                     yield session
@@ -281,23 +325,34 @@ class ConsoleEdits:
             ) from None
 
 
-async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
-    """Run a job in a `console_job` subprocess while holding `turn`, and return its result."""
-    command = [sys.executable, "-P", "-m", "coord.driver.admin.console_job"]
-    given = json.dumps(job).encode()
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+def _credential_of(request: AdminRequest) -> bytes:
+    return request.authorization.partition(b" ")[2]
+
+
+@asynccontextmanager
+async def _in_turn(turn: trio.Lock) -> AsyncIterator[None]:
+    """Hold `turn`, and limit the time for the wait and the work together."""
     try:
         with trio.fail_after(JOB_WITHIN_S):
             async with turn:
-                done = await trio.run_process(
-                    command, stdin=given, capture_stdout=True, capture_stderr=True, env=environment
-                )
+                yield
     except trio.TooSlowError:
         raise NotShownError(
             504,
             f"the console gave up on this history or comparison after {JOB_WITHIN_S:g} s: use"
             " `coord history` instead",
         ) from None
+
+
+async def _run(job: dict[str, Any], answers: Sequence[bytes] = ()) -> dict[str, Any]:
+    """Run a job in a `console_job` subprocess. `answers` are the replicas' histories."""
+    command = [sys.executable, "-P", "-m", "coord.driver.admin.console_job"]
+    given = b"\n".join([json.dumps(job).encode(), *answers])
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    try:
+        done = await trio.run_process(
+            command, stdin=given, capture_stdout=True, capture_stderr=True, env=environment
+        )
     except (OSError, CalledProcessError) as error:
         why = text_of(getattr(error, "stderr", b"")).strip().rpartition("\n")[2] or error
         raise NotShownError(
@@ -306,6 +361,10 @@ async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
             " if it fails again, check this host's memory, or use `coord history`",
         ) from None
     result: dict[str, Any] = json.loads(done.stdout)
+    return result
+
+
+def _unless_refused(result: dict[str, Any]) -> dict[str, Any]:
     if "error" in result:
         raise NotShownError(result["status"], result["error"])
     return result

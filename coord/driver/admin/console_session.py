@@ -8,11 +8,12 @@ from typing import Final
 
 import trio
 
+from coord.state.permissions import ANONYMOUS
 from coord.wire import errors
 from coord.wire.connection import PASSWORD_BYTES, ClientConnection, ClientEvent, Reply
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
 from coord.wire.numbers import OpCode, Xid
-from coord.wire.records import ConnectRequest
+from coord.wire.records import ConnectRequest, ConnectResponse
 from coord.wire.requests import AuthRequest, ErrorReply, SyncRequest
 
 SESSION_TIMEOUT_MS: Final = 10_000
@@ -25,8 +26,16 @@ Admit = Callable[[socket.socket, str], object]
 class ConsoleSession:
     """A minimal ZooKeeper client, which sends one request at a time."""
 
-    def __init__(self, admit: Admit, browser: str) -> None:
-        """Connect for a user at the address `browser`; close `stream` afterwards.
+    def __init__(self, stream: trio.abc.Stream, *, is_remote: bool) -> None:
+        """Close `stream` afterwards. `is_remote`: it leads to another replica."""
+        self.stream = stream
+        self._is_remote = is_remote
+        self._protocol = ClientConnection()
+        self._events: deque[ClientEvent] = deque()
+
+    @classmethod
+    def at_own_replica(cls, admit: Admit, browser: str) -> "ConsoleSession":
+        """Connect for a user at the address `browser`.
 
         The replica sees the address `console@HOST:PORT`, which names the browser in the audit log.
         It matches no `ip` ACL, because behind a proxy or a tunnel HOST is not the user's host.
@@ -34,14 +43,16 @@ class ConsoleSession:
         ours, theirs = socket.socketpair()
         theirs.settimeout(0)
         admit(theirs, f"console@{browser}")
-        self.stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
-        self._protocol = ClientConnection()
-        self._events: deque[ClientEvent] = deque()
+        return cls(trio.SocketStream(trio.socket.from_stdlib_socket(ours)), is_remote=False)
 
     async def begin(self, credential: bytes) -> None:
         """Log in, and wait until the replica has applied all that was committed before."""
         greeting = ConnectRequest(0, 0, SESSION_TIMEOUT_MS, 0, bytes(PASSWORD_BYTES))
-        await self._exchange(self._protocol.connect_frame(greeting))
+        answer = await self._exchange(self._protocol.connect_frame(greeting))
+        if isinstance(answer, ConnectResponse) and answer.timeout_ms <= 0:
+            raise trio.BrokenResourceError
+        if self._is_remote:  # or the user would have the rights of this host and its certificate
+            await self.call(OpCode.AUTH, AuthRequest(0, ANONYMOUS, b""), Xid.AUTH)
         await self.call(OpCode.AUTH, AuthRequest(0, "digest", credential), Xid.AUTH)
         await self.call(OpCode.SYNC, SyncRequest("/"))
 

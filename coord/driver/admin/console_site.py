@@ -79,7 +79,10 @@ class AdminSite:
         self._scans = {f"{ROOT}/{view}": trio.Lock() for view in ("locks", "readers", "sessions")}
         """These answers take turns, so that the later ones reuse the scan of the first."""
         admit = partial(ClientSocket, poller, replica.clients)
-        self._edits = ConsoleEdits(self._console, admit, config.console_history)
+        # Where clients have TLS, a user's password and past values must not travel without it.
+        is_exposed = config.tls is not None and listeners.client_context() is None
+        others = None if is_exposed else self._neighbours
+        self._edits = ConsoleEdits(self._console, admit, config.console_history, others)
         self.chores: list[Chore] = [partial(self._contained, each) for each in self._console.chores]
         with suppress(OSError):  # read now, because an upgrade may replace the files
             for name, _type in FILES.values():

@@ -74,7 +74,7 @@ class PostingEditor:
 def jobs(monkeypatch):
     """Replace the console's subprocess: each job is appended to `all`, and returns `result`."""
 
-    async def run(job, _turn):
+    async def run(job, _answers=()):
         asked.all.append(job)
         return asked.result
 

@@ -15,11 +15,12 @@ from coord import jute
 from coord.console.answers import NotShownError
 from coord.console.tree import revision_of
 from coord.driver.admin import console_edits
-from coord.driver.admin.console_edits import ConsoleEdits, ConsoleSession, PostedEdit
+from coord.driver.admin.console_edits import ConsoleEdits, PostedEdit
 from coord.driver.admin.console_job import history
+from coord.driver.admin.console_session import ConsoleSession
 from coord.driver.admin.console_site import editing_rules
 from coord.state import record as znode
-from coord.state.permissions import AclList, digest_id
+from coord.state.permissions import AclList, digest_id, masked_acl
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.requests import DeleteRequest
@@ -183,6 +184,20 @@ async def test_a_deleted_znode_comes_back_with_its_acl_if_it_was_persistent(
         assert (await editor.post("save", data=b"", seen=revision_of(record)))[0] == 403
 
 
+async def test_a_deleted_znode_does_not_come_back_with_masked_password_hashes(editor, jobs):
+    acl = masked_acl(jute.encode(AclList((Acl(1, BOB),))))
+    jobs.result = {"data": "", "acl": b64encode(acl).decode(), "was_ephemeral": False}
+    assert "with the ADMIN permission" in await editor.refusal("save", zxid="1f")
+    assert editor.record("/a") is None
+
+
+async def test_a_replica_without_a_leader_shows_no_history(editor, jobs):
+    """It may have missed a request to forget."""
+    editor.ensemble.stop(*set(editor.ensemble.hosts) - {editor.life.replica.id})
+    assert (await editor.refusal("history")).startswith("503 this replica reaches no leader")
+    assert jobs.all == []
+
+
 @pytest.mark.parametrize("action", ["preview-save", "preview-delete"])
 async def test_a_preview_shows_nothing_that_the_editor_may_not_read(editor, jobs, action):
     editor.create("/a")
@@ -202,7 +217,7 @@ async def test_a_history_needs_a_folder_and_the_present_acl(editor, jobs):
     (job,) = jobs.all
     assert [BOB.scheme, BOB.id] in job["identities"]
     editor.edits = ConsoleEdits(editor.console, editor.admit, None)
-    assert "404 this replica has no history to show" in await editor.refusal("history")
+    assert "404 neither this replica nor another" in await editor.refusal("history")
 
 
 async def test_a_session_that_the_replica_closes_writes_nothing(editor):
@@ -219,11 +234,12 @@ async def test_a_job_that_cannot_start_or_gets_no_turn_is_refused(autojump_clock
     autojump_clock.autojump_threshold = math.inf
     turn = trio.Semaphore(1)
     with pytest.raises(NotShownError, match=r"the subprocess .* has failed: .*nowhere"):
-        await console_edits._run({}, turn)
+        await console_edits._run({})
     autojump_clock.autojump_threshold = 0
     async with turn:
         with pytest.raises(NotShownError, match=r"gave up .* after 50 s"):
-            await console_edits._run({}, turn)
+            async with console_edits._in_turn(turn):
+                pass
 
 
 @pytest.mark.parametrize("change", ["set", "create", "create again"])

@@ -31,7 +31,7 @@ async def test_a_preview_compares_the_present_data_with_the_new(editor, jobs):
 
 def app_history(night, zxid=None):
     record = night.replica.server.machine.store.get(b"/app")
-    live = [znode.czxid_of(record), znode.acl_of(record).hex()]
+    live = [znode.czxid_of(record), znode.acl_of(record).hex(), znode.mzxid_of(record)]
     return history(str(night.folder), "/app", [["world", "anyone"]], zxid, live)
 
 
@@ -46,14 +46,15 @@ def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, mon
     ]
 
 
-def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monkeypatch):
+def test_a_history_leaves_out_the_versions_that_were_closed(tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    monkeypatch.setattr(console_job, "CHANGES_MAX", 4)
+    monkeypatch.setattr(console_job, "CHANGES_MAX", 2)
     with closing(FollowedNight(tmp_path)) as night:
         night.run("setacl /app :18; set /app secret; set /app a; setacl /app :31; set /app b")
         found = app_history(night)
-        is_shown = [each["zxid"] is not None for each in found["events"]]
-        assert (found["older"], is_shown) == (3, [True, False, False, False])
+        assert [each["difference"] for each in found["events"]] == [["- a", "+ b"], ["+ a"]]
+        assert (found["older"], found["has_hidden"]) == (2, True)
+        assert not found["backup"]["lacks_changes"]
         secret, *_, last = (each.zxid for each in night.changes("/app")[2:])
         assert (app_history(night, secret)["status"], app_history(night, last)["data"]) == (
             403,

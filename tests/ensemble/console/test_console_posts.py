@@ -9,7 +9,6 @@ from http.client import HTTPConnection
 import pytest
 from kazoo.security import make_acl, make_digest_acl
 
-from coord.driver.admin.console_job import LINE_LENGTH_MAX, LINES_MAX, shortened
 from coord.status.admin_pages import JSON
 from tests.ensemble.console.editable_ensemble import EditableEnsemble
 from tests.ensemble.operating.admin_ports import AdminEnsemble
@@ -134,12 +133,6 @@ def test_a_version_that_was_read_before_still_needs_the_last_acl(ensemble, zk):
         zk.delete("/closed")
         wait_for(lambda: status("history") == 403, "the last ACL is known")
     assert status("save", zxid=hex(stat.mzxid)) == 403
-
-
-def test_a_long_difference_says_what_it_leaves_out():
-    lines = shortened(["+" * (LINE_LENGTH_MAX + 1)] * (LINES_MAX + 1))
-    assert lines[0].endswith("and 1 more characters")
-    assert lines[LINES_MAX:] == ["@ and 1 more lines"]
 
 
 def ask(ensemble, path, method="GET", **headers):
