@@ -13,7 +13,16 @@ from coord.storage.tree import CHECKED_BYTES_MAX
 from tests.ensemble.support.c_compiler import needs_compiler
 from tests.support.commands import run, run_python
 
-RUN_BY_OTHER_FILES = {"client", "ensemble", "floor", "hang", "neighbours", "papers", "uses"}
+RUN_BY_OTHER_FILES = {
+    "breadth",
+    "client",
+    "ensemble",
+    "floor",
+    "hang",
+    "neighbours",
+    "papers",
+    "uses",
+}
 NEED_ROOT = {"drill", "failover", "links", "outages", "sites", "stalls"}
 
 
