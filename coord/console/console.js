@@ -5,6 +5,7 @@ import * as editor from "/console/editor.js";
 import * as ensemble from "/console/ensemble.js";
 import * as locks from "/console/locks.js";
 import * as login from "/console/login.js";
+import { settle } from "/console/paging.js";
 import * as readers from "/console/readers.js";
 import * as sessions from "/console/sessions.js";
 import * as simulator from "/console/simulator.js";
@@ -58,6 +59,7 @@ async function draw() {
   try {
     await view.draw(target, rest, draw);
     if (target === root) staleness.noteDrawn();
+    if (target === root && rest === place().rest) settle();
   } catch (error) {
     waitMs = RETRY_MS;
     if (error instanceof RefusedError && target === root) {

@@ -26,11 +26,12 @@ from coord.wire.locks.fetched import LockZnode
 from coord.wire.locks.holders import holds_when_first
 from coord.wire.locks.leases import Term
 from coord.wire.locks.names import Contender
-from coord.wire.locks.semaphores import ENDINGS, recipe_path, semaphores_at
+from coord.wire.locks.semaphores import ENDINGS, SemaphorePlace, recipe_path, semaphores_at
 from coord.wire.locks.states import LockState, lock_states
 from coord.wire.locks.stored_names import (
     QueuedZnode,
     contender,
+    is_kazoos_permit,
     is_latch,
     is_of_read_write_lock,
     is_term,
@@ -42,6 +43,7 @@ from coord.wire.reservations import OWNERS
 _DATA_BYTES_MAX: Final = 2000
 _OF_SEMAPHORES: Final = tuple(each.encode() for both in ENDINGS.values() for each in both if each)
 CURATORS_DOOR: Final = ENDINGS["curator"][0].encode()
+_KAZOOS_DOOR: Final = ENDINGS["kazoo"][0].encode()
 _TELLING_NAMES: Final = 10
 """This many children of a znode are enough to confirm a semaphore."""
 HEAD_NAMES: Final = 2000
@@ -65,6 +67,22 @@ class QueueHolder(NamedTuple):
     """The departure that made it a holder, if that is known."""
 
 
+class QueueHead(NamedTuple):
+    """The children of one parent of a long queue, divided into those to parse and the rest."""
+
+    names: list[bytes]
+    contenders: int
+    readers: int
+    """The numbers of all contenders, and of the readers before the first writer."""
+    first_writer: int
+    queued: list[tuple[int, bytes]]
+    """The number and the name of each contender, unsorted."""
+
+
+Heads = Mapping[bytes, QueueHead]
+"""By parent."""
+
+
 @attrs.frozen
 class RecipeQueue:
     """The holders and waiters of one lock, election, semaphore or lease."""
@@ -77,13 +95,23 @@ class RecipeQueue:
     waiters_at: bytes
     """The parent znodes of the holders and of the waiters."""
     is_complete: bool
-    """False: there are too many children to list, so the order is unknown."""
+    """False: a parent without a head has too many children to list, so the order is unknown."""
     unlisted: tuple[int, int] = (0, 0)
     """How many further holders and waiters a long queue has."""
     failed: frozenset[bytes] = frozenset()
     """The names among `waiters` that were left behind by failed Lock calls of go-zookeeper."""
     terms: Mapping[str, Term] = {}
     limit: int | None = None
+    expired: Sequence[QueuedZnode] = ()
+    """The terms of a lease at `path` that have run out."""
+    heads: Heads = attrs.field(factory=dict)
+
+    def holds_beyond(self, parent: bytes, number: int) -> bool:
+        """Whether a contender of a long queue holds, if it is in neither list."""
+        if self.what == "semaphore":
+            return parent == self.holders_at
+        head = self.heads.get(parent)
+        return head is not None and self.unlisted[0] > 0 and number < head.first_writer
 
     @property
     def holder_count(self) -> int:
@@ -94,15 +122,6 @@ class RecipeQueue:
     def waiter_count(self) -> int:
         """The number of all waiters."""
         return len(self.waiters) + self.unlisted[1]
-
-
-class QueueHead(NamedTuple):
-    """The beginning of a long queue."""
-
-    names: list[bytes]
-    contenders: int
-    readers: int
-    """The numbers of all contenders, and of the readers before the first writer."""
 
 
 @attrs.frozen
@@ -121,8 +140,10 @@ class _StoredZnodes:
             self.listings[parent] = first_names(self.store, parent, count=self.count)
         return self.listings[parent]
 
-    def unlisted(self, parent: bytes) -> int:
+    def unlisted(self, parent: bytes, heads: Heads) -> int:
         names, is_complete = self.listing(parent)
+        if parent in heads:
+            return max(0, heads[parent].contenders - len(names))
         return 0 if is_complete else _child_count(self.store, parent) - len(names)
 
     def children(self, path: str) -> list[str] | None:
@@ -154,39 +175,58 @@ def may_be_semaphore(parent: bytes) -> bool:
 
 def semaphore_of(store: Store, parent: bytes) -> bytes | None:
     """If `parent` belongs to a semaphore, return the semaphore's path."""
+    place = _semaphore_place(store, parent)
+    return place.path.encode() if place else None
+
+
+def _semaphore_place(store: Store, parent: bytes) -> SemaphorePlace | None:
     znodes = _StoredZnodes(store, _TELLING_NAMES)
-    path = recipe_path(znodes, parent.decode())
-    places = semaphores_at(znodes, path)
-    return path.encode() if any(parent.decode() in (e.door, e.permits) for e in places) else None
+    places = semaphores_at(znodes, recipe_path(znodes, parent.decode()))
+    return next((each for each in places if parent.decode() in (each.door, each.permits)), None)
 
 
-def head_of(store: Store, parent: bytes) -> Generator[None, None, QueueHead | None]:
-    """Read a long queue in steps; None if it is a semaphore's, or short enough for one step."""
-    if _child_count(store, parent) <= HEAD_NAMES or semaphore_of(store, parent):
-        return None
+def heads_of(store: Store, parent: bytes) -> Generator[None, None, Heads]:
+    """Read, in steps, those parents of a queue that have too many children for one step."""
+    is_long = _child_count(store, parent) > HEAD_NAMES
+    may_have_two = may_be_semaphore(parent) or store.get(parent + _KAZOOS_DOOR) is not None
+    place = _semaphore_place(store, parent) if is_long or may_have_two else None
+    parents = (
+        {place.door.encode(): False, place.permits.encode(): True} if place else {parent: False}
+    )
+    heads = {}
+    for each, has_permits in parents.items():
+        if _child_count(store, each) > HEAD_NAMES:
+            heads[each] = yield from _head(store, each, has_permits=has_permits)
+    return heads
+
+
+def _head(store: Store, parent: bytes, *, has_permits: bool) -> Generator[None, None, QueueHead]:
+    """Keep the oldest contenders. Of permits keep the newest, which may not be held yet."""
     first: list[tuple[int, bytes]] = []
+    every: list[tuple[int, bytes]] = []
     readers: list[int] = []
-    count = 0
     first_writer = 10**19
     with closing(store.listing(parent)) as listing:
         while names := next_slice(listing, NAMES_AT_ONCE):
+            known = len(every)
             for name in names:
                 queued = contender(name) if name[-10:].isdigit() else None
                 if queued and (queued.library or _is_ephemeral(store, parent, queued)):
-                    count += 1
-                    first.append((queued.number, name))
+                    every.append((queued.number, name))
                     if queued.reads:
                         readers.append(queued.number)
                     else:
                         first_writer = min(first_writer, queued.number)
+                elif has_permits:
+                    every += [(0, name)] if is_kazoos_permit(name) else []
                 elif twin := is_twin(name):  # it tells the recipe
                     first.append((int(name[twin.end(1) :]), name))
                 elif is_term(name) or name in (KAZOOS, SHIELD.encode()):
                     first.append((-1, name))
-            first = sorted(first)[:HEAD_NAMES]
+            first = sorted(first + every[known:], reverse=has_permits)[:HEAD_NAMES]
             yield
     ahead = sum(number < first_writer for number in readers)
-    return QueueHead([name for _, name in first], count, ahead)
+    return QueueHead([name for _, name in first], len(every), ahead, first_writer, every)
 
 
 def queue_at(
@@ -194,29 +234,30 @@ def queue_at(
     parent: bytes,
     departures: Mapping[bytes, Sequence[Departure]],
     now_ms: float = math.inf,
-    head: QueueHead | None = None,
+    heads: Heads | None = None,
     reservations: ReservationTable | None = None,
 ) -> RecipeQueue:
     """Read the queue that has znodes below a parent.
 
     departures: by parent, oldest first.
     now_ms: without it, every lease has expired.
-    head: what `head_of` has returned. Without it, a long queue is not complete.
+    heads: what `heads_of` has returned. Without it, a long queue is not complete.
     reservations: without them, a reservation counts as the holder even before its grant.
     """
     znodes = _StoredZnodes(store, SLICE_NAMES, departures, reservations)
-    if head:
-        znodes.listings[parent] = head.names, True
+    heads = heads or {}
+    znodes.listings.update({at: (head.names, True) for at, head in heads.items()})
     here = parent.decode()
     path = recipe_path(znodes, here)
-    states = (e for e in lock_states(znodes, path, now_ms) if here in (e.holders_at, e.waiters_at))
-    state = next(states, LockState("lock", here, here))
+    states = [e for e in lock_states(znodes, path, now_ms) if here in (e.holders_at, e.waiters_at)]
+    state = states[0] if states else LockState("lock", here, here)
     holders_at, waiters_at = state.holders_at.encode(), state.waiters_at.encode()
     inside = [*map(_queued, state.holders)]
     waiters = [*map(_queued, sorted([*state.waiting, *state.failed]))]
     is_lock = state.recipe == "lock"
-    unlisted = znodes.unlisted(holders_at), znodes.unlisted(waiters_at)
+    unlisted = znodes.unlisted(holders_at, heads), znodes.unlisted(waiters_at, heads)
     if state.recipe != "semaphore":
+        head = heads.get(parent)
         beyond = head.contenders - len(waiters) - len(inside) * is_lock if head else 0
         readers = max(0, head.readers - len(inside)) if head and is_lock else 0
         unlisted = readers, max(0, beyond - readers)
@@ -230,8 +271,10 @@ def queue_at(
         znodes.listing(holders_at)[1] and znodes.listing(waiters_at)[1],
         unlisted,
         frozenset(each.name.encode() for each in state.failed),
-        state.terms,
+        {name: term for each in states for name, term in each.terms.items()},
         state.limit,
+        [_queued(term) for each in states for term in each.expired],
+        heads,
     )
 
 
@@ -241,9 +284,13 @@ def awaits_grant(reservations: ReservationTable, owner: int) -> bool:
     return row is not None and not holds_when_first(row.stage)
 
 
+def parsed(number: int, name: bytes) -> QueuedZnode:
+    """Parse the name of a contender, a permit or a term."""
+    return contender(name) or QueuedZnode(number, name, b"", name)
+
+
 def _queued(each: Contender) -> QueuedZnode:
-    name = each.name.encode()
-    return contender(name) or QueuedZnode(each.number, name, b"", name)
+    return parsed(each.number, each.name.encode())
 
 
 def _is_ephemeral(store: Store, parent: bytes, queued: QueuedZnode) -> bool:

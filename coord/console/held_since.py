@@ -11,11 +11,12 @@ from typing import Final
 from coord.console.contenders import (
     CURATORS_DOOR,
     Departure,
-    QueueHead,
+    Heads,
     QueueHolder,
     RecipeQueue,
     queue_at,
 )
+from coord.console.failovers import ALIVE
 from coord.console.leases import KnownLeases
 from coord.replica.replica import Replica
 from coord.state import record as znode
@@ -68,6 +69,9 @@ class HoldDates:
         for parent in parents:
             self._prune(parent)
             self.leases.check(machine.store, parent)
+            group, _, name = parent.rpartition(b"/")
+            if name == ALIVE:  # a sidecar has gone, perhaps its group's last
+                self.leases.check_failover(machine.store, group or ROOT)
         while len(self._departures) > PARENTS_MAX:
             newest = self._departures.pop(next(iter(self._departures)))[-1]
             self._horizon = max(self._horizon, (newest.zxid, newest.time_ms))
@@ -89,11 +93,13 @@ class HoldDates:
         if not known:
             del self._departures[parent]
 
-    def queue_at(self, parent: bytes, now_ms: int, head: QueueHead | None) -> RecipeQueue:
+    def queue_at(self, parent: bytes, now_ms: int, heads: Heads) -> RecipeQueue:
         """Read the queue that has znodes below a parent; see `contenders.queue_at`."""
         self.collect()
         machine = self._machine
-        return queue_at(machine.store, parent, self._departures, now_ms, head, machine.reservations)
+        return queue_at(
+            machine.store, parent, self._departures, now_ms, heads, machine.reservations
+        )
 
     def began(
         self, queue: RecipeQueue, holder: QueueHolder, record: bytes

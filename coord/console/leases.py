@@ -2,13 +2,14 @@
 
 A lease has no ephemeral znode, so no session lists it. But a client begins a term under the lock at
 the lease's path, and the replica sees that lock's release. A slow search of the whole tree finds
-the leases that began before the replica started. That search also notes the groups of `run_shards`,
-because a group without workers has no ephemeral znode either.
+the leases that began before the replica started. That search also notes the groups of `run_shards`
+and of `coord failover`, because a group without workers or sidecars has no ephemeral znode either.
 """
 
 from collections.abc import Generator
 from typing import Final
 
+from coord.console.failovers import STATE, is_group
 from coord.console.search import LOOKED_AT_MAX, TreeSearch
 from coord.console.tree import VisibleTree, first_names
 from coord.state import record as znode
@@ -31,8 +32,8 @@ SEARCH_AGAIN_MS: Final = 60_000
 class _TermSearch(TreeSearch):
     found_max = LOOKED_AT_MAX
 
-    def matches(self, name: bytes) -> bool:
-        return name in (KAZOOS, _DEFINITION) or is_term(name) is not None
+    def matches(self, prefix: bytes, name: bytes) -> bool:  # noqa: ARG002
+        return name in (KAZOOS, _DEFINITION, STATE) or is_term(name) is not None
 
 
 class KnownLeases:
@@ -43,6 +44,8 @@ class KnownLeases:
         """The one that was noted longest ago comes first."""
         self.definitions: set[bytes] = set()
         """The paths that have had a child named like a group's definition."""
+        self.failovers: set[bytes] = set()
+        """The paths that have had a group of `coord failover`."""
         self.is_searched = False
         """Whether the search has been through the whole tree."""
         self._after = ""
@@ -64,6 +67,13 @@ class KnownLeases:
         if len(self.paths) > LEASES_MAX:
             del self.paths[next(iter(self.paths))]
 
+    def check_failover(self, store: Store, path: bytes) -> None:
+        """Note a path if it has a group of `coord failover`; else forget it."""
+        if len(path) > PATH_BYTES_MAX or not is_group(store, path):
+            self.failovers.discard(path)
+        elif len(self.failovers) < LEASES_MAX:
+            self.failovers.add(path)
+
     def search_on(self, store: Store, now_ms: int) -> Generator[None, None, None]:
         """Search the next part of the tree, unless a search has ended lately."""
         if now_ms < self._again_ms:
@@ -75,7 +85,10 @@ class KnownLeases:
             parent, _, name = path.encode().rpartition(b"/")
             if len(path) > PATH_BYTES_MAX:
                 continue
-            if name != _DEFINITION:
+            if name == STATE:
+                self.check_failover(store, parent or ROOT)
+                yield
+            elif name != _DEFINITION:
                 self._note(parent or ROOT)
             elif len(self.definitions) < LEASES_MAX:
                 self.definitions.add(parent or ROOT)

@@ -13,10 +13,11 @@ import attrs
 from coord.console.contenders import (
     RecipeQueue,
     awaits_grant,
-    head_of,
+    heads_of,
     may_be_semaphore,
     semaphore_of,
 )
+from coord.console.failovers import MEMBER
 from coord.console.held_since import HoldDates
 from coord.console.scans import NAMES_AT_ONCE, scan
 from coord.state.paths import ROOT, child_of
@@ -57,8 +58,8 @@ class QueueReader:
 
     def read(self, parent: bytes) -> Generator[None, None, RecipeQueue]:
         """Read the queue that has znodes below a parent."""
-        head = yield from head_of(self.store, parent)
-        return self.dates.queue_at(parent, self.now_ms, head)
+        heads = yield from heads_of(self.store, parent)
+        return self.dates.queue_at(parent, self.now_ms, heads)
 
 
 @attrs.frozen
@@ -72,6 +73,8 @@ class Census:
     """For each plain lock, the number and the name of its holder's znode."""
     groups: set[bytes]
     """The paths at which there may be a group of `run_shards`."""
+    sidecars: set[bytes]
+    """The paths at which sidecars of `coord failover` may be running."""
 
 
 class _Names:
@@ -86,13 +89,13 @@ class _Names:
         self.elections: set[bytes] = set()
         self.with_go: set[bytes] = set()
         self.groups: set[bytes] = set()
+        self.sidecars: set[bytes] = set()
 
     def visit(self, owner: int, paths: Sequence[bytes]) -> None:
         for path in paths:
             parent, _, name = path.rpartition(b"/")
             parent = parent or ROOT
-            if parent.endswith(_MEMBERS):
-                self.groups.add(parent.removesuffix(_MEMBERS) or ROOT)
+            self._note_group(parent, name)
             if is_kazoos_permit(name):
                 self.contenders.setdefault(parent, 0)
                 self.shared.add(parent)
@@ -111,6 +114,12 @@ class _Names:
                 if is_latch(name):
                     self.elections.add(parent)
 
+    def _note_group(self, parent: bytes, name: bytes) -> None:
+        if parent.endswith(_MEMBERS):
+            self.groups.add(parent.removesuffix(_MEMBERS) or ROOT)
+        if name.startswith(MEMBER):
+            self.sidecars.add(parent)
+
     def is_plain(self, store: Store, parent: bytes) -> bool:
         """Whether the first contender below a parent is its only holder, and all others wait."""
         if parent in self.shared or parent in self.with_waiting_reservation:
@@ -123,8 +132,7 @@ class _Names:
 def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]:
     """Count all queues. The tree may change between two steps, so this is no snapshot."""
     names = _Names(status.replica.machine.reservations)
-    store = reader.store
-    leases = reader.dates.leases
+    store, leases = reader.store, reader.dates.leases
     is_complete = yield from scan(status, names.visit)
     reader.dates.collect()
     yield from leases.search_on(store, reader.now_ms)
@@ -139,11 +147,11 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
             semaphore = semaphore_of(store, parent)
             if (semaphore or parent) not in tallies:
                 queue = yield from reader.read(parent)
-                if queue.holder_count or queue.waiter_count:
+                if queue.holder_count or queue.waiter_count or queue.expired:
                     kind = queue.what if queue.what in KINDS else "lock"
-                    counts = queue.holder_count, queue.waiter_count
-                    tallies[queue.path] = (queue.path, parent, kind, *counts)
-                    if kind == "lock" and counts[0] == 1 and queue.what != "read/write lock":
+                    held, waiting = queue.holder_count, queue.waiter_count
+                    tallies[queue.path] = (queue.path, parent, kind, held, waiting)
+                    if kind == "lock" and held == 1 and queue.what != "read/write lock":
                         holder = queue.holders[0].znode
                         holders[queue.path] = holder.number, holder.name
                 work += len(queue.holders) + len(queue.waiters)
@@ -157,6 +165,5 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
         if work >= NAMES_AT_ONCE:
             work = 0
             yield
-    return Census(
-        [*tallies.values()], is_complete, reader.now_ms, holders, names.groups | leases.definitions
-    )
+    groups = names.groups | leases.definitions
+    return Census([*tallies.values()], is_complete, reader.now_ms, holders, groups, names.sidecars)

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from coord.console.lock_counts import Census
+from coord.console.paging import descending
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
 from coord.console.tree import VisibleTree
 from coord.state import record as znode
@@ -31,6 +32,12 @@ class Share:
     since_ms: int
     locks: int = 0
 
+    @property
+    def key(self) -> bytes:
+        """Its place in a list: the largest comes first."""
+        data = b"unreadable" if self.data is None else self.data.hex().encode()
+        return b"%b%b %x" % (descending(self.locks), data, self.session)
+
 
 class LockFolder(NamedTuple):
     """A folder of many locks."""
@@ -38,7 +45,6 @@ class LockFolder(NamedTuple):
     path: bytes
     locks: list[bytes]
     shares: list[Share]
-    """The largest comes first."""
 
 
 def lock_folders(tree: VisibleTree, census: Census) -> Generator[None, None, list[LockFolder]]:
@@ -84,4 +90,4 @@ def _shares(
         else:
             continue  # it was released after the census
         share.locks += 1
-    return sorted(shares.values(), key=lambda each: (-each.locks, each.data or b"", each.session))
+    return [*shares.values()]

@@ -1,27 +1,30 @@
 """The console's view of locks, elections, semaphores and leases: who holds and who waits."""
 
-from collections.abc import Generator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from typing import Any, Final
 
+from coord.console import failovers
 from coord.console.answers import NotShownError, Steps, in_hex
-from coord.console.contenders import QueueHolder, RecipeQueue
+from coord.console.contenders import QueueHolder, RecipeQueue, parsed
 from coord.console.leases import KAZOOS
 from coord.console.lock_counts import KINDS, Census, QueueReader
 from coord.console.lock_folders import DATA_BYTES_MAX, LOOKUP_WORK, LockFolder, Share, lock_folders
+from coord.console.paging import ROWS_ALONE, Pager, Query, descending, inner_size
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
-from coord.console.sessions import Whereabouts, whereabouts
+from coord.console.search import PathFilter
+from coord.console.sessions import Whereabouts, connection_of, process_of
 from coord.console.shard_counts import shard_counts
 from coord.console.tree import VisibleTree, text_of
 from coord.operations.machine import StateMachine
 from coord.state import record as znode
-from coord.state.paths import ROOT, child_of
+from coord.state.paths import child_of
 from coord.wire.locks.stored_names import QueuedZnode
 
 QUEUES_MAX: Final = 50
-CONTENDERS_MAX: Final = 20
-"""This many holders and this many waiters of a queue are described; the others are counted."""
-SHARES_MAX: Final = 100
-"""This many holders of a summarised folder are described; the others are counted."""
+FAILOVER: Final = "failover"
+"""The filter's kind for the groups of `coord failover`."""
+_HOLDS, _WAITS, _EXPIRED = b"0", b"1", b"2"
+"""The first byte of a contender's key. Its number and its name follow, each after a space."""
 
 
 class LockView:
@@ -40,84 +43,106 @@ class LockView:
         self._sessions = machine.session_table
         self._reservations = machine.reservations
 
-    def queues(self, census: Census, text: str, kind: str, *, summarises: bool = False) -> Steps:
-        """Sum up all queues, and describe the first that have this kind and this text in a path.
+    def queues(self, census: Census, query: Query) -> Steps:
+        """Sum up all queues, and describe a page of those that match `kind` and `text`.
 
-        summarises: unless there is a text, describe folders of many locks by holder. Their locks
-            are then described only if a client waits for them. Also count each group's shards.
+        With `summary=1` and no text, folders of many locks are described by holder. Their locks are
+        then described only if a client waits for them. `summary=1` also counts each group's shards.
         """
-        if kind and kind not in KINDS:
-            raise NotShownError(400, f"kind must be one of {', '.join(KINDS)}, not {kind!r}")
+        kind, wanted = query.get("kind", ""), PathFilter(query.get("text", ""))
+        if kind not in ("", *KINDS, FAILOVER):
+            kinds = ", ".join((*KINDS, FAILOVER))
+            raise NotShownError(400, f"kind must be one of {kinds}, not {kind!r}")
+        summarises = query.get("summary") == "1" and kind in ("", "lock")
         folders: list[LockFolder] = []
-        if summarises and not text and kind in ("", "lock"):
+        if summarises and not wanted.text:
             folders = (yield from lock_folders(self._tree, census))[:QUEUES_MAX]
         summarised = {path for each in folders for path in each.locks}
-        totals, first = yield from self._select(census, text.lower(), kind, summarised)
-        described = []
-        for parent in first:
-            queue = yield from self._reader.read(parent)
-            places = queue.path, queue.holders_at, queue.waiters_at
-            if (queue.holders or queue.waiters) and all(map(self._tree.is_granted, places)):
-                described.append(self._queue(queue))
+        pager = Pager(query, QUEUES_MAX)
+        answer = yield from self._select(census, wanted, kind, summarised, pager)
+        answer |= {"queues": [], "folders": [], "groups": [], "page": pager.described()}
+        for key in pager.keys:
+            queue = yield from self._reader.read(key.partition(b" ")[2])
             yield
-        summaries = []
+            if all(map(self._tree.is_granted, (queue.path, queue.holders_at, queue.waiters_at))):
+                described = yield from self._queue(queue, query, inner_size(pager))
+                answer["queues"] += [described] if described["page"]["total"] else []
         for each in folders:
-            summaries.append(self._folder(each))
-            yield
-        groups: list[dict[str, Any]] = []
-        if summarises and kind in ("", "lock") and census.is_complete:
-            groups = yield from shard_counts(self._tree, census, text.lower())
-        return {
-            **totals,
-            **({"folders": summaries, "groups": groups} if summarises else {}),
-            "queues": described,
+            answer["folders"].append((yield from self._folder(each, query)))
+        if summarises and census.is_complete:
+            answer |= yield from shard_counts(self._tree, census, wanted, query)
+        groups = yield from self._failover_paths(census)
+        answer["kinds"][FAILOVER] = len(groups)
+        matching = filter(wanted.matches, groups) if kind in ("", FAILOVER) else ()
+        answer |= yield from failovers.failovers(self._tree, matching, query)
+        return answer | {
+            "more": pager.total - len(pager.keys),
             "is_cut_off": not census.is_complete,
             "is_searching": not self._reader.dates.leases.is_searched,
             "counted_ms_ago": max(0, self._reader.now_ms - census.now_ms),
         }
 
     def _select(
-        self, census: Census, text: str, wanted: str, summarised: set[bytes]
-    ) -> Generator[None, None, tuple[dict[str, Any], list[bytes]]]:
-        """Return the sums, and the parents of the matching queues that have the most waiters."""
-        sums = dict.fromkeys(("holders", "waiting", "contended", "matching", "more"), 0)
+        self,
+        census: Census,
+        wanted: PathFilter,
+        wanted_kind: str,
+        summarised: set[bytes],
+        pager: Pager,
+    ) -> Steps:
+        """Return the sums, and give the pager the matching queues: the most contended first."""
+        sums = dict.fromkeys(("holders", "waiting", "contended", "matching"), 0)
         kinds = dict.fromkeys(KINDS, 0)
-        first: list[tuple[int, int, bytes, bytes]] = []
+        keys: list[bytes] = []
         work = 0
         for path, parent, kind, holders, waiters in census.tallies:
             lookups = 1 + path.count(b"/") if kind == "lease" else 0
             work += 1 + len(path) // LONG_PATH_BYTES + LOOKUP_WORK * lookups
             if work >= NAMES_AT_ONCE:
-                work = 0
-                first = sorted(first)[:QUEUES_MAX]
+                pager.add(keys)
+                work, keys = 0, []
                 yield
-            if not self._tree.is_granted(path) or (kind == "lease" and not self._may_find(path)):
+            if not self._tree.is_granted(path) or (lookups and not self._tree.may_find(path)):
                 continue
             sums["holders"] += holders
             sums["waiting"] += waiters
             sums["contended"] += waiters > 0
             kinds[kind] += 1
-            if wanted in ("", kind) and (not text or text in text_of(path).lower()):
+            if wanted_kind in ("", kind) and wanted.matches(path):
                 sums["matching"] += 1
                 if waiters or path not in summarised:
-                    sums["more"] += 1
-                    first.append((-waiters, KINDS.index(kind), path, parent))
-        sums["more"] = max(0, sums["more"] - QUEUES_MAX)
-        return {**sums, "kinds": kinds}, [each[-1] for each in sorted(first)[:QUEUES_MAX]]
+                    rank = KINDS.index(kind) if holders or waiters else len(KINDS)
+                    keys.append(b"%b%d %b" % (descending(waiters), rank, parent))
+        pager.add(keys)
+        return {**sums, "kinds": kinds}
 
-    def _may_find(self, path: bytes) -> bool:
-        """Whether the user may read a path and all its ancestors within the granted subtree."""
-        while self._tree.readable(path or ROOT):
-            if path in (b"", ROOT):
-                return True
-            path = path.rpartition(b"/")[0]
-        return not self._tree.is_granted(path or ROOT)
+    def _failover_paths(self, census: Census) -> Generator[None, None, list[bytes]]:
+        """Return the groups that the user may read, and can know of: ephemeral paths are public."""
+        known = self._reader.dates.leases
+        found = []
+        for path in known.failovers | census.sidecars:
+            known.check_failover(self._tree.store, path)
+            is_known = path in census.sidecars or self._tree.may_find(path)
+            if path in known.failovers and is_known and failovers.may_read(self._tree, path):
+                found.append(path)
+            yield
+        return found
 
-    def _queue(self, queue: RecipeQueue) -> dict[str, Any]:
-        holders, waiters = (queue.holders, queue.waiters) if queue.is_complete else ([], [])
-        shown = [self._znode(queue, each.znode, each) for each in holders[:CONTENDERS_MAX]]
-        shown.sort(key=lambda each: (each["number"], each.get("since", 0)))
-        shown += [self._znode(queue, each, None) for each in waiters[:CONTENDERS_MAX]]
+    def _queue(self, queue: RecipeQueue, query: Query, size: int) -> Steps:
+        pager = Pager(query, size, text_of(queue.path))
+        yield from pager.fill(self._keys(queue))
+        holds = {each.znode.name: each for each in queue.holders}
+        # The readers beyond the head of a long queue have waited for the same writer.
+        cause = queue.holders[-1].cause if queue.holders and queue.what != "semaphore" else None
+        shown = []
+        for key in pager.keys:
+            state, number, name = key.split(b" ", 2)
+            each = parsed(int(number), name)
+            hold = holds.get(name, QueueHolder(each, cause)) if state == _HOLDS else None
+            shown.append(self._znode(queue, each, hold, has_expired=state == _EXPIRED))
+        # kazoo's permits all have the number 0. The holders come first, and are ordered by age.
+        held = sum(each["holds"] for each in shown)
+        shown[:held] = sorted(shown[:held], key=lambda each: (each["number"], each.get("since", 0)))
         return {
             "path": text_of(queue.path),
             "what": queue.what,
@@ -126,14 +151,39 @@ class LockView:
             "holders": queue.holder_count,
             "count": queue.holder_count + queue.waiter_count,
             "contenders": shown,
+            "next": next(
+                (text_of(e.name) for e in queue.waiters if e.name not in queue.failed), None
+            ),
+            "page": pager.described(),
         }
 
-    def _folder(self, folder: LockFolder) -> dict[str, Any]:
+    def _keys(self, queue: RecipeQueue) -> Iterator[bytes]:
+        """Yield the keys of a queue's holders, waiters and expired terms."""
+        listed = {
+            _HOLDS: [each.znode for each in queue.holders],
+            _WAITS: queue.waiters,
+            _EXPIRED: queue.expired if queue.expired and self._tree.may_find(queue.path) else (),
+        }
+        for state, znodes in listed.items():
+            yield from (b"%b %019d %b" % (state, each.number, each.name) for each in znodes)
+        for parent, head in queue.heads.items():
+            in_head = set(head.names)
+            for number, name in head.queued:
+                if name not in in_head:
+                    state = _HOLDS if queue.holds_beyond(parent, number) else _WAITS
+                    yield b"%b %019d %b" % (state, number, name)
+
+    def _folder(self, folder: LockFolder, query: Query) -> Steps:
+        shares = {each.key: each for each in folder.shares}
+        pager = Pager(query, ROWS_ALONE, f"folder {text_of(folder.path)}")
+        yield
+        yield from pager.fill(shares)
         return {
             "path": text_of(folder.path),
             "locks": len(folder.locks),
             "holders": len(folder.shares),
-            "shares": [self._share(each) for each in folder.shares[:SHARES_MAX]],
+            "shares": [self._share(shares[key]) for key in pager.keys],
+            "page": pager.described(),
         }
 
     def _share(self, share: Share) -> dict[str, Any]:
@@ -145,15 +195,9 @@ class LockView:
             "since": share.since_ms,
             "reserved": not share.session,
             "session": in_hex(share.session) if share.session else "",
-            **whereabouts(self._clients, share.session),
-            **self._recorded(share.session),
+            **connection_of(self._clients, share.session),
+            **process_of(self._sessions, share.session),
         }
-
-    def _recorded(self, session: int) -> dict[str, str]:
-        """Return a session's last address, and the host name and pid reported by its client."""
-        if (known := self._sessions.whereabouts(session)) is None:
-            return {}
-        return {"address": known.address, "host": known.host, "pid": str(known.pid or "")}
 
     def _reserved(self, owner: int, *, holds: bool) -> dict[str, Any]:
         """Return the JSON fields to override if a znode's owner is a reservation; else {}."""
@@ -163,7 +207,7 @@ class LockView:
         return {"reserved": True, "session": "", "left_ms": left_ms}
 
     def _znode(
-        self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None
+        self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None, *, has_expired: bool
     ) -> dict[str, Any]:
         """Describe one holder or waiter as JSON.
 
@@ -171,7 +215,7 @@ class LockView:
         """
         path = child_of(queue.holders_at if hold else queue.waiters_at, each.name)
         now_ms = self._reader.now_ms
-        is_term = hold is not None and queue.what == "lease"
+        is_term = has_expired or (hold is not None and queue.what == "lease")
         named = {
             "number": each.number,
             "name": text_of(each.name),
@@ -179,6 +223,7 @@ class LockView:
             "holds": hold is not None,
             "reads": each.reads,
             **({"failed": True} if each.name in queue.failed else {}),
+            **({"expired": True} if has_expired else {}),
             "library": ("kazoo" if each.name == KAZOOS else "coord") if is_term else each.library,
         }
         record = self._tree.readable(path)
@@ -189,17 +234,21 @@ class LockView:
         most_ms, least_ms = (0 if at is None else max(0, now_ms - at) for at in began)
         term = queue.terms.get(text_of(each.name))
         # A client in the door of a semaphore or a lease gets its token with another znode, later.
-        has_token = each.name != KAZOOS if hold else queue.what not in ("semaphore", "lease")
+        has_token = (
+            each.name != KAZOOS if hold or is_term else queue.what not in ("semaphore", "lease")
+        )
         data = term.holder[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
         return {
             **named,
-            **whereabouts(self._clients, stat.ephemeral_owner),
-            **self._recorded(stat.ephemeral_owner),
+            **connection_of(self._clients, stat.ephemeral_owner),
+            **process_of(self._sessions, stat.ephemeral_owner),
             "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
             # A string, because JavaScript's numbers cannot hold all 64-bit integers.
             "token": str(stat.czxid) if has_token else None,
             "since": stat.ctime,
             "age_ms": [least_ms, most_ms],
+            "began": began[0] if began[0] == began[1] else None,
+            "until": term and term.end_ms,
             "left_ms": term and max(0, term.end_ms - now_ms),
             "says": text_of(data),
             **self._reserved(stat.ephemeral_owner, holds=hold is not None),

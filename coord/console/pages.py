@@ -5,7 +5,7 @@ The browser may load and run only these files, and never treats what users wrote
 """
 
 import json
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import closing
 from http import HTTPStatus
 from typing import Any, Final, TypeVar, cast
@@ -18,10 +18,11 @@ from coord.console.grants import ConsoleVisitor, credential_in, identities_of, v
 from coord.console.held_since import HoldDates
 from coord.console.lock_counts import Census, QueueReader, census
 from coord.console.locks import LockView
+from coord.console.paging import Pager, Query
 from coord.console.readers import Reports, find_reports, readers
 from coord.console.scans import ReusedScan
 from coord.console.search import TreeSearch
-from coord.console.sessions import Possessions, SessionLoads, Whereabouts, possessions, sessions
+from coord.console.sessions import SessionView, Whereabouts
 from coord.console.simulator.runs import Simulator
 from coord.console.simulator.simulation import Draw
 from coord.console.timeline import ReplicaTimeline
@@ -41,8 +42,10 @@ SCRIPTS: Final = [
     "drawing",
     "editor",
     "ensemble",
+    "failovers",
     "locks",
     "login",
+    "paging",
     "readers",
     "sessions",
     "staleness",
@@ -83,7 +86,6 @@ RELOADING: Final = (
 )
 
 T = TypeVar("T")
-Query = Mapping[str, str]
 Answer = Callable[[Query, bytes], dict[str, Any] | Steps]
 """Takes the query and the Authorization header."""
 
@@ -116,7 +118,8 @@ class Console:
         self._dates = HoldDates(replica)
         self._timeline = ReplicaTimeline(replica, events)
         self._census = ReusedScan[Census](clocks.now_ms)
-        self._possessions = ReusedScan[Possessions](clocks.now_ms)
+        self._possessions = ReusedScan[Any](clocks.now_ms)
+        self._listings = ReusedScan[Pager](clocks.now_ms)
         self._reports = ReusedScan[Reports](clocks.now_ms)
         self.chores = self._collect, self._timeline.take_sample
         self._simulator = Simulator(chance)
@@ -126,7 +129,7 @@ class Console:
             "/search": self._search,
             "/locks": self._locks,
             "/login": self._login,
-            "/readers": lambda _query, who: self._while_loaded(self._readers(self.tree(who))),
+            "/readers": lambda query, who: self._while_loaded(self._readers(self.tree(who), query)),
             "/sessions": self._sessions,
             "/timeline": lambda _query, _who: self._timeline.samples(),
             "/top": self._top,
@@ -135,7 +138,7 @@ class Console:
         }
 
     def _collect(self) -> float:
-        for each in (self._census, self._possessions, self._reports):
+        for each in (self._census, self._possessions, self._listings, self._reports):
             each.expire()
         return self._dates.collect()
 
@@ -225,11 +228,11 @@ class Console:
         described = ensemble(self._replica, self._status(), self._others)
         return described | {"events": self._timeline.events()}
 
-    def _znode(self, query: Query, authorization: bytes) -> dict[str, Any]:
+    def _znode(self, query: Query, authorization: bytes) -> Steps:
         tree = self.tree(authorization)
         path = query.get("path", "")
         try:
-            found = tree.znode(path, query.get("after", ""), is_whole="whole" in query)
+            found = yield from self._while_loaded(tree.znode(query, self._listings))
         except NotShownError as refused:
             if refused.status == HTTPStatus.NOT_FOUND:
                 refused.details = {"may": permitted_edits(tree, key_of(path))}
@@ -250,14 +253,12 @@ class Console:
         tree = self.tree(authorization)
         counted = yield from self._while_loaded(self._census.result(census(status, self._reader())))
         view = LockView(tree, self._reader(), self._clients(status), self._replica.machine)
-        text, kind = query.get("text", ""), query.get("kind", "")
-        steps = view.queues(counted, text, kind, summarises=query.get("summary") == "1")
-        found = yield from self._while_loaded(steps)
+        found = yield from self._while_loaded(view.queues(counted, query))
         return found | {"unlisted": self._others.unlisted}
 
-    def _readers(self, tree: VisibleTree) -> Steps:
+    def _readers(self, tree: VisibleTree, query: Query) -> Steps:
         reports = yield from self._reports.result(find_reports(self._status()))
-        return (yield from readers(tree, reports))
+        return (yield from readers(tree, reports, query))
 
     def _reader(self) -> QueueReader:
         return QueueReader(self._replica.machine.store, self._dates, self._leaders_time_ms())
@@ -268,16 +269,15 @@ class Console:
             return self._replica.sessions.leaders_time_ms(self._clocks.now_ms())
         return self._clocks.wall_ms()
 
-    def _sessions(self, _query: Query, authorization: bytes) -> Steps:
+    def _sessions(self, query: Query, authorization: bytes) -> Steps:
         status = self._status()
         visitor = self.visitor(authorization)
-        clients = self._clients(status)
-        loads = SessionLoads(self._replica, visitor if self._is_admitted(visitor) else None)
         self._measure_for(visitor)
-        steps = possessions(status, self._reader(), visitor, loads, loads.busiest(clients))
-        steps = self._possessions.result(steps, visitor.cache_key)
-        owned = yield from self._while_loaded(steps)
-        found = sessions(status, owned, clients, self._timeout_ms, loads)
+        tree = VisibleTree(self._replica.machine.store, visitor.rights.identities, visitor)
+        is_admitted = self._is_admitted(visitor)
+        view = SessionView(status, tree, self._clients(status), is_admitted=is_admitted)
+        steps = view.sessions(query, self._reader(), self._possessions)
+        found = yield from self._while_loaded(steps)
         return found | {"unlisted": self._others.unlisted}
 
     def _top(self, _query: Query, authorization: bytes) -> dict[str, Any]:
@@ -322,10 +322,6 @@ class Console:
                     return cast("T", end.value)
                 yield
         raise NotShownError(UNAVAILABLE, RELOADING)
-
-    def _timeout_ms(self, session_id: int) -> int | None:
-        session = self._replica.machine.session(session_id)
-        return None if session is None else session.timeout_ms
 
     def visitor(self, authorization: bytes) -> ConsoleVisitor:
         """Return the visitor for an Authorization header whose password was verified before."""

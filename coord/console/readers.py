@@ -6,12 +6,14 @@ The client library writes the reports and names the releases (`client/_configura
 
 import json
 import re
+from collections import Counter
 from collections.abc import Generator, Sequence
 from hashlib import sha256
 from typing import Any, Final
 
 from coord.console.answers import Steps
-from coord.console.scans import NAMES_AT_ONCE, scan
+from coord.console.paging import ROWS_ALONE, Pager, Query
+from coord.console.scans import scan
 from coord.console.tree import VisibleTree, first_names, text_of
 from coord.operations.slices import SLICE_NAMES
 from coord.state import record as znode
@@ -21,8 +23,7 @@ from coord.status.status import Status
 
 REPORTS: Final = b".coord-readers"
 PATHS_MAX: Final = 50
-READERS_MAX: Final = 100
-"""This many readers of a path are described, those in trouble first; the others are counted."""
+_PATHS_AT_ONCE: Final = 100
 REPORT_BYTES_MAX: Final = 256 << 10
 HASHED_BYTES_MAX: Final = 16 << 20
 """A larger subtree, or one of more than SLICE_NAMES znodes, gets no digest."""
@@ -47,29 +48,31 @@ def find_reports(status: Status) -> Generator[None, None, Reports]:
     return found, is_complete
 
 
-def readers(tree: VisibleTree, reports: Reports) -> Steps:
-    """Describe the readers of the first configurations."""
+def readers(tree: VisibleTree, reports: Reports, query: Query) -> Steps:
+    """Describe the readers of a page of the configurations."""
     found, is_complete = reports
-    granted = []
-    described = []
+    pager = Pager(query, PATHS_MAX)
     for count, path in enumerate(found, 1):
         if tree.is_granted(path) and tree.is_granted(path + REPORTS):
-            granted.append(path)
-        if count % NAMES_AT_ONCE == 0:
+            pager.add([path])
+        if count % _PATHS_AT_ONCE == 0:
             yield
-    for path in sorted(granted)[:PATHS_MAX]:
-        one = yield from _configuration(tree, path, found[path])
+    described = []
+    for path in pager.keys:
+        one = yield from _configuration(tree, path, found[path], query)
         described.append(one)
     return {
         "configurations": described,
-        "more": max(0, len(granted) - PATHS_MAX),
+        "more": pager.total - len(described),
+        "page": pager.described(),
         "is_cut_off": not is_complete,
     }
 
 
-def _configuration(tree: VisibleTree, path: bytes, reports: list[bytes]) -> Steps:
+def _configuration(tree: VisibleTree, path: bytes, reports: list[bytes], query: Query) -> Steps:
+    """Count a configuration's readers, and describe a page of them: those in trouble first."""
     digests: dict[bool, str | None] = {}
-    rows = []
+    rows = {}
     for each in reports:
         row = _report(tree.readable(each), text_of(each.rpartition(b"/")[2]))
         if (is_subtree := row.pop("is_subtree", None)) is not None:
@@ -79,14 +82,18 @@ def _configuration(tree: VisibleTree, path: bytes, reports: list[bytes]) -> Step
                 row["standing"] = "behind"
             elif digests[is_subtree] or row["refused"]:
                 row["standing"] = "refuses" if row["refused"] else "uses"
-        rows.append(row)
+        order = f"{_ORDER.index(row['standing'])}{row['name']} ".encode(errors="replace")
+        rows[order + each.rpartition(b"/")[2]] = row
         yield
-    rows.sort(key=lambda row: (_ORDER.index(row["standing"]), row["name"]))
+    pager = Pager(query, ROWS_ALONE, text_of(path))
+    yield from pager.fill(rows)
+    standings = Counter(row["standing"] for row in rows.values())
     return {
         "path": text_of(path),
         "release": digests.get(True, digests.get(False)),
-        "counts": {word: sum(row["standing"] == word for row in rows) for word in _ORDER},
-        "readers": rows[:READERS_MAX],
+        "counts": {word: standings[word] for word in _ORDER},
+        "readers": [rows[key] for key in pager.keys],
+        "page": pager.described(),
     }
 
 

@@ -23,24 +23,26 @@ T = TypeVar("T")
 def scan(
     status: Status,
     visit: Callable[[int, Sequence[bytes]], None],
-    sessions_max: int = SCANNED_MAX,
     *,
     of_reservations: bool = True,
-    first: Sequence[int] = (),
+    only: Sequence[int] | None = None,
 ) -> Generator[None, None, bool]:
     """Call `visit` with each owner's ephemeral paths, in batches. Return False if a limit was hit.
 
     The paths are not filtered by access, so check the visitor's grants before you show a path.
+
+    only: the sessions to scan; None scans all owners.
     """
     left = SCANNED_MAX
     work = 0
-    sessions = set[int]()
+    first = only or ()
     listing = status.replica.machine.ephemerals(of_reservations=of_reservations, first=first)
     with closing(listing):
         for session, paths in listing:
-            sessions.add(session)
+            if only is not None and session not in only:
+                break
             for start in range(0, len(paths) or 1, NAMES_AT_ONCE):
-                if left <= 0 or len(sessions) > sessions_max:
+                if left <= 0:
                     return False
                 some = paths[start : start + NAMES_AT_ONCE]
                 visit(session, some)

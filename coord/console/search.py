@@ -18,7 +18,7 @@ from coord.state import record as znode
 from coord.state.paths import child_of
 from coord.state.tree import DataTree
 
-FOUND_MAX: Final = 50
+FOUND_MAX: Final = 200
 LOOKED_AT_MAX: Final = 20_000
 LOOKED_AT_BYTES_MAX: Final = 16 << 20
 """An answer ends after this many matches, visited znodes, or bytes of visited paths."""
@@ -28,20 +28,40 @@ FINISHED_MAX: Final = 500_000
 """An answer also ends once the subtrees that it has finished had this many children. The children
 of unfinished znodes do not count, because the next answer lists them again."""
 ZNODES_AT_ONCE: Final = 100
-NAMES_AT_ONCE: Final = 2_000
+NAMES_AT_ONCE: Final = 1_000
 """The search yields after visiting this many znodes (perhaps on disk) or listing this many
 names."""
 
 
+class PathFilter:
+    """Selects the paths that contain a text, in any case.
+
+    The text may have been pasted with spaces around it. A slash at its end stands for the end of a
+    name, so "/a/" selects /a and its descendants, but not /ab.
+    """
+
+    def __init__(self, text: str) -> None:
+        text = text.strip().lower()
+        self.text = text.rstrip("/") + "/" * text.endswith("/")
+
+    def matches(self, path: bytes) -> bool:
+        """Whether a path is selected."""
+        return not self.text or self.text in f"{text_of(path)}/".lower()
+
+
 class TreeSearch:
-    """One answer of a search for the paths whose last part contains a text, in any case."""
+    """One answer of a search for the paths whose last part contains a text, in any case.
+
+    A text with a slash is the end of a path, whose last name may be incomplete.
+    """
 
     found_max = FOUND_MAX
 
     def __init__(self, tree: VisibleTree, text: str, after: str) -> None:
         """`after` is the path at which the previous answer ended, or "" for the first answer."""
         self._tree = tree
-        self._wanted = text.lower()
+        folder, slash, self._wanted = PathFilter(text).text.rstrip("/").rpartition("/")
+        self._folder = folder + slash
         self._last = after.encode()
         self._found: list[str] = []
         self._too_wide: list[str] = []
@@ -76,7 +96,8 @@ class TreeSearch:
             if not (self._last + b"/").startswith(path + b"/"):  # else an earlier answer visited it
                 self._looked_at += 1
                 self._looked_at_bytes += len(path)
-                if self.matches(path.rpartition(b"/")[2]):
+                name_at = path.rindex(b"/") + 1
+                if self.matches(path[:name_at], path[name_at:]):
                     self._found.append(text_of(path))
                 if self._is_full():
                     self._end = path
@@ -86,9 +107,12 @@ class TreeSearch:
             if visited % ZNODES_AT_ONCE == 0:
                 yield
 
-    def matches(self, name: bytes) -> bool:
-        """Whether the search looks for a znode of this name."""
-        return self._wanted in text_of(name).lower()
+    def matches(self, prefix: bytes, name: bytes) -> bool:
+        """Whether the search looks for the znode of this name; `prefix` is the rest of its path."""
+        if not self._folder:
+            return self._wanted in text_of(name).lower()
+        is_named = text_of(name).lower().startswith(self._wanted)
+        return is_named and text_of(prefix).lower().endswith(self._folder)
 
     def _is_full(self) -> bool:
         return (
@@ -132,6 +156,7 @@ class TreeSearch:
     ) -> Generator[None, None, list[bytes]]:
         """Return the sorted child names from `first` on: all, or enough to fill an answer."""
         kept: list[bytes] = []
+        prefix = child_of(path, b"")
         listed = 0
         is_full = False
         with closing(self._tree.store.listing(path)) as listing:
@@ -140,7 +165,7 @@ class TreeSearch:
                 steps_before = self._listed // NAMES_AT_ONCE
                 self._listed += max(len(names), sum(map(len, names)) * NAMES_AT_ONCE // SLICE_BYTES)
                 if only_matches:
-                    matches = [*filter(self.matches, names)]
+                    matches = [name for name in names if self.matches(prefix, name)]
                     self._passed_over += 0 if first else len(names) - len(matches)
                     names = matches
                 if nearer := [n for n in names if n >= first and not (is_full and n > kept[-1])]:

@@ -1,27 +1,25 @@
 """The console's view of sessions: where each is connected, and what it holds and owns."""
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import closing
 from typing import Any, Final, NamedTuple
 
-import attrs
-
-from coord.console.answers import in_hex
-from coord.console.contenders import semaphore_of
+from coord.console.answers import Steps, in_hex
 from coord.console.lock_counts import QueueReader
-from coord.console.scans import SCANNED_MAX, scan
-from coord.console.tree import text_of
+from coord.console.paging import ROWS_ALONE, Pager, Query, descending, inner_size
+from coord.console.possessions import Possessions, owners, possessions
+from coord.console.scans import ReusedScan
+from coord.console.search import PathFilter
+from coord.console.tree import VisibleTree
+from coord.operations.queries import next_slice
 from coord.operations.sessions import in_force
 from coord.replica.clients.load_sample import NO_LOGIN, Load, user_of
-from coord.replica.replica import Replica
-from coord.state.access import TO_READ
-from coord.state.paths import ROOT, child_of
+from coord.state.sessions import LOCAL_IDS, SessionTable, path_in
 from coord.status.status import Status
-from coord.status.viewer import Viewer
-from coord.wire.locks.stored_names import contender, is_kazoos_permit, is_twin
 
-SESSIONS_MAX: Final = 200
-PATHS_MAX: Final = 20
-"""This many holds and this many ephemeral znodes of a session are named; the others are counted."""
+SESSIONS_AT_ONCE: Final = 50
+_TRIED_ZNODES: Final = 100
+_ID_DIGITS: Final = 16
 
 
 class Whereabouts(NamedTuple):
@@ -32,177 +30,171 @@ class Whereabouts(NamedTuple):
     requests: int | None
 
 
-class Possessions(NamedTuple):
-    """What the first sessions own."""
-
-    by_session: dict[int, dict[str, Any]]
-    is_complete: bool
+_UNCONNECTED: Final = Whereabouts(None, "", None)
 
 
-@attrs.define
-class _FirstPaths:
-    count: int = 0
-    paths: list[bytes] = attrs.field(factory=list)
-
-    def add(self, paths: Sequence[bytes]) -> None:
-        self.count += len(paths)
-        self.paths = sorted([*self.paths, *paths])[:PATHS_MAX]
-
-
-def whereabouts(clients: Mapping[int, Whereabouts], session: int) -> dict[str, Any]:
+def connection_of(clients: Mapping[int, Whereabouts], session: int) -> dict[str, Any]:
     """Describe a session's connection; the fields are empty if no replica reports one."""
-    return clients.get(session, Whereabouts(None, "", None))._asdict()
+    replica, client, _requests = clients.get(session, _UNCONNECTED)
+    return {"replica": replica, "client": client}
 
 
-class SessionLoads:
-    """The user name and request rates of each session, as far as one visitor may see them."""
-
-    def __init__(self, replica: Replica, viewer: Viewer | None) -> None:
-        """Pass None as `viewer` if the visitor lacks a required login. That hides all values."""
-        self._replica = replica
-        self._viewer = viewer
-        self._rows = replica.surveys.sessions(viewer.rights) if viewer else {}
-
-    def busiest(self, clients: Mapping[int, Whereabouts]) -> list[int]:
-        """Order sessions by their present load, then by their requests since they connected."""
-        measured = sorted(self._rows, key=lambda each: self._load(each).rank(), reverse=True)
-        others = sorted(clients, key=lambda each: clients[each].requests or 0, reverse=True)
-        return [*dict.fromkeys([*measured, *others])]
-
-    def described(self, session: int) -> dict[str, Any]:
-        """Return a session's user and rates; None for what is hidden or not measured."""
-        if row := self._rows.get(session):
-            user = None if row.user == NO_LOGIN else row.user
-            return {"user": user, "reads": row.reads, "writes": row.writes}
-        return {"user": self._user(session), "reads": None, "writes": None}
-
-    def _user(self, session: int) -> str | None:
-        replica = self._replica
-        if connection := replica.clients.activity.connections.get(session):
-            user = user_of(connection.identities)
-        else:
-            user = user_of(in_force(replica.machine.session_table.logins(session)))
-        is_shown = self._viewer is not None and replica.surveys.shows(self._viewer.rights, user)
-        return user if is_shown and user != NO_LOGIN else None
-
-    def _load(self, session: int) -> Load:
-        load = Load()
-        load.add(self._rows[session])
-        return load
+def process_of(table: SessionTable, session: int) -> dict[str, str]:
+    """Return a session's last address, and the host name and pid reported by its client."""
+    if (known := table.whereabouts(session)) is None:
+        return {}
+    return {"address": known.address, "host": known.host, "pid": str(known.pid or "")}
 
 
-def possessions(
-    status: Status, reader: QueueReader, viewer: Viewer, loads: SessionLoads, busiest: Sequence[int]
-) -> Generator[None, None, Possessions]:
-    """Scan the ephemeral znodes of up to SESSIONS_MAX sessions, busiest first, and classify them.
+class SessionView:
+    """Builds the answer for one visitor.
 
-    A znode is a contender for a lock, a contender's twin (a copy for kazoo or Curator), or neither.
-    A viewer who is restricted by grants sees only the znodes that it may read, the sessions that
+    A visitor who is restricted by grants sees only the znodes that it may read, the sessions that
     own these znodes, and the sessions of its own user.
     """
-    owned: dict[int, tuple[_FirstPaths, _FirstPaths, _FirstPaths]] = {}
 
-    def is_queued(path: bytes) -> bool:
-        parent, _, name = path.rpartition(b"/")
-        if is_kazoos_permit(name):
-            return semaphore_of(reader.store, parent or ROOT) is not None
-        return name[-10:].isdigit() and contender(name) is not None
+    def __init__(
+        self,
+        status: Status,
+        tree: VisibleTree,
+        clients: Mapping[int, Whereabouts],
+        *,
+        is_admitted: bool,
+    ) -> None:
+        """Without `is_admitted`, the visitor lacks a required login, and sees no user or figure."""
+        assert tree.visitor is not None
+        self._status = status
+        self._replica = status.replica
+        self._table = status.replica.machine.session_table
+        self._tree = tree
+        self._visitor = tree.visitor
+        self._clients = clients
+        self._is_admitted = is_admitted
+        self._rates = self._replica.surveys.sessions(self._visitor.rights) if is_admitted else {}
 
-    def visit(session: int, paths: Sequence[bytes]) -> None:
-        if viewer.is_confined:
-            paths = [path for path in paths if viewer.may(path, TO_READ)]
-            is_shown = paths or loads.described(session)["user"]
-            if not is_shown or (session not in owned and len(owned) >= SESSIONS_MAX):
-                return
-        every, queued, others = owned.setdefault(
-            session, (_FirstPaths(), _FirstPaths(), _FirstPaths())
-        )
-        places = {*filter(is_queued, paths)}
-        every.add(paths)
-        queued.add([*places])
-        others.add([p for p in paths if p not in places and not is_twin(p.rpartition(b"/")[2])])
-
-    is_complete = yield from scan(
-        status,
-        visit,
-        SCANNED_MAX if viewer.is_confined else SESSIONS_MAX,
-        of_reservations=False,
-        first=busiest,
-    )
-    states = yield from _states(
-        reader, {p for _, queued, _ in owned.values() for p in queued.paths}
-    )
-    return Possessions(_described(owned, states), is_complete)
-
-
-def _described(
-    owned: Mapping[int, tuple[_FirstPaths, _FirstPaths, _FirstPaths]],
-    states: Mapping[bytes, dict[str, Any]],
-) -> dict[int, dict[str, Any]]:
-    described = {}
-    for session, (every, queued, others) in owned.items():
-        places = [states[path] for path in queued.paths if path in states]
-        described[session] = {
-            "count": every.count,
-            "ephemerals": [*map(text_of, every.paths)],
-            "place_count": queued.count - len(queued.paths) + len(places),
-            "places": places,
-            "other_count": others.count,
-            "others": [*map(text_of, others.paths)],
+    def sessions(self, query: Query, reader: QueueReader, scans: ReusedScan[Any]) -> Steps:
+        """Describe a page of the sessions that match `id` or `text`; see `order` in `_key`."""
+        status = self._status
+        pager = Pager(query, ROWS_ALONE)
+        is_complete = yield from self._select(query, pager, scans)
+        listed = [_id_in(key) for key in pager.keys]
+        steps = possessions(status, reader, self._visitor, listed, query, inner_size(pager))
+        asked = self._visitor.cache_key, frozenset(listed), frozenset(query.items())
+        owned: Possessions = yield from scans.result(steps, asked)
+        described = []
+        for session in listed:
+            described.append(self._session(session) | owned.by_session[session])
+            yield
+        return {
+            "count": status.session_count,
+            "ephemerals": status.ephemeral_count,
+            "watches": status.watches,
+            "watched_paths": status.watched_paths,
+            "watchers": status.watchers,
+            "is_cut_off": not (is_complete and owned.is_complete),
+            "sessions": described,
+            "page": pager.described(),
         }
-    return described
+
+    def _select(
+        self, query: Query, pager: Pager, scans: ReusedScan[Any]
+    ) -> Generator[None, None, bool]:
+        """Give the pager the matching sessions. Return False if a scan was cut off."""
+        visitor = self._visitor
+        text = query.get("text", "").strip().lower()
+        is_by_path = "/" in text
+        owning: set[int] = set()
+        is_complete = True
+        if is_by_path or visitor.is_confined:
+            steps = owners(self._status, visitor, PathFilter(text if is_by_path else ""))
+            owning, is_complete = yield from scans.result(steps, (visitor.cache_key, text))
+
+        def matches(session: int) -> bool:
+            if is_by_path:
+                return session in owning
+            if visitor.is_confined and session not in owning and not self._shows_user(session):
+                return False
+            return not text or self._mentions(session, text)
+
+        every = self._candidates(query.get("id", ""))
+        is_by_id = query.get("order") == "id"
+        for start in range(0, len(every), SESSIONS_AT_ONCE):
+            some = filter(matches, every[start : start + SESSIONS_AT_ONCE])
+            pager.add(self._key(each, is_by_id=is_by_id) for each in some)
+            yield
+        return is_complete
+
+    def _candidates(self, wanted_id: str) -> Sequence[int]:
+        local = (each for each in self._clients if each in LOCAL_IDS)  # they are in no table
+        every = {*self._table.living(), *local}
+        if not wanted_id:
+            return [*every]
+        try:
+            return [*every & {_signed(int(wanted_id, 16))}]
+        except ValueError:
+            return []
+
+    def _key(self, session: int, *, is_by_id: bool) -> bytes:
+        """Order by present load and then by id, or with `order=id` by id alone."""
+        load = Load()
+        if not is_by_id and (row := self._rates.get(session)):
+            load.add(row)
+        return b"%b%0*x" % (descending(load.rank()[0]), _ID_DIGITS, session % (1 << 64))
+
+    def _mentions(self, session: int, text: str) -> bool:
+        """Whether a text occurs in something that the visitor sees of a session."""
+        client = self._clients.get(session, _UNCONNECTED).client
+        if text in in_hex(session) or text in client or text in (self._user(session) or "").lower():
+            return True
+        process = process_of(self._table, session)
+        names = (*process.values(), f"{process.get('host', '')}:{process.get('pid', '')}")
+        return any(text in each.lower() for each in names) and self._shows_process(session)
+
+    def _session(self, session: int) -> dict[str, Any]:
+        record = self._table.get(session)
+        rates = self._rates.get(session)
+        requests = self._clients.get(session, _UNCONNECTED).requests
+        return {
+            "id": in_hex(session),
+            "timeout_ms": record and record.timeout_ms,
+            **connection_of(self._clients, session),
+            **(process_of(self._table, session) if self._shows_process(session) else {}),
+            "user": self._user(session),
+            "requests": requests if self._shows_user(session) else None,
+            "reads": rates and rates.reads,
+            "writes": rates and rates.writes,
+        }
+
+    def _login(self, session: int) -> str:
+        if row := self._rates.get(session):
+            return row.user
+        if connection := self._replica.clients.activity.connections.get(session):
+            return user_of(connection.identities)
+        return user_of(in_force(self._table.logins(session)))
+
+    def _user(self, session: int) -> str | None:
+        user = self._login(session)
+        return user if user != NO_LOGIN and self._shows_user(session) else None
+
+    def _shows_user(self, session: int) -> bool:
+        """Whether the visitor may see a session's user and figures, by the rule of `coord top`."""
+        surveys = self._replica.surveys
+        return self._is_admitted and surveys.shows(self._visitor.rights, self._login(session))
+
+    def _shows_process(self, session: int) -> bool:
+        """Whether the visitor may see a host and pid. As for a client, ACLs can hide them."""
+        if not self._is_admitted:
+            return False
+        with closing(self._table.ephemeral_listing(session)) as listing:
+            paths = [*map(path_in, next_slice(listing, _TRIED_ZNODES))]
+        if self._login(session) in self._visitor.rights.grantees:
+            return True
+        return any(map(self._tree.readable, paths)) if paths else self._shows_user(session)
 
 
-def _states(
-    reader: QueueReader, wanted: set[bytes]
-) -> Generator[None, None, dict[bytes, dict[str, Any]]]:
-    """Say of these queued znodes to which queue each belongs, and whether it holds; None: unknown.
-
-    A znode that is gone is left out. So is the lease that a waiter of Curator's semaphore creates.
-    """
-    by_parent: dict[bytes, list[bytes]] = {}
-    for path in wanted:
-        by_parent.setdefault(path.rpartition(b"/")[0] or ROOT, []).append(path)
-    states = {}
-    for parent, paths in by_parent.items():
-        queue = yield from reader.read(parent)
-        holds: dict[bytes, bool | None] = {}
-        if queue.is_complete:
-            holds |= {child_of(queue.waiters_at, each.name): False for each in queue.waiters}
-            holds |= {child_of(queue.holders_at, each.znode.name): True for each in queue.holders}
-        for path in paths:
-            if path in holds or any(queue.unlisted):
-                is_held = holds.get(path, None if queue.unlisted[0] else False)
-                state = is_held if queue.is_complete else None
-                states[path] = {"path": text_of(queue.path), "what": queue.what, "holds": state}
-        yield
-    return states
+def _id_in(key: bytes) -> int:
+    return _signed(int(key[-_ID_DIGITS:], 16))
 
 
-def sessions(
-    status: Status,
-    owned: Possessions,
-    clients: Mapping[int, Whereabouts],
-    timeout_ms: Callable[[int], int | None],
-    loads: SessionLoads,
-) -> dict[str, Any]:
-    """Describe the busiest sessions."""
-    counted = sum(each["count"] for each in owned.by_session.values())
-    return {
-        "count": status.session_count,
-        "ephemerals": status.ephemeral_count,
-        "watches": status.watches,
-        "watched_paths": status.watched_paths,
-        "watchers": status.watchers,
-        "is_cut_off": not owned.is_complete and counted < status.ephemeral_count,
-        "sessions": [
-            {
-                "id": in_hex(session),
-                "timeout_ms": timeout_ms(session),
-                **whereabouts(clients, session),
-                **loads.described(session),
-                **described,
-            }
-            for session, described in owned.by_session.items()
-        ],
-    }
+def _signed(number: int) -> int:
+    return number - (1 << 64) if number >> 63 == 1 else number

@@ -1,37 +1,39 @@
 """Counts the held shards of each group of `run_shards`, in short steps."""
 
 from collections.abc import Generator
-from typing import Any, Final
+from typing import Final
 
+from coord.console.answers import Steps
 from coord.console.lock_counts import Census
-from coord.console.tree import VisibleTree, first_names, text_of
+from coord.console.paging import ROWS_ALONE, ROWS_AMONG_OTHERS, Pager, Query
+from coord.console.search import PathFilter
+from coord.console.tree import VisibleTree, child_names, text_of
 from coord.state import record as znode
 from coord.state.paths import child_of
 from coord.wire.locks.shard_groups import DEFINITION, LOCKS, MEMBERS, shards_in
 
-GROUPS_MAX: Final = 50
-UNOWNED_MAX: Final = 100
-"""This many shards without an owner are named; the others are counted."""
 _DEFINITION_BYTES_MAX: Final = 5000
 _CANDIDATES_AT_ONCE: Final = 200
+_LENGTH_DIGITS: Final = 7
 
 
-def shard_counts(
-    tree: VisibleTree, census: Census, text: str
-) -> Generator[None, None, list[dict[str, Any]]]:
-    """Describe the groups whose locks have this text in their paths. Troubled ones come first."""
-    found = []
+def shard_counts(tree: VisibleTree, census: Census, wanted: PathFilter, query: Query) -> Steps:
+    """Describe a page of the groups whose locks match a filter. Troubled ones come first."""
+    found = {}
     for place, group in enumerate(census.groups, 1):
-        is_meant = text in f"{text_of(group)}/{LOCKS}/".lower()
-        if shards := _shards_of(tree, group) if is_meant else None:
-            found.append(_count(tree, census, group, shards))
+        is_meant = wanted.matches(child_of(group, LOCKS.encode()))
+        if shards := (yield from _shards_of(tree, group)) if is_meant else None:
+            count = yield from _count(tree, census, group, shards, query)
+            is_whole = count["held"] == count["shards"]
+            found[b"%d%d%b" % (not count["workers"], is_whole, group)] = count
         if shards or place % _CANDIDATES_AT_ONCE == 0:
             yield
-    found.sort(key=lambda each: (not each["workers"], not each["unowned"], each["path"]))
-    return found[:GROUPS_MAX]
+    pager = Pager(query, ROWS_AMONG_OTHERS, "groups")
+    yield from pager.fill(found)
+    return {"groups": [found[key] for key in pager.keys], "groups_page": pager.described()}
 
 
-def _shards_of(tree: VisibleTree, group: bytes) -> list[str] | None:
+def _shards_of(tree: VisibleTree, group: bytes) -> Generator[None, None, list[str] | None]:
     """Return the names of a group's shards; None if this is no group, or it may not be read."""
     definition = tree.readable(child_of(group, DEFINITION.encode()))
     if definition is None or tree.readable(group) is None:
@@ -42,17 +44,30 @@ def _shards_of(tree: VisibleTree, group: bytes) -> list[str] | None:
         return shards
     if tree.readable(shards.encode()) is None:
         return None
-    return [*map(text_of, first_names(tree.store, shards.encode())[0])]
+    listed: list[str] = []
+    for names in child_names(tree.store, shards.encode()):
+        listed += map(text_of, names)
+        yield
+    return listed
 
 
-def _count(tree: VisibleTree, census: Census, group: bytes, shards: list[str]) -> dict[str, Any]:
+def _count(
+    tree: VisibleTree, census: Census, group: bytes, shards: list[str], query: Query
+) -> Steps:
     locks = child_of(group, LOCKS.encode())
-    unowned = [name for name in shards if child_of(locks, name.encode()) not in census.holders]
+    unowned = Pager(query, ROWS_ALONE, f"unowned {text_of(group)}")
+    # The length comes first, so that numbers are in their order.
+    yield from unowned.fill(
+        b"%0*d%b" % (_LENGTH_DIGITS, len(name) * name.isdigit(), name)
+        for name in map(str.encode, shards)
+        if child_of(locks, name) not in census.holders
+    )
     members = tree.store.get(child_of(group, MEMBERS.encode()))
     return {
         "path": text_of(group),
         "shards": len(shards),
-        "held": len(shards) - len(unowned),
-        "unowned": unowned[:UNOWNED_MAX],
+        "held": len(shards) - unowned.total,
+        "unowned": [text_of(key[_LENGTH_DIGITS:]) for key in unowned.keys],
+        "page": unowned.described(),
         "workers": 0 if members is None else znode.children_of(members),
     }

@@ -1,12 +1,14 @@
-// The tree: a znode, its siblings and children, and a search below it. The page's address holds the path.
+// The tree: a znode, its siblings and children, and a search below it. The page's address holds the path and the search.
 
-import { RefusedError, ask, bytes, count, counted, duration, el, partial, sentence, show, time, user } from "/console/drawing.js";
+import { RefusedError, ask, bytes, count, counted, duration, el, partial, perUser, prose, show, time, user } from "/console/drawing.js";
 import * as editor from "/console/editor.js";
+import { addressOf, pageOf, pager, query, searchBox, skippedIn, split } from "/console/paging.js";
 
 export const title = "Tree";
 export const everyMs = 2000;
 
-const SEARCH_MS = 55000; // an answer may list millions of names; the replica gives up after 60 s
+const FOUND_SHOWN = 100;
+const LISTING_MS = 55000; // an answer may list millions of names; the replica gives up after 60 s
 const NARROW = matchMedia("(max-width: 64rem)");
 const INDENT_MAX = 30;
 const FORMS = ["JSON", "Text", "Hex"];
@@ -14,11 +16,12 @@ const LIMITS = {
   grants: "Access is closed, so the console lists and searches only the znodes that you have a grant to read, and their ancestors. ACLs apply too.",
   acls: "An ACL can hide a znode’s data and children, also from the search.",
 };
-let form = null; // chosen by the user; null: what fits the data
-let shownPath = null;
-let pages = [""]; // the names after which the pages of children began, the present one last
-let search = null; // what is looked for below the path, and what was found
-let versions = []; // of the data, as seen while the znode is shown
+const memory = perUser(() => ({
+  path: null,
+  form: null, // chosen by the user; null: what fits the data
+  versions: [], // of the data, as seen while the znode is shown
+  search: null, // the last search. It outlasts a visit to one of its matches
+}));
 
 const pathIn = (rest) => {
   try {
@@ -31,32 +34,29 @@ export const link = (path) => `#tree${path.split("/").map(encodeURIComponent).jo
 const child = (path, name) => `${path === "/" ? "" : path}/${name}`;
 
 export async function draw(root, rest, again) {
-  const path = pathIn(rest);
+  const address = location.hash;
+  const path = pathIn(split(rest)[0]);
+  const { text = "", after = "" } = query();
   NARROW.onchange = again;
-  if (path !== shownPath) {
-    shownPath = path;
-    pages = [""];
-    search = null;
-    versions = [];
-    form = null;
-  }
+  if (path !== memory.path) Object.assign(memory, { path, form: null, versions: [] });
+  const search = text.trim() ? searchFor(path, text, again) : null;
   let told;
   try {
-    told = await ask("znode", { path, after: pages[pages.length - 1] });
+    told = await ask("znode", { path, after: search ? "" : after }, LISTING_MS);
   } catch (error) {
     if (!(error instanceof RefusedError)) throw error;
-    told = { path, error: sentence(error.message), isGone: error.status === 404 };
+    told = { path, error: error.message, isGone: error.status === 404 };
   }
-  if (path !== shownPath) return;
-  if (told.revision && versions[versions.length - 1]?.revision !== told.revision)
-    versions = [...versions, told].slice(-2);
+  if (address !== location.hash) return;
+  const versions = memory.versions.filter((each) => each.forgotten === told.forgotten); // obey `coord history forget`
+  memory.versions = told.revision && versions.at(-1)?.revision !== told.revision ? [...versions, told].slice(-2) : versions;
   show(root,
     bar(path, again),
     partial(told, LIMITS, search?.closed > 0 || told.children?.some((each) => each.children === null)),
     told.error
-      ? el("section", { class: "card heading" }, el("p", { class: "bad" }, told.error), told.isGone && editor.buttons(path, null, again))
-      : el("div", { class: `columns ${search || (!told.bytes && told.children.length) ? "children-first" : ""}` },
-        el("section", { class: "card", "aria-label": "Siblings and children" }, search ? found(path, again) : family(told, again)),
+      ? el("section", { class: "card heading" }, el("p", { class: "bad" }, prose(told.error)), told.isGone && editor.buttons(path, null, again))
+      : el("div", { class: `columns ${search || (!told.bytes && told.page.total) ? "children-first" : ""}` },
+        el("section", { class: "card", "aria-label": "Siblings and children" }, search ? found(search) : family(told)),
         el("section", { class: "card wide", "aria-label": "Znode" }, told.is_on_the_way ? onTheWay(told) : znode(told, again))));
 }
 
@@ -69,10 +69,21 @@ function bar(path, again) {
     el("p", { class: "path crumbs" }, el("a", { href: "#tree/", "aria-label": "root" }, names.length ? "root" : "/"), crumbs),
     el("form", { role: "search", onsubmit: (event) => {
       event.preventDefault();
-      searchBelow(path, event.target.elements.text.value, again);
-    } },
-      el("input", { type: "search", name: "text", placeholder: "Name below this path", "aria-label": "Name below this path" }),
-      el("button", {}, "Search")));
+      lookUp(path, event.target.elements.text, again);
+    } }, searchBox("Name or /path"), el("button", {}, "Search")));
+}
+
+// A whole path opens its znode. If there is none, the text may be the beginning or the end of a path anywhere.
+async function lookUp(path, box, again) {
+  const text = box.value.trim();
+  const address = location.hash;
+  const isPath = text.startsWith("/");
+  const met = isPath ? await ask("znode", { path: text }, LISTING_MS).catch(() => null) : null;
+  if (address !== location.hash || !box.isConnected) return;
+  memory.search = null;
+  box.value = met ? "" : text;
+  location.hash = met ? link(met.path) : addressOf(link(isPath ? "/" : path), { text });
+  if (address === location.hash) again();
 }
 
 const item = (parent) => (each) => el("li", {},
@@ -82,66 +93,66 @@ const item = (parent) => (each) => el("li", {},
       .filter(Boolean).join(", ")));
 
 // The znode among its siblings, with its children below it.
-function family(told, again) {
+function family(told) {
   const cut = told.path.lastIndexOf("/");
   const parent = told.path.slice(0, cut) || "/";
-  const { before = [], after = [], more = 0 } = told.siblings ?? {};
+  const { before = [], after = [], more = 0, is_paged: isPaged } = told.siblings ?? {};
   const total = told.stat?.num_children;
-  const turn = (change) => () => {
-    change();
-    again();
-  };
-  const last = told.children[told.children.length - 1]?.name;
+  const amongSiblings = addressOf(link(parent), { after: isPaged && before.at(-1)?.name });
   return [
     told.path !== "/" && el("p", { class: "path up" }, el("a", { href: link(parent), title: "The parent" }, `↑ ${parent}`)),
     el("ul", { class: "path names siblings" }, before.map(item(parent)),
       el("li", { "aria-current": "page" }, el("b", {}, told.path.slice(cut + 1) || "/"),
         total !== undefined && el("span", { class: "note" }, total === 0 ? "no children" : counted(total, "child", "children")))),
-    el("div", { class: "children" },
-      el("ul", { class: "path names" }, told.children.map(item(told.path))),
-      (pages.length > 1 || told.has_more) && el("p", { class: "pager" },
-        el("button", { disabled: pages.length < 2, onclick: turn(() => pages.pop()) }, "Back"),
-        el("button", { disabled: !told.has_more, onclick: turn(() => pages.push(last)) }, "More")),
-      !told.has_all && el("p", { class: "note" }, "The console lists only some of these children. The search finds the others.")),
+    el("div", {}, el("div", { class: "children" }, el("ul", { class: "path names" }, told.children.map(item(told.path)))), pager(told.page)),
     el("ul", { class: "path names siblings" }, after.map(item(parent))),
-    more > 0 && el("p", { class: "note" }, el("a", { href: link(parent) }, `and ${counted(more, "more sibling")}`)),
+    more > 0 && el("p", { class: "note" }, el("a", { href: amongSiblings }, `and ${counted(more, "more sibling")}`)),
   ];
 }
 
-// Search, request after request, until 200 are found, the tree ends, or another search begins.
-async function searchBelow(path, text, again) {
-  const mine = { text, found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: !text, error: "" };
-  search = text ? mine : null;
-  again();
-  while (search === mine && !mine.isOver) {
-    try {
-      const told = await ask("search", { path, text, after: mine.after }, SEARCH_MS);
-      mine.found.push(...told.found);
-      mine.lookedAt += told.looked_at;
-      mine.closed += told.closed;
-      told.too_wide.forEach((each) => mine.tooWide.add(each));
-      mine.after = told.after;
-      mine.isOver = !mine.after || mine.found.length >= 200;
-    } catch (error) {
-      mine.error = error.message;
-      mine.isOver = true;
-    }
-    if (search === mine) again();
-  }
+// Return the search for a text, and let it go on if the page lacks matches.
+function searchFor(path, text, again) {
+  if (memory.search?.path !== path || memory.search.text !== text)
+    memory.search = { path, text, found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: false, isRunning: false, error: "" };
+  if (!memory.search.isRunning) searchOn(memory.search, again);
+  return memory.search;
 }
 
-function found(path, again) {
-  const sum = `${count(search.found.length)} found among ${count(search.lookedAt)}`;
+// Search, request after request, until the tree ends, the next page has a match, or the user leaves.
+async function searchOn(search, again) {
+  const { path, text } = search;
+  const isShown = () => search === memory.search && location.hash.startsWith("#tree") && memory.path === path && query().text === text;
+  search.isRunning = true;
+  try {
+    while (isShown() && !search.isOver && search.found.length <= skippedIn("after") + FOUND_SHOWN) {
+      const told = await ask("search", { path, text, after: search.after }, LISTING_MS);
+      search.found.push(...told.found);
+      search.lookedAt += told.looked_at;
+      search.closed += told.closed;
+      told.too_wide.forEach((each) => search.tooWide.add(each));
+      Object.assign(search, { after: told.after, isOver: !told.after, error: "" });
+      if (isShown()) again();
+    }
+  } catch (error) {
+    search.error = error.message; // the next drawing tries again
+  }
+  search.isRunning = false;
+}
+
+function found(search) {
+  const [paths, pages] = pageOf(search.found, "after", FOUND_SHOWN, search.isOver);
+  const isPaused = search.found.length > skippedIn("after") + FOUND_SHOWN;
   return [
-    el("h2", {}, `“${search.text}” below ${path}`),
-    el("p", { class: "note", role: "status" }, search.isOver ? sum : `${sum}, searching …`),
-    search.error && el("p", { class: "bad" }, search.error),
-    search.isOver && search.after && el("p", { class: "note" }, `Not searched: the paths after ${search.after}`),
+    el("h2", {}, `“${search.text}” below ${search.path}`),
+    el("p", { class: "note", role: "status" }, `${count(search.found.length)} found`,
+      search.isOver ? ` among ${count(search.lookedAt)}` : isPaused ? " so far" : ` among ${count(search.lookedAt)}, searching …`),
+    search.error && el("p", { class: "bad" }, prose(search.error)),
     search.closed > 0 && el("p", { class: "note" },
       `Not searched: below ${counted(search.closed, "znode")} that this user may not read`),
     [...search.tooWide].map((each) => el("p", { class: "note" }, `Not searched: some children of ${each}, which has too many`)),
-    el("ul", { class: "path names" }, search.found.map((each) => el("li", {}, el("a", { href: link(each) }, each)))),
-    el("button", { onclick: () => { search = null; again(); } }, "Show the children"),
+    el("ul", { class: "path names" }, paths.map((each) => el("li", {}, el("a", { href: link(each) }, each)))),
+    pages,
+    el("p", { class: "pager" }, el("button", { onclick: () => { location.hash = link(search.path); } }, "Show the children")),
   ];
 }
 
@@ -151,18 +162,23 @@ const onTheWay = (told) => [
     "Only the children that lead to a grant are listed."),
 ];
 
+// A reservation owns its znodes too, but is no session.
+const owner = ({ stat, has_session: hasSession }) =>
+  (hasSession ? el("a", { href: addressOf("#sessions", { id: stat.ephemeral_owner }) }, stat.ephemeral_owner) : stat.ephemeral_owner);
+
 function znode(told, again) {
   const data = editor.fromBase64(told.data);
   const text = decoded(data, data.length < told.bytes);
   const json = text === null ? null : parsed(text);
   const fits = json !== null ? "JSON" : text !== null ? "Text" : "Hex";
-  const present = form ?? fits;
+  const present = memory.form ?? fits;
+  const { versions } = memory;
   const written = { JSON: json ?? text ?? hex(data), Text: text ?? new TextDecoder().decode(data), Hex: hex(data) }[present];
   const before = versions.length > 1 ? decoded(editor.fromBase64(versions[0].data)) : null;
   const stat = told.stat;
   const rows = [
     ["Kind", told.kind === "ttl" ? `${duration(told.ttl_ms)} to live` : told.kind],
-    stat.ephemeral_owner !== "0x0" && ["Owner", stat.ephemeral_owner],
+    stat.ephemeral_owner !== "0x0" && ["Owner", owner(told)],
     ["Version", stat.version], ["Child version", stat.cversion], ["ACL version", stat.aversion],
     ["Created", time(stat.ctime), stat.czxid], ["Changed", time(stat.mtime), stat.mzxid],
     ["Children changed", "", stat.pzxid],
@@ -171,7 +187,7 @@ function znode(told, again) {
     el("div", { class: "heading" }, el("h2", { class: "path" }, told.path), editor.buttons(told.path, told, again)),
     told.bytes === 0 ? el("p", { class: "note" }, "No data") : el("div", { class: "forms", role: "group", "aria-label": "Show the data as" },
       FORMS.map((name) => el("button", { "aria-pressed": name === present ? "true" : "false",
-        disabled: name === "JSON" && json === null, onclick: () => { form = name; again(); } }, name)),
+        disabled: name === "JSON" && json === null, onclick: () => { memory.form = name; again(); } }, name)),
       el("span", { class: "note" }, bytes(told.bytes),
         data.length < told.bytes && `, the first ${bytes(data.length)} are shown`)),
     told.bytes > 0 && el("pre", { tabindex: "0", class: `data ${present}` },

@@ -5,14 +5,17 @@ scheme `ip` matches nobody, because browsers often connect through a proxy or a 
 """
 
 from base64 import b64encode
+from collections.abc import Generator
 from contextlib import closing
 from typing import Any, Final
 
 import attrs
 
 from coord import jute
-from coord.console.answers import NotShownError, in_hex
+from coord.console.answers import NotShownError, Steps, in_hex
 from coord.console.grants import ConsoleVisitor
+from coord.console.paging import Pager, Query
+from coord.console.scans import ReusedScan
 from coord.operations.queries import next_slice
 from coord.operations.slices import SLICE_NAMES
 from coord.state import record as znode
@@ -23,7 +26,9 @@ from coord.state.record import NodeKind
 from coord.state.store import Store
 from coord.wire.numbers import Permission, letters_of
 from coord.wire.records import Id
+from coord.wire.reservations import OWNERS
 
+LISTED_AT_ONCE: Final = 1000
 CHILDREN_SHOWN: Final = 100
 SIBLINGS_SHOWN: Final = 10
 """This many siblings before a znode are listed, and this many after it."""
@@ -40,28 +45,46 @@ class VisibleTree:
     visitor: ConsoleVisitor | None = None
     """The visitor whose grants apply. None skips the grant checks, for the replica's own reads."""
 
-    def znode(self, path: str, after: str, *, is_whole: bool = False) -> dict[str, Any]:
-        """Describe a znode, with the first children whose names follow `after`."""
-        key = key_of(path)
+    def znode(self, query: Query, scans: ReusedScan[Pager]) -> Steps:
+        """Describe the znode at `path` among its siblings, with a page of its children."""
+        key = key_of(query.get("path", ""))
         self.enter(key)
         if self.is_granted(key):
+            self.record(key)  # refuse before the work
+            children = yield from self._page(key, query.get("after", ""), CHILDREN_SHOWN, scans)
+            siblings = yield from self._siblings(key, scans)
             record = self.record(key)
-            names, has_all = first_names(self.store, key)
-            data = znode.data_of(record) if is_whole else znode.data_of(record, DATA_SHOWN)
+            data = znode.data_of(record) if "whole" in query else znode.data_of(record, DATA_SHOWN)
             own = {**self._described(record), "data": b64encode(data).decode()}
         else:
-            names = self.children_toward_grants(key)
-            has_all = True
+            children = Pager(query, CHILDREN_SHOWN)
+            children.add(self.children_toward_grants(key))
+            siblings = None
             own = {"is_on_the_way": True}
-        rest = [name for name in names if name > after.encode()]
         return {
             "path": text_of(key),
             **own,
-            "children": [self._child(key, name) for name in rest[:CHILDREN_SHOWN]],
-            "has_more": len(rest) > CHILDREN_SHOWN,
-            "has_all": has_all,
-            "siblings": self._siblings(key),
+            "children": self._children(key, children.keys),
+            "page": children.described(),
+            "has_more": children.has_more,
+            "has_all": True,
+            "siblings": siblings,
         }
+
+    def _page(
+        self, parent: bytes, after: str, size: int, scans: ReusedScan[Pager]
+    ) -> Generator[None, None, Pager]:
+        """Find a page of names. The store lists them unsorted, so this reads them all."""
+
+        def listed() -> Generator[None, None, Pager]:
+            pager = Pager({"after": after}, size)
+            for names in child_names(self.store, parent):
+                pager.add(names)
+                yield
+            return pager
+
+        is_wide = znode.children_of(self.record(parent)) > SLICE_NAMES
+        return scans.result(listed(), (parent, after, size)) if is_wide else listed()
 
     def is_granted(self, path: bytes) -> bool:
         """Whether the visitor has a grant to read a path, or grants are not enforced."""
@@ -77,19 +100,28 @@ class VisibleTree:
         names = () if self.visitor is None else self.visitor.children_toward_grants(path)
         return [name for name in names if self.store.get(child_of(path, name)) is not None]
 
-    def _siblings(self, path: bytes) -> dict[str, Any] | None:
+    def may_find(self, path: bytes) -> bool:
+        """Whether the user may read a path and all its ancestors within the granted subtree."""
+        while self.readable(path or ROOT):
+            if path in (b"", ROOT):
+                return True
+            path = path.rpartition(b"/")[0]
+        return not self.is_granted(path or ROOT)
+
+    def _siblings(
+        self, path: bytes, scans: ReusedScan[Pager]
+    ) -> Generator[None, None, dict[str, Any] | None]:
         """List the neighbours of a znode by name; None if the user may not list its parent."""
         parent, _, name = path.rpartition(b"/")
-        record = self.readable(parent := parent or ROOT)
-        if record is None or path == ROOT:
+        if self.readable(parent := parent or ROOT) is None or path == ROOT:
             return None
-        names = first_names(self.store, parent)[0]
-        before = [each for each in names if each < name][-SIBLINGS_SHOWN:]
-        after = [each for each in names if each > name][:SIBLINGS_SHOWN]
+        pager = yield from self._page(parent, text_of(name), SIBLINGS_SHOWN, scans)
+        before = [each for each in pager.before if each != name][:SIBLINGS_SHOWN]
         return {
-            "before": [self._child(parent, each) for each in before],
-            "after": [self._child(parent, each) for each in after],
-            "more": znode.children_of(record) - 1 - len(before) - len(after),
+            "before": self._children(parent, before[::-1]),
+            "after": self._children(parent, pager.keys),
+            "more": max(0, pager.total - 1 - len(before) - len(pager.keys)),
+            "is_paged": pager.total > CHILDREN_SHOWN,
         }
 
     def record(self, path: bytes) -> bytes:
@@ -116,6 +148,10 @@ class VisibleTree:
         """Whether the user may read a znode."""
         return self.is_granted(path) and may_read(znode.acl_of(record), self.identities)
 
+    def _children(self, parent: bytes, names: list[bytes]) -> list[dict[str, Any]]:
+        """Describe children, except those that were deleted since they were listed."""
+        return [self._child(parent, e) for e in names if self.store.get(child_of(parent, e))]
+
     def _child(self, parent: bytes, name: bytes) -> dict[str, Any]:
         record = self.readable(child_of(parent, name))
         if record is None:
@@ -140,6 +176,7 @@ class VisibleTree:
                 name: in_hex(value) if name in IN_HEX else value
                 for name, value in attrs.asdict(stat).items()
             },
+            "has_session": stat.ephemeral_owner != 0 and stat.ephemeral_owner not in OWNERS,
             "acl": [
                 {"who": f"{each.id.scheme}:{each.id.id}", "may": letters_of(each.perms, "rwcda")}
                 for each in entries
@@ -147,6 +184,14 @@ class VisibleTree:
             "bytes": znode.data_length_of(record),
             "revision": revision_of(record),
         }
+
+
+def child_names(store: Store, path: bytes) -> Generator[list[bytes], None, None]:
+    """Yield the names of a znode's children, unsorted, as many at a time as suit one step."""
+    if store.get(path) is not None:
+        with closing(store.listing(path)) as listing:
+            while names := next_slice(listing, LISTED_AT_ONCE):
+                yield names
 
 
 def first_names(store: Store, path: bytes, count: int = SLICE_NAMES) -> tuple[list[bytes], bool]:

@@ -101,7 +101,7 @@ def test_a_file_that_cannot_work_is_refused(keys, fault):
 def test_an_edit_is_refused_if_the_znode_was_created_again():
     stage = QueueStage()
     tree = stage.visitor.console.tree(b"")
-    seen = tree.znode("/q", "")["revision"]
+    seen = stage.visitor.told("znode", path="/q")["revision"]
     assert status_of(editing.unchanged, tree, b"/q", seen) == 200
     stage.leave("/q")
     assert status_of(editing.unchanged, tree, b"/q", seen) == 409

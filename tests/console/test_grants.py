@@ -99,7 +99,7 @@ def test_the_cached_session_list_is_not_reused_for_a_visitor_with_different_gran
 def test_hidden_sessions_of_other_users_do_not_count_toward_the_session_lists_limit(
     teams, shop, monkeypatch
 ):
-    monkeypatch.setattr(sessions, "SESSIONS_MAX", 1)
+    monkeypatch.setattr(sessions, "ROWS_ALONE", 1)
     assert len(shop.told("sessions")["sessions"]) == 1
 
 

@@ -40,6 +40,8 @@ def test_a_lease_is_shown_with_its_holder_until_it_runs_out(stage):
     assert stage.queue()["contenders"][0]["left_ms"] == 0
     stage.wait(1)
     assert stage.visitor.told("locks")["holders"] == 0
+    (former,) = stage.queue()["contenders"]
+    assert (former["says"], former["holds"], former["expired"]) == ("ann", False, True)
 
 
 def test_a_lease_that_begins_after_the_search_is_found_by_the_release_of_its_lock(stage):
@@ -82,10 +84,13 @@ def test_kazoos_lease_is_shown_but_not_the_copy_that_our_client_writes_for_kazoo
 
 
 @pytest.mark.parametrize("data", [b"", b"inf\n", b"nan\n", b"[]", b'{"holder": 1, "end": 2}'])
-def test_other_data_under_these_names_make_no_lease(stage, data):
+def test_other_data_under_these_names_make_no_running_lease(stage, data):
     begin(stage, "/q/l", data)
     stage.create("/q/l/lease_holder", data)
-    assert paths(stage) == []
+    stage.wait(1)
+    assert [(each["name"], each["expired"]) for each in stage.queue()["contenders"]] == [
+        (TERM, True)
+    ]
 
 
 def test_a_lease_below_a_protected_znode_is_neither_named_nor_counted(stage):

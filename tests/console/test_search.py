@@ -89,3 +89,10 @@ def test_very_long_names_make_more_steps_and_more_answers(monkeypatch):
     told = answers(visitor, "/", "x")
     assert [path for each in told for path in each["found"]] == paths
     assert max(len(each["found"]) for each in told) == 5
+
+
+@pytest.mark.parametrize("text", ["/deep/n5999", " /DEEP/n5999/ ", "eep/n5999"])
+def test_a_text_with_a_slash_is_the_end_of_a_path(anybody, text):
+    assert [path for each in answers(anybody, "/", text) for path in each["found"]] == [
+        "/deep/n5999"
+    ]

@@ -4,9 +4,11 @@ from coord.client.recipes._locking.layouts import LOCKS
 from coord.console.answers import in_hex
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
+from coord.wire.requests import CreateRequest, IntroduceRequest
 from tests.console.queues import HEX, QueueStage
 from tests.console.steps import ended
-from tests.console.visitors import Visitor, console
+from tests.console.teams import SUPER, TwoTeams
+from tests.console.visitors import BOBS, Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 
 
@@ -14,16 +16,60 @@ def test_a_session_id_with_its_top_bit_set_has_no_sign():
     assert [in_hex(-1), in_hex(0), in_hex(1 << 62)] == ["0x" + "f" * 16, "0x0", "0x4" + "0" * 15]
 
 
-def test_the_list_ends_at_its_limit_and_says_so(monkeypatch):
-    monkeypatch.setattr("coord.console.sessions.SESSIONS_MAX", 2)
+def listed(visitor, **query):
+    return [each["id"] for each in visitor.told("sessions", **query)["sessions"]]
+
+
+def test_the_pages_reach_each_session_and_each_of_its_znodes(monkeypatch):
+    monkeypatch.setattr("coord.console.sessions.ROWS_ALONE", 2)
+    monkeypatch.setattr("coord.console.paging.ROWS_AMONG_OTHERS", 1)
     ensemble = ServedEnsemble.led(1)
-    visitor, seen = Visitor(console(ensemble, 1)), []
+    visitor = Visitor(console(ensemble, 1))
     for number in range(3):
-        ensemble.client(1).create(f"/{number}", b"", flags=1)
+        client = ensemble.client(1)
+        for name in "ab":
+            client.create(f"/{number}{name}", b"", flags=1)
         ensemble.run(20)
-        told = visitor.told("sessions")
-        seen.append((told["count"], len(told["sessions"]), told["is_cut_off"]))
-    assert seen == [(1, 1, False), (2, 2, False), (3, 2, True)]
+    first = visitor.told("sessions")
+    assert [each["others"] for each in first["sessions"]] == [["/0a"], ["/1a"]]
+    after = first["page"]["next"]
+    (last,) = visitor.told("sessions", after=after)["sessions"]
+    inner = {last["others_page"]["parameter"]: last["others_page"]["next"]}
+    (again,) = visitor.told("sessions", after=after, **inner)["sessions"]
+    assert (last["others"], again["others"]) == (["/2a"], ["/2b"])
+
+
+def test_a_session_is_found_by_its_id_host_pid_or_a_path():
+    stage = QueueStage()
+    stage.client = stage.ensemble.client(1)
+    stage.client.send(OpCode.INTRODUCE, IntroduceRequest("Web-7", 4711))
+    stage.ensemble.run(20)
+    stage.join()
+    _other, own = listed(stage.visitor)
+    for text in (own, " web-7 ", "4711", "web-7:4711", "/q/"):
+        assert listed(stage.visitor, text=text) == [own], text
+    assert [listed(stage.visitor, id=each) for each in (own, own + "0", "x")] == [[own], [], []]
+
+
+def test_a_host_is_neither_shown_nor_found_if_acls_hide_the_sessions_znodes():
+    stage = QueueStage()
+    stage.client.send(OpCode.INTRODUCE, IntroduceRequest("web", 7))
+    stage.client.send(OpCode.CREATE, CreateRequest("/q/private", b"", BOBS, 1))
+    stage.ensemble.run(20)
+    assert "host" not in stage.visitor.told("sessions")["sessions"][0]
+    assert listed(stage.visitor, text="web") == []
+    stage.visitor.authorization = b"digest bob:secret"
+    assert stage.visitor.told("sessions", text="web")["sessions"][0]["pid"] == "7"
+
+
+def test_a_team_gets_neither_the_request_count_nor_the_user_of_another_users_session():
+    teams = TwoTeams()
+    shop = teams.signed_in("shop:pw")
+    (session,) = shop.told("sessions")["sessions"]
+    (holder,) = shop.told("locks")["queues"][0]["contenders"]
+    assert (session["requests"], holder.get("requests")) == (None, None)
+    assert listed(shop, text="super") == listed(shop, text="/teams/bank") == []
+    assert teams.signed_in(SUPER).told("sessions", text="super")["sessions"][0]["requests"] > 0
 
 
 def test_a_hold_is_shown_once_whatever_its_aliases_and_a_wait_as_a_wait():

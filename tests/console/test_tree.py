@@ -6,6 +6,7 @@ import attrs
 import pytest
 
 from coord.state.permissions import digest_id
+from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.requests import CreateRequest
@@ -81,7 +82,7 @@ def test_a_page_lists_fewer_children_if_their_names_are_very_long():
         client.create(f"/{number:0200000}")
         ensemble.run(20)
     told = Visitor(console(ensemble, ensemble.leader)).told("znode", path="/")
-    assert (len(told["children"]), told["has_all"]) == (16, False)
+    assert (len(told["children"]), told["has_more"]) == (10, True)
 
 
 @pytest.mark.parametrize(
@@ -113,3 +114,21 @@ def test_only_an_admin_of_a_znode_sees_the_hashes_in_its_acl(permissions, sees_h
     ensemble.run(100)
     bobs, _ = Visitor(console(ensemble, 1)).told("znode", path="/a")["acl"]
     assert bobs["who"] == f"digest:{BOBS[0].id.id if sees_hash else 'bob:x'}"
+
+
+def test_the_pages_of_a_wide_znode_reach_each_child_in_order_and_in_steps(monkeypatch):
+    for name, value in {"LISTED_AT_ONCE": 7, "CHILDREN_SHOWN": 10, "SLICE_NAMES": 20}.items():
+        monkeypatch.setattr(f"coord.console.tree.{name}", value)
+    ensemble = ServedEnsemble.led(1)
+    client, names = ensemble.client(1), [str(number) for number in range(45)]
+    for path in ("/w", *(f"/w/{name}" for name in names)):
+        client.create(path)
+    ensemble.run(100)
+    visitor = Visitor(console(ensemble, 1))
+    assert len([*visitor.console.page(AdminRequest("/console/znode", "path=/w"))]) >= 45 / 7
+    shown, after = [], ""
+    while after is not None:
+        told = visitor.told("znode", path="/w", after=after)
+        shown += [each["name"] for each in told["children"]]
+        after = told["page"]["next"]
+    assert shown == sorted(names)

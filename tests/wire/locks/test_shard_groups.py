@@ -50,9 +50,9 @@ async def test_a_shard_that_is_unlocked_while_its_work_hangs_is_named(servers, c
         await trio.sleep(20)
         for path in ("/", "/g", "/g/locks", "/g/locks/3"):
             assert await printed(zk, capfd, path) == ["/g: 7 of 8 shards held. Without an owner: 3"]
-        assert in_console(servers) == [
-            {"path": "/g", "shards": 8, "held": 7, "unowned": ["3"], "workers": 1}
-        ]
+        (group,) = in_console(servers)
+        del group["page"]
+        assert group == {"path": "/g", "shards": 8, "held": 7, "unowned": ["3"], "workers": 1}
         assert in_console(servers, text="other") == []
         assert await printed(zk, capfd, "/", counts_shards=False) == []
         assert await printed(zk, capfd, "/", as_json=True) == []

@@ -76,7 +76,8 @@ class Stage:
     def by_console(self, path):
         told = Visitor(console({1: self.process}, 1)).told("locks")
         queues = (each for each in told["queues"] if each["path"] == path)
-        shown = [each for queue in queues for each in queue["contenders"] if "failed" not in each]
+        rows = (each for queue in queues for each in queue["contenders"])
+        shown = [each for each in rows if not each.keys() & {"failed", "expired"}]
         assert told["holders"] == sum(each["holders"] for each in told["queues"])
         return [
             [each.get("says") for each in shown if each["holds"] == holds]

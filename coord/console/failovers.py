@@ -1,0 +1,91 @@
+"""The console's view of the groups of `coord failover`. `coord.failover` supplies all wording."""
+
+from collections.abc import Generator, Iterable
+from typing import Any, Final, NamedTuple
+
+from coord.console.paging import ROWS_AMONG_OTHERS, Pager, Query
+from coord.console.scans import NAMES_AT_ONCE
+from coord.console.tree import VisibleTree, child_names, text_of
+from coord.failover import znodes
+from coord.failover.rules.standing import status_record
+from coord.failover.rules.state import Election, View
+from coord.state import record as znode
+from coord.state.paths import ROOT, child_of
+from coord.state.store import Store
+
+STATE: Final = znodes.STATE[1:].encode()
+ALIVE: Final = znodes.ALIVE[1:].encode()
+MEMBER: Final = znodes.MEMBER[1:].encode()
+_SWITCH: Final = znodes.SWITCH[1:].encode()
+_DATA_BYTES_MAX: Final = 64 << 10
+
+
+class _Stored(NamedTuple):
+    data: bytes
+    stat: znode.StatRecord
+
+
+def is_group(store: Store, path: bytes) -> bool:
+    """Whether sidecars have run at a path. Applications also name their znodes "state"."""
+    state = store.get(child_of(path, STATE))
+    if state is None or path == ROOT:
+        return False
+    if store.get(child_of(path, ALIVE)) is not None:
+        return True
+    return not _view_of({b"": store.get(path) or state, STATE: state}).is_spoilt
+
+
+def failovers(
+    tree: VisibleTree, paths: Iterable[bytes], query: Query
+) -> Generator[None, None, dict[str, Any]]:
+    """Describe a page of the groups at these paths. Those without a primary come first."""
+    pager = Pager(query, ROWS_AMONG_OTHERS, "failovers")
+    for path in paths:
+        if (record := tree.readable(path)) is not None:
+            pager.add([b"%d%b" % (znode.data_length_of(record) > 0, path)])
+        yield
+    groups = []
+    for key in pager.keys:
+        group = yield from _group(tree, key[1:])
+        groups += [group] if group else []
+    return {"failovers": groups, "failovers_page": pager.described()}
+
+
+def may_read(tree: VisibleTree, path: bytes) -> bool:
+    """Whether `coord failover status` would show a group to the user."""
+    return all(map(tree.readable, (path, child_of(path, STATE))))
+
+
+def _group(tree: VisibleTree, path: bytes) -> Generator[None, None, dict[str, Any] | None]:
+    members = []
+    for names in child_names(tree.store, path):
+        members += [name for name in names if name.startswith(MEMBER)]
+        yield
+    # One step reads them all: a term and its reports must be of the same moment.
+    names = [STATE, _SWITCH, *members[:NAMES_AT_ONCE]]
+    records = {name: record for name in names if (record := tree.readable(child_of(path, name)))}
+    if STATE not in records or (own := tree.readable(path)) is None:
+        return None
+    view, text = _view_of({b"": own, **records}), text_of(path)
+    if view.is_spoilt:
+        return {"path": text, "members": [], "advice": znodes.spoilt_advice(text)}
+    unread = (child_of(path, name) for name in members if name not in records)
+    shown = status_record(view)
+    for each, key in [(shown, "token"), *((row, "position") for row in shown["members"])]:
+        # A string, because JavaScript's numbers cannot hold all 64-bit integers.
+        each[key] = None if each[key] is None else str(each[key])
+    return {
+        "path": text,
+        **shown,
+        "advice": znodes.status_advice(view, text),
+        "has_unreadable": any(map(tree.store.get, unread)),
+    }
+
+
+def _view_of(records: dict[bytes, bytes]) -> View:
+    """Decode the records of a group's children, by name; b"" names the group's own znode."""
+    subtree = {
+        f"/{text_of(name)}": _Stored(znode.data_of(record, _DATA_BYTES_MAX), znode.stat_of(record))
+        for name, record in records.items()
+    }
+    return znodes.view_of(subtree, if_missing=Election(), if_spoilt=Election())

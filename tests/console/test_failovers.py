@@ -1,0 +1,95 @@
+"""The console shows each group of `coord failover` as its `status` does, if the user may."""
+
+import pytest
+
+from coord.failover.rules.state import Election, Health, Phase, Report
+from coord.failover.znodes import STATE, encoded, member
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import SetAclRequest
+from tests.console.queues import READER, QueueStage
+from tests.console.teams import TwoTeams
+from tests.console.visitors import BOBS
+
+TERM = Election(Phase.PRIMARY, "a", 7, last_primary="a", candidates=("a", "b", "c"), floor=5)
+
+
+@pytest.fixture
+def stage():
+    return QueueStage()
+
+
+def found(stage, path, election, **reports):
+    stage.create(path, election.primary.encode())
+    stage.create(path + STATE, encoded(election))
+    for name, report in reports.items():
+        stage.create(path + member(name), encoded(report), flags=1)
+
+
+def groups(visitor, **query):
+    return visitor.told("locks", **query)["failovers"]
+
+
+def protect(stage, path):
+    stage.client.send(OpCode.SET_ACL, SetAclRequest(path, BOBS, -1))
+    stage.wait(1)
+
+
+def test_each_copy_has_its_state_and_what_keeps_it_from_being_promoted(stage):
+    sick = Report(health=Health.SICK, why="--check fails")
+    found(stage, "/db", TERM, a=Report(position=2**60 + 1), b=Report(position=1), d=sick)
+    (group,) = groups(stage.visitor)
+    assert (group["primary"], group["token"], group["advice"]) == ("a", "7", "")
+    assert [tuple(each.values()) for each in group["members"]] == [
+        ("a", "primary", str(2**60 + 1), ""),
+        ("b", "behind", "1", "it is far behind a"),
+        ("c", "absent", None, "its sidecar is not connected"),
+        ("d", "sick", None, "--check fails"),
+    ]
+
+
+def test_a_group_without_a_primary_or_any_sidecar_is_found_and_comes_first(stage):
+    found(stage, "/a", TERM, a=Report())
+    found(stage, "/b", Election(candidates=()))
+    unused, _ = groups(stage.visitor)
+    assert unused["advice"] == "name the first primary: coord failover switch /b --to NAME"
+    assert [each["path"] for each in groups(stage.visitor, text=" /a/ ")] == ["/a"]
+    assert groups(stage.visitor, kind="lease") == []
+
+
+def test_a_group_that_began_after_the_search_stays_when_its_last_sidecar_has_gone(stage):
+    assert groups(stage.visitor) == []
+    found(stage, "/db", TERM)
+    stage.leave(stage.join(READER, stage.create("/db/alive")))
+    assert groups(stage.visitor)[0]["members"][0]["state"] == "unfenced"
+
+
+def test_foreign_data_make_no_group_unless_sidecars_have_run_there(stage):
+    stage.create("/q/state", b'{"leader": 1}')
+    stage.create("/q/member-1", flags=1)
+    assert groups(stage.visitor) == []
+    stage.create("/q/alive")
+    assert groups(stage.visitor)[0]["advice"].startswith("/q/state has foreign data")
+
+
+@pytest.mark.parametrize("protected", ["/q", "/q/db", "/q/db/state"])
+def test_an_acl_hides_a_group_and_its_count(stage, protected):
+    found(stage, "/q/db", TERM)
+    protect(stage, protected)
+    told = stage.visitor.told("locks")
+    assert (told["failovers"], told["kinds"]["failover"]) == ([], 0)
+    stage.visitor.authorization = b"digest bob:secret"
+    assert len(groups(stage.visitor)) == 1
+
+
+def test_a_report_that_may_not_be_read_is_not_shown_and_the_group_says_so(stage):
+    found(stage, "/db", TERM, b=Report(health=Health.SICK, why="secret"))
+    protect(stage, f"/db{member('b')}")
+    (group,) = groups(stage.visitor)
+    assert (group["has_unreadable"], "secret" in str(group)) == (True, False)
+
+
+def test_a_team_sees_only_its_own_groups():
+    teams = TwoTeams()
+    for team in ("shop", "bank"):
+        found(teams, f"/teams/{team}/db", TERM, a=Report())
+    assert [each["path"] for each in groups(teams.signed_in("shop:pw"))] == ["/teams/shop/db"]
