@@ -1,5 +1,7 @@
 """The files of docs/examples/failover, read by their tools. `benchmarks failover` runs them."""
 
+import re
+
 import pytest
 
 from tests.support.commands import run
@@ -21,3 +23,9 @@ def test_systemd_understands_every_line_of_the_unit_and_finds_the_script(tmp_pat
     unit = tmp_path / "coord-failover@redis.service"
     unit.write_text(UNIT.read_text().replace("/etc/coord/failover", str(EXAMPLES)))
     assert said("systemd-analyze", "verify", "--man=no", unit) == (0, "")
+
+
+def test_a_sidecar_stops_before_its_service_and_never_waits_for_a_replica_of_its_host():
+    [after] = re.findall(r"^After=(.*)$", UNIT.read_text(), re.MULTILINE)
+    assert {"redis-server.service", "postgresql.service"} <= set(after.split())
+    assert "coord.service" not in after.split()
