@@ -3,7 +3,9 @@
 import datetime
 import os
 import struct
-from collections.abc import Iterator, Mapping
+import weakref
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import filterfalse
 from operator import attrgetter
 from typing import NamedTuple, Self
 
@@ -153,15 +155,69 @@ def new_marker(*, dashes: bool = False) -> str:
     return f"{it[:8]}-{it[8:12]}-{it[12:16]}-{it[16:20]}-{it[20:]}" if dashes else it
 
 
+KEPT_STATES_MAX = 100
+"""Each change is recorded in every kept state. With more states, a copy is cheaper."""
+
+UNDO_SHARE = 8
+"""A copy is also cheaper once the kept states record a change for one in so many znodes."""
+
+
+class Undo:
+    """What later changes have replaced in one state of a `Nodes`.
+
+    Other threads read it without a lock. So it only grows, and gets each entry before the `Nodes`
+    changes. A reader looks at the `Nodes` first, and here second.
+    """
+
+    __slots__ = ("__weakref__", "names", "znodes")
+
+    def __init__(self) -> None:
+        self.znodes: dict[str, Znode | None] = {}
+        """Each changed znode as the state had it; None if it was missing."""
+        self.names: dict[str, set[str]] = {}
+        """For each parent's path, the children that have been created or deleted."""
+
+    def record(self, path: str, old: Znode | None, new: Znode | None) -> None:
+        """Take note of a change that is about to be made."""
+        self.znodes.setdefault(path, old)
+        if (old is None or new is None) and path != "/":
+            self.names.setdefault(parent_of(path), set()).add(path.rpartition("/")[2])
+
+
 class Nodes:
     """The znodes of a subtree and the names of their children, kept together."""
 
-    __slots__ = ("names", "znodes")
+    __slots__ = ("_earlier", "names", "undo", "znodes")
 
     def __init__(self) -> None:
         self.znodes: dict[str, Znode] = {}
         self.names: dict[str, set[str]] = {}
         """For each parent's path, the names of its children in `znodes`. No set is empty."""
+        self.undo = Undo()
+        """That of the present state. Each `Tree` refers to that of its own state."""
+        self._earlier: list[weakref.ref[Undo]] = []
+
+    def updated(self, changes: Mapping[str, Znode | None]) -> "Nodes":
+        """Put these znodes, and remove those that are None. No `Tree` changes.
+
+        Returns this object, or a copy if the trees' records would cost more than that.
+        """
+        earlier = [*self._earlier, weakref.ref(self.undo)]
+        self.undo = Undo()
+        kept = [undo for each in earlier if (undo := each()) is not None]
+        records = sum(len(undo.znodes) + len(changes) for undo in kept)
+        nodes = self
+        if len(kept) > KEPT_STATES_MAX or records * UNDO_SHARE > len(self.znodes):
+            nodes, kept = self.copy(), []
+        self._earlier = [*map(weakref.ref, kept)]
+        for path, znode in changes.items():
+            for undo in kept:
+                undo.record(path, self.znodes.get(path), znode)
+            if znode is None:
+                nodes.remove(path)
+            else:
+                nodes.put(path, znode)
+        return nodes
 
     def put(self, path: str, znode: Znode) -> None:
         """Add a znode, or replace it."""
@@ -190,39 +246,68 @@ class Nodes:
 class Tree(Mapping[str, Znode]):
     """The znodes of a subtree as they all were at one moment; empty while there is no root.
 
-    Its root is "/". It is immutable: while you keep it, the next change copies the whole tree.
+    Its root is "/". It is immutable, and shares its unchanged znodes with later states.
 
         with cache.snapshot() as tree:
             primary = tree["/primary"].data
             others = [tree[f"/replicas/{name}"].data for name in tree.children("/replicas")]
     """
 
-    __slots__ = ("__weakref__", "_nodes", "zxid")
+    __slots__ = ("__weakref__", "_length", "_nodes", "_undo", "zxid")
 
     def __init__(self, nodes: Nodes, zxid: int) -> None:
         self._nodes = nodes
+        self._undo = nodes.undo
+        self._length = len(nodes.znodes)
         self.zxid = zxid
         """The zxid of the moment: all changes up to this one are in here, and none after it."""
 
     def __getitem__(self, path: str) -> Znode:
-        return self._nodes.znodes[path]
+        znode = self._nodes.znodes.get(path)
+        if path in self._undo.znodes:
+            znode = self._undo.znodes[path]
+        if znode is None:
+            raise KeyError(path)
+        return znode
 
     def __iter__(self) -> Iterator[str]:
         """Iterate over the paths, sorted: a parent comes before its children."""
-        return iter(sorted(self._nodes.znodes))
+        paths = sorted(self._nodes.znodes)
+        if self._undo.znodes:
+            changed = {*self._undo.znodes}
+            paths = _corrected(paths, changed, filter(self._undo.znodes.get, changed))
+        return iter(paths)
 
     def __len__(self) -> int:
-        return len(self._nodes.znodes)
+        return self._length
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickle or copy this state alone, while another thread may change the shared znodes."""
+        return _tree_of, (dict(self), self.zxid)
 
     def __repr__(self) -> str:
         return f"<Tree of {len(self)} znodes at zxid {self.zxid:#x}>"
 
     def children(self, path: str = "/") -> list[str]:
         """Return the sorted names of the children of `path`; [] if that znode is missing."""
-        return sorted(self._nodes.names.get(path, ()))
+        names = sorted(self._nodes.names.get(path, ()))
+        if path not in self._undo.names:
+            return names
+        changed = {*self._undo.names[path]}
+        had = (name for name in changed if self._undo.znodes[child_of(path, name)])
+        return _corrected(names, changed, had)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, exc_type: object, exc: object, traceback: object) -> None:
         """Do nothing: a tree lives as long as it is referenced."""
+
+
+def _corrected(present: list[str], changed: set[str], had: Iterable[str]) -> list[str]:
+    """Return a sorted listing as it was. Of the `changed` entries, it `had` only some."""
+    return sorted([*filterfalse(changed.__contains__, present), *had])
+
+
+def _tree_of(znodes: Mapping[str, Znode], zxid: int) -> Tree:
+    return Tree(Nodes().updated(znodes), zxid)
