@@ -43,6 +43,35 @@ async def test_instances_are_picked_in_turn_by_their_weights(fake, zk):
         assert 150 < picked(service, 1000)["a"] < 350
 
 
+async def test_only_a_new_or_changed_instance_is_decoded(fake, zk, monkeypatch):
+    put(fake, "a", "b", "c")
+    fake.tree.put("/svc/bad", b"{")
+    async with zk.discover("/svc") as service:
+        service.pick()
+        decoded, decode = [], client.Instance.decode
+        monkeypatch.setattr(
+            client.Instance, "decode", lambda name, data: decoded.append(name) or decode(name, data)
+        )
+        put(fake, "d")
+        put(fake, "b", draining=True)
+        await until_quiet()
+        assert [*picked(service, 6)] == ["a", "c", "d"]
+        assert (decoded, [*service.problems]) == (["b", "d"], ["bad"])
+
+
+async def test_an_edit_of_labels_shows_in_no_other_state(fake, zk):
+    put(fake, "a", labels={"zone": "1"})
+    async with zk.discover("/svc") as service:
+        old = service.pick()
+        old.labels["zone"] = "old"
+        put(fake, "b")
+        await until_quiet()
+        new = service.instances[0]
+        assert new == client.Instance("a:80", labels={"zone": "1"}, name="a")
+        new.labels["zone"] = "new"
+        assert old.labels == {"zone": "old"}
+
+
 async def test_the_least_used_instance_is_picked(fake, zk):
     put(fake, "a", "b")
     async with zk.discover("/svc", "least_used") as service:
