@@ -14,7 +14,7 @@ from tests.publishing.folders import files_in, write
 
 
 def release(text):
-    return {Path(): None, Path("tls"): None, Path("tls/key"): text, Path("cert"): text}
+    return {".": None, "tls": None, "tls/key": text, "cert": text}
 
 
 def switch(folder, digest):
