@@ -54,7 +54,7 @@ async function draw() {
   const target = root;
   let waitMs = view.everyMs;
   // A view may wait a minute for a long answer. A quick request tells meanwhile whether the replica is there.
-  const probes = view.patienceMs && setInterval(() => ask("login", {}, PROBE_MS).catch(() => {}), PROBE_MS);
+  const probes = view.everyMs && setInterval(() => ask("login", {}, PROBE_MS).catch(() => {}), PROBE_MS);
   markAge();
   try {
     await view.draw(target, rest, draw);
@@ -115,6 +115,7 @@ heard.tell = (told) => {
 heard.miss = staleness.noteSilence;
 
 login.drawForm();
+addEventListener("popstate", guardAddress); // this precedes hashchange, whose listeners read the address
 addEventListener("hashchange", draw);
 document.addEventListener("visibilitychange", () => {
   staleness.noteReturn();

@@ -113,7 +113,7 @@ function family(told) {
 // Return the search for a text, and let it go on if the page lacks matches.
 function searchFor(path, text, again) {
   if (memory.search?.path !== path || memory.search.text !== text)
-    memory.search = { path, text, found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: false, isRunning: false, error: "" };
+    memory.search = { path, text, began: Date.now(), found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: false, isRunning: false, error: "" };
   if (!memory.search.isRunning) searchOn(memory.search, again);
   return memory.search;
 }
@@ -146,6 +146,7 @@ function found(search) {
     el("h2", {}, `“${search.text}” below ${search.path}`),
     el("p", { class: "note", role: "status" }, `${count(search.found.length)} found`,
       search.isOver ? ` among ${count(search.lookedAt)}` : isPaused ? " so far" : ` among ${count(search.lookedAt)}, searching …`),
+    el("p", { class: "note" }, "The matches are from ", time(search.began, true), ". To update them, search again."),
     search.error && el("p", { class: "bad" }, prose(search.error)),
     search.closed > 0 && el("p", { class: "note" },
       `Not searched: below ${counted(search.closed, "znode")} that this user may not read`),
