@@ -25,8 +25,8 @@ from coord.publishing.folder import create_like, inherit
 
 SECRET_MODE: Final = 0o600
 """The permissions of a new file whose znode not everybody may read."""
-CAN_TAKE: Final = hasattr(os, "listxattr")
-"""Whether this is Linux, which rule 3 needs."""
+CAN_TAKE: Final = sys.platform == "linux"
+"""See rule 3."""
 _PLAIN_FILE: Final = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_NONBLOCK", 0)
 """With these flags, `open` neither follows a link nor waits for a pipe."""
 Files = Mapping[str, bytes | None]
