@@ -38,6 +38,8 @@ async def results_of(
     work: Callable[[Item], Awaitable[Result]], items: Collection[Item]
 ) -> dict[Item, Result]:
     """Like `for_each`, but return each item's result, in the order of the items."""
+    if len(items) == 1:  # spare the cost of a task
+        return {item: await work(item) for item in items}
     results: dict[Item, Result] = {}
 
     async def note(item: Item) -> None:
