@@ -7,10 +7,11 @@ kazoo's Counter can use the same `PATH`.
 2. The same multi creates a child `PATH/op-once-MARKER` with a random name. If the reply is lost,
    that child shows whether the change was applied: see `exactly_once`.
 3. One client's changes to one value take turns, so that they do not conflict.
+4. After a conflict with another client, a change is retried: `backoff` says when.
 
-Limits: a change that meets a conflict is retried, so its cost grows with the number of clients that
-change the value at once: expect a few hundred changes per second. If the znode is deleted while a
-change's reply is lost, the change raises OutcomeUnknown.
+Limits: expect a few hundred changes per second, of all clients together. They succeed in no
+particular order. If the znode is deleted while a change's reply is lost, the change raises
+OutcomeUnknown.
 """
 
 from collections.abc import Callable
@@ -22,6 +23,7 @@ from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
 from coord.client.recipes._locking.local_waiters import Lines
 from coord.client.recipes._writes import exactly_once
+from coord.client.recipes._writes.backoff import Backoff, Bounds
 from coord.client.transactions import Guard, demanded
 from coord.wire.errors import BadVersion, NoNode
 
@@ -40,10 +42,11 @@ class Value:
     from `held.guard()`: once that hold has ended, it writes nothing and raises NoNode.
     """
 
-    def __init__(self, calls: Calls, path: str, lines: Lines) -> None:
+    def __init__(self, calls: Calls, path: str, lines: Lines, bounds: Bounds) -> None:
         self._calls = calls
         self._path = path
         self._lines = lines
+        self._bounds = bounds
 
     async def get(self, *, sync: bool = False) -> bytes:
         """Return the value that this client's server has; with `sync`, the latest."""
@@ -89,6 +92,7 @@ class Value:
         guards = demanded(guard, self._calls)
         is_synced = False
         with await self._lines.take(f"{self._path} (update)", alone=True, wait=True):
+            backoff = Backoff(self._bounds, self._path)
             while True:
                 znode = await self._calls.synced(is_synced).get_or_create(self._path)
                 after = change(znode.data)
@@ -108,6 +112,7 @@ class Value:
                     if 0 <= failed.place < len(guards):
                         raise failed.error from None
                     failed.raise_unless(BadVersion, NoNode)
+                await backoff.after_conflict()
 
 
 class Counter:

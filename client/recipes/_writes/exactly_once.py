@@ -20,6 +20,7 @@ finds no mark after half an hour raises OutcomeUnknown.
 """
 
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar, cast
 
 import attrs
@@ -30,6 +31,7 @@ from coord.client.errors import ClientClosed, MultiFailed, OutcomeUnknown, Reply
 from coord.client.recipes._writes import multi
 from coord.client.znodes import MARK, Stat, new_marker
 from coord.frozen import define, frozen
+from coord.parallel import for_each
 from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import OpCode
@@ -162,13 +164,15 @@ async def sweep(calls: Calls, folder: Stat, path: str, now_ms: int) -> None:
     calls = attrs.evolve(calls, waits=False)
     with suppress(ZooKeeperError, ClientClosed):
         names, _ = await calls.children(path)
-        for name in names:
-            mark = f"{path}/{name}"
-            stat = await calls.exists(mark) if name.startswith(PREFIX) else None
-            if stat is None or now_ms - stat.mtime_ms <= MARK_SECONDS_MAX * 1000:
-                continue
-            if stat.version:
-                calls.loop.post(OpCode.DELETE, DeleteRequest(mark, -1))
-            else:
-                note = (await calls.get(mark)).data
-                calls.loop.post(OpCode.SET_DATA, SetDataRequest(mark, note, 0))
+        marks = [f"{path}/{name}" for name in names if name.startswith(PREFIX)]
+        await for_each(partial(_sweep_mark, calls, now_ms), marks)
+
+
+async def _sweep_mark(calls: Calls, now_ms: int, mark: str) -> None:
+    found = await calls.find(mark)
+    if found is None or now_ms - found.stat.mtime_ms <= MARK_SECONDS_MAX * 1000:
+        return
+    if found.stat.version:
+        calls.loop.post(OpCode.DELETE, DeleteRequest(mark, -1))
+    else:
+        calls.loop.post(OpCode.SET_DATA, SetDataRequest(mark, found.data, 0))

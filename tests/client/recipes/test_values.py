@@ -1,11 +1,15 @@
 """Shared counters and values: adding, replacing, updating, and compare-and-set."""
 
+from contextlib import AsyncExitStack
 from functools import partial
 
 import pytest
 import trio
 
+from coord.client import testing
+from coord.client.recipes._writes import exactly_once
 from coord.wire.numbers import OpCode
+from tests.client.support.round_trips import RoundTrips
 
 
 @pytest.fixture
@@ -56,3 +60,49 @@ async def test_tasks_of_one_client_take_turns(fake, zk, counter):
             nursery.start_soon(zk.counter("/c").add)
     assert await counter.get() == 20
     assert fake.requests[OpCode.MULTI] == 20
+
+
+async def add_to_counter(zk):
+    return await zk.counter("/c").add()
+
+
+async def add_to_typed(zk):
+    return await zk.typed("/c", int).update(lambda number: number + 1)
+
+
+@pytest.mark.usefixtures("autojump_clock")
+@pytest.mark.parametrize(("add", "most"), [(add_to_counter, 12), (add_to_typed, 30)])
+async def test_32_writers_each_add_exactly_once_with_few_requests(add, most):
+    numbers = []
+
+    async def write(zk):
+        numbers.extend([await add(zk) for _ in range(5)])
+
+    async with testing.ensemble(1, latency=0.001) as servers, AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(servers.connect()) for _ in range(32)]
+        await clients[0].create("/c", b"0")
+        servers.requests.clear()
+        async with trio.open_nursery() as nursery:
+            for zk in clients:
+                nursery.start_soon(write, zk)
+        assert sorted(numbers) == [*range(1, 161)]
+        assert servers.requests.total() / 160 <= most
+
+
+async def test_an_addition_counts_once_if_replies_are_lost_between_its_conflicts(fake, zk, counter):
+    await counter.set(0)
+    for number in (10, 20, 30):
+        fake.before(OpCode.MULTI, partial(fake.tree.put, "/c", b"%d" % number))
+        fake.drop_request(OpCode.MULTI)
+    fake.drop_reply(OpCode.MULTI, partial(fake.tree.put, "/c", b"41"))
+    assert await counter.add() == 31
+    assert await counter.get() == 41
+
+
+async def test_abandoned_marks_are_read_in_one_round_trip(fake, zk):
+    await zk.put_many({f"/c/op-once-{number}": b"" for number in range(exactly_once.MARKS_MAX)})
+    async with fake.connect(instruments=[trips := RoundTrips()]) as adding:
+        await adding.sync()
+        trips.count = 0
+        assert await adding.counter("/c").add() == 1
+        assert trips.count <= 5
