@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from coord.client import Acl, ConnectionLoss, Id, OutcomeUnknown, Permission
+from coord.publishing.applying import with_acls
 from coord.publishing.edits import (
     SENDS_MAX,
     ChangedMeanwhile,
@@ -15,6 +16,7 @@ from coord.publishing.edits import (
 )
 from coord.wire.numbers import OpCode
 from tests.client.conftest import autojump_clock, fake
+from tests.client.support.round_trips import RoundTrips
 from tests.publishing.folders import apply, data_below, fetch, files_in, planned, write
 
 pytestmark = pytest.mark.short
@@ -67,6 +69,17 @@ async def test_new_znodes_get_the_acl_of_their_parent(fake, zk, tmp_path):
             await fetch(stranger, tmp_path, "/", deletes=True)
         with pytest.raises(PublishError, match="not readable"):
             await planned(stranger, tmp_path)
+
+
+async def test_the_acls_of_all_parents_are_read_in_one_round_trip(fake, zk, tmp_path):
+    await zk.put_many({f"/app/{number}": b"" for number in range(30)})
+    write(tmp_path, {f"{number}/new": b"" for number in range(30)})
+    plan = await planned(zk, tmp_path)
+    async with fake.connect(instruments=[trips := RoundTrips()]) as asking:
+        await asking.sync()
+        trips.count = 0
+        assert (await with_acls(asking, plan, None)).edits == plan.edits
+        assert trips.count == 1
 
 
 @pytest.mark.parametrize("meanwhile", ["set", "create again", "delete", "create"])

@@ -2,11 +2,13 @@
 
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from coord.cli.holders.survey import Survey
 from coord.client import Client, NoAuth, NoNode
 from coord.client.znodes import child_of
+from coord.parallel import results_of
 from coord.wire.locks.shard_groups import DEFINITION, LOCKS, MEMBERS, group_above, shards_in
 
 
@@ -43,8 +45,8 @@ async def shard_counts(zk: Client, survey: Survey, root: str) -> list[ShardCount
     """Count the groups that a survey below `root` has listed, and the group that `root` is in."""
     groups = {*survey.parents_of(DEFINITION), *filter(None, [group_above(root)])}
     counts = []
-    for group in sorted(groups):
-        if shards := await shards_of(zk, group):
+    for group, shards in (await results_of(partial(shards_of, zk), sorted(groups))).items():
+        if shards:
             counts += await _count(survey, group, shards)
     return counts
 
