@@ -7,9 +7,7 @@ ValueError before anything is sent.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from datetime import timedelta
-from functools import partial
 from inspect import isawaitable
 from typing import Literal, overload
 
@@ -19,18 +17,18 @@ from coord.client._diagnosis.completion import Curated
 from coord.client._inputs.arguments import data_by_path, refuse_odd_flags
 from coord.client._process.interception import OPEN_BLOCKS, notice_call
 from coord.client._requests import puts
-from coord.client._requests.calls import Calls, create_flag, ms_of_ttl, until_answered
+from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
+from coord.client._requests.listings import Lister
 from coord.client._requests.lost_replies import LostWrite
-from coord.client._requests.subtree_delete import delete_at_once
-from coord.client._requests.versions import CONFIG, explain_version, mismatch
+from coord.client._requests.subtree_delete import delete_at_once, delete_if_leaf, delete_in_steps
+from coord.client._requests.versions import CONFIG, explain_version
 from coord.client._requests.waiting import waiting_for
-from coord.client._session.expected_errors import Trying, with_missing_parent
+from coord.client._session.expected_errors import with_missing_parent
 from coord.client.config import refuse_odd_path
 from coord.client.errors import NotAllPut, OutcomeUnknown, ReplyLost
 from coord.client.transactions import Batch, Snapshot, Transaction
 from coord.client.znodes import Stat, Znode, new_marker, read_stat, read_znode, stat_of
-from coord.parallel import for_each
-from coord.wire.errors import BadVersion, NoNode, NotEmpty, NoWatcher
+from coord.wire.errors import BadVersion, NoNode, NoWatcher
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
 from coord.wire.records import Acl
 from coord.wire.requests import (
@@ -234,7 +232,7 @@ class Operations(Curated):
 
         version: the expected version; -1 for any. With `recursive` it is checked first.
         recursive: in one transaction. If the paths take over 1 MiB, or others keep changing the
-            subtree, the znodes are deleted one by one, and readers may see a part of it. If an ACL
+            subtree, the znodes are deleted in steps, and readers may see a part of it. If an ACL
             refuses the transaction, nothing is deleted.
         idempotent: after a lost reply, accept another client's write with the same effect.
 
@@ -243,13 +241,10 @@ class Operations(Curated):
         refuse_odd_flags(recursive=recursive, idempotent=idempotent)
         full = self._full(path)
         if recursive:
-            found = None if version == -1 else await self._requests.exists(full)
-            if found is not None and found.version != version:
-                raise mismatch(path, version, found.version)
-            refused: list[str] = []
-            await self._delete_one(refused, full)
-            if refused and not await delete_at_once(self._requests, full, version):
-                await self._delete_all(full)
+            calls = self._requests
+            is_gone = await delete_if_leaf(calls, full, version)
+            if not is_gone and not await delete_at_once(calls, full, version):
+                await delete_in_steps(calls, full)
             return
         while True:
             try:
@@ -261,30 +256,6 @@ class Operations(Curated):
                 if not await LostWrite(self._requests, full, lost, idempotent).delete(version):
                     continue
             return
-
-    async def _delete_all(self, full: str) -> None:
-        """Delete a subtree. A znode that is not empty is tried again after its children."""
-        left = [[full]]
-        while left:
-            refused: list[str] = []
-            below: list[str] = []
-            await for_each(partial(self._delete_one, refused), left.pop())
-            await for_each(partial(self._list_children, below), refused)
-            left += [each for each in (refused, below) if each]
-
-    async def _delete_one(self, refused: list[str], full: str) -> None:
-        try:
-            with Trying():
-                await until_answered(partial(self._requests.delete, full))
-        except NotEmpty:
-            refused.append(full)
-        except NoNode:
-            pass
-
-    async def _list_children(self, below: list[str], full: str) -> None:
-        with suppress(NoNode), Trying():
-            names, _ = await self._requests.children(full)
-            below += [f"{full}/{name}" for name in names]
 
     # Data.
 
@@ -430,6 +401,10 @@ class Operations(Curated):
         request = GetEphemeralsRequest(within)
         reply = await self._requests.synced(sync).read(OpCode.GET_EPHEMERALS, request)
         return sorted(self._user_path(path) for path in reply.paths)
+
+    def _lister(self) -> Lister:
+        """Return what lists many znodes at once, for one walk of a command."""
+        return Lister(self._requests, self._full)
 
     # Permissions and identities.
 

@@ -19,7 +19,7 @@ async def test_delete_recursive_deletes_a_subtree_and_accepts_a_missing_one(fake
     monkeypatch.setattr("coord.client._requests.subtree_delete.TRIES", 0)
     await zk.put_many({f"/a/{name}/{number}": b"" for name in "bcd" for number in range(300)})
     for _ in range(3):
-        fake.before(OpCode.DELETE, lambda: fake.tree.put("/a/b/late", b""))
+        fake.before(OpCode.MULTI, lambda: fake.tree.put("/a/b/late", b""))
     fake.drop_reply(OpCode.DELETE)
     for _ in range(2):
         await zk.delete("/a", recursive=True)

@@ -1,16 +1,17 @@
 """The shell's operations on whole subtrees, with a bounded number of requests in flight."""
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 import trio
 
-from coord.cli.holders.breaking import delete_with_locks
+from coord.cli.holders.breaking import Work, delete_with_locks
 from coord.cli.holders.survey import is_queued
 from coord.cli.shell.output import Output, ProgressBar
-from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
-from coord.parallel import for_each
+from coord.client import Acl, Client, NoNode, NotEmpty, ZooKeeperError
+from coord.parallel import for_each, race
 
 AT_ONCE: Final = 500
 AHEAD_MAX: Final = 10 * AT_ONCE
@@ -35,9 +36,12 @@ async def walk(zk: Client, root: str, bar: ProgressBar, take: Callable[[list[str
     Skips znodes that are deleted meanwhile. Raises NoNode if the root is missing.
     """
     waiting = [WalkedPath(root)]  # a stack
+    lister = zk._lister()  # noqa: SLF001
     with bar.counting("listing", await _size(zk, root, bar)) as advance:
         while waiting:
-            await _list_next(zk, root, waiting)
+            ahead = _take_ahead(waiting)
+            found = await lister.children_of(each.path for each in ahead if not each.is_listed)
+            waiting += _with_children(root, ahead, found)
             due = []
             while waiting and waiting[-1].is_listed and waiting[-1].error is None:
                 due.append(waiting.pop().path)
@@ -47,27 +51,29 @@ async def walk(zk: Client, root: str, bar: ProgressBar, take: Callable[[list[str
                 raise error
 
 
-async def _list_next(zk: Client, root: str, waiting: list[WalkedPath]) -> None:
-    """Fetch the children of the next unlisted znodes, and insert them after their parents."""
+def _take_ahead(waiting: list[WalkedPath]) -> list[WalkedPath]:
+    """Take paths off the stack, until AT_ONCE of them are unlisted."""
     ahead: list[WalkedPath] = []
-    answers: dict[str, Answer[list[str]]] = {}
-    async with zk.batch() as batch:
-        while waiting and len(answers) < AT_ONCE and len(ahead) < AHEAD_MAX:
-            ahead.append(each := waiting.pop())
-            if not each.is_listed:
-                answers[each.path] = batch.get_children(each.path)
+    unlisted = 0
+    while waiting and unlisted < AT_ONCE and len(ahead) < AHEAD_MAX:
+        ahead.append(waiting.pop())
+        unlisted += not ahead[-1].is_listed
+    return ahead
+
+
+def _with_children(
+    root: str, ahead: list[WalkedPath], found: Mapping[str, list[str] | ZooKeeperError]
+) -> Iterator[WalkedPath]:
+    """Yield the paths that were taken, and their children, in the order of the stack."""
     for each in reversed(ahead):
         if each.is_listed:
-            waiting.append(each)
-            continue
-        try:
-            names = sorted(answers[each.path].result(), reverse=True)
-        except ZooKeeperError as error:
-            if each.path == root or not isinstance(error, NoNode):
-                waiting.append(WalkedPath(each.path, is_listed=True, error=error))
-        else:
-            waiting += [WalkedPath(f"{each.path.rstrip('/')}/{name}") for name in names]
-            waiting.append(WalkedPath(each.path, is_listed=True))
+            yield each
+        elif isinstance(names := found[each.path], list):
+            parent = each.path.rstrip("/")
+            yield from (WalkedPath(f"{parent}/{name}") for name in sorted(names, reverse=True))
+            yield WalkedPath(each.path, is_listed=True)
+        elif each.path == root or not isinstance(names, NoNode):
+            yield WalkedPath(each.path, is_listed=True, error=names)
 
 
 async def _size(zk: Client, root: str, bar: ProgressBar) -> int:
@@ -108,7 +114,7 @@ async def delete_all(zk: Client, root: str, batch: int, bar: ProgressBar) -> Non
             try:
                 await transaction.commit()
             except (NoNode, NotEmpty):
-                break  # other clients are changing the subtree: delete one by one
+                break  # other clients are changing the subtree: the client lists it again
             except ValueError:  # the paths do not fit into one request
                 if len(some) == 1:
                     raise
@@ -121,9 +127,14 @@ async def delete_all(zk: Client, root: str, batch: int, bar: ProgressBar) -> Non
 
 
 async def delete_recursively(zk: Client, root: str, version: int, bar: ProgressBar) -> None:
-    """Delete a subtree znode by znode, as the client does."""
+    """Delete a subtree as the client does."""
+    await count_down(zk, root, bar, partial(zk.delete, root, version, recursive=True))
+
+
+async def count_down(zk: Client, root: str, bar: ProgressBar, delete: Work) -> None:
+    """Run `delete`, and show meanwhile how much of a subtree is gone."""
     if not bar.is_shown:
-        await zk.delete(root, version, recursive=True)
+        await delete()
         return
 
     async def recount(left: int) -> None:
@@ -134,10 +145,7 @@ async def delete_recursively(zk: Client, root: str, version: int, bar: ProgressB
                 left = min(left, await _size(zk, root, bar))
                 advance(before - left)
 
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(recount, await _size(zk, root, bar))
-        await zk.delete(root, version, recursive=True)
-        nursery.cancel_scope.cancel()
+    await race(delete, partial(recount, await _size(zk, root, bar)))
 
 
 async def set_all_acls(

@@ -10,7 +10,8 @@ from coord.cli.holders.survey import Survey
 from coord.cli.shell.output import Output
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.table import COMMANDS
-from coord.client import LockLost, testing
+from coord.client import BadArguments, BadVersion, LockLost, testing
+from coord.client._requests import subtree_delete
 from coord.wire.locks.strays import SHIELD
 
 pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("autojump_clock")]
@@ -186,7 +187,7 @@ async def test_after_a_recursive_delete_in_the_shell_all_waiters_still_get_the_l
     ("recipe", "arguments"), [("lock", ()), ("lead", ()), ("semaphore", (1,)), ("lease", (9,))]
 )
 async def test_rm_refuses_a_subtree_for_as_long_as_its_lock_is_in_use(
-    servers, monkeypatch, recipe, arguments, is_large
+    servers, monkeypatch, capfd, recipe, arguments, is_large
 ):
     if is_large:
         monkeypatch.setattr("coord.client._requests.subtree_delete.FRAME_BYTES_MAX", 10)
@@ -196,14 +197,27 @@ async def test_rm_refuses_a_subtree_for_as_long_as_its_lock_is_in_use(
             with pytest.raises(breaking.InUseError, match="`coord unlock /app/x`"):
                 await breaking.delete_unless_in_use(zk, "/app", -1)
             assert await zk.exists("/app/other")
-        assert await breaking.delete_unless_in_use(zk, "/app", -1) != is_large
+        await breaking.delete_unless_in_use(zk, "/app", -1)
+        assert not await zk.exists("/app")
+        assert ("deleted in steps" in capfd.readouterr().err) == is_large
+
+
+async def test_rm_in_steps_checks_the_version_and_refuses_the_root(servers, monkeypatch):
+    monkeypatch.setattr("coord.client._requests.subtree_delete.FRAME_BYTES_MAX", 10)
+    async with servers.connect() as zk:
+        await zk.put("/app/other", b"")
+        with pytest.raises(BadVersion):
+            await breaking.delete_unless_in_use(zk, "/app", 7)
+        with pytest.raises(BadArguments):
+            await breaking.delete_unless_in_use(zk, "/", -1)
+        assert await zk.exists("/app/other")
 
 
 @pytest.mark.parametrize("delay_ms", range(0, 200, 20))
 async def test_rm_never_deletes_a_lock_that_is_taken_while_it_runs(delay_ms):
     async def remove():
         with suppress(breaking.InUseError):
-            assert await breaking.delete_unless_in_use(other, "/app", -1)
+            await breaking.delete_unless_in_use(other, "/app", -1)
 
     async with (
         testing.ensemble(1, latency=0.02) as far,
@@ -217,6 +231,39 @@ async def test_rm_never_deletes_a_lock_that_is_taken_while_it_runs(delay_ms):
         async with zk.lock("/app/x") as held:
             await trio.sleep(5)
             assert held.lost is None
+
+
+@pytest.mark.parametrize(
+    ("recipe", "arguments"), [("lock", ()), ("lead", ()), ("semaphore", (1,)), ("lease", (9,))]
+)
+async def test_rm_spares_a_lock_that_is_taken_between_its_listing_and_its_steps(
+    servers, monkeypatch, recipe, arguments
+):
+    step = subtree_delete._step
+    is_listed, is_taken = trio.Event(), trio.Event()
+
+    async def late_step(*arguments):
+        is_listed.set()
+        await is_taken.wait()
+        return await step(*arguments)
+
+    async def hold(zk):
+        await is_listed.wait()
+        async with getattr(zk, recipe)("/app/x", *arguments) as held:
+            is_taken.set()
+            await trio.sleep(5)
+            assert held.lost is None
+
+    monkeypatch.setattr(subtree_delete, "FRAME_BYTES_MAX", 10)
+    monkeypatch.setattr(subtree_delete, "_step", late_step)
+    async with servers.connect() as zk, servers.connect() as other, trio.open_nursery() as nursery:
+        await zk.put("/app/other/data", b"")
+        async with getattr(zk, recipe)("/app/x", *arguments):
+            pass  # it leaves its folders
+        nursery.start_soon(hold, other)
+        with pytest.raises(breaking.InUseError, match=r"only a part .* `coord unlock /app/x`"):
+            await breaking.delete_unless_in_use(zk, "/app", -1)
+        assert await zk.get_children("/app") == ["x"]
 
 
 async def test_delete_with_locks_deletes_a_plain_subtree_but_declines_on_a_version_mismatch(

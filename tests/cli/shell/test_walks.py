@@ -105,6 +105,6 @@ async def test_deleteall_also_deletes_what_others_create_meanwhile(
 )
 async def test_a_walk_skips_a_znode_that_is_deleted_meanwhile(shell, fake, capfd, line, said):
     await outcome(shell, capfd, "create -p /t/a", "create /t/b")
-    fake.before(OpCode.GET_CHILDREN, lambda: None)
-    fake.before(OpCode.GET_CHILDREN, lambda: fake.tree.delete("/t/a"))
+    fake.before(OpCode.GET_CHILDREN2, lambda: None)
+    fake.before(OpCode.GET_CHILDREN2, lambda: fake.tree.delete("/t/a"))
     assert await outcome(shell, capfd, line) == said

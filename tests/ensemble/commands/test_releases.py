@@ -198,7 +198,7 @@ def test_a_release_of_12_mb_and_its_revert_are_one_transaction_and_a_lock_is_kep
 def test_one_revert_restores_everything_that_a_recursive_delete_removed(
     coord, apply, zk, monkeypatch, is_whole
 ):
-    name = apply({"a": b"1"} | {f"d/{n}": b"1" for n in range(20)})
+    name = apply({"a": b"1"} | {f"d/{n}": b"1" for n in range(450)})
     if not is_whole:
         monkeypatch.setattr("coord.client._requests.subtree_delete.FRAME_BYTES_MAX", 100)
     warned = coord("rm", "-r", "/app").stderr

@@ -46,6 +46,7 @@ def history(script):
 
 
 BURST = "; ".join(f"1 -d/{number}" for number in range(10))
+STEPS = "; ".join("1" + "".join(f" -{step}/{n}" for n in range(200)) for step in "de")
 
 
 @pytest.mark.parametrize(
@@ -63,6 +64,7 @@ BURST = "; ".join(f"1 -d/{number}" for number in range(10))
         ("1 -x; 1 -d/e/1; 2 d/2; 1 -d/2; 1 -d/e; 1 -d", 1),
         ("1 -d/1; 1 wait -d", 1),
         (f"1 x; {BURST}", 1),
+        (f"1 x; {STEPS}", 1),
         (f"gap; 1 wait -x; 1 wait x; {BURST}", 3),
     ],
 )
