@@ -19,7 +19,8 @@ import trio
 
 FREE_CONFLICTS: Final = 3
 STEP_ATTEMPTS: Final = 3
-PAUSE_SECONDS_MAX: Final = 0.5
+PAUSE_SECONDS_MAX: Final = 2.0
+"""With much shorter pauses, dozens of writers with slow round trips would keep colliding."""
 
 Bounds = dict[str, float]
 """For each path at which one client has paused lately, when its bound will have shrunk to 0."""

@@ -20,7 +20,7 @@ async def pauses_after(attempts, bounds, path="/c"):
 
 
 async def test_pauses_begin_at_the_fourth_conflict_and_grow_up_to_a_limit():
-    pauses = await pauses_after([0.01] * 100, {})
+    pauses = await pauses_after([0.01] * 200, {})
     assert pauses[:3] == [0, 0, 0]
     assert 0 < pauses[3] <= 0.03
     assert PAUSE_SECONDS_MAX / 2 < max(pauses) <= PAUSE_SECONDS_MAX
@@ -33,7 +33,7 @@ async def test_an_attempt_that_has_waited_for_a_connection_does_not_lengthen_the
 
 async def test_the_next_change_pauses_at_once_but_only_at_that_path_and_only_soon_after():
     bounds = {}
-    await pauses_after([0.01] * 100, bounds)
+    await pauses_after([0.01] * 200, bounds)
     assert await pauses_after([0.01], bounds, "/other") == [0]
     assert await pauses_after([0.01], bounds) != [0]
     await trio.sleep(PAUSE_SECONDS_MAX + 0.01)
