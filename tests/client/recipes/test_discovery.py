@@ -68,6 +68,7 @@ async def test_an_edit_of_labels_shows_in_no_other_state(fake, zk):
         await until_quiet()
         new = service.instances[0]
         assert new == client.Instance("a:80", labels={"zone": "1"}, name="a")
+        assert service.pick(where=lambda each: each.labels == {"zone": "1"}) == new
         new.labels["zone"] = "new"
         assert old.labels == {"zone": "old"}
 
