@@ -5,7 +5,7 @@ import * as editor from "/console/editor.js";
 import * as ensemble from "/console/ensemble.js";
 import * as locks from "/console/locks.js";
 import * as login from "/console/login.js";
-import { settle } from "/console/paging.js";
+import { noteNavigation, settle } from "/console/paging.js";
 import * as readers from "/console/readers.js";
 import * as sessions from "/console/sessions.js";
 import * as simulator from "/console/simulator.js";
@@ -116,7 +116,11 @@ heard.miss = staleness.noteSilence;
 
 login.drawForm();
 addEventListener("popstate", guardAddress); // this precedes hashchange, whose listeners read the address
-addEventListener("hashchange", draw);
+addEventListener("hashchange", () => {
+  guardAddress(); // first, or a former user's filter would appear in the box
+  noteNavigation();
+  draw();
+});
 document.addEventListener("visibilitychange", () => {
   staleness.noteReturn();
   draw();

@@ -73,12 +73,14 @@ function noteOffsets() {
 }
 
 addEventListener("click", noteOffsets, true);
-addEventListener("hashchange", () => {
+
+// The frame calls this when the address has changed, before it draws.
+export function noteNavigation() {
   if (location.hash !== "#top") noteOffsets(); // for that address, the browser has scrolled already
   memory.entry = null;
   const box = document.querySelector("main [type=search]");
   if (box) box.value = query().text ?? ""; // the attribute no longer counts once the user has typed
-});
+}
 
 // The frame calls this when a view is drawn. After a change of address, return to where the user was, or to the top.
 export function settle() {
