@@ -75,6 +75,8 @@ class QueueHead(NamedTuple):
     readers: int
     """The numbers of all contenders, and of the readers before the first writer."""
     first_writer: int
+    beyond: int
+    """How many contenders are not in `names`."""
     queued: list[tuple[int, bytes]]
     """The number and the name of each contender, unsorted."""
 
@@ -143,7 +145,7 @@ class _StoredZnodes:
     def unlisted(self, parent: bytes, heads: Heads) -> int:
         names, is_complete = self.listing(parent)
         if parent in heads:
-            return max(0, heads[parent].contenders - len(names))
+            return heads[parent].beyond
         return 0 if is_complete else _child_count(self.store, parent) - len(names)
 
     def children(self, path: str) -> list[str] | None:
@@ -204,6 +206,7 @@ def _head(store: Store, parent: bytes, *, has_permits: bool) -> Generator[None, 
     """Keep the oldest contenders. Of permits keep the newest, which may not be held yet."""
     first: list[tuple[int, bytes]] = []
     every: list[tuple[int, bytes]] = []
+    telling: set[bytes] = set()
     readers: list[int] = []
     first_writer = 10**19
     with closing(store.listing(parent)) as listing:
@@ -219,14 +222,21 @@ def _head(store: Store, parent: bytes, *, has_permits: bool) -> Generator[None, 
                         first_writer = min(first_writer, queued.number)
                 elif has_permits:
                     every += [(0, name)] if is_kazoos_permit(name) else []
-                elif twin := is_twin(name):  # it tells the recipe
-                    first.append((int(name[twin.end(1) :]), name))
-                elif is_term(name) or name in (KAZOOS, SHIELD.encode()):
-                    first.append((-1, name))
+                elif (number := _telling_number(name)) is not None:
+                    first.append((number, name))
+                    telling.add(name)
             first = sorted(first + every[known:], reverse=has_permits)[:HEAD_NAMES]
             yield
     ahead = sum(number < first_writer for number in readers)
-    return QueueHead([name for _, name in first], len(every), ahead, first_writer, every)
+    beyond = len(every) - sum(name not in telling for _, name in first)
+    return QueueHead([name for _, name in first], len(every), ahead, first_writer, beyond, every)
+
+
+def _telling_number(name: bytes) -> int | None:
+    """If a znode is no contender but tells the recipe, return its place in the queue."""
+    if twin := is_twin(name):
+        return int(name[twin.end(1) :])
+    return -1 if is_term(name) or name in (KAZOOS, SHIELD.encode()) else None
 
 
 def queue_at(

@@ -12,6 +12,7 @@ from coord.failover.rules.state import Election, View
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.store import Store
+from coord.wire.records import StatRecord
 
 STATE: Final = znodes.STATE[1:].encode()
 ALIVE: Final = znodes.ALIVE[1:].encode()
@@ -22,7 +23,7 @@ _DATA_BYTES_MAX: Final = 64 << 10
 
 class _Stored(NamedTuple):
     data: bytes
-    stat: znode.StatRecord
+    stat: StatRecord
 
 
 def is_group(store: Store, path: bytes) -> bool:
