@@ -28,11 +28,13 @@ def loop_seconds(pid: int) -> float:
     return int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 
-def read_on(address: tuple[str, int], pid: int, parent: Connection) -> None:
+def read_on(
+    address: tuple[str, int], pid: int, parent: Connection, *, writes: bool = False
+) -> None:
     """Read every 5 ms until the parent process sends a message, then reply with the maxima.
 
     They are the longest read, the server loop's CPU time during one read, and the server's
-    anonymous memory.
+    anonymous memory. With `writes`, each request is a write instead.
     """
     wait_s = loop_s = megabytes = 0.0
     with Probe(address, seconds=PATIENCE_S, timeout_ms=SESSION_MS) as client:
@@ -42,7 +44,10 @@ def read_on(address: tuple[str, int], pid: int, parent: Connection) -> None:
             while not is_over:  # once at least, however short the load is
                 is_over = parent.poll(READ_EVERY_S)
                 used_s, begun = loop_seconds(pid), time.monotonic()
-                client.try_exists("/")
+                if writes:
+                    client.set("/", b"")
+                else:
+                    client.try_exists("/")
                 wait_s = max(wait_s, time.monotonic() - begun)
                 loop_s = max(loop_s, loop_seconds(pid) - used_s)
                 megabytes = max(megabytes, own_megabytes(pid))

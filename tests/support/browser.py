@@ -7,6 +7,7 @@ import subprocess
 from base64 import b64decode
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -94,7 +95,7 @@ class ChromiumTab:
     def texts(self, selector: str) -> list[str]:
         """The texts of the visible elements that match."""
         found = f"[...document.querySelectorAll({json.dumps(selector)})]"
-        return self.run(f"{found}.filter((e) => e.checkVisibility()).map((e) => e.textContent)")
+        return [*self.run(f"{found}.filter((e) => e.checkVisibility()).map((e) => e.textContent)")]
 
     def rows(self, selector: str) -> list[list[str]]:
         """Return the cell texts of each body row of the tables inside the matching elements."""
@@ -138,7 +139,10 @@ class ChromiumTab:
                     options = {"clip": clip | {"scale": 1}, "captureBeyondViewport": True}
                     picture = self.call("Page.captureScreenshot", **options)["data"]
                     Path(folder, f"{name}-{screen}-{theme}.png").write_bytes(b64decode(picture))
-            wait_for(lambda w=width: not self.run(MISFITS % w), f"{name} fits")
+            wait_for(partial(self._fits, width), f"{name} fits")
+
+    def _fits(self, width: int) -> bool:
+        return not self.run(MISFITS % width)
 
 
 @contextmanager

@@ -1,9 +1,11 @@
 """Waits for input. `select.select` refuses descriptors above 1023, which a busy test can reach."""
 
 import selectors
+from collections.abc import Sequence
+from typing import Any
 
 
-def readable(files, seconds=None):
+def readable(files: Sequence[Any], seconds: float | None = None) -> list[Any]:
     """Wait until a file is readable or `seconds` pass; return the readable ones, in their order."""
     with selectors.PollSelector() as selector:
         for file in files:
