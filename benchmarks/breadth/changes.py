@@ -95,13 +95,13 @@ def children(meter: Meter, znodes: int) -> Cost:
 @forked
 def kazoo_children(meter: Meter, znodes: int) -> Cost:
     root = meter.stage.name
-    loaded, added = threading.Event(), threading.Event()
+    loaded, added, ignored = (threading.Event() for _ in range(3))
     flags = {TreeEvent.INITIALIZED: loaded, TreeEvent.NODE_ADDED: added}
     with meter.connect() as library:
         zk = library.handle
         fill_tree(library, root, znodes)
         cache = TreeCache(zk, root)
-        cache.listen(lambda event: event.event_type in flags and flags[event.event_type].set())
+        cache.listen(lambda event: flags.get(event.event_type, ignored).set())
         cache.start()
         loaded.wait()
         before = len(cache.get_children(f"{root}/d0"))

@@ -54,7 +54,7 @@ class Meter:
     @contextmanager
     def sample(self, client_seconds: Callable[[], float] = time.process_time) -> Iterator[None]:
         """Measure a block. `client_seconds` returns the client's processor time so far."""
-        clocks = (time.perf_counter, client_seconds, lambda: sum(map(cpu_seconds, self._pids)))
+        clocks = (time.perf_counter, client_seconds, self._servers_seconds)
         received = self._received()
         began = [clock() for clock in clocks]
         yield
@@ -75,6 +75,9 @@ class Meter:
         columns = zip(*(attrs.astuple(each)[:-1] for each in self._samples), strict=True)
         ms, client_ms, servers_ms, requests = map(statistics.median, columns)
         return Cost(ms, client_ms, servers_ms, requests, remark)
+
+    def _servers_seconds(self) -> float:
+        return sum(map(cpu_seconds, self._pids))
 
     def _received(self) -> int:
         servers = self.stage.servers
