@@ -69,12 +69,11 @@ export function table(heads, rows) {
         el("td", { "data-label": name(heads[place + 1]), class: kind(heads[place + 1]) }, cell ?? "–"))))));
 }
 
-// The replica refuses a request. `told` is its whole answer.
+// The replica refuses a request.
 export class RefusedError extends Error {
-  constructor(message, status, told = {}) {
+  constructor(message, status) {
     super(message);
     this.status = status;
-    this.told = told;
   }
 }
 
@@ -138,8 +137,11 @@ async function exchange(place, { headers, ...options }, withinMs, login) {
   return { answer, told: null };
 }
 
-const refusal = ({ answer, told }) =>
-  new RefusedError(told?.error ?? `the request has failed with the HTTP status ${answer.status}: check the logs of the replica, and of any proxy before it`, answer.status, told ?? {});
+const failure = (status) => (status === 413
+  ? "the data is too large, so nothing was written: a znode holds a little less than 1 MiB, and a proxy must accept requests of 1.5 MiB"
+  : `the request has failed with the HTTP status ${status}: check the logs of the replica, and of any proxy before it`);
+
+const refusal = ({ answer, told }) => new RefusedError(told?.error ?? failure(answer.status), answer.status);
 
 async function request(place, options, withinMs, login = credentials) {
   const { signal } = requests;
@@ -172,7 +174,7 @@ export async function tryLogin(name, password) {
   return reply.told.login;
 }
 
-export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}${text.endsWith(".") ? "" : "."}`;
+export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}${/[.…]$/.test(text) ? "" : "."}`;
 
 // Show a message of the replica, which puts commands and keys between backticks.
 export const coded = (text) => text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? el("code", {}, part) : part));

@@ -3,6 +3,8 @@
 import { ask, bytes, coded, count, counted, el, places, prose, show, table } from "/console/drawing.js";
 import * as timeline from "/console/timeline.js";
 
+const RATE_S_MAX = 15; // an average since an earlier visit of this view would show writes that have long stopped
+
 const seen = new Map(); // replica -> its counters in the last answer, and their rates
 let clicked = null;
 let chosen = null; // the replica that was clicked, else the leader
@@ -28,7 +30,7 @@ function measure(member) {
   if (before && before.uptime_ms === member.uptime_ms) return;
   const seconds = before ? (member.uptime_ms - before.uptime_ms) / 1000 : 0;
   const rate = (name) => Math.max(0, member[name] - before[name]) / seconds;
-  const rates = seconds > 0 && member.mode !== null && before.mode !== null
+  const rates = seconds > 0 && seconds <= RATE_S_MAX && member.mode !== null && before.mode !== null
     ? { zxid: rate("zxid"), requests: rate("requests"), syncs: rate("log_syncs"), ms: rate("log_syncs_ms") }
     : null;
   seen.set(member.id, { ...member, rates });
