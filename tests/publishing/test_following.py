@@ -121,6 +121,25 @@ async def test_follow_gives_a_new_secret_file_the_mode_600(servers, tmp_path, mo
     assert modes[:2] == [of_secret, mode or modes[2]]
 
 
+@pytest.mark.parametrize("target", ["link", "secret/below"])
+async def test_a_broken_link_in_the_folder_stops_no_release_and_changes_no_mode(
+    servers, tmp_path, target
+):
+    folder = SwitchedFolder(tmp_path / "conf")
+    async with servers.connect(auth=[("digest", "ann:word")]) as zk, trio.open_nursery() as nursery:
+        await zk.put("/app/open", b"1")
+        await zk.create("/app/secret", b"2", [Acl(Permission.ALL, Id("auth", ""))])
+        with folder.locked():
+            lines = await follow(zk, nursery, folder)
+            (folder.link / "secret").chmod(0o640)
+            for name in ("a", "link", "z"):  # so that one is likely to be listed before the secret
+                (folder.link / name).symlink_to(target)
+            await zk.set("/app/open", b"3")
+            assert "has release" in await lines.receive()
+            nursery.cancel_scope.cancel()
+    assert (folder.link / "secret").stat().st_mode & 0o777 == 0o640
+
+
 async def test_follow_makes_its_hidden_folder_again_and_locks_it(servers, tmp_path):
     folder = SwitchedFolder(tmp_path / "conf")
     async with servers.connect() as zk, trio.open_nursery() as nursery:
