@@ -4,6 +4,7 @@ Only the parser's result is reused. The program's hooks and validators run for e
 """
 
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 from coord.client import conversion
@@ -14,6 +15,8 @@ from coord.client.conversion import Codec
 class _Parsed(NamedTuple):
     cls: Any
     value: Any
+    refused: list[tuple[str, Any]]
+    """The texts that a hook has refused for a class. `value` has YAML's guesses in their place."""
 
 
 class ParsedFiles:
@@ -35,13 +38,33 @@ class ParsedFiles:
         kind = cls if form == "yaml" else None
         key = form, data, repr(kind), is_in_model
         known = self._found.get(key) or self._before.get(key)
-        if known is not None and known.cls == kind:
+        if known is not None and known.cls == kind and _still_refuses(codec, known.refused):
             self._found[key] = known
             return _copied(known.value)
-        value = conversion.parsed(codec, data, cls, is_in_model=is_in_model)
+        refused: list[tuple[str, Any]] = []
+        convert = partial(_convert, codec, refused)
+        value = conversion.parsed(codec, data, cls, is_in_model=is_in_model, convert=convert)
         with suppress(RecursionError):  # TOML's dotted keys nest without a limit
-            self._found[key] = _Parsed(kind, _copied(value))
+            self._found[key] = _Parsed(kind, _copied(value), refused)
         return value
+
+
+def _convert(codec: Codec, refused: list[tuple[str, Any]], value: Any, cls: Any) -> Any:
+    try:
+        return codec.converter.structure(value, cls)
+    except Exception:
+        if isinstance(value, str):
+            refused.append((value, cls))
+        raise
+
+
+def _still_refuses(codec: Codec, refused: list[tuple[str, Any]]) -> bool:
+    """A hook may fail for a while. It must get "3.10" afterwards, and not the guess 3.1."""
+    for text, cls in refused:
+        with suppress(Exception):
+            codec.converter.structure(text, cls)
+            return False
+    return True
 
 
 def _copied(value: Any) -> Any:

@@ -107,3 +107,18 @@ def test_a_programs_own_parser_is_asked_for_each_release():
     read({"/a": b"{}"})
     secret = "new"
     assert read({"/a": b"{}"}) == {"a": {"key": "new"}}
+
+
+def test_a_hook_that_has_failed_gets_the_text_of_an_unchanged_file_once_it_works():
+    class Runtime:
+        def __init__(self, version):
+            self.path = installed[str(version)]
+
+    installed = {}
+    codec = client.Codec()
+    codec.converter.register_structure_hook(Runtime, lambda version, _cls: Runtime(version))
+    read = reader(dict[str, list[Runtime]], codec)
+    with pytest.raises(client.BadData):
+        read({"/a.yaml": b"- 3.10"})
+    installed |= {"3.1": "/opt/3.1", "3.10": "/opt/3.10"}
+    assert read({"/a.yaml": b"- 3.10"})["a"][0].path == "/opt/3.10"
