@@ -4,21 +4,24 @@ from collections.abc import Generator, Iterable
 from typing import Any, Final, NamedTuple
 
 from coord.console.paging import ROWS_AMONG_OTHERS, Pager, Query
-from coord.console.scans import NAMES_AT_ONCE
-from coord.console.tree import VisibleTree, child_names, text_of
+from coord.console.tree import VisibleTree, child_names, first_names, text_of
 from coord.failover import znodes
 from coord.failover.rules.standing import status_record
 from coord.failover.rules.state import Election, View
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.store import Store
+from coord.wire.locks.stored_names import contender
 from coord.wire.records import StatRecord
 
 STATE: Final = znodes.STATE[1:].encode()
 ALIVE: Final = znodes.ALIVE[1:].encode()
 MEMBER: Final = znodes.MEMBER[1:].encode()
 _SWITCH: Final = znodes.SWITCH[1:].encode()
-_DATA_BYTES_MAX: Final = 64 << 10
+_DATA_BYTES_MAX: Final = 16 << 10
+_TELLING_NAMES: Final = 10
+COPIES_MAX: Final = 100
+"""A status takes quadratic time in one step, and any client can store a long list of copies."""
 
 
 class _Stored(NamedTuple):
@@ -26,12 +29,17 @@ class _Stored(NamedTuple):
     stat: StatRecord
 
 
-def is_group(store: Store, path: bytes) -> bool:
-    """Whether sidecars have run at a path. Applications also name their znodes "state"."""
+def is_group(store: Store, path: bytes, *, was_one: bool) -> bool:
+    """Whether sidecars have run at a path.
+
+    Applications also name their znodes "state" and "alive". They must not pass for a damaged group,
+    because the advice for that is to delete the state.
+    """
     state = store.get(child_of(path, STATE))
     if state is None or path == ROOT:
         return False
-    if store.get(child_of(path, ALIVE)) is not None:
+    alive, _ = first_names(store, child_of(path, ALIVE), _TELLING_NAMES)
+    if was_one or any(each and each.reads for each in map(contender, alive)):
         return True
     return not _view_of({b"": store.get(path) or state, STATE: state}).is_spoilt
 
@@ -63,13 +71,16 @@ def _group(tree: VisibleTree, path: bytes) -> Generator[None, None, dict[str, An
         members += [name for name in names if name.startswith(MEMBER)]
         yield
     # One step reads them all: a term and its reports must be of the same moment.
-    names = [STATE, _SWITCH, *members[:NAMES_AT_ONCE]]
+    names = [STATE, _SWITCH, *members[:COPIES_MAX]]
     records = {name: record for name in names if (record := tree.readable(child_of(path, name)))}
     if STATE not in records or (own := tree.readable(path)) is None:
         return None
     view, text = _view_of({b"": own, **records}), text_of(path)
     if view.is_spoilt:
         return {"path": text, "members": [], "advice": znodes.spoilt_advice(text)}
+    if max(len(members), len(view.names)) > COPIES_MAX:
+        advice = f"the console lists up to {COPIES_MAX} copies: run coord failover status {text}"
+        return {"path": text, **_summary(view), "advice": advice}
     unread = (child_of(path, name) for name in members if name not in records)
     shown = status_record(view)
     for each, key in [(shown, "token"), *((row, "position") for row in shown["members"])]:
@@ -81,6 +92,12 @@ def _group(tree: VisibleTree, path: bytes) -> Generator[None, None, dict[str, An
         "advice": znodes.status_advice(view, text),
         "has_unreadable": any(map(tree.store.get, unread)),
     }
+
+
+def _summary(view: View) -> dict[str, Any]:
+    """Describe a group without its copies."""
+    election = view.election
+    return {"primary": election.primary or None, "token": str(election.token), "members": []}
 
 
 def _view_of(records: dict[bytes, bytes]) -> View:

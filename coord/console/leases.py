@@ -69,7 +69,7 @@ class KnownLeases:
 
     def check_failover(self, store: Store, path: bytes) -> None:
         """Note a path if it has a group of `coord failover`; else forget it."""
-        if len(path) > PATH_BYTES_MAX or not is_group(store, path):
+        if len(path) > PATH_BYTES_MAX or not is_group(store, path, was_one=path in self.failovers):
             self.failovers.discard(path)
         elif len(self.failovers) < LEASES_MAX:
             self.failovers.add(path)

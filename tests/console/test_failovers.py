@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.console.failovers import COPIES_MAX
 from coord.failover.rules.state import Election, Health, Phase, Report
 from coord.failover.znodes import STATE, encoded, member
 from coord.wire.opcodes import OpCode
@@ -66,9 +67,25 @@ def test_a_group_that_began_after_the_search_stays_when_its_last_sidecar_has_gon
 def test_foreign_data_make_no_group_unless_sidecars_have_run_there(stage):
     stage.create("/q/state", b'{"leader": 1}')
     stage.create("/q/member-1", flags=1)
+    stage.join("worker-", stage.create("/q/alive"))
     assert groups(stage.visitor) == []
-    stage.create("/q/alive")
+    sidecar = stage.join(READER, "/q/alive")
     assert groups(stage.visitor)[0]["advice"].startswith("/q/state has foreign data")
+    stage.leave(sidecar)
+    assert groups(stage.visitor)[0]["advice"].startswith("/q/state has foreign data")
+
+
+def test_a_name_that_is_no_unicode_does_not_break_the_page(stage):
+    stage.create("/q/state", encoded(Election(Phase.PRIMARY, "\ud800", 7)))
+    assert groups(stage.visitor)[0]["primary"] == "\ud800"
+
+
+def test_a_group_of_very_many_copies_is_shown_without_them(stage):
+    names = tuple(map(str, range(COPIES_MAX)))
+    found(stage, "/db", Election(Phase.PRIMARY, "a", 7, unfenced=names))
+    (group,) = groups(stage.visitor)
+    assert (group["primary"], group["token"], group["members"]) == ("a", "7", [])
+    assert group["advice"].endswith("coord failover status /db")
 
 
 @pytest.mark.parametrize("protected", ["/q", "/q/db", "/q/db/state"])
