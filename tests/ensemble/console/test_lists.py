@@ -95,6 +95,7 @@ def on_all_pages(tab, selector):
     texts = tab.texts(selector)
     while "Next" in tab.texts(".pager button:enabled"):
         turn(tab, "Next")
+        wait_for(lambda: "searching" not in str(tab.texts("[role=status]")), "a search pauses")
         texts += tab.texts(selector)
     return texts
 
