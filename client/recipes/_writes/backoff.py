@@ -9,6 +9,9 @@ change therefore grow with the number of writers.
    others have finished.
 3. The bound outlasts the change, and shrinks by the time that passes without a conflict. Otherwise
    each busy writer would start again at rule 1 after each success.
+4. Beside one faster writer, a writer meets conflicts however long it pauses. So that it does not
+   starve, each change inherits only a part of the bound, and the later pauses of one change use
+   less and less of it.
 """
 
 import math
@@ -21,6 +24,9 @@ FREE_CONFLICTS: Final = 3
 STEP_ATTEMPTS: Final = 3
 PAUSE_SECONDS_MAX: Final = 2.0
 """With much shorter pauses, dozens of writers with slow round trips would keep colliding."""
+INHERITED: Final = 7 / 8
+FULL_PAUSES: Final = 4
+"""With fewer, the pauses would no longer keep a hundred writers apart."""
 
 Bounds = dict[str, float]
 """For each path at which one client has paused lately, when its bound will have shrunk to 0."""
@@ -33,8 +39,9 @@ class Backoff:
         self._bounds = bounds
         self._path = path
         self._began = trio.current_time()
-        self._bound = max(0.0, bounds.get(path, -math.inf) - self._began)
+        self._bound = INHERITED * max(0.0, bounds.get(path, -math.inf) - self._began)
         self._conflicts = 0
+        self._pauses = 0
         self._attempt_seconds = math.inf
         """The shortest attempt so far, because a longer one may have waited for a connection."""
 
@@ -45,7 +52,8 @@ class Backoff:
         if self._bound or self._conflicts > FREE_CONFLICTS:
             raised = self._bound + STEP_ATTEMPTS * self._attempt_seconds
             self._bound = min(raised, PAUSE_SECONDS_MAX)
-            await trio.sleep(random.uniform(0, self._bound))
+            self._pauses += 1
+            await trio.sleep(random.uniform(0, self._bound) * min(1, FULL_PAUSES / self._pauses))
             self._remember(trio.current_time())
         self._began = trio.current_time()
 

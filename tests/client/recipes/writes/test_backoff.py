@@ -19,11 +19,21 @@ async def pauses_after(attempts, bounds, path="/c"):
     return pauses
 
 
-async def test_pauses_begin_at_the_fourth_conflict_and_grow_up_to_a_limit():
-    pauses = await pauses_after([0.01] * 200, {})
+async def test_pauses_begin_at_the_fourth_conflict_and_have_a_limit():
+    pauses = await pauses_after([1] * 200, {})
     assert pauses[:3] == [0, 0, 0]
-    assert 0 < pauses[3] <= 0.03
-    assert PAUSE_SECONDS_MAX / 2 < max(pauses) <= PAUSE_SECONDS_MAX
+    assert 0 < min(pauses[3:]) < max(pauses) <= PAUSE_SECONDS_MAX
+
+
+async def test_a_change_that_keeps_losing_pauses_less_and_less():
+    assert max((await pauses_after([1] * 200, {}))[100:]) < PAUSE_SECONDS_MAX / 20
+
+
+async def test_a_writer_that_wins_each_second_attempt_keeps_its_pauses_short():
+    bounds = {}
+    await pauses_after([0.01] * 4, bounds)
+    pauses = [await pauses_after([0.01], bounds) for _ in range(200)]
+    assert 0.03 < max(max(pauses)) < 0.25
 
 
 @pytest.mark.parametrize("attempts", [(5, 0.001, 0.001, 0.001), (0.001, 0.001, 0.001, 5)])
