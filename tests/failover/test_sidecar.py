@@ -261,6 +261,17 @@ async def test_a_primary_whose_sidecar_vanishes_is_unfenced_until_it_is_demoted(
     assert ((await service.states())["a"], service.primaries) == ("standby", ["c"])
 
 
+async def test_sigint_demotes_even_if_coord_answers_but_takes_no_writes(service):
+    a, _, _ = await service.begin()
+    await service.zk.set_acls(
+        PATH + STATE, [client.Acl(client.Permission.READ, client.Id("world", "anyone"))]
+    )
+    service.nursery.start_soon(a.process.stop, signal.SIGINT)
+    await service.until(lambda: not a.is_primary, T / 2)
+    await a.process.ended.wait()
+    assert a.process.result == signal.SIGINT
+
+
 async def test_sigint_demotes_and_hands_over_at_once(service):
     a, _, _ = await service.begin()
     assert await a.process.stop(signal.SIGINT) == signal.SIGINT

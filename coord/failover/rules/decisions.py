@@ -57,6 +57,8 @@ def must_demote(view: View, memory: Memory, now: float) -> bool:
         return False
     if not memory.is_trusted(now):
         return True
+    if memory.is_late_to_leave(now):  # Rule 7: SIGINT demotes even if coord takes no writes
+        return True
     if not memory.is_joined:
         return not succession.may_inherit(view, memory)
     return view.election.holder != memory.name or view.election.phase is Phase.DEMOTING
