@@ -5,7 +5,7 @@ They are no links, because `cp -a` would copy a link that then leads nowhere.
 
 from pathlib import Path
 
-ORIGINALS = Path(__file__).parents[1] / "coord" / "cli"
+ORIGINALS = Path(__file__).parents[1] / "coord" / "deployment"
 COPIES = Path(__file__).parents[1] / "docs" / "deployment"
 NAMES = (
     "alerts.yaml",

@@ -70,6 +70,7 @@ def test_each_key_and_the_super_password_reach_one_service():
     assert secrets_in("compose.yaml") == []
 
 
+@pytest.mark.short
 def test_only_the_owner_can_read_the_secrets_on_the_host():
     compose_file(f"{ALL} a b c")
     modes = {each.name: stat.S_IMODE(each.stat().st_mode) for each in (OUTPUT / "a").iterdir()}

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from coord.certificates.names import HTTP_AUTHORITY
-from coord.cli.serve.ensemble_files import EnsembleFiles, shipped
+from coord.deployment.ensemble_files import EnsembleFiles, shipped
 from coord.wire.address import Address
 
 PROMETHEUS: Final = "for-prometheus"

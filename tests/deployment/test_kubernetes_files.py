@@ -24,6 +24,7 @@ def written():
     return {each: each.read_text() for each in OUTPUT.rglob("*") if each.is_file()}
 
 
+@pytest.mark.short
 def test_only_its_owner_can_read_a_file_with_a_key_or_the_password():
     done = coord_here("init", "--kubernetes", "team")
     assert (done.returncode, done.stderr) == (0, "")

@@ -31,7 +31,7 @@ from typing import Final
 import attrs
 
 from coord.certificates.names import CERTIFICATE, HTTP_CERTIFICATE, TRUSTED
-from coord.cli.serve.ensemble_files import (
+from coord.deployment.ensemble_files import (
     BACKUP_VARIABLES,
     DATA_DIR,
     EnsembleFiles,

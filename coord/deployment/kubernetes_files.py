@@ -21,7 +21,7 @@ from coord.certificates.names import (
     HTTP_SUBJECT,
     PUBLIC_SUFFIX,
 )
-from coord.cli.serve.ensemble_files import DAYS
+from coord.deployment.ensemble_files import DAYS
 
 if TYPE_CHECKING:
     from coord.certificates.authority import Authority

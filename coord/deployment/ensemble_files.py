@@ -365,7 +365,7 @@ class EnsembleFiles:
 
 def shipped(name: str) -> str:
     """Return the text of a file that is installed with coord."""
-    return resources.files("coord.cli").joinpath(name).read_text(encoding="utf-8")
+    return resources.files("coord.deployment").joinpath(name).read_text(encoding="utf-8")
 
 
 def unit_path(text: str) -> PurePosixPath:

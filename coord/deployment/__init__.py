@@ -1,0 +1,1 @@
+"""The files that `coord init` writes for hosts, Compose, Kubernetes and Prometheus."""

@@ -1,0 +1,1 @@
+"""Tests of the files that `coord init` writes for Compose and Kubernetes."""
