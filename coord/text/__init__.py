@@ -1,1 +1,1 @@
-"""Text that people write or read: text files, durations, file names, and diffs."""
+"""Text that people write or read: text files, durations, times, file names, and diffs."""

@@ -11,6 +11,8 @@ import attrs
 import click
 import trio
 
+from coord.backup_service.download import copy, write
+from coord.backup_service.following import Following
 from coord.backups.backup_file import BackupError, BackupSummary, read
 from coord.backups.followed_backup import FollowedWriter, Stretch, stretches_in
 from coord.backups.followed_files import MISSING, Damage
@@ -18,8 +20,7 @@ from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.offline import stopped_backup
 from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearse_folder, rehearsed_s
 from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected, super_login
-from coord.cli.data.backup_file import copy, described, is_stream, opened, report, source, write
-from coord.cli.data.backup_follow import Following
+from coord.cli.data.backup_file import described, is_stream, opened, report, source
 from coord.cli.options import FOLDER, PATH, DefaultGroup, duration_option, flag, json_option, option
 from coord.cli.output import (
     REFUSED,
@@ -31,7 +32,6 @@ from coord.cli.output import (
     explained,
     give_up,
     progress,
-    shown_time,
     warn,
     with_reasons,
 )
@@ -39,6 +39,7 @@ from coord.cli.server_errors import while_connected
 from coord.client import ClientConfig, NoAuth, OperationTimeout, ZooKeeperError
 from coord.state.genesis import NewerReleaseError
 from coord.storage.errors import DataFolderError, StorageError
+from coord.text.moment import shown_time
 from coord.wire.errors import Unimplemented
 
 
@@ -155,10 +156,17 @@ def follow(folder: Path, hosts: str, **options: Any) -> None:
     Exit status: 1 the server refuses, FOLDER cannot be written, or FOLDER has writes that the
     ensemble has lost; 2 an argument or FOLDER cannot be used; 69 no server answers.
     """
+
+    def print_taken(summary: BackupSummary) -> None:
+        print(f"{writer.folder}: {described(summary)}", flush=True)
+
     with explained(_ends(str(folder), hosts)), closing(FollowedWriter(folder)) as writer:
         # A read-only replica would refuse `sync`, and has no new writes to record.
         config = attrs.evolve(client_config(hosts), read_only=False)
-        run_connected(config, lambda zk: Following(zk, writer, **options).run())
+        run_connected(
+            config,
+            lambda zk: Following(zk, writer, say=warn, on_backup=print_taken, **options).run(),
+        )
 
 
 @backup.command()

@@ -12,13 +12,14 @@ from coord.backups.restore import OF_RESERVATIONS, Rescue, Survivor
 from coord.cli.connecting import not_known, said_by, tls_of_environment
 from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
-from coord.cli.output import REFUSED, WRONG, give_up, shown_time, warn
+from coord.cli.output import REFUSED, WRONG, give_up, warn
 from coord.consensus.configuration import EnsembleMember, MemberRole, predecessor, shown_number
 from coord.consensus.epochs import number_of, owner_of
 from coord.status.report import Report
 from coord.storage.errors import DamagedLog
 from coord.storage.quarantine import quarantines
 from coord.storage.recovery import way_out
+from coord.text.moment import shown_time
 from coord.wire.address import Address
 
 Answers = Mapping[EnsembleMember, Report | None]

@@ -10,13 +10,14 @@ import trio
 from coord.cli.holders.shard_counts import shard_counts
 from coord.cli.holders.survey import Lock, Party, Survey, is_queued, kazoo_waiters_path
 from coord.cli.locks.summary import Row, shard_lines, summaries
-from coord.cli.output import shown_time, warn
+from coord.cli.output import warn
 from coord.cli.server_errors import access_advice
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record
 from coord.cli.znodes.put_get import catch_up
 from coord.client import Client, Event, NoAuth
 from coord.client.znodes import parent_of
+from coord.text.moment import shown_time
 from coord.wire.locks.holders import GRANT_POLL_SECONDS
 
 HEADINGS: Final = ("PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO")

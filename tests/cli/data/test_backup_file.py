@@ -1,4 +1,4 @@
-"""How `coord backup` writes to a file, a pipe or standard output, and retries a download."""
+"""How `coord backup` writes to a file, a pipe or standard output."""
 
 import io
 import os
@@ -38,22 +38,6 @@ def test_of_two_backups_that_write_one_file_at_once_the_later_one_stays_whole(tm
     assert list(tmp_path.iterdir()) == [path]
 
 
-@pytest.mark.parametrize(("is_seekable", "attempts"), [(True, 5), (False, 1)])
-async def test_a_download_is_tried_again_only_into_a_file(monkeypatch, is_seekable, attempts):
-    tried = []
-
-    async def lose_the_server(*_):
-        tried.append(1)
-        raise BadArguments
-
-    monkeypatch.setattr(backup_file, "_copy_once", lose_the_server)
-    target = io.BytesIO()
-    target.seekable = lambda: is_seekable
-    with pytest.raises(BadArguments):
-        await backup_file.copy(None, target, print)
-    assert len(tried) == attempts
-
-
 def test_a_failed_backup_leaves_the_one_before(tmp_path):
     (path := tmp_path / "backup").write_bytes(b"yesterday")
     with suppress(BadArguments), opened(str(path)) as file:
@@ -67,21 +51,6 @@ def test_a_backup_to_standard_output_is_flushed_before_it_counts_as_written():
         with opened("-") as file:
             file.write(b"all")
         assert pipe.getvalue() == b"all"
-
-
-async def test_a_download_that_starts_again_replaces_the_first_attempt(monkeypatch):
-    attempts = [b"a long first attempt", b"second"]
-
-    async def download(_zk, target, _advance):
-        target.write(attempts.pop(0))
-        if attempts:
-            raise BadArguments
-
-    monkeypatch.setattr(backup_file, "_copy_once", download)
-    target = io.BytesIO()
-    target.write(b"appended to: ")
-    await backup_file.copy(None, target, print)
-    assert target.getvalue() == b"appended to: second"
 
 
 def test_the_summary_stays_out_of_a_backup_on_standard_output_by_any_name(capsys):

@@ -24,11 +24,11 @@ for line in sys.stdin:
 """
 SLOW_BACKUP = """
 import trio
-from coord.cli.data import backup_file, backup_source
-async def download(_first, _fetch):
+from coord.backup_service import download, source
+async def hang(_first, _fetch):
     print("downloading", flush=True)
     await trio.sleep_forever()
-backup_file.with_backup = lambda zk, _download: backup_source.with_backup(zk, download)
+download.with_backup = lambda zk, _download: source.with_backup(zk, hang)
 """
 LEAVING = """
 import os, sys, time

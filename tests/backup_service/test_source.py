@@ -6,9 +6,9 @@ from contextlib import ExitStack, closing
 import pytest
 import trio
 
+from coord.backup_service.download import copy
+from coord.backup_service.source import with_backup
 from coord.backups.backup_file import read
-from coord.cli.data.backup_file import copy
-from coord.cli.data.backup_source import with_backup
 from coord.client.connection import SessionConnection
 from coord.driver.disk.live_backups import DATA_WITHIN_S, IDLE_S, LiveBackups
 from coord.hedging import HEDGE_AFTER_S

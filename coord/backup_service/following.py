@@ -1,9 +1,24 @@
 """`coord backup --follow`: keeps a folder of backups and appends the ensemble's log to it.
 
-A gap arises if the ensemble trims entries before they are fetched; a new backup bridges it. A scrub
-rereads the folder to find damage. A stretch is a backup and the unbroken log after it.
+A *stretch* is a backup and the unbroken log after it: a restore can reach any moment in one. A
+*gap* arises if the ensemble trims entries before they are fetched. Four tasks follow the log, take
+backups, *scrub* the folder for damage, and run the hook. `backups.retention` says what is deleted.
 
-A full volume does not end the command, because the hook must still copy what the folder has.
+Rules
+
+1. An entry is appended only where it continues the log. A gap ends the stretch, and a new backup
+   begins the next.
+2. A folder with entries that its own ensemble lacks ends the command, before anything is recorded
+   or deleted: it may be their only copy. This is checked at the start, before each backup, and
+   whenever the log is quiet.
+3. One backup is copied at a time, behind a `sync`. Only a whole one can push out another.
+4. A replica that withholds the newest writes is left, but not during a copy, which that would end.
+5. Damage is fetched again while the ensemble has the entries. Otherwise the operator learns which
+   times are lost, and a new backup gets past them.
+6. A full volume ends the command only if the folder has no backup. Otherwise the log and the hook
+   go on as far as they can, and the backup is tried again.
+7. The hook runs after the folder has changed, or after it has failed; at most every HOOK_EVERY_S.
+   With each poll the replica learns how long the hook or a backup has been failing.
 """
 
 import os
@@ -16,7 +31,9 @@ import trio
 
 from coord import jute
 from coord.admin_requests import last_zxid, leave_replica, log_entries
-from coord.backups.backup_file import BackupReader
+from coord.backup_service.download import copy
+from coord.backup_service.source import Fetch, with_backup
+from coord.backups.backup_file import BackupReader, BackupSummary
 from coord.backups.followed_backup import (
     FollowedBackupError,
     FollowedWriter,
@@ -29,14 +46,12 @@ from coord.backups.followed_pruning import Pruning
 from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.rehearsal import rehearsed_s
 from coord.backups.unfinished import Unfinished
-from coord.cli.data.backup_file import copy, described
-from coord.cli.data.backup_source import Fetch, with_backup
-from coord.cli.output import shown_time, warn
 from coord.client import Client
 from coord.client.config import variables_of
 from coord.consensus.configuration import shown_number
 from coord.consensus.log import LogEntry
 from coord.parallel import for_each
+from coord.text.moment import shown_time
 from coord.wire.errors import BadArguments
 from coord.wire.requests import EntriesReply
 
@@ -61,15 +76,29 @@ SCRUB_SHARE: Final = 0.02
 
 
 class Following:
-    """Keeps one followed backup up to date."""
+    """Keeps one followed backup up to date.
 
-    def __init__(
-        self, zk: Client, writer: FollowedWriter, every_s: float, keep: int, hook: str | None
+    say: gets each warning for the operator.
+    on_backup: gets the summary of each full backup, once it is on disk.
+    """
+
+    def __init__(  # noqa: PLR0913
+        self,
+        zk: Client,
+        writer: FollowedWriter,
+        every_s: float,
+        keep: int,
+        hook: str | None,
+        *,
+        say: Callable[[str], None],
+        on_backup: Callable[[BackupSummary], None],
     ) -> None:
         self._zk = zk
         self._writer = writer
         self._every_s = every_s
         self._hook = hook
+        self._say = say
+        self._on_backup = on_backup
         self._copying = trio.Lock()
         self._has_hook_run = False
         """Whether the user's --hook command has run since the folder last changed."""
@@ -101,7 +130,7 @@ class Following:
     async def _follow(self) -> None:
         writer = self._writer
         if writer.loss is not None:
-            warn(
+            self._say(
                 f"{writer.loss}. Asking the ensemble for the lost entries now, to repair the"
                 " backup folder; no action is needed"
             )
@@ -110,7 +139,7 @@ class Following:
         while True:
             is_withheld = await self._record_until_quiet()
             if self._copying.locked():
-                continue  # leaving the replica would abort the copy
+                continue  # rule 4
             async with self._copying:
                 if is_withheld:
                     await self._leave()
@@ -132,7 +161,7 @@ class Following:
         return zxids[len(zxids) // 2] > zxids[0]
 
     async def _record(self) -> bool:
-        """Append the next entries, or bridge a gap. Return False if the replica has nothing new."""
+        """Append the next entries, or bridge a gap (rule 1). Return False if nothing is new."""
         writer = self._writer
         if self._cut:
             await self._fetch_again()
@@ -168,7 +197,7 @@ class Following:
 
     def _make_room(self, what: str, error: OSError) -> None:
         """Delete what a lower --keep gives up, if anything."""
-        warn(
+        self._say(
             f"{self._writer.folder} has no room for {what}: {error.strerror}. Add space, or restart"
             " this command with a lower --keep. It keeps trying"
         )
@@ -193,13 +222,13 @@ class Following:
 
     async def _leave(self) -> None:
         if replica := await leave_replica(self._zk):
-            warn(
+            self._say(
                 f"{replica} does not send the newest writes, so this command tries another replica."
                 " If this repeats, run `coord status`"
             )
 
     async def _refuse_if_ahead(self) -> None:
-        """Raise FollowedBackupError if the ensemble has lost entries that the folder holds.
+        """Raise FollowedBackupError if the ensemble has lost entries of the folder (rule 2).
 
         A replica may also lack the last entry because it lags, or its disk hangs. The position of a
         backup that begins after a `sync` is proof. The caller holds `_copying`.
@@ -248,7 +277,7 @@ class Following:
             await trio.sleep(POLL_S)
 
     async def _scrub(self) -> None:
-        """Find and repair damage while the ensemble still has the entries."""
+        """Find and repair damage while the ensemble still has the entries (rule 5)."""
         scrub = FollowedScrub(self._writer.folder)
         is_first = True
         least_s, most_s = SCRUB_PAUSE_S
@@ -269,7 +298,7 @@ class Following:
     async def _repair(self, found: list[Damage]) -> None:
         writer = self._writer
         for damage in found:
-            warn(
+            self._say(
                 f"{damage}. This command takes a new backup or fetches lost entries, as needed;"
                 " check the disk of the backup folder"
             )
@@ -296,13 +325,13 @@ class Following:
         for stretch in cut:
             said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
             if (entries := await self._entries_after(stretch)) is None:
-                warn(
+                self._say(
                     f"{said} cannot be restored up to the next backup, because the ensemble no"
                     " longer has those entries. Earlier and later times can still be restored;"
                     " check the disk of the backup folder"
                 )
             elif entries:
-                warn(
+                self._say(
                     f"{said} is fetched again from the ensemble, so nothing is lost and no action"
                     " is needed"
                 )
@@ -375,7 +404,7 @@ class Following:
     async def _back_up(
         self, is_needed: Callable[[], bool] = lambda: True, *, is_after_gap: bool = False
     ) -> bool:
-        """Take a backup, unless another task's has made it needless.
+        """Take a backup, unless another task's has made it needless (rule 3).
 
         Return False if it found no room. `_keep_backups` then tries again.
         """
@@ -388,7 +417,7 @@ class Following:
                 with self._writer.backup() as file:
                     summary = await copy(self._zk, file, lambda _done, _all: None)
             except OSError as error:
-                # Without any backup, there is nothing to record or to copy.
+                # Without any backup, there is nothing to record or to copy (rule 6).
                 if not is_for_lack_of_room(error) or self._writer.newest is None:
                     raise
                 self._postpone(error)
@@ -399,7 +428,7 @@ class Following:
             self._pruning.prune(now_s)
             self._due_s = now_s + self._every_s
             self._has_hook_run = False
-        print(f"{self._writer.folder}: {described(summary)}", flush=True)
+        self._on_backup(summary)
         return True
 
     def _postpone(self, error: OSError) -> None:
@@ -419,7 +448,7 @@ class Following:
                 self._hook, shell=True, check=False, env=variables_of(os.environ)
             )
             if done.returncode:
-                warn(
+                self._say(
                     f"the hook ended with status {done.returncode}, so the folder may not have"
                     " been copied; check the command of --hook. It runs again in a minute"
                 )

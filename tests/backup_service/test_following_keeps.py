@@ -10,13 +10,13 @@ import attrs
 import pytest
 import trio
 
+from coord.backup_service import following
 from coord.backups import followed_backup, followed_files, followed_pruning, unfinished
 from coord.backups.followed_backup import FollowedWriter, backups_in, stretches_in
 from coord.backups.followed_files import Damage
-from coord.cli.data import backup_follow
-from coord.cli.data.backup_follow import Following
 from coord.consensus.configuration import Configuration
 from coord.driver.disk.live_backups import IDLE_S, LOOK_EVERY_S
+from tests.backup_service.warning import WarningFollowing
 from tests.driver.disk.live_backups import FlushingClient, guarded
 
 __all__ = ["guarded"]
@@ -35,7 +35,7 @@ class Service:
         self.copies = 0
         self.refused_s = []
         replica.run("auth digest super:test")
-        copy, flush = backup_follow.copy, followed_backup.flush_file
+        copy, flush = following.copy, followed_backup.flush_file
 
         async def copy_if_it_fits(*arguments):
             await trio.sleep(1)
@@ -61,10 +61,10 @@ class Service:
 
         # The replica's clock stands still, so each start finds its backups new.
         stopped = SimpleNamespace(time=lambda: replica.server.time_ms / 1000)
-        monkeypatch.setattr(backup_follow, "time", stopped)
+        monkeypatch.setattr(following, "time", stopped)
         monkeypatch.setattr(followed_pruning, "time", stopped)
         monkeypatch.setattr(unfinished, "time", SimpleNamespace(time=trio.current_time))
-        monkeypatch.setattr(backup_follow, "copy", copy_if_it_fits)
+        monkeypatch.setattr(following, "copy", copy_if_it_fits)
         monkeypatch.setattr(followed_backup, "flush_file", flush_if_it_fits)
         monkeypatch.setattr(trio, "run_process", run_hook)
         monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
@@ -72,10 +72,10 @@ class Service:
     @asynccontextmanager
     async def running(self, keep, every_s=EVERY_S, hook=None):
         with closing(FollowedWriter(self.folder)) as writer:
-            following = Following(FlushingClient(self.replica), writer, every_s, keep, hook)
+            follower = WarningFollowing(FlushingClient(self.replica), writer, every_s, keep, hook)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(following.run)
-                yield following
+                nursery.start_soon(follower.run)
+                yield follower
                 nursery.cancel_scope.cancel()
 
     async def run(self, seconds, keep, **options):
@@ -152,9 +152,9 @@ async def test_nothing_is_pruned_before_the_first_scrub(service, monkeypatch):
 
 async def test_failing_backups_come_ever_more_rarely_and_leave_no_files(service, capsys):
     service.room_for_backups = 1
-    async with service.running(keep=1, every_s=1e6) as following:
+    async with service.running(keep=1, every_s=1e6) as follower:
         await trio.sleep(2)
-        following._writer.log_bytes = backup_follow.LOG_BYTES_MAX + 1
+        follower._writer.log_bytes = following.LOG_BYTES_MAX + 1
         await trio.sleep(100)
     assert capsys.readouterr().err.count("has no room") == 4
     assert len(list(service.folder.glob("*.log"))) == 2
@@ -246,13 +246,13 @@ async def test_a_new_ensemble_gets_one_backup_and_pushes_out_none_for_a_period(s
 
 
 async def test_a_gap_after_a_restore_deletes_nothing(service):
-    async with service.running(keep=1) as following:
+    async with service.running(keep=1) as follower:
         await trio.sleep(2)
-        await following._bridge_gap()
+        await follower._bridge_gap()
         service.replace_ensemble()
         await trio.sleep(3)
         before = service.backups
-        await following._bridge_gap()
+        await follower._bridge_gap()
         assert (len(before), service.backups[:-1]) == (2, before)
 
 
@@ -282,9 +282,9 @@ async def test_an_earlier_ensembles_damaged_log_causes_no_backups_of_the_new_one
     # The new ensemble's indexes are lower, as after a start on empty folders.
     [stretch, _newer] = stretches_in(service.folder)
     end = attrs.evolve(stretch.end, index=1000)
-    async with service.running(keep=1) as following:
+    async with service.running(keep=1) as follower:
         await trio.sleep(1)
-        following._cut = [attrs.evolve(stretch, end=end, loss=Damage(log, "is damaged"))]
+        follower._cut = [attrs.evolve(stretch, end=end, loss=Damage(log, "is damaged"))]
         await trio.sleep(3)
     assert (len(service.backups), service.backups[0]) == (2, old)
 
@@ -296,7 +296,7 @@ async def test_a_replicas_clock_that_is_behind_ages_no_backup(service, monkeypat
     before, now_s = service.backups, backups_in(service.folder)[-1].summary.taken_ms / 1000 + 86400
     for path in service.folder.glob("*.backup"):
         os.utime(path, (now_s, now_s))
-    for module in (backup_follow, followed_pruning):
+    for module in (following, followed_pruning):
         monkeypatch.setattr(module, "time", SimpleNamespace(time=lambda: now_s))
     await service.run(5, keep=1)
     assert (len(before), service.backups) == (2, before)

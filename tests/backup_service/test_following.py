@@ -10,15 +10,15 @@ import attrs
 import pytest
 import trio
 
+from coord.backup_service import following
 from coord.backups.followed_backup import FollowedBackupError, Stretch, backups_in
 from coord.backups.followed_files import Damage, path_of
-from coord.cli.data import backup_follow
-from coord.cli.data.backup_follow import Following
 from coord.client.testing import ensemble
 from coord.consensus.log import LogPosition
 from coord.driver.disk.live_backups import LiveBackups
 from coord.wire.errors import BadArguments
 from coord.wire.numbers import OpCode
+from tests.backup_service.warning import WarningFollowing
 from tests.driver.disk.live_backups import (
     FlushingClient,
     ManualCheckpointer,
@@ -33,7 +33,7 @@ from tests.support.super_user import with_super_user
 __all__ = ["backup_writer", "guarded", "with_super_user"]
 
 
-class ScriptedFollowing(Following):
+class ScriptedFollowing(WarningFollowing):
     """A `coord backup --follow` that only records when it would take a backup.
 
     `backups` counts these times.
@@ -53,7 +53,7 @@ class ScriptedFollowing(Following):
 async def test_a_damaged_backup_is_replaced_unless_it_is_old_and_gone(
     guarded, backup_writer, older_by, exists, is_replaced
 ):
-    await Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
+    await WarningFollowing(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
     path = path_of(backup_writer.folder, backup_writer.newest.number - older_by, "backup")
     path.touch() if exists else path.unlink(missing_ok=True)
     follower, found = ScriptedFollowing(backup_writer), [Damage(path, "is damaged")]
@@ -114,9 +114,9 @@ async def test_a_scrub_repairs_at_the_start_ignores_torn_ends_and_pauses_at_most
 async def test_a_large_log_forces_a_backup_and_each_backup_restarts_the_period(
     guarded, backup_writer, monkeypatch, autojump_clock
 ):
-    follower = Following(FlushingClient(guarded), backup_writer, 60, 7, None)
+    follower = WarningFollowing(FlushingClient(guarded), backup_writer, 60, 7, None)
     await follower._bridge_gap()
-    backup_writer.log_bytes = backup_follow.LOG_BYTES_MAX + 1
+    backup_writer.log_bytes = following.LOG_BYTES_MAX + 1
     for seconds, count in ((50, 2), (20, 3)):
         with trio.move_on_after(seconds):
             await follower._keep_backups()
@@ -134,10 +134,10 @@ async def test_backups_are_copied_in_turn_and_only_a_whole_one_pushes_out_anothe
         with pytest.raises(BadArguments):
             await follower._back_up()
 
-    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 2, None)
+    follower = WarningFollowing(FlushingClient(guarded), backup_writer, 1e9, 2, None)
     for _ in range(2):
         await follower._back_up()
-    monkeypatch.setattr(backup_follow, "copy", fail_slowly)
+    monkeypatch.setattr(following, "copy", fail_slowly)
     begun_s = trio.current_time()
     async with trio.open_nursery() as nursery:
         for _ in range(2):
@@ -149,7 +149,7 @@ async def test_backups_are_copied_in_turn_and_only_a_whole_one_pushes_out_anothe
 
 
 async def test_a_backup_after_a_gap_stays_if_the_next_gap_is_a_removed_log(guarded, backup_writer):
-    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)
+    follower = WarningFollowing(FlushingClient(guarded), backup_writer, 1e9, 7, None)
     for _ in range(2):
         await follower._bridge_gap()
     guarded.run("set /secret later")
@@ -166,10 +166,10 @@ async def test_a_follower_that_is_behind_does_not_pause(guarded, backup_writer, 
             reply = await super().read(kind, request)
             return attrs.evolve(reply, entries=reply.entries[:1])
 
-    await Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
+    await WarningFollowing(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
     guarded.run("set /secret 1; set /secret 2")
-    with trio.move_on_after(backup_follow.POLL_S / 2):
-        await Following(OneByOneClient(guarded), backup_writer, 1e9, 7, None)._follow()
+    with trio.move_on_after(following.POLL_S / 2):
+        await WarningFollowing(OneByOneClient(guarded), backup_writer, 1e9, 7, None)._follow()
     assert backup_writer.position.index == guarded.storage.log.last_index
 
 
@@ -180,7 +180,7 @@ async def test_the_hook_waits_for_the_first_backup_and_runs_at_most_once_a_minut
         runs.append(command)
         return SimpleNamespace(returncode=1)
 
-    runs, follower = [], Following(FlushingClient(guarded), backup_writer, 1e9, 7, "upload")
+    runs, follower = [], WarningFollowing(FlushingClient(guarded), backup_writer, 1e9, 7, "upload")
     monkeypatch.setattr(trio, "run_process", fail)
     for count in (0, 2):
         with trio.move_on_after(100):
@@ -214,7 +214,7 @@ async def test_the_replica_learns_how_long_the_hook_has_failed_or_hung(
 
     coming, seen = iter(runs), []
     monkeypatch.setattr(trio, "run_process", run_process)
-    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 7, "upload")
+    follower = WarningFollowing(FlushingClient(guarded), backup_writer, 1e9, 7, "upload")
     await follower._bridge_gap()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follower._follow)
@@ -226,12 +226,12 @@ async def test_the_replica_learns_how_long_the_hook_has_failed_or_hung(
     assert seen == each_minute
 
 
-@pytest.mark.parametrize("task", [Following._follow, Following._back_up])
+@pytest.mark.parametrize("task", [WarningFollowing._follow, WarningFollowing._back_up])
 @pytest.mark.parametrize("lead", [1, 0], ids=["longer", "overtaken"])
 async def test_a_folder_that_is_ahead_of_its_ensemble_is_an_error_and_stays_whole(
     guarded, backup_writer, autojump_clock, task, lead
 ):
-    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 1, None)
+    follower = WarningFollowing(FlushingClient(guarded), backup_writer, 1e9, 1, None)
     await follower._bridge_gap()
     backup_writer.go_on_at(LogPosition(backup_writer.position.index + lead, 1, 1))
     before = sorted(backup_writer.folder.iterdir())
@@ -249,7 +249,7 @@ async def test_a_replica_whose_log_lags_does_not_put_the_folder_ahead(
             return attrs.evolve(reply, entries=()) if kind == OpCode.ENTRIES else reply
 
     with trio.move_on_after(20):
-        await Following(LaggingClient(guarded), backup_writer, 1e9, 7, None)._follow()
+        await WarningFollowing(LaggingClient(guarded), backup_writer, 1e9, 7, None)._follow()
     assert len(backups_in(backup_writer.folder)) == 1
 
 
@@ -262,7 +262,7 @@ async def test_a_follower_leaves_only_a_replica_that_does_not_keep_up(
 
     All replicas in memory serve their entries from one stored log, the fixture `guarded`.
     """
-    await Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
+    await WarningFollowing(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
     async with (
         ensemble() as servers,
         servers.connect(auth=[("digest", "super:secret")], session_timeout=40) as zk,
@@ -271,7 +271,7 @@ async def test_a_follower_leaves_only_a_replica_that_does_not_keep_up(
         first, logs = replica_of(zk), {i: ManualCheckpointer(guarded) for i in servers.replicas}
         for replica, log in logs.items():
             offer(servers, replica, LiveBackups(log))
-        nursery.start_soon(Following(zk, backup_writer, 1e9, 7, None)._follow)
+        nursery.start_soon(WarningFollowing(zk, backup_writer, 1e9, 7, None)._follow)
         await trio.sleep(1)
         if fault:
             logs[first].stuck_index = backup_writer.position.index

@@ -1,0 +1,1 @@
+"""Takes backups from a running ensemble, once or continuously."""

@@ -1,0 +1,1 @@
+"""Tests of taking backups from a running ensemble."""
