@@ -16,7 +16,7 @@ from outcome import Error, Value
 from coord.client import Client, Held
 from coord.client._diagnosis.self_deadlock import ASKER, Asker
 from coord.client._flavours import bridge
-from coord.client._flavours.bridge import Block, Body, Errand, Tell
+from coord.client._flavours.bridge import Block, Body, BridgedCall, Tell
 from coord.client._requests.steps import Run, Soon, Timers
 from coord.client.recipes._locking.holding import HoldBlock
 
@@ -34,7 +34,7 @@ def new_block(
     return Block(body, enter, tells, asker, within)
 
 
-class _Life(Errand):
+class _Life(BridgedCall):
     """An errand that begins without a task."""
 
     block: "LockBlock | None" = None
@@ -45,7 +45,7 @@ class _Life(Errand):
 
     def stop(self) -> None:
         """Have a task cancel the block."""
-        Errand.stop(self)
+        BridgedCall.stop(self)
         if self.block is not None:
             self.block.hand_over()
 
@@ -80,7 +80,7 @@ class LockBlock(Block):
     _held: Held | None = None
     """The hold, while its body runs."""
 
-    def _new_life(self, asker: Asker, within: Sequence[Body]) -> Errand:
+    def _new_life(self, asker: Asker, within: Sequence[Body]) -> BridgedCall:
         life = self._life = _Life(self._body.thread, self._live, self._end, asker, within)
         life.block = self
         return life

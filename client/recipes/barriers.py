@@ -55,7 +55,7 @@ from coord.client.errors import ReplyLost
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.janitor import Janitor
 from coord.client.recipes._locking.joining import Displaced, create, join
-from coord.client.recipes._locking.places import Place, SharedName
+from coord.client.recipes._locking.own_znodes import OwnZnode, SharedName
 from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
 from coord.client.session import Session
@@ -220,7 +220,7 @@ class DoubleBarrier(Acquirer):
         """The znode of the round."""
         return f"{self.parent}/round"
 
-    async def enter(self, *, wait: bool) -> tuple[Place, Znode]:
+    async def enter(self, *, wait: bool) -> tuple[OwnZnode, Znode]:
         """Join, and wait until a round begins with us; return our place and the znode `round`."""
         if any(map(BARE_KAZOO.fullmatch, await self.calls.names(self.parent))):
             path = self.calls.user_path(self.parent)
@@ -230,7 +230,7 @@ class DoubleBarrier(Acquirer):
             )
         while True:
             session = await self.calls.loop.attached()
-            member = Place(session, self.members, new_marker())
+            member = OwnZnode(session, self.members, new_marker())
             with suppress(SessionExpired, Displaced):
                 async with self._attempt(member):
                     path = f"{self.members}/{member.marker}-"
@@ -242,7 +242,9 @@ class DoubleBarrier(Acquirer):
 
     async def end_round(self, begun: Znode, session: Session | None = None) -> None:
         """Wait until the members of a round have left, and let the next one begin (rule 3)."""
-        with await self.lines.take(f"{self.parent} (leaving the barrier)", alone=True, wait=True):
+        with await self.local_queues.take(
+            f"{self.parent} (leaving the barrier)", alone=True, wait=True
+        ):
             if await self._has_changed(begun, session):
                 return
             left = set(begun.data.decode().split())
@@ -258,7 +260,7 @@ class DoubleBarrier(Acquirer):
         stat = await self.calls.exists(self.round, session=session)
         return stat is not None and stat.mzxid > read.stat.mzxid
 
-    async def _wait_for_round(self, member: Place, *, wait: bool) -> Znode:
+    async def _wait_for_round(self, member: OwnZnode, *, wait: bool) -> Znode:
         session = member.session
         with WatchSet(self.calls.watches) as watched:
             while True:
@@ -283,7 +285,7 @@ class DoubleBarrier(Acquirer):
             " timeout"
         )
 
-    async def _begin(self, member: Place, empty: Znode, watched: WatchSet) -> bool:
+    async def _begin(self, member: OwnZnode, empty: Znode, watched: WatchSet) -> bool:
         """Try to begin a round; return False if there are too few members yet."""
         session = member.session
         watched.expect(member.path, WatcherType.DATA)
@@ -292,7 +294,9 @@ class DoubleBarrier(Acquirer):
         stat = await self.calls.exists(self.members, session=session)
         if stat is not None and stat.num_children < self.count:
             return False
-        with await self.lines.take(f"{self.parent} (entering the barrier)", alone=True, wait=True):
+        with await self.local_queues.take(
+            f"{self.parent} (entering the barrier)", alone=True, wait=True
+        ):
             if not await self._has_changed(empty, session):
                 await self._write_round(empty.stat.version, session)
         return True
@@ -316,7 +320,7 @@ async def entered(barrier: DoubleBarrier, path: str, *, wait: bool) -> AsyncIter
         member, begun = await barrier.enter(wait=wait)
     number = begun.data.count(b"\n", 0, begun.data.index(member.name.encode()))
     count = begun.data.count(b"\n") + 1
-    held = Round(path, member.token, source=barrier, place=member, number=number, count=count)
+    held = Round(path, member.token, source=barrier, own=member, number=number, count=count)
     async with held._block():
         yield held
     with waiting_for(f"the others to leave the barrier {path}", barrier.calls.loop):

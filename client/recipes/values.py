@@ -21,7 +21,7 @@ from coord.client._inputs.arguments import refuse_fraction, refuse_odd_data
 from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
-from coord.client.recipes._locking.local_waiters import Lines
+from coord.client.recipes._locking.local_waiters import LocalQueues
 from coord.client.recipes._writes import exactly_once
 from coord.client.recipes._writes.backoff import Backoff, Bounds
 from coord.client.transactions import Guard, demanded
@@ -42,10 +42,10 @@ class Value:
     from `held.guard()`: once that hold has ended, it writes nothing and raises NoNode.
     """
 
-    def __init__(self, calls: Calls, path: str, lines: Lines, bounds: Bounds) -> None:
+    def __init__(self, calls: Calls, path: str, local_queues: LocalQueues, bounds: Bounds) -> None:
         self._calls = calls
         self._path = path
-        self._lines = lines
+        self._local_queues = local_queues
         self._bounds = bounds
 
     async def get(self, *, sync: bool = False) -> bytes:
@@ -91,7 +91,7 @@ class Value:
         operation = exactly_once.Operation(self._calls, self._path, name)
         guards = demanded(guard, self._calls)
         is_synced = False
-        with await self._lines.take(f"{self._path} (update)", alone=True, wait=True):
+        with await self._local_queues.take(f"{self._path} (update)", alone=True, wait=True):
             backoff = Backoff(self._bounds, self._path)
             while True:
                 znode = await self._calls.synced(is_synced).get_or_create(self._path)
@@ -109,7 +109,7 @@ class Value:
                 except exactly_once.NotDone:
                     continue
                 except MultiFailed as failed:
-                    if 0 <= failed.place < len(guards):
+                    if 0 <= failed.index < len(guards):
                         raise failed.error from None
                     failed.raise_unless(BadVersion, NoNode)
                 await backoff.after_conflict()

@@ -206,7 +206,7 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
         try:
             replies = await commit(calls_of(zk), *checks, *writes)
         except MultiFailed as failed:
-            if isinstance(failed.error, BadArguments) and failed.place < len(checks):
+            if isinstance(failed.error, BadArguments) and failed.index < len(checks):
                 raise Unimplemented from None
             failed.raise_unless(NoNode, NodeExists, BadVersion)
         else:

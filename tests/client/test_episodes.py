@@ -223,7 +223,7 @@ def test_a_block_keeps_none_of_its_finished_calls(servers):
     with servers.connect() as zk:
         zk.sync()
         zk.get("/")
-        assert [each.body.errands for each in thread_calls._inside.get()] == [set(), set()]
+        assert [each.body.bridged_calls for each in thread_calls._inside.get()] == [set(), set()]
 
 
 def test_an_item_that_arrives_as_its_task_is_cancelled_comes_again(servers):

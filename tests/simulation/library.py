@@ -415,8 +415,10 @@ class LibraryRun(Run):
             self.program.refusals = lockouts.REFUSALS
         world.start_all()
         with clock.scope, trio.move_on_after((self.plan.faulty_ms + RECOVERY_MS) / 1000) as limit:
-            async with trio.open_nursery() as errands:
-                patch.setattr(bridge, "_thread", SameThread(Mailbox(clock.run_sync_soon), errands))
+            async with trio.open_nursery() as bridged_calls:
+                patch.setattr(
+                    bridge, "_thread", SameThread(Mailbox(clock.run_sync_soon), bridged_calls)
+                )
                 await self._use_under_faults()
                 await self._use(LibraryUser(0, ClientLine(world), TrioFlavour()), self._audit)
                 limit.relative_deadline = RECOVERY_MS / 1000

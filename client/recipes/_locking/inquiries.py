@@ -28,7 +28,7 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import TRY_SECONDS, TURN_SECONDS, Deadlines
 from coord.client.errors import ClientClosed
 from coord.client.instruments import State
-from coord.client.recipes._locking.local_waiters import Line
+from coord.client.recipes._locking.local_waiters import LocalQueue
 from coord.wire.errors import ZooKeeperError
 
 LOOKS_MAX: Final = 4
@@ -58,32 +58,36 @@ class Inquiries:
         self._looks: dict[Hashable, _SharedLook] = {}
 
     async def confirm(
-        self, subject: Hashable, look: Look, deadlines: Deadlines, line: Line | None = None
+        self,
+        subject: Hashable,
+        look: Look,
+        deadlines: Deadlines,
+        local_queue: LocalQueue | None = None,
     ) -> bool:
         """Return whether something is taken. Callers with the same `subject` share their looks."""
         loop = self._calls.loop
         began = min(deadlines.began, trio.current_time())
-        if line is not None and not deadlines.waits and not line.has_open_block:
+        if local_queue is not None and not deadlines.waits and not local_queue.has_open_block:
             with trio.move_on_after(TRY_SECONDS):
-                if await self._find_evidence(subject, look, began, line):
+                if await self._find_evidence(subject, look, began, local_queue):
                     return True
                 raise TryAgain
         elif loop.state is State.CONNECTED or loop.is_starting:
-            if line is not None and line.has_certain_holder:
+            if local_queue is not None and local_queue.has_certain_holder:
                 return True
             with trio.move_on_after(TURN_SECONDS), suppress(ZooKeeperError, ClientClosed):
-                return await self._find_evidence(subject, look, began, line)
+                return await self._find_evidence(subject, look, began, local_queue)
         return False
 
     async def _find_evidence(
-        self, subject: Hashable, look: Look, began: float, line: Line | None
+        self, subject: Hashable, look: Look, began: float, local_queue: LocalQueue | None
     ) -> bool:
-        acceptances = 0 if line is None else line.acceptances
+        acceptances = 0 if local_queue is None else local_queue.acceptances
         looks = 0
-        while looks < LOOKS_MAX or (line is not None and line.is_joining):
+        while looks < LOOKS_MAX or (local_queue is not None and local_queue.is_joining):
             looks += 1
             is_shown = await self._shared(subject, look, began)
-            if is_shown or (line is not None and line.acceptances > acceptances):
+            if is_shown or (local_queue is not None and local_queue.acceptances > acceptances):
                 return True
         return False
 

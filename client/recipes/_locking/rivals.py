@@ -12,7 +12,7 @@ from collections.abc import Collection
 from coord.client._requests.calls import Calls
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import LayoutName
-from coord.client.recipes._locking.places import Place
+from coord.client.recipes._locking.own_znodes import OwnZnode
 from coord.client.session import Session
 from coord.wire.locks.leases import alive_beside
 from coord.wire.locks.names import BARE_KAZOO, LOCK_SIGN, TERM
@@ -33,7 +33,7 @@ def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:
     )
 
 
-async def refuse(calls: Calls, own: Place, names: Collection[str], wanted: str) -> None:
+async def refuse(calls: Calls, own: OwnZnode, names: Collection[str], wanted: str) -> None:
     """Raise ValueError if the children `names` show that a semaphore or a lease uses the path."""
     if await semaphore_at(calls, own.parent, names, own.session):
         raise refusal(calls, own.parent, "a semaphore", wanted)
@@ -56,7 +56,7 @@ async def semaphore_at(
     return "kazoo" if await calls.exists(f"{path}-__lock__", session=session) else None
 
 
-async def has_lease(calls: Calls, path: str, names: Collection[str], own: Place) -> bool:
+async def has_lease(calls: Calls, path: str, names: Collection[str], own: OwnZnode) -> bool:
     """Whether the lease at `path` was running when `own` was created: see rule 1 of `lease`."""
     terms = [name for name in names if TERM.fullmatch(name)]
     if not terms and kazoo_lease.NAME not in names:

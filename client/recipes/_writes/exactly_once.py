@@ -127,8 +127,8 @@ class Operation:
         except ReplyLost as lost:
             return await self._find_outcome(lost)
         except MultiFailed as failed:
-            if failed.place > 0 or not isinstance(failed.error, NodeExists):
-                raise MultiFailed(failed.place - 1, failed.error) from None
+            if failed.index > 0 or not isinstance(failed.error, NodeExists):
+                raise MultiFailed(failed.index - 1, failed.error) from None
             return await self._read()
         times = (reply.stat.mtime for reply in replies if isinstance(reply, SetDataReply))
         return Done(note, next(times, 0), replies)

@@ -65,9 +65,9 @@ class Cell:
 @asynccontextmanager
 async def as_background_thread(monkeypatch):
     """Run the background work of the blocking and asyncio clients in the test's own Trio loop."""
-    async with trio.open_nursery() as errands:
+    async with trio.open_nursery() as bridged_calls:
         mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)
-        monkeypatch.setattr(bridge, "_thread", thread := bridge.TrioThread(mailbox, errands))
+        monkeypatch.setattr(bridge, "_thread", thread := bridge.TrioThread(mailbox, bridged_calls))
         monkeypatch.setattr(shared, "_clients", {})
         try:
             yield
@@ -75,7 +75,7 @@ async def as_background_thread(monkeypatch):
             with trio.CancelScope(shield=True):
                 for each in (*shared._clients.values(), *shared._stand_ins.values()):
                     await trio.to_thread.run_sync(each._abandon)
-            errands.cancel_scope.cancel()
+            bridged_calls.cancel_scope.cancel()
             thread._process = 0  # as in a fork: proxies that are collected later leave it alone
 
 

@@ -47,10 +47,11 @@ def story_of_a_loss(zk, other, lose):
                 third = threads.submit(work_elsewhere)
                 until_waiting(other, 3)
             wait_for(lambda: story, "the first thread enters")
-            [line] = zk._target._lines._lines.values()
+            [local_queue] = zk._target._local_queues._by_path.values()
             lose()
             wait_for(
-                lambda: line.has_lost_holder or "second in" in story, "the second has its turn"
+                lambda: local_queue.has_lost_holder or "second in" in story,
+                "the second has its turn",
             )
             third.result(PATIENCE_S)
         finally:

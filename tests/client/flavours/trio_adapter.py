@@ -20,7 +20,7 @@ import trio
 
 from coord import client
 from coord.client._flavours.asyncio_tasks import ASYNCIO
-from coord.client._flavours.bridge import HOME, Body, Errand, TrioThread, Visit
+from coord.client._flavours.bridge import HOME, Body, BridgedCall, TrioThread, Visit
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._flavours.proxies import Flavour, Remote
 from coord.client.threads import THREADS
@@ -31,8 +31,8 @@ class ThisThread(TrioThread):
 
     def __init__(self, mailbox: Mailbox, nursery: trio.Nursery) -> None:
         super().__init__(mailbox, nursery)
-        self.errands: list[trio.lowlevel.Task] = []
-        self.blocks: list[Errand] = []  # lock blocks that begin without a task
+        self.bridged_calls: list[trio.lowlevel.Task] = []
+        self.blocks: list[BridgedCall] = []  # lock blocks that begin without a task
 
     def soon(self, function: Callable[..., object], *arguments: object) -> None:
         owners = [getattr(each, "__self__", None) for each in arguments[:1]]
@@ -41,7 +41,7 @@ class ThisThread(TrioThread):
 
     def spawn(self, function: Callable[[], Awaitable[None]], context: Context) -> None:
         async def run() -> None:
-            self.errands.append(trio.lowlevel.current_task())
+            self.bridged_calls.append(trio.lowlevel.current_task())
             await function()
 
         super().spawn(run, context)
@@ -140,12 +140,12 @@ class InterruptAt(trio.abc.Instrument):
     def __init__(self, way: Detour, number: int) -> None:
         self._way = way
         self.left = number
-        way.thread.errands.clear()
+        way.thread.bridged_calls.clear()
         way.thread.blocks.clear()
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
         thread = self._way.thread
-        if task in thread.errands[:1]:
+        if task in thread.bridged_calls[:1]:
             self._count(task.context[HOME])
         elif thread.blocks and thread.blocks[0].block and not thread.blocks[0].block._is_entered:
             self._count(thread.blocks[0]._ask)

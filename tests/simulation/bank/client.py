@@ -77,12 +77,12 @@ def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
     kept = acquiring._Wait.for_all
 
     def for_all(wait, blockers, until: float):
-        own = wait._place.presence
-        wait._place.presence = Unwatched()
+        presence = wait._own.presence
+        wait._own.presence = Unwatched()
         try:
             return (yield from kept(wait, blockers, until))
         finally:
-            wait._place.presence = own
+            wait._own.presence = presence
 
     class Unwatched(Presence):
         def questions(self, watches, _paths):

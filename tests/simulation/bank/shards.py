@@ -11,7 +11,7 @@ from coord.client.recipes.shards import Worker
 def a_hand_over_releases_before_the_work_ends(patch: pytest.MonkeyPatch) -> None:
     async def release(_worker, shard) -> None:
         shard._ignore_presence()
-        await shard._source.release(shard._place, math.inf)
+        await shard._source.release(shard._own, math.inf)
 
     patch.setattr(Worker, "_limit_hand_over", release)
 

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client.recipes._locking.places import Place
+from coord.client.recipes._locking.own_znodes import OwnZnode
 from coord.wire.numbers import OpCode
 from tests.client.support.waiting import contenders, is_waited_for, leave, until_quiet
 
@@ -81,7 +81,7 @@ async def test_a_failed_cleanup_of_a_resumed_session_is_logged_and_blocks_no_new
 async def test_a_refused_delete_is_logged_unless_the_znode_goes_with_the_session(
     zk, caplog, error, is_owned, is_logged
 ):
-    class Undeletable(Place):
+    class Undeletable(OwnZnode):
         async def take_away(self, calls):
             raise error
 

@@ -7,12 +7,12 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes._locking.line_bound import (
+from coord.client.recipes._locking.writer_limit import (
     JAM_SECONDS,
     JOINING_MAX,
     LISTING_BYTES_MAX,
     WRITERS_MAX,
-    LineBound,
+    WriterLimit,
 )
 from tests.client.recipes.crowds import Crowd, distant_clients
 from tests.client.recipes.holds import CONTENDING
@@ -50,16 +50,16 @@ async def test_a_client_that_is_alone_again_returns_to_one_contender(zk, other, 
 
 
 def test_a_jam_takes_two_wasted_turns_in_a_row_and_lowers_the_bound_for_a_while():
-    bound = LineBound()
-    bound.note_listing(1000, is_shared=True)
-    assert not bound.note_wasted_turn(0)
-    bound.note_entry()
-    assert not bound.note_wasted_turn(0)
-    assert bound.note_wasted_turn(0)
-    bound.note_time(JAM_SECONDS - 1)
-    assert bound.writers == 1
-    bound.note_time(JAM_SECONDS)
-    assert bound.writers == WRITERS_MAX
+    limit = WriterLimit()
+    limit.note_listing(1000, is_shared=True)
+    assert not limit.note_wasted_turn(0)
+    limit.note_entry()
+    assert not limit.note_wasted_turn(0)
+    assert limit.note_wasted_turn(0)
+    limit.note_time(JAM_SECONDS - 1)
+    assert limit.writers == 1
+    limit.note_time(JAM_SECONDS)
+    assert limit.writers == WRITERS_MAX
 
 
 @pytest.mark.parametrize(
@@ -86,11 +86,11 @@ def test_a_jam_takes_long_calls_whose_bodies_are_mostly_cancelled(writers, bodie
     is one call, whose body is (f)inished or (c)ancelled. A (s)hort call is cancelled too, but lasts
     1 s instead of 2 s.
     """
-    bound = LineBound()
-    bound.note_listing(1000, is_shared=True)
+    limit = WriterLimit()
+    limit.note_listing(1000, is_shared=True)
     for body in bodies:
-        bound.note_body(0, 1 if body == "s" else 2, writers, is_cancelled=body != "f")
-    assert bound.writers == (1 if is_jam else WRITERS_MAX)
+        limit.note_body(0, 1 if body == "s" else 2, writers, is_cancelled=body != "f")
+    assert limit.writers == (1 if is_jam else WRITERS_MAX)
 
 
 @pytest.mark.parametrize(("error", "joined"), [(TimeoutError, 1), (KeyError, 3)])

@@ -49,7 +49,7 @@ QUOTA_SECONDS: Final = 60.0
 """How long a line remembers a quota. A full disk gives the same error, and passes."""
 
 
-class LineBound:
+class WriterLimit:
     """The bound of one line, and the events that move it."""
 
     def __init__(self) -> None:

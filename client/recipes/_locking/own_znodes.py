@@ -11,7 +11,7 @@ from mypy_extensions import mypyc_attr
 
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
-from coord.client.recipes._locking.local_waiters import Position
+from coord.client.recipes._locking.local_waiters import LocalWaiter
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
@@ -35,7 +35,7 @@ class Existence(Enum):
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Place:
+class OwnZnode:
     """A znode by which this client waits for something or holds it. It may not exist yet."""
 
     def __init__(
@@ -56,9 +56,9 @@ class Place:
         self.existence = Existence.NOT_CREATED
         self.detached = session.detached
         """Set once the connection at its start has ended, which may lose a reply too."""
-        self.position: Position | None = None
+        self.waiter: LocalWaiter | None = None
         """Keeps this client's other tasks from the same lock until the release."""
-        self.reports_to: Position | None = None
+        self.reports_to: LocalWaiter | None = None
         """The position that learns how the body has ended. A permit has that of its door."""
         self.presence = Presence()
         """Knows whether somebody else has deleted it, once it is watched."""
@@ -89,17 +89,17 @@ class Place:
         """Go to CREATED."""
         self.existence = Existence.CREATED
 
-    def keep_position(self, position: Position) -> None:
+    def keep_waiter(self, waiter: LocalWaiter) -> None:
         """Keep the position in the client's line until the release."""
-        self.position = position
-        if position.is_writer and position.has_followed:
-            self.reports_to = position
+        self.waiter = waiter
+        if waiter.is_writer and waiter.has_followed:
+            self.reports_to = waiter
 
-    def leave_line(self) -> None:
+    def leave_local_queue(self) -> None:
         """Admit this client's next task that wants the same lock."""
-        if self.position is not None:
-            self.position.leave()
-            self.position = None
+        if self.waiter is not None:
+            self.waiter.leave()
+            self.waiter = None
 
     def finish(self) -> None:
         """End the release: stop watching the znode, and wake the tasks that wait in `done`."""
@@ -117,7 +117,7 @@ class Place:
                 self._done = trio.Event()
             await self._done.wait()
 
-    def leftover(self) -> "Place | None":
+    def leftover(self) -> "OwnZnode | None":
         """Return what to delete later, after a refused release; None if that could do harm."""
         return self
 
@@ -156,7 +156,7 @@ class Place:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class SharedName(Place):
+class SharedName(OwnZnode):
     """A place whose path other clients use too, so only its content shows whose it is."""
 
     def is_ours(self, znode: Znode) -> bool:
@@ -173,13 +173,13 @@ class SharedName(Place):
         await calls.delete(self.path, znode.stat.version, session)
 
 
-class OwnedName(Place):
+class OwnedName(OwnZnode):
     """A place whose path other sessions use too, so only its ephemeral owner shows whose it is."""
 
     def __init__(self, session: Session, path: str, in_use: set[str]) -> None:
         """`in_use` has the paths of the client's open blocks, which adopt such a znode."""
         parent, _, name = path.rpartition("/")
-        Place.__init__(self, session, parent, name, path)
+        OwnZnode.__init__(self, session, parent, name, path)
         self._in_use = in_use
 
     async def take_away(self, calls: Calls) -> None:
