@@ -35,10 +35,10 @@ def new_block(
 
 
 class _Life(BridgedCall):
-    """An errand that begins without a task."""
+    """A bridged call that begins without a task."""
 
     block: "LockBlock | None" = None
-    """The block, until a task takes over or the errand ends."""
+    """The block, until a task takes over or the call ends."""
 
     def _send(self) -> None:
         self.thread.soon(self.context.run, self._begin)
@@ -50,13 +50,13 @@ class _Life(BridgedCall):
             self.block.hand_over()
 
     def go_on(self, function: Callable[[], Awaitable[Any]]) -> None:
-        """Run the rest of the errand as a task."""
+        """Run the rest of the call as a task."""
         self.block = None
         self._function = function
         self.thread.spawn(self._run, self.context)
 
     def end(self, outcome: Value[None] | Error) -> None:
-        """End the errand without a task."""
+        """End the call without a task."""
         self.block = None
         self._end(outcome)
 

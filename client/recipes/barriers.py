@@ -221,7 +221,7 @@ class DoubleBarrier(Acquirer):
         return f"{self.parent}/round"
 
     async def enter(self, *, wait: bool) -> tuple[OwnZnode, Znode]:
-        """Join, and wait until a round begins with us; return our place and the znode `round`."""
+        """Join, and wait until a round begins with us; return our znode and the znode `round`."""
         if any(map(BARE_KAZOO.fullmatch, await self.calls.names(self.parent))):
             path = self.calls.user_path(self.parent)
             raise ValueError(

@@ -7,15 +7,15 @@ or behind a task of their own client. Those make an *inquiry*:
 
 1. It begins when the caller has left the queue, so it delays no other contender there.
 2. Without a connection it ends at once, in doubt. It does wait for the client's first session.
-3. A task of this client whose hold is certain is evidence, and so is a task of the same line
+3. A task of this client whose hold is certain is evidence, and so is a task of the same local queue
    that joins the servers' queue or gets its hold meanwhile.
 4. Otherwise the caller *looks*: it syncs and reads what its recipe needs, or awaits a reply that is
    due anyway. It looks up to LOOKS_MAX times, because a lock or permit is free for some round trips
-   while it changes hands. It goes on while a task of its line awaits the servers' decision.
+   while it changes hands. It goes on while a task of its local queue awaits the servers' reply.
 5. Callers share a look, unless it is older than their call: its holder may have left before that.
 6. After TURN_SECONDS, or any error, the doubt remains.
-7. A single try that its line has refused has not asked the servers yet. Unless a block of that line
-   is open, it has TRY_SECONDS, also to connect. If it finds nobody ahead, it starts over.
+7. A single try that its local queue has refused has not asked the servers yet. Unless a block is
+   open there, it has TRY_SECONDS, also to connect. If it finds nobody ahead, it starts over.
 """
 
 from collections.abc import Awaitable, Callable, Hashable

@@ -1,6 +1,6 @@
-"""A *place* is the client's record of a znode by which a recipe waits or holds.
+"""An *own znode* is a znode by which this client waits or holds. Variables call it `own`.
 
-A place knows how to find and delete its znode. The `janitor` decides when, and retries.
+Its record, an `OwnZnode`, knows how to find and delete it. The `janitor` decides when, and retries.
 """
 
 from contextlib import suppress
@@ -20,18 +20,18 @@ from coord.wire.errors import NoNode
 
 
 class Existence(Enum):
-    """What the client knows about the create of a place's znode. It only moves down this list.
+    """What the client knows about the create of an own znode. It only moves down this list.
 
     The janitor tries to delete the znode in each state. The state decides what a refusal means.
     """
 
     NOT_CREATED = auto()
     """The recipe has seen no create succeed. A broken connection may still have hidden one, so
-    the janitor also looks at `Place.detached`."""
+    the janitor also looks at `OwnZnode.detached`."""
     UNKNOWN = auto()
     """A create's reply may be lost or unread, so the znode may exist unseen."""
     CREATED = auto()
-    """A reply has shown the znode. `Place.presence` knows whether it was deleted since."""
+    """A reply has shown the znode. `OwnZnode.presence` knows whether it was deleted since."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -52,14 +52,14 @@ class OwnZnode:
         self.is_owned = is_owned
         """Whether the session owns it: the znode is ephemeral."""
         self.token = 0
-        """The zxid at which the place was taken: greater than that of every earlier place."""
+        """The zxid at which the znode was created: greater than that of every earlier one."""
         self.existence = Existence.NOT_CREATED
         self.detached = session.detached
         """Set once the connection at its start has ended, which may lose a reply too."""
         self.waiter: LocalWaiter | None = None
         """Keeps this client's other tasks from the same lock until the release."""
         self.reports_to: LocalWaiter | None = None
-        """The position that learns how the body has ended. A permit has that of its door."""
+        """The local waiter that learns how the body has ended. A permit has that of its door."""
         self.presence = Presence()
         """Knows whether somebody else has deleted it, once it is watched."""
         self.is_unwanted = False
@@ -90,7 +90,7 @@ class OwnZnode:
         self.existence = Existence.CREATED
 
     def keep_waiter(self, waiter: LocalWaiter) -> None:
-        """Keep the position in the client's line until the release."""
+        """Keep the task in the client's local queue until the release."""
         self.waiter = waiter
         if waiter.is_writer and waiter.has_followed:
             self.reports_to = waiter
@@ -157,7 +157,7 @@ class OwnZnode:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class SharedName(OwnZnode):
-    """A place whose path other clients use too, so only its content shows whose it is."""
+    """An own znode whose path other clients use too, so only its content shows whose it is."""
 
     def is_ours(self, znode: Znode) -> bool:
         """Whether this client wrote the znode: by default, whether its data is the marker."""
@@ -174,7 +174,7 @@ class SharedName(OwnZnode):
 
 
 class OwnedName(OwnZnode):
-    """A place whose path other sessions use too, so only its ephemeral owner shows whose it is."""
+    """An own znode whose path other sessions use too, so only its owner shows whose it is."""
 
     def __init__(self, session: Session, path: str, in_use: set[str]) -> None:
         """`in_use` has the paths of the client's open blocks, which adopt such a znode."""

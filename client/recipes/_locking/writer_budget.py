@@ -1,17 +1,18 @@
-"""Bounds a client's *further writers*, those behind the first of each line, over all its paths.
+"""Bounds a client's *further writers*, those behind its first at each lock, over all its paths.
 
 ZooKeeper logs the end of a session as one record with the paths of all its znodes. It cannot read
 a record of over 1 or 2 MiB, so the ensemble stops (ZOOKEEPER-4306). The budget therefore counts the
 bytes of paths. It also keeps the listings of a batch short.
 
-1. A line's first writer needs no budget.
-2. Any line may add a writer while the client uses less than SHARED_BYTES.
-3. Beyond that, a line may grow to an equal share of SHARED_BYTES. Stuck lines give nothing back,
-   and to recall their writers would cost those their places.
-4. A line is *moving* if it has ended a turn in this period of PERIOD_SECONDS, or in the last. It
-   then shares only with other moving lines, so hundreds of stuck locks take no more than one does.
-5. The shares of early lines were larger, so the sum can exceed SHARED_BYTES, but never BYTES_MAX.
-   Only moving lines get the second half of that.
+1. The first writer of a local queue needs no budget.
+2. Any local queue may add a writer while the client uses less than SHARED_BYTES.
+3. Beyond that, a local queue may grow to an equal share of SHARED_BYTES. Stuck ones give nothing
+   back, because recalled writers would have to join again at the end.
+4. A local queue is *moving* if it has ended a turn in this period of PERIOD_SECONDS, or in the
+   last. It then shares only with other moving ones, so hundreds of stuck locks take no more than
+   one does.
+5. The early shares were larger, so the sum can exceed SHARED_BYTES, but never BYTES_MAX. Only
+   moving local queues get the second half of that.
 """
 
 from typing import Final
@@ -38,20 +39,20 @@ class WriterBudget:
     def __init__(self) -> None:
         self._total = 0
         self._used: dict[str, int] = {}
-        """By the path of each line that has further writers."""
+        """By the path of each local queue that has further writers."""
         self._moving: dict[str, int] = {}
-        """The moving lines among those: the period in which each was last noted."""
+        """The moving ones among those: the period in which each was last noted."""
         self.period = 0
 
     def note_time(self, now: float) -> None:
-        """Forget the lines that have stopped moving (rule 4)."""
+        """Forget the local queues that have stopped moving (rule 4)."""
         period = int(now / PERIOD_SECONDS)
         if period != self.period:
             self.period = period
             self._moving = {path: at for path, at in self._moving.items() if at >= period - 1}
 
     def has_room(self, path: str, *, is_moving: bool) -> bool:
-        """Whether a line may add a further writer."""
+        """Whether a local queue may add a further writer."""
         size = _writer_bytes(path)
         if self._total + size <= SHARED_BYTES:
             return True
@@ -62,7 +63,7 @@ class WriterBudget:
         return self._used.get(path, 0) + size <= share
 
     def note_writers(self, path: str, further: int, *, is_moving: bool) -> None:
-        """Record how many further writers a line has now."""
+        """Record how many further writers a local queue has now."""
         self._total -= self._used.pop(path, 0)
         self._moving.pop(path, 0)
         if further:

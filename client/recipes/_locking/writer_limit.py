@@ -46,11 +46,11 @@ JAM_SECONDS: Final = 5.0
 """A busy client with one writer hardly ever enters, so it cannot see the end of a jam."""
 
 QUOTA_SECONDS: Final = 60.0
-"""How long a line remembers a quota. A full disk gives the same error, and passes."""
+"""How long a local queue remembers a quota. A full disk gives the same error, and passes."""
 
 
 class WriterLimit:
-    """The bound of one line, and the events that move it."""
+    """The limit of one local queue, and the events that move it."""
 
     def __init__(self) -> None:
         self.is_shared = False
@@ -62,7 +62,7 @@ class WriterLimit:
         self._longest_call = 0.0
         """The seconds of the longest recent call that has had a turn."""
         self._lowered = WRITERS_MAX
-        """The bound by rules 4 to 6."""
+        """The limit by rules 4 to 6."""
         self._lowered_until = 0.0
 
     @property

@@ -88,7 +88,7 @@ class Operation:
     async def attempt(self, *operations: MultiOperation, note: bytes = b"") -> Done:
         """Apply the writes, unless an earlier attempt turns out to have done so.
 
-        Raise MultiFailed when a write failed; its place is -1 for the mark. Raise NotDone when the
+        Raise MultiFailed when a write failed; its index is -1 for the mark. Raise NotDone when the
         attempt was lost on its way: the caller should read again and retry. Raise OutcomeUnknown
         when the outcome cannot be found out.
         """

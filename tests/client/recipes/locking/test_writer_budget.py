@@ -1,7 +1,7 @@
 """A client's budget for extra writer znodes over all its locks, and how the locks share it.
 
-A *line* is the client's callers at one lock, and a *writer* is one that wants the lock exclusively.
-Only the *further* writers of a line, those beyond the first, need budget for their znodes.
+A *local queue* has the client's callers at one lock. A *writer* wants the lock exclusively. Only
+the *further* writers of a local queue, those beyond the first, need budget for their znodes.
 """
 
 import trio
@@ -27,13 +27,13 @@ def fill(budget, path, *, is_moving=False):
     return further
 
 
-def test_a_line_gets_an_equal_share_although_earlier_lines_have_everything():
+def test_a_local_queue_gets_an_equal_share_although_earlier_ones_have_everything():
     budget = WriterBudget()
     first, second, third = (fill(budget, path) for path in ("/a", "/b", "/c"))
     assert (second, third) == (first // 2, first // 3)
 
 
-def test_hundreds_of_stuck_lines_take_nothing_from_one_that_moves():
+def test_hundreds_of_stuck_local_queues_take_nothing_from_one_that_moves():
     budget = WriterBudget()
     for number in range(500):
         if budget.has_room(f"/{number}", is_moving=False):
@@ -41,7 +41,7 @@ def test_hundreds_of_stuck_lines_take_nothing_from_one_that_moves():
     assert fill(budget, "/x", is_moving=True) == fill(WriterBudget(), "/x")
 
 
-def test_the_shares_of_lines_that_come_one_by_one_have_a_bounded_sum():
+def test_the_shares_of_local_queues_that_come_one_by_one_have_a_bounded_sum():
     budget = WriterBudget()
     writers = sum(fill(budget, f"/{number:019}", is_moving=number > 300) for number in range(600))
     assert SHARED_BYTES < writers * 3 * (20 + 80) <= BYTES_MAX
@@ -86,7 +86,7 @@ async def test_a_lock_has_further_writers_beside_stuck_ones_after_its_first_turn
         nursery.cancel_scope.cancel()
 
 
-def test_lines_that_have_stopped_moving_no_longer_count_as_sharers():
+def test_local_queues_that_have_stopped_moving_no_longer_count_as_sharers():
     budget = WriterBudget()
     for number in range(300):
         budget.note_writers(f"/{number}", 1, is_moving=True)
@@ -96,7 +96,7 @@ def test_lines_that_have_stopped_moving_no_longer_count_as_sharers():
     assert fill(budget, "/x", is_moving=True) == fill(WriterBudget(), "/x")
 
 
-def test_stuck_lines_that_fill_one_by_one_leave_room_for_several_that_move():
+def test_stuck_local_queues_that_fill_one_by_one_leave_room_for_several_that_move():
     budget = WriterBudget()
     for number in range(300):
         fill(budget, f"/{number}")

@@ -49,7 +49,7 @@ async def test_a_client_that_is_alone_again_returns_to_one_contender(zk, other, 
     assert waiting[10:] == [0] * 10
 
 
-def test_a_jam_takes_two_wasted_turns_in_a_row_and_lowers_the_bound_for_a_while():
+def test_a_jam_takes_two_wasted_turns_in_a_row_and_lowers_the_limit_for_a_while():
     limit = WriterLimit()
     limit.note_listing(1000, is_shared=True)
     assert not limit.note_wasted_turn(0)
@@ -196,7 +196,7 @@ async def test_writers_that_join_without_a_listing_notice_that_it_has_grown_long
 
 
 @pytest.mark.parametrize(("timeout", "first"), [(1.1, "newest"), (60, "older"), (None, "older")])
-async def test_at_the_bound_only_a_caller_that_runs_out_of_time_is_passed(
+async def test_at_the_limit_only_a_caller_that_runs_out_of_time_is_passed(
     zk, other, timeout, first
 ):
     async def call(name, timeout):
@@ -212,7 +212,7 @@ async def test_at_the_bound_only_a_caller_that_runs_out_of_time_is_passed(
     assert came[0] == first
 
 
-async def test_waiters_beyond_the_bound_stay_local_and_all_time_out_in_time(fake, other):
+async def test_waiters_beyond_the_limit_stay_local_and_all_time_out_in_time(fake, other):
     async with distant_clients(fake, 1, 0.1) as [far], other.lock("/x"):
         crowd = Crowd([far], lambda zk, _number, timeout: zk.lock("/x", timeout=timeout), hold=0)
         async with trio.open_nursery() as nursery:
