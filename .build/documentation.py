@@ -87,7 +87,7 @@ def named(name: str, text: str | None, value: object = None) -> Named:
 
 def modules() -> Iterator[Named]:
     """Yield the modules of the library, for the examples in what they say of themselves."""
-    names = ("errors", "config", "typed")
+    names = ("_base.errors", "_base.client_config", "_settings.typed")
     for name in ("client", *(f"client.{each}" for each in names)):
         yield named(name, sys.modules[f"coord.{name}"].__doc__)
 

@@ -5,10 +5,11 @@ No public API gives the same information. coord reads no private name of pytest 
 * Trio: `_run._r`, `_ALLOW_DETERMINISTIC_SCHEDULING`, in client/testing/chance.py
   Use: a seed decides the order of tasks.
   Without it: the test kit warns that a seed may not replay. coord's own tests need these names.
-* Trio: `Task._runner` and its parts, such as `io_manager` and `runq`, in client/_runtime/poller.py
+* Trio: `Task._runner` and its parts, such as `io_manager` and `runq`, in
+  client/_base/runtime/poller.py
   Use: the client's own Trio thread handles replies, and calls from other threads and from asyncio,
   without waking a Trio task for each.
-  Without it: Trio tasks do that work, at a higher cost (`tests/client/runtime/test_poller.py`).
+  Without it: Trio tasks do that work, at more cost (`tests/client/base/runtime/test_poller.py`).
 * Trio: the class `SystemClock`, in coord/host/clock.py
   Use: `connect` changes the class of the run's default clock, even in the user's own run, so that
   freezegun cannot stop it.
@@ -21,14 +22,14 @@ No public API gives the same information. coord reads no private name of pytest 
   Use: coord repeats a cancellation that a task ignores. These names show whether the task has yet
   to receive the cancellation, or waits for cancelled tasks. It is then not cancelled again.
   Without it: such a task may be cancelled again too, and every repeat waits for a fixed delay.
-* `sys._current_frames`, in client/_diagnosis/standstill.py
+* `sys._current_frames`, in client/_base/diagnosis/standstill.py
   Use: finds the line that another thread is running.
   Without it: warnings and errors name the thread, but not its line.
-* `ExitStack._exit_callbacks`, in client/_diagnosis/self_deadlock.py
+* `ExitStack._exit_callbacks`, in client/_base/diagnosis/self_deadlock.py
   Use: finds which stack owns a lock's `with` block after `pop_all`.
   Without it: the first stack counts as the block's owner, so a new request through it is refused as
   a deadlock.
-* the bytecode of `with`, in client/_diagnosis/self_deadlock.py
+* the bytecode of `with`, in client/_base/diagnosis/self_deadlock.py
   Use: finds a thread that asks for a lock inside its own `with` block of that lock.
   Without it: the thread gets an error only if the program has no other thread. Otherwise it waits.
 * `multiprocessing.util.Finalize`, in client/_process/exit_and_fork.py
@@ -55,7 +56,7 @@ import trio
 
 from coord import client
 from coord.client import blocking, testing
-from coord.client._diagnosis import self_deadlock, standstill
+from coord.client._base.diagnosis import self_deadlock, standstill
 from coord.client._flavours.asyncio_cancelling import Cancellation
 from coord.client._process import exit_and_fork, worker_threads
 from coord.client.testing.chance import decided_by

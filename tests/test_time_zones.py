@@ -12,7 +12,7 @@ from coord.cli.data.restore import restore
 from coord.cli.serve.log_output import JsonLine, TextLine
 from coord.cli.znode_format import stat_text
 from coord.client import Stat, Znode
-from coord.client.recipes._locking import kazoo_lease
+from coord.client._locks.queue import kazoo_lease
 from coord.config import credentials
 from tests.backups.followed_folders import FollowedFolder
 from tests.support.certificates import Authority

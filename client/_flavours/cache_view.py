@@ -15,8 +15,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from coord.client.cache import Cache
-from coord.client.znodes import Tree
+from coord.client._base.znodes import Tree
+from coord.client._watches.cache import Cache
 from coord.host.clock import monotonic
 
 KEPT_SECONDS = 0.5

@@ -29,11 +29,11 @@ from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 import trio
 
+from coord.client._base.client_config import ClientConfig
+from coord.client._locks.locks import Held
 from coord.client._session import introduction
+from coord.client._znodes.transactions import Guard
 from coord.client.client import Client, connect
-from coord.client.config import ClientConfig
-from coord.client.recipes.locks import Held
-from coord.client.transactions import Guard
 from coord.host.clock import boottime
 
 TICK_SECONDS: Final = 0.05

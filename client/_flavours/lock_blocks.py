@@ -14,11 +14,11 @@ import trio
 from outcome import Error, Value
 
 from coord.client import Client, Held
-from coord.client._diagnosis.self_deadlock import ASKER, Asker
+from coord.client._base.diagnosis.self_deadlock import ASKER, Asker
 from coord.client._flavours import bridge
 from coord.client._flavours.bridge import Block, Body, BridgedCall, Tell
+from coord.client._locks.queue.holding import HoldBlock
 from coord.client._requests.steps import Run, Soon, Timers
-from coord.client.recipes._locking.holding import HoldBlock
 
 Enter = Callable[[], AbstractAsyncContextManager[Any]]
 

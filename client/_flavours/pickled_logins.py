@@ -12,9 +12,9 @@ from contextlib import suppress
 
 import attrs
 
-from coord.client._network.dev_addresses import GuessedHosts, config_of
-from coord.client._network.unread_hosts import UnreadHosts
-from coord.client.config import ClientConfig, ClientConfigError, Hosts
+from coord.client._base.client_config import ClientConfig, ClientConfigError, Hosts
+from coord.client._connection.dev_addresses import GuessedHosts, config_of
+from coord.client._connection.unread_hosts import UnreadHosts
 from coord.frozen import frozen
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import trio
 
 from coord.client._flavours.bridge import HOME, Abandoned, Body, TrioThread, Visit, nothing
-from coord.client.recipes.shards import Shard
+from coord.client._recipes.shards import Shard
 
 
 class Launch:

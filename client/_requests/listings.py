@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
+from coord.client._base.errors import ReplyLost, refusal
 from coord.client._requests.calls import Calls
-from coord.client.errors import ReplyLost, refusal
 from coord.parallel import results_of
 from coord.wire.errors import BadArguments, NoAuth, NoNode, Unimplemented
 from coord.wire.multi import MultiOperation, MultiRequest

@@ -19,10 +19,10 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
+from coord.client._base.errors import ClientClosed, OutcomeUnknown, ReplyLost
+from coord.client._base.session import Session
+from coord.client._base.znodes import Stat, parent_of
 from coord.client._requests.calls import Calls
-from coord.client.errors import ClientClosed, OutcomeUnknown, ReplyLost
-from coord.client.session import Session
-from coord.client.znodes import Stat, parent_of
 from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NodeExists, SessionExpired, ZooKeeperError
 

@@ -5,12 +5,12 @@ from contextlib import suppress
 
 import attrs
 
-from coord.client._network.pipeline import Pending
+from coord.client._base.errors import ReplyLost
+from coord.client._base.znodes import Stat, parent_of, read_stat
+from coord.client._connection.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._session.expected_errors import Trying
-from coord.client.errors import ReplyLost
-from coord.client.znodes import Stat, parent_of, read_stat
 from coord.frozen import define
 from coord.parallel import for_each
 from coord.wire.errors import NoAuth, NodeExists, NoNode, ZooKeeperError

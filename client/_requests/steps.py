@@ -22,9 +22,9 @@ from typing import Any, Final, Generic, TypeVar
 
 import trio
 
-from coord.client._network.pipeline import Pending
-from coord.client._runtime.parking import park
-from coord.client._runtime.spawning import spawn
+from coord.client._base.runtime.parking import park
+from coord.client._base.runtime.spawning import spawn
+from coord.client._connection.pipeline import Pending
 
 Result = TypeVar("Result")
 

@@ -7,8 +7,8 @@ exists.
 
 from typing import Final
 
+from coord.client._base.znodes import child_of
 from coord.client._requests.calls import Calls
-from coord.client.znodes import child_of
 from coord.parallel import results_of
 from coord.wire.errors import NoAuth, NoNode
 

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from coord.client._network.pipeline import Pending
+from coord.client._base.errors import ClientClosed
+from coord.client._base.znodes import read_znode, stat_ending
+from coord.client._connection.pipeline import Pending
 from coord.client._requests.calls import Calls
-from coord.client.errors import ClientClosed
-from coord.client.znodes import read_znode, stat_ending
 from coord.wire.errors import BadVersion, NoNode, ZooKeeperError
 from coord.wire.numbers import OpCode
 from coord.wire.requests import (

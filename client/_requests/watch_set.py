@@ -4,7 +4,7 @@ from typing import Self
 
 import trio
 
-from coord.client._runtime.spawning import spawn
+from coord.client._base.runtime.spawning import spawn
 from coord.client._session.watch_registry import Waiter, WatchRegistry
 from coord.wire.numbers import WatcherType
 

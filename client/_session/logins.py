@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from coord.client._network.dials import Dials
+from coord.client._base.client_config import Auth
+from coord.client._connection.connection import ANONYMOUS, SASL
+from coord.client._connection.dials import Dials
 from coord.client._session.life import Life
-from coord.client.config import Auth
-from coord.client.connection import ANONYMOUS, SASL
 
 LOGIN_PAUSE_SECONDS = (5.0, 20.0)  # a wide range, because a whole fleet is refused at once
 HURRY_SECONDS = 1.0

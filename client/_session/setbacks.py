@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord.client._network.distances import Route
-from coord.client._network.near_servers import NearServers
-from coord.client.connection import SessionConnection
+from coord.client._connection.connection import SessionConnection
+from coord.client._connection.distances import Route
+from coord.client._connection.near_servers import NearServers
 
 PROBATION_SECONDS: Final = 300.0
 """A connection that is lost within this time of a move is a setback. One that lasts longer clears

@@ -14,8 +14,8 @@ from typing import Any, Final, TypeVar
 
 import trio
 
+from coord.client._base.znodes import parent_of
 from coord.client._session.listeners import Change, EventListener
-from coord.client.znodes import parent_of
 from coord.wire.connection import Notification, Reply
 from coord.wire.numbers import EventType, WatcherType
 

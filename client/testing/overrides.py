@@ -9,7 +9,7 @@ from typing import Any, Generic, Protocol, Self, TypeVar
 
 from coord.client._flavours.proxies import Remote
 from coord.client._requests.waiting import seconds_to_wait
-from coord.client.config_watch import BadConfig, ConfigWatch
+from coord.client._settings.config_watch import BadConfig, ConfigWatch
 
 T = TypeVar("T")
 

@@ -47,7 +47,7 @@ from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.rehearsal import rehearsed_s
 from coord.backups.unfinished import Unfinished
 from coord.client import Client
-from coord.client.config import variables_of
+from coord.client._base.client_config import variables_of
 from coord.consensus.configuration import shown_number
 from coord.consensus.log import LogEntry
 from coord.parallel import for_each

@@ -15,7 +15,7 @@ import trio
 from coord.admin_requests import backup_piece, backup_pieces, last_zxid, other_replicas, visit_at
 from coord.backups.backup_file import BackupReader
 from coord.client import Client
-from coord.client._network.distances import Route
+from coord.client._connection.distances import Route
 from coord.client._session.abilities import VISIT_FAILURES, ServerVisit
 from coord.hedging import HEDGE_AFTER_S, Hedge
 from coord.wire.errors import BadArguments, OperationTimeout, ZooKeeperError

@@ -1,4 +1,4 @@
-"""Finds the paths of leases. `coord.client.recipes.lease` describes their znodes.
+"""Finds the paths of leases. `coord.client._locks.lease` describes their znodes.
 
 A lease has no ephemeral znode, so no session lists it. But a client begins a term under the lock at
 the lease's path, and the replica sees that lock's release. A slow search of the whole tree finds

@@ -1,6 +1,6 @@
 """The console's view of a configuration's readers: the release that each uses, or refuses.
 
-The client library writes the reports and names the releases (`client/_configuration/readers.py`,
+The client library writes the reports and names the releases (`client/_settings/readers.py`,
 `releases.py`). The server cannot import it, so a test holds the two to the same digests.
 """
 

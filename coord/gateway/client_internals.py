@@ -10,17 +10,17 @@ from typing import Any, TypeVar
 
 from coord.client import Client, SessionExpired
 from coord.client._flavours.asyncio_tasks import ASYNCIO
-from coord.client._mirror.feed import RESERVED, Feed
-from coord.client._mirror.mirror import Sight, ZnodeRead
+from coord.client._locks.queue.departures import Holder as LockHolder
+from coord.client._locks.queue.departures import Refused
+from coord.client._locks.queue.layouts import SEEN
+from coord.client._locks.queue.lock_queue import LockQueue
+from coord.client._locks.queue.queue_head import watch_queue
+from coord.client._locks.queue.reserving import Granted, Reservations
 from coord.client._requests.calls import Calls
 from coord.client._session.listeners import Change
-from coord.client.events import Events
-from coord.client.recipes._locking.departures import Holder as LockHolder
-from coord.client.recipes._locking.departures import Refused
-from coord.client.recipes._locking.layouts import SEEN
-from coord.client.recipes._locking.lock_queue import LockQueue
-from coord.client.recipes._locking.queue_head import watch_queue
-from coord.client.recipes._locking.reserving import Granted, Reservations
+from coord.client._watches.events import Events
+from coord.client._watches.feed import RESERVED, Feed
+from coord.client._watches.mirror import Sight, ZnodeRead
 from coord.wire.connection import Reply
 
 __all__ = [

@@ -7,7 +7,7 @@ from typing import ClassVar
 from starlette.responses import Response
 
 from coord.client import Client, Contending
-from coord.client.recipes.description import describe
+from coord.client._locks.description import describe
 from coord.gateway.client_internals import LockHolder, lock_queue, watch_queue
 from coord.gateway.logins import Login
 from coord.gateway.parameters import Call

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from typing import Final
 
 from coord.client import Client, Znode
-from coord.client.releases import FILES
-from coord.client.znodes import parent_of
+from coord.client._base.znodes import parent_of
+from coord.client._settings.releases import FILES
 from coord.gateway.client_internals import RESERVED, Change, CountingFeed, calls_of
 from coord.wire.numbers import ABILITIES_PATH, PERMISSIONS_VERSION, EventType
 

@@ -20,10 +20,10 @@ from coord.client import (
     Unimplemented,
     Znode,
 )
-from coord.client.errors import MultiFailed
-from coord.client.releases import FILES, release_of
-from coord.client.transactions import commit
-from coord.client.znodes import is_mark, parent_of, stat_of
+from coord.client._base.errors import MultiFailed
+from coord.client._base.znodes import is_mark, parent_of, stat_of
+from coord.client._settings.releases import FILES, release_of
+from coord.client._znodes.transactions import commit
 from coord.gateway.client_internals import Calls, calls_of, events_with_gaps, full_path
 from coord.gateway.copies import SubtreeCache
 from coord.gateway.limits import Limits

@@ -24,7 +24,7 @@ from typing import Any, Final, TypeVar
 import attrs
 
 from coord.client import Auth, AuthFailed, Client, ClientConfig, ZooKeeperError
-from coord.client.errors import AnonymousRefused
+from coord.client._base.errors import AnonymousRefused
 from coord.gateway.client_internals import calls_of, ping, run_in_trio, trio_client
 from coord.gateway.limits import FairQuota, Limits
 from coord.gateway.logs import FailedLogins, log_bug

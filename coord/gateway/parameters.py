@@ -8,8 +8,8 @@ from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, unquote_to_bytes
 
-from coord.client.config import refuse_odd_path
-from coord.client.errors import fault_of_path
+from coord.client._base.client_config import refuse_odd_path
+from coord.client._base.errors import fault_of_path
 from coord.frozen import define
 from coord.gateway.limits import FIELDS_MAX, PATH_LENGTH_MAX
 from coord.gateway.patterns import PATH, TTL, WAIT, text_like

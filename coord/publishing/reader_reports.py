@@ -18,9 +18,9 @@ import attrs
 import trio
 
 from coord.client import Client, NoAuth, NoNode, Znode
-from coord.client._configuration.readers import ReaderReport, read_reports, watch_reports
-from coord.client.releases import REPORTS
-from coord.client.znodes import child_of, parent_of
+from coord.client._base.znodes import child_of, parent_of
+from coord.client._settings.readers import ReaderReport, read_reports, watch_reports
+from coord.client._settings.releases import REPORTS
 from coord.parallel import AT_ONCE, for_each, results_of
 from coord.publishing.subtree import REPORTED, SubtreeCache, read_subtree
 from coord.text.difference import first_few

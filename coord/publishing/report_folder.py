@@ -10,8 +10,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from coord.client import Acl, Client, NoAuth, NodeExists, NoNode, Permission
-from coord.client.releases import REPORTS
-from coord.client.znodes import parent_of
+from coord.client._base.znodes import parent_of
+from coord.client._settings.releases import REPORTS
 from coord.publishing.permissions import access_mode, is_public
 from coord.state.genesis import OPEN
 from coord.state.permissions import user_name

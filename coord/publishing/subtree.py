@@ -11,8 +11,8 @@ from typing import Self
 import trio
 
 from coord.client import Client, NoAuth, NoNode, Tree, Znode
-from coord.client.releases import Releases, files_of, is_report, watch_releases
-from coord.client.znodes import child_of, is_mark, parent_of
+from coord.client._base.znodes import child_of, is_mark, parent_of
+from coord.client._settings.releases import Releases, files_of, is_report, watch_releases
 from coord.frozen import frozen
 from coord.parallel import for_each
 

@@ -9,7 +9,7 @@ import trio
 from coord.backup_service.download import copy
 from coord.backup_service.source import with_backup
 from coord.backups.backup_file import read
-from coord.client.connection import SessionConnection
+from coord.client._connection.connection import SessionConnection
 from coord.driver.disk.live_backups import DATA_WITHIN_S, IDLE_S, LiveBackups
 from coord.hedging import HEDGE_AFTER_S
 from coord.storage.snapshots import CHUNK_BYTES

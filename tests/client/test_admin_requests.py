@@ -14,9 +14,9 @@ from coord.admin_requests import (
     history_answers,
     other_replicas,
 )
-from coord.client._network.distances import Distances
-from coord.client._network.near_servers import NearServers
-from coord.client.errors import ReplyLost
+from coord.client._base.errors import ReplyLost
+from coord.client._connection.distances import Distances
+from coord.client._connection.near_servers import NearServers
 from coord.driver.disk.live_backups import LiveBackups
 from coord.hedging import HEDGE_AFTER_S
 from coord.wire.connection import Reply

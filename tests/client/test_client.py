@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from coord import client
-from tests.client.recipes.holds import PROVED
+from tests.client.locks.holds import PROVED
 from tests.client.support.waiting import leave
 
 

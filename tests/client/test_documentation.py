@@ -20,7 +20,7 @@ REFERENCE = reference.Reference()
 
 EXAMPLES = [(each.name, code) for each in [*NAMES, *modules()] for code in each.examples]
 
-ONLY_CODE = {"ClientConfig.from_toml", "OpenStream", "Tls", "client.config"}
+ONLY_CODE = {"ClientConfig.from_toml", "OpenStream", "Tls", "client._base.client_config"}
 """Names whose examples are only parsed, not run, because they need files or another machine."""
 
 

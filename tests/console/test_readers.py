@@ -9,9 +9,9 @@ import attrs
 import pytest
 
 from coord.client import Stat, Znode
-from coord.client._configuration.readers import ReaderReport
-from coord.client.recipes._writes.exactly_once import PREFIX
-from coord.client.releases import Release, release_of
+from coord.client._settings.readers import ReaderReport
+from coord.client._settings.releases import Release, release_of
+from coord.client._znodes.exactly_once import PREFIX
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest
 from tests.console.visitors import BOBS, Visitor, console

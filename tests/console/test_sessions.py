@@ -1,6 +1,6 @@
 """The console's list of sessions, and the form of their ids."""
 
-from coord.client.recipes._locking.layouts import LOCKS
+from coord.client._locks.queue.layouts import LOCKS
 from coord.console.answers import in_hex
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode

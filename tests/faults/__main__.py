@@ -4,11 +4,11 @@ A planted fault is a small deliberate bug. tests/faults/*.toml lists faults abou
 quorums, storage, sessions, access, locks and more:
 
     [[fault]]
-    module = "client/_runtime/proofs.py"
+    module = "client/_base/runtime/proofs.py"
     what = "A proof that arrives late moves the last proof back."
     old = 'self.ordered = max(self.ordered, sent_at)'
     new = 'self.ordered = sent_at'
-    test = "tests/client/test_session.py"
+    test = "tests/client/session/test_session.py"
 
 `old` must match once. Keep it to short code without comments; '''...''' holds several lines.
 `test` is a test's id, or files and folders separated by spaces. This command runs those, and

@@ -63,11 +63,11 @@ def test_an_import_against_the_layers_of_the_client_fails(tmp_path):
         ROOT / "coord", tmp_path / "coord", ignore=shutil.ignore_patterns("*.so", "*.pyc")
     )
     shutil.copy(ROOT / ".importlinter", tmp_path)
-    with (tmp_path / "coord/client/connection.py").open("a") as file:
-        file.write("import coord.client._mirror.mirror\n")
+    with (tmp_path / "coord/client/_connection/connection.py").open("a") as file:
+        file.write("import coord.client._watches.mirror\n")
     done = run(sys.executable, "-c", IMPORT_RULES, folder=tmp_path)
     assert done.returncode == 1
-    assert "coord.client.connection is not allowed to import coord.client._mirror" in done.stdout
+    assert "coord.client._connection is not allowed to import coord.client._watches" in done.stdout
 
 
 @pytest.mark.lint
@@ -150,7 +150,7 @@ def test_raising_a_new_exception_inside_except_star_is_reported(handler, count):
 @pytest.mark.parametrize(
     ("statement", "count"),
     [
-        ("from tests.client.test_cache import grow", 1),
+        ("from tests.client.watches.test_cache import grow", 1),
         ("from tests.client import tree, test_cache as cache", 1),
         ("import tests.test_jute", 1),
         ("def late():\n from benchmarks.tests.test_benchmark import run", 1),

@@ -178,7 +178,7 @@ def test_a_sample_at_real_servers_has_cheap_tests_that_use_them_and_survives_add
 
 
 def test_a_run_in_which_no_test_meets_the_real_servers_fails():
-    unserved = "tests/client/recipes/locking/test_layouts.py::test_a_marker_is_a_uuid_of_version_4"
+    unserved = "tests/client/locks/queue/test_layouts.py::test_a_marker_is_a_uuid_of_version_4"
     done = run(sys.executable, "-m", "pytest", unserved, "--servers", "coord")
     assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED, done.stdout
     assert "0 tests have passed against three servers of coord" in done.stdout

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.client.releases import digest_of
+from coord.client._settings.releases import digest_of
 from coord.gateway import data
 from coord.wire.numbers import OpCode
 from tests.support.processes import wait_for

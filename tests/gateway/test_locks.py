@@ -240,7 +240,7 @@ def test_an_invalid_lock_request_is_rejected_and_leaves_the_lock_free(http):
 
 
 def test_waiters_that_timed_out_or_disconnected_do_not_block_a_free_lock(http, zk, monkeypatch):
-    monkeypatch.setattr("coord.client.recipes._locking.reserving.WAIT_SECONDS", 3600)
+    monkeypatch.setattr("coord.client._locks.queue.reserving.WAIT_SECONDS", 3600)
     with zk.lock("/l"):
         assert http("PUT locks/l?holder=a&ttl=1h&wait=10ms").status == 409
         with http.begin("PUT locks/l?holder=b&ttl=1h&wait=5m"):

@@ -4,7 +4,7 @@ import attrs
 import pytest
 
 from coord.client import AuthFailed, ClientConfig
-from coord.client.errors import refused_identity
+from coord.client._base.errors import refused_identity
 from coord.gateway.logins import UNVERIFIED_PER_USER
 from coord.wire.numbers import OpCode
 from tests.gateway.callers import Answer

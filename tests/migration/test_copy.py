@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from coord.client import Acl, Id, NoAuth, Permission
-from coord.client._network.pipeline import Pending
+from coord.client._connection.pipeline import Pending
 from coord.client.testing import Ensemble
 from coord.migration.copy import FEW, PASSES, Copy
 from coord.state.passwords import digest_id

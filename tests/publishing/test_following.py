@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from coord.client import Acl, Id, Permission
-from coord.client._configuration.readers import watch_reports
+from coord.client._settings.readers import watch_reports
 from coord.publishing.edits import PublishError
 from coord.publishing.following import FolderFollower
 from coord.publishing.release_folder import SwitchedFolder

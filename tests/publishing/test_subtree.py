@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from coord.client import testing
-from coord.client.recipes._writes.exactly_once import PREFIX
-from coord.client.znodes import Nodes, Tree, new_marker
+from coord.client._base.znodes import Nodes, Tree, new_marker
+from coord.client._znodes.exactly_once import PREFIX
 from coord.publishing.edits import ChangedMeanwhile, ZnodeEdit, require_unchanged
 from coord.publishing.subtree import read_subtree, subtree_of
 from coord.wire.numbers import OpCode

@@ -10,7 +10,7 @@ from contextlib import suppress
 import trio
 
 from coord import client
-from coord.client.errors import ReplyLost
+from coord.client._base.errors import ReplyLost
 from coord.wire.numbers import OpCode, UserAction
 from tests.simulation.access import change_of, credential_of
 from tests.simulation.programs import Locking

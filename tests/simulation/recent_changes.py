@@ -7,7 +7,7 @@ oldest, which it has evicted (invariant 37 of `history`). /zookeeper/config is l
 from collections import defaultdict
 
 from coord import jute
-from coord.client.znodes import read_znode
+from coord.client._base.znodes import read_znode
 from coord.history.visibility import path_and_ancestors
 from coord.operations.context import Caller
 from coord.operations.machine import StateMachine

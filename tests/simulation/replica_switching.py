@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from coord.client._network.distances import Distances, Route
-from coord.client._network.near_servers import NearServers
+from coord.client._connection.distances import Distances, Route
+from coord.client._connection.near_servers import NearServers
 from coord.client._session import returning
 
 

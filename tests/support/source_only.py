@@ -7,7 +7,7 @@ sources with a compiled run. A test is listed by a prefix of its name.
 
 SOURCE_ONLY_FILES = (
     "flavours/test_stubs.py",
-    "inputs/test_acls.py",
+    "base/inputs/test_acls.py",
     "test_documentation.py",
     "test_documented_errors.py",
 )
@@ -19,7 +19,7 @@ SOURCE_ONLY_TESTS = (
     "flavours/test_exit_and_fork.py::test_on_lost_runs_in_the_ending_thread",
     "flavours/test_lock_blocks.py::test_a_block_is_freed_without_the_garbage_collector",
     "flavours/test_threads.py::test_a_lock_leaves_nothing_to_the_garbage_collector",
-    "test_changes.py::test_an_older_replica_is_never_sent_the_request",
+    "watches/test_changes.py::test_an_older_replica_is_never_sent_the_request",
     "test_episodes.py::test_a_client_is_as_new_after",
 )
 SOURCE_ONLY_SIMULATIONS = (

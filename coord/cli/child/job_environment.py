@@ -14,6 +14,7 @@ def job_environment(added: Mapping[str, str]) -> dict[str, str]:
     """Return this process's environment with `added`, which may also take the file away."""
     if ENV_FILE in added or not env_file_in(os.environ):
         return {**os.environ, **added}
-    from coord.client.config import variables_of  # a guardian loads this module, but no client
+    # A guardian loads this module, but no client.
+    from coord.client._base.client_config import variables_of
 
     return {**variables_of(os.environ), **added}

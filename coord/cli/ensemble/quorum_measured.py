@@ -11,7 +11,7 @@ from coord.cli.ensemble.quorum_layout import Layout
 from coord.cli.ensemble.status_queries import ask_all, config_for_status
 from coord.cli.output import warn
 from coord.client import ClientConfigError
-from coord.client._network.server_choice import service_of
+from coord.client._connection.server_choice import service_of
 from coord.quorums.planning import Delays
 from coord.status.diagnosis import newest_of
 from coord.status.report import Report

@@ -15,7 +15,7 @@ from coord.cli.connecting import client_config
 from coord.cli.new_files import write_all
 from coord.cli.output import REFUSED, WRONG, cannot_be_used, explained, give_up, warn
 from coord.client import ClientConfig, Tls
-from coord.client.config import Hosts
+from coord.client._base.client_config import Hosts
 from coord.frozen import define
 from coord.host.pem import read_pem
 from coord.host.pem_blocks import blocks_in

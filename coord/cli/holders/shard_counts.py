@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from coord.cli.holders.survey import Survey
 from coord.client import Client, NoAuth, NoNode
-from coord.client.znodes import child_of
+from coord.client._base.znodes import child_of
 from coord.parallel import results_of
 from coord.wire.locks.shard_groups import DEFINITION, LOCKS, MEMBERS, group_above, shards_in
 

@@ -16,7 +16,7 @@ from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record
 from coord.cli.znodes.put_get import catch_up
 from coord.client import Client, Event, NoAuth
-from coord.client.znodes import parent_of
+from coord.client._base.znodes import parent_of
 from coord.text.moment import shown_time
 from coord.wire.locks.holders import GRANT_POLL_SECONDS
 

@@ -10,8 +10,8 @@ from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command
 from coord.cli.znode_format import data_record, record, stat_record, stat_text
 from coord.client import Acl, BadVersion, NodeExists, NoNode
-from coord.client.typed import from_json
-from coord.client.znodes import parent_of
+from coord.client._base.znodes import parent_of
+from coord.client._settings.typed import from_json
 from coord.text.difference import difference
 from coord.text.duration import seconds_of
 from coord.wire.numbers import letters_of

@@ -7,8 +7,8 @@ import trio
 
 from coord.cli.shell.output import Output
 from coord.client import Client, Event, Resynced, Znode, ZooKeeperError
-from coord.client.errors import ClientClosed
-from coord.client.watches import ChildrenWatch, Iteration, Watch
+from coord.client._base.errors import ClientClosed
+from coord.client._watches.watches import ChildrenWatch, Iteration, Watch
 
 Kind = Literal["data", "children", "persistent", "recursive"]
 

@@ -12,8 +12,8 @@ from coord.cli.options import flag
 from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
 from coord.cli.znodes.reviewing import confirm, in_session, show
 from coord.client import Client, NoAuth, NoNode
-from coord.client.releases import is_report
-from coord.client.znodes import child_of, is_mark
+from coord.client._base.znodes import child_of, is_mark
+from coord.client._settings.releases import is_report
 from coord.frozen import define
 from coord.history.changes import Action
 from coord.operations.forgetting import PATH_BYTES_MAX

@@ -18,7 +18,7 @@ from typing import Final
 import attrs
 
 from coord.client import Znode
-from coord.client.znodes import parent_of
+from coord.client._base.znodes import parent_of
 from coord.history.changes import Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import ZnodeHistory
 from coord.history.visibility import path_and_ancestors

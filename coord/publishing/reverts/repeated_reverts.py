@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from coord.backups.replay import WantedState
 from coord.client import Client, NoAuth
-from coord.client.znodes import parent_of
+from coord.client._base.znodes import parent_of
 from coord.history.reading import NoSuchVersion, ZnodeHistory
 from coord.publishing.notes import Note
 from coord.publishing.reverts.releases import Write, restores_earlier_state, writes_in

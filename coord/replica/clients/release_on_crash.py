@@ -1,7 +1,8 @@
 """Ends the session of a dead process at once, if its client has asked for `release_on_crash`.
 
 The kernel of a dead process closes its connections in order (FIN). A client that makes the offer of
-`coord.wire.crash` promises that nothing else closes this connection so (`client._network`). Rules:
+`coord.wire.crash` promises that nothing else closes this connection so (`client._connection`).
+Rules:
 
 1. The replica accepts an offer only if it sees the same ends of the connection as the client. A
    proxy closes in order too, while its client lives.

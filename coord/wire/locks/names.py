@@ -2,7 +2,7 @@
 
 A *contender* is a znode that queues for a lock. Its name consists of a *marker* (a random id), a
 *tag* such as `__lock__`, and a sequence number. coord's client also creates *twins*: extra znodes
-that make its contender visible to kazoo and Curator. `coord.client.recipes._locking.layouts` builds
+that make its contender visible to kazoo and Curator. `coord.client._locks.queue.layouts` builds
 these names.
 """
 

@@ -6,7 +6,7 @@ import pytest
 
 from coord.cli.shell.nodes import parse_acl
 from coord.client import NoAuth
-from coord.client.connection import SessionConnection
+from coord.client._connection.connection import SessionConnection
 from coord.wire.numbers import OpCode
 from tests.cli.shell.in_memory import outcome, shell
 from tests.client.conftest import autojump_clock, fake

@@ -6,7 +6,7 @@ import pytest
 
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes.history import history
-from coord.client.releases import digest_of
+from coord.client._settings.releases import digest_of
 from coord.history.queries import decoded
 from tests.publishing.theatre import Fault, theatre
 

@@ -15,11 +15,10 @@ import attrs
 import trio
 
 from coord import client
-from coord.client import shared
-from coord.client._flavours import bridge
+from coord.client._flavours import bridge, shared
 from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._flavours.mailbox import Mailbox
-from coord.client.threads import THREADS
+from coord.client._flavours.threads import THREADS
 from tests.client.comeback import long_lived_parts
 from tests.client.flavours.rewriting import in_flavour
 from tests.support.processes import PATIENCE_S

@@ -10,8 +10,9 @@ from contextlib import contextmanager
 import pytest
 
 from coord import client
-from coord.client import blocking, shared, testing
-from coord.client._network import dev_addresses
+from coord.client import blocking, testing
+from coord.client._connection import dev_addresses
+from coord.client._flavours import shared
 
 
 @pytest.fixture

@@ -11,9 +11,9 @@ import pytest
 
 from coord import client
 from coord.client import blocking, testing
-from coord.client._configuration.cache_file import CacheFile
-from coord.client.config import Hosts
-from coord.client.releases import Release, digest_of
+from coord.client._base.client_config import Hosts
+from coord.client._settings.cache_file import CacheFile
+from coord.client._settings.releases import Release, digest_of
 from tests.client.flavours.clients import in_asyncio, zk
 from tests.client.support.sample_settings import Limits
 from tests.support.processes import PATIENCE_S

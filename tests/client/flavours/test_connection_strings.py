@@ -17,7 +17,13 @@ from coord import client
 from coord.cli import connecting
 from coord.cli.data import migrate
 from coord.cli.ensemble import status
-from coord.client.config import ClientConfig, ClientConfigError, Hosts, Tls, for_any_client
+from coord.client._base.client_config import (
+    ClientConfig,
+    ClientConfigError,
+    Hosts,
+    Tls,
+    for_any_client,
+)
 from tests.support.commands import coord_here, run_coord
 
 SERVERS = (("a", 1), ("b", 2))

@@ -17,8 +17,8 @@ import trio
 
 from coord import client
 from coord.client import LockLost, testing
+from coord.client._flavours.threads import THREADS
 from coord.client.blocking import Ended
-from coord.client.threads import THREADS
 from tests.client.conftest import THREADS_GRACE_SECONDS
 from tests.client.flavours.trio_adapter import Detour, Way, way
 from tests.client.support.waiting import is_taken

@@ -8,7 +8,8 @@ from multiprocessing.reduction import ForkingPickler
 import pytest
 
 from coord import client
-from coord.client import blocking, shared
+from coord.client import blocking
+from coord.client._flavours import shared
 
 HOSTS = "127.0.0.1:1/app"
 SHOP, ANN = "digest:shop:hunter2", "digest:ann:other"

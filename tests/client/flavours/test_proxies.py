@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from coord import client
-from coord.client import blocking, testing, threads
-from coord.client._flavours import asyncio_tasks, bridge
+from coord.client import blocking, testing
+from coord.client._flavours import asyncio_tasks, bridge, threads
 from tests.support.processes import wait_for
 
 

@@ -10,9 +10,10 @@ from types import SimpleNamespace
 import pytest
 
 from coord import client
-from coord.client import blocking, shared, testing
+from coord.client import blocking, testing
+from coord.client._flavours import shared
+from coord.client._flavours.shared import Sharing, _Lasting
 from coord.client._process import exit_and_fork
-from coord.client.shared import Sharing, _Lasting
 
 
 @pytest.fixture

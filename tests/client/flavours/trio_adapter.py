@@ -23,7 +23,7 @@ from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._flavours.bridge import HOME, Body, BridgedCall, TrioThread, Visit
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._flavours.proxies import Flavour, Remote
-from coord.client.threads import THREADS
+from coord.client._flavours.threads import THREADS
 
 
 class ThisThread(TrioThread):

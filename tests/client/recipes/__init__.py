@@ -1,1 +1,1 @@
-"""Tests of the client's recipes: locks, elections, leases, barriers, queues and membership."""
+"""Tests of shards, work queues, barriers and groups, and of what all recipes promise."""

@@ -10,8 +10,8 @@ from hashlib import sha256
 
 import pytest
 
-from coord.client.recipes import _assignment
-from coord.client.recipes._assignment import Rankings, assign
+from coord.client._recipes import assignment as _assignment
+from coord.client._recipes.assignment import Rankings, assign
 
 
 def numbered(count):

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes._locking.janitor import PATIENCE_SECONDS
+from coord.client._locks.queue.janitor import PATIENCE_SECONDS
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support import fault_injection

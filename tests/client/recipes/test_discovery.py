@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes.discovery import STRATEGIES
-from coord.client.recipes.membership import HealthCheck
+from coord.client._recipes.discovery import STRATEGIES
+from coord.client._recipes.membership import HealthCheck
 from tests.client.conftest import at_real_servers
 from tests.client.support.waiting import leave, until_quiet
 

@@ -8,7 +8,7 @@ import trio.testing
 
 from coord import client
 from coord.client import testing
-from coord.client.recipes.membership import HealthCheck
+from coord.client._recipes.membership import HealthCheck
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.support import fault_injection

@@ -337,7 +337,7 @@ async def test_the_children_of_a_list_are_shards_that_come_and_go(zk, other, cap
 async def test_a_list_beyond_the_limit_refuses_new_workers_and_stops_no_running_one(
     zk, other, caplog, monkeypatch
 ):
-    monkeypatch.setattr("coord.client.recipes.shards.SHARDS_MAX", 1)
+    monkeypatch.setattr("coord.client._recipes.shards.SHARDS_MAX", 1)
     await zk.ensure_path("/tenants/a")
     async with crew_of() as crew:
         crew.start("a", zk, "/tenants")

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord.client import testing
-from coord.client.recipes._writes import exactly_once
+from coord.client._znodes import exactly_once
 from coord.wire.numbers import OpCode
 from tests.client.support.round_trips import RoundTrips
 

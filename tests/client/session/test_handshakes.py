@@ -12,8 +12,8 @@ import trio.testing
 
 from coord import client
 from coord.client import testing
-from coord.client._network.distances import Distances
-from coord.client._network.near_servers import NearServers
+from coord.client._connection.distances import Distances
+from coord.client._connection.near_servers import NearServers
 from coord.wire.numbers import OpCode
 from tests.client.support.fake import Fake, fake_ensemble
 

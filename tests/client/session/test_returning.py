@@ -8,8 +8,8 @@ import trio
 
 from coord import client
 from coord.client import State, testing
-from coord.client._network.distances import Distances, Route
-from coord.client._network.near_servers import NearServers
+from coord.client._connection.distances import Distances, Route
+from coord.client._connection.near_servers import NearServers
 from coord.client._session import returning, setbacks
 from coord.gateway.client_internals import events_with_gaps
 from coord.state.sessions import LOCAL_IDS

@@ -7,7 +7,7 @@ import trio.testing
 from coord import client, jute
 from coord.client._session.listeners import EventQueue
 from coord.client._session.watch_registry import WatchRegistry
-from coord.client.watches import Iteration
+from coord.client._watches.watches import Iteration
 from coord.wire.connection import ClientConnection, Notification
 from coord.wire.frames import encode_frame, encode_notification
 from coord.wire.numbers import EventType, OpCode, WatcherType

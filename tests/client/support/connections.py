@@ -6,10 +6,10 @@ import trio.testing
 from trio.testing import memory_stream_pair
 
 from coord import jute
-from coord.client._runtime.proofs import Proofs
-from coord.client.config import ClientConfig
-from coord.client.connection import SessionConnection
-from coord.client.session import Session
+from coord.client._base.client_config import ClientConfig
+from coord.client._base.runtime.proofs import Proofs
+from coord.client._base.session import Session
+from coord.client._connection.connection import SessionConnection
 from coord.wire.connection import ServerConnection
 from coord.wire.frames import encode_frame
 from coord.wire.records import ConnectRequest, ConnectResponse

@@ -23,7 +23,7 @@ from documentation import compiled
 
 from coord import client
 from coord.client import blocking, testing
-from coord.client.threads import THREADS
+from coord.client._flavours.threads import THREADS
 from coord.wire.numbers import OpCode
 from tests.client.support.sample_service import Service
 from tests.support.processes import PATIENCE_S

@@ -15,7 +15,7 @@ import attrs
 import trio.testing
 
 from coord import client
-from coord.client._network.pipeline import ORDERED
+from coord.client._connection.pipeline import ORDERED
 from coord.operations.sessions import Attached, AttachRequest
 from coord.wire.connection import ServerConnection
 from coord.wire.errors import AuthFailed, NotReadOnly, SessionExpired, Unimplemented

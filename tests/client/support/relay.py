@@ -24,7 +24,7 @@ import attrs
 import trio.testing
 
 from coord import jute
-from coord.client._network.pipeline import ORDERED
+from coord.client._connection.pipeline import ORDERED
 from coord.wire.errors import Unimplemented
 from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame, encode_reply
 from coord.wire.numbers import OpCode, Xid

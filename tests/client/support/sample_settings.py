@@ -2,7 +2,7 @@
 
 import attrs
 
-from coord.client.releases import watch_releases
+from coord.client._settings.releases import watch_releases
 
 
 @attrs.frozen

@@ -3,7 +3,7 @@
 import attrs
 import trio
 
-from coord.client.session import Prove
+from coord.client._base.session import Prove
 
 
 @attrs.define(eq=False)

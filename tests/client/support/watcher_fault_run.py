@@ -16,7 +16,7 @@ import trio
 
 from coord import client
 from coord.client._session.listeners import EVENTS_MAX
-from coord.client.watches import Iteration
+from coord.client._watches.watches import Iteration
 from coord.operations.sessions import AttachRequest
 from coord.wire.numbers import AddWatchMode, EventType, OpCode
 from coord.wire.requests import AddWatchRequest

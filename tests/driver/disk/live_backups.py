@@ -7,7 +7,7 @@ import pytest
 
 from coord.backups.backup_file import Backup
 from coord.backups.followed_backup import FollowedWriter
-from coord.client._network.server_choice import ServerList
+from coord.client._connection.server_choice import ServerList
 from coord.driver.disk.live_backups import LiveBackups
 from coord.wire.numbers import OpCode
 from coord.wire.requests import EntriesRequest

@@ -83,6 +83,7 @@ SETTINGS = """
 import asyncio, os, queue, sys, threading
 from coord import client
 from coord.client._flavours import forked_config
+from coord.client._settings import config_watch
 
 def in_child(work):
     read, write = os.pipe()
@@ -97,7 +98,7 @@ def until(rate):
         assert found != 1, "on_change was called twice for one release"
     return rate
 
-forked_config.START_SECONDS = client.config_watch.START_SECONDS = 60
+forked_config.START_SECONDS = config_watch.START_SECONDS = 60
 zk = client.blocking.shared(os.environ["COORD_HOSTS"])
 zk.put("/rate", b"1")
 told = queue.SimpleQueue()

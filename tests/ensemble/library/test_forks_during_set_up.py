@@ -138,7 +138,7 @@ def test_another_fork_hook_can_wait_for_work_that_begins_during_the_fork():
 def test_the_first_lookup_of_srv_records_imports_nothing_that_a_fork_could_interrupt():
     code = """
 import dns.asyncresolver, dns.message, dns.rrset, socket, trio
-from coord.client._network.srv_records import SrvRecords
+from coord.client._connection.srv_records import SrvRecords
 
 def answer():
     query, caller = listening.recvfrom(512)

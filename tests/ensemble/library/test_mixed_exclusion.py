@@ -34,7 +34,7 @@ def test_holders_of_all_kinds_exclude_each_other(tmp_path):
 
 @pytest.mark.parametrize("fault", BROKEN_GATEWAYS)
 def test_the_mutual_exclusion_check_detects_a_bug_planted_in_the_gateway(tmp_path, fault):
-    setup = f"from coord.client.recipes._locking import reserving\n{BROKEN_GATEWAYS[fault]}"
+    setup = f"from coord.client._locks.queue import reserving\n{BROKEN_GATEWAYS[fault]}"
     with mixed_contest(tmp_path, 2, kinds=("http", "lock"), coord=coord_after(setup)) as contest:
 
         def provoke():

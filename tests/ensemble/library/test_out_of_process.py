@@ -19,7 +19,8 @@ from pathlib import Path
 import pytest
 
 from coord import client
-from coord.client import blocking, out_of_process
+from coord.client import blocking
+from coord.client._flavours import out_of_process
 from tests.ensemble.library.out_of_process_programs import (
     Program,
     children_of,

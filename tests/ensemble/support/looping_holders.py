@@ -29,8 +29,8 @@ import attrs
 import trio
 
 from coord import client
-from coord.client._runtime.proofs import MARGIN
-from coord.client.threads import THREADS
+from coord.client._base.runtime.proofs import MARGIN
+from coord.client._flavours.threads import THREADS
 from tests.client.flavours.trio_adapter import TrioAdapter, Way
 
 PATH = "/locks/shared"

@@ -12,7 +12,7 @@ from kazoo.client import KazooState
 from kazoo.exceptions import KazooException
 
 from coord.client import LockLost, blocking
-from coord.client.session import Prove
+from coord.client._base.session import Prove
 from tests.support.processes import wait_for
 from tests.support.servers import kazoo
 

@@ -21,8 +21,8 @@ import warnings
 import trio
 
 from coord import client
+from coord.client._base.runtime.poller import POLLER
 from coord.client._flavours import bridge
-from coord.client._runtime.poller import POLLER
 
 
 def say(*words):

@@ -8,16 +8,16 @@ import pytest
 import trio
 
 from coord import client
-from coord.client._mirror.mirror import Mirror
-from coord.client._network.release_on_crash import Lifeline, Lifelines
-from coord.client._runtime.proofs import Proofs
-from coord.client.changes import ChangeReader
-from coord.client.recipes._locking import acquiring
-from coord.client.recipes._locking.inquiries import Inquiries
-from coord.client.recipes._locking.janitor import Janitor
-from coord.client.recipes._locking.presence import Presence
-from coord.client.recipes._locking.renewing import RenewedHold
-from coord.client.recipes._writes import exactly_once
+from coord.client._base.runtime.proofs import Proofs
+from coord.client._connection.release_on_crash import Lifeline, Lifelines
+from coord.client._locks.queue import acquiring
+from coord.client._locks.queue.inquiries import Inquiries
+from coord.client._locks.queue.janitor import Janitor
+from coord.client._locks.queue.presence import Presence
+from coord.client._locks.queue.renewing import RenewedHold
+from coord.client._watches.changes import ChangeReader
+from coord.client._watches.mirror import Mirror
+from coord.client._znodes import exactly_once
 from coord.replica.clients import admission
 from coord.replica.clients.requests import Clients
 from coord.state.recent_changes import RecentChanges
@@ -188,5 +188,5 @@ def a_mirror_omits_the_files_of_a_release(patch: pytest.MonkeyPatch) -> None:
     it is read. The patch treats every new configuration file as sequential, and allows omissions at
     once, not only when the mirror has fallen behind.
     """
-    patch.setattr("coord.client._mirror.mirror.PATIENCE", 0)
-    patch.setattr("coord.client.releases.is_sequential", lambda _path: True)
+    patch.setattr("coord.client._watches.mirror.PATIENCE", 0)
+    patch.setattr("coord.client._settings.releases.is_sequential", lambda _path: True)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.client._network.server_choice import ServerList
+from coord.client._connection.server_choice import ServerList
 from coord.consensus.node import Node
 from coord.driver import draining
 from coord.replica import lag

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from coord.client import LockLost
-from coord.client.recipes.shards import Worker
+from coord.client._recipes.shards import Worker
 
 
 def a_hand_over_releases_before_the_work_ends(patch: pytest.MonkeyPatch) -> None:

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from coord import client
-from coord.client._network import near_servers
-from coord.client._network.distances import Distances
+from coord.client._connection import near_servers
+from coord.client._connection.distances import Distances
 from coord.client.testing.connections import ClientStream
 from coord.wire.numbers import OpCode, UserAction
 from tests.simulation.access import change_of, credential_of

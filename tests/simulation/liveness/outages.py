@@ -20,7 +20,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client._network import server_choice
+from coord.client._connection import server_choice
 from tests.simulation.flavours import SECOND
 from tests.simulation.liveness.clients import ClientMachine
 from tests.simulation.liveness.story import Story

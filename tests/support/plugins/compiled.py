@@ -19,8 +19,8 @@ import pytest
 from tests.support.source_only import needs_sources
 
 IN_VIRTUAL_TIME = (
-    "tests/client/recipes/test_overload.py",
-    "tests/client/recipes/test_turns.py",
+    "tests/client/locks/test_overload.py",
+    "tests/client/locks/test_turns.py",
     "tests/driver/test_commit_stall.py",
     "tests/replica/peers/",
     "tests/replica/test_bans.py",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.client.recipes._locking.layouts import SEMAPHORES
+from coord.client._locks.queue.layouts import SEMAPHORES
 from coord.wire.locks.fetched import Fetched
 from coord.wire.locks.semaphores import (
     PERMITS,

@@ -100,7 +100,7 @@ async def stage(autojump_clock, monkeypatch):
         trio.open_nursery() as nursery,
     ):
         made = Stage(servers, zk, nursery)
-        for module in ("cli.holders.survey", "client.recipes.description"):
+        for module in ("cli.holders.survey", "client._locks.description"):
             monkeypatch.setattr(
                 f"coord.{module}.time_of_day", lambda: made.process.wall_ms() / 1000
             )

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SHARED
+from coord.client._locks.queue.layouts import ELECTIONS, LOCKS, SHARED
 from coord.wire.locks.names import sort_names
 from coord.wire.locks.stored_names import contender
 

@@ -1,0 +1,1 @@
+"""What all layers use: errors, the client's own settings, results, and instruments."""

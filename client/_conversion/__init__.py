@@ -1,1 +1,0 @@
-"""Converts between users' objects and JSON, TOML or YAML, for `client.conversion`."""

@@ -1,1 +1,0 @@
-"""Deals with the ensemble itself instead of znodes: follows its list of servers."""

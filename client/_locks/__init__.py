@@ -1,0 +1,1 @@
+"""The kinds of hold: locks, leaderships, permits, leases and reservations."""

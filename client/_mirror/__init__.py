@@ -1,1 +1,0 @@
-"""Keeps a consistent local copy of a subtree, for caches and watches."""

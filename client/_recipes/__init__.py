@@ -1,0 +1,1 @@
+"""Recipes beside the locks: shards, work queues, barriers, groups and values."""

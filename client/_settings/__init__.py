@@ -1,0 +1,1 @@
+"""Znodes as objects of the user's classes: `zk.config` and `zk.typed`."""

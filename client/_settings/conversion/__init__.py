@@ -1,0 +1,1 @@
+"""Converts between users' objects and JSON, TOML or YAML. Begin with `codec`."""

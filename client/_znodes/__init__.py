@@ -1,0 +1,1 @@
+"""Reads and writes of znodes: single operations, transactions, and the writes of recipes."""

@@ -1,1 +1,0 @@
-"""Recipes: locks, elections, barriers, queues and the like, built from znodes."""

@@ -1,1 +1,0 @@
-"""What locks, elections, semaphores and leases share: acquiring, holding and cleaning up."""

@@ -1,1 +1,0 @@
-"""The writes of recipes: transactions, and writes that are applied exactly once."""

@@ -1,1 +1,0 @@
-"""Tests of how a client follows the ensemble's list of members."""

@@ -1,0 +1,1 @@
+"""Tests of the kinds of hold: locks, elections, semaphores, leases and reservations."""

@@ -1,0 +1,1 @@
+"""Tests of `zk.config` and `zk.typed`: files as fields, the cache file, and readers' reports."""

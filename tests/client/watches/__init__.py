@@ -1,0 +1,1 @@
+"""Tests of watches, events and caches, and of the mirror behind them."""

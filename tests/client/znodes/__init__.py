@@ -1,0 +1,1 @@
+"""Tests of reads and writes: single operations, transactions, and exactly-once updates."""
