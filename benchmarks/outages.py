@@ -32,7 +32,7 @@ from kazoo.client import KazooState
 from benchmarks.etcd import EtcdEnsemble, etcd_missing
 from benchmarks.sites.network import namespaces_missing, own_loopback
 from benchmarks.stalls import SESSION_S, SPREAD_S, print_line, servers_of
-from coord.client._base.session import Prove
+from coord.client import Prove
 from tests.ensemble.support.recording_clients import RecordingClients
 from tests.support.packet_filter import filtered
 from tests.support.processes import PATIENCE_S, wait_for

@@ -24,8 +24,7 @@ from prompt_toolkit.patch_stdout import StdoutProxy
 
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import quoted, split
-from coord.client import State, ZooKeeperError
-from coord.client._base.errors import ClientClosed
+from coord.client import ClientClosed, State, ZooKeeperError
 from coord.host import unix
 
 SECRET: Final = "addauth"

@@ -6,8 +6,7 @@ from typing import Final, Literal
 import trio
 
 from coord.cli.shell.output import Output
-from coord.client import Client, Event, Resynced, Znode, ZooKeeperError
-from coord.client._base.errors import ClientClosed
+from coord.client import Client, ClientClosed, Event, Resynced, Znode, ZooKeeperError
 from coord.client._watches.watches import ChildrenWatch, Iteration, Watch
 
 Kind = Literal["data", "children", "persistent", "recursive"]
