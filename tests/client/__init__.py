@@ -1,4 +1,4 @@
-"""Tests of the client library. The files here test its public API, such as watches and caches.
+"""Tests of the client library. The files here test what spans its layers.
 
-Each subfolder tests one part of the library, and `support` has the shared helpers.
+Each subfolder tests one layer, and `support` has the shared helpers.
 """

@@ -30,5 +30,6 @@ def test_each_test_that_the_page_names_exists():
     assert missing == []
 
 
-def test_the_top_folder_of_the_client_has_no_private_modules():
-    assert list((ROOT / "client").glob("_[a-z]*.py")) == []
+def test_the_top_folder_of_the_client_has_only_the_modules_that_the_manual_names():
+    found = {each.stem for each in (ROOT / "client").glob("*.py")}
+    assert found == {"__init__", "asyncio", "blocking", "client", "tracing"}
