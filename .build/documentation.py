@@ -15,6 +15,7 @@ from itertools import pairwise
 from typing import Any
 
 import attrs
+from stub import CLIENT, find
 
 from coord import client
 from coord.client import testing
@@ -135,5 +136,4 @@ def _bodies() -> list[list[ast.stmt]]:
 
 
 def is_shared(name: str) -> bool:
-    module = getattr(getattr(client, name, None), "__module__", "")
-    return module.startswith(SHARED)
+    return find(CLIENT, name).module.startswith(SHARED)

@@ -111,11 +111,7 @@ class PicklableError(Exception):
     """
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _made_of, (type(self), *self.args), vars(self)
-
-
-def _made_of(cls: type[PicklableError], *arguments: object) -> PicklableError:
-    return cls.__new__(cls, *arguments)
+        return type(self).__new__, (type(self), *self.args), vars(self)
 
 
 class OutcomeUnknown(PicklableError, ConnectionLoss):

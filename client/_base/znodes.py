@@ -6,7 +6,7 @@ import struct
 import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import filterfalse
-from operator import attrgetter
+from operator import attrgetter, methodcaller
 from typing import NamedTuple, Self
 
 from coord.jute import DecodeError
@@ -283,7 +283,11 @@ class Tree(Mapping[str, Znode]):
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pickle or copy this state alone, while another thread may change the shared znodes."""
-        return _tree_of, (dict(self), self.zxid)
+        return methodcaller("_of", dict(self), self.zxid), (Tree,)  # names no inner module
+
+    @classmethod
+    def _of(cls, znodes: Mapping[str, Znode], zxid: int) -> Self:
+        return cls(Nodes().updated(znodes), zxid)
 
     def __repr__(self) -> str:
         return f"<Tree of {len(self)} znodes at zxid {self.zxid:#x}>"
@@ -307,7 +311,3 @@ class Tree(Mapping[str, Znode]):
 def _corrected(present: list[str], changed: set[str], had: Iterable[str]) -> list[str]:
     """Return a sorted listing as it was. Of the `changed` entries, it `had` only some."""
     return sorted([*filterfalse(changed.__contains__, present), *had])
-
-
-def _tree_of(znodes: Mapping[str, Znode], zxid: int) -> Tree:
-    return Tree(Nodes().updated(znodes), zxid)

@@ -42,6 +42,7 @@ from coord.client._base.client_config import ClientConfig, Hosts, Overrides, ref
 from coord.client._base.diagnosis.self_deadlock import ASKER, Asker
 from coord.client._base.errors import BLOCK_ENDED, ClientClosed, LockLost, NothingToGuard
 from coord.client._base.inputs.arguments import refuse_odd_data
+from coord.client._base.public_names import publish_in
 from coord.client._connection.dev_addresses import config_of
 from coord.client._connection.unread_hosts import UnreadHosts
 from coord.client._flavours.bridge import trio_thread
@@ -403,3 +404,6 @@ def _refuse_without_python() -> None:
             f" {sys.executable!r}: use zk.lock, or start the program with `coord lock`. Under"
             " uWSGI, name your Python with --py-sys-executable"
         )
+
+
+publish_in("coord.client.blocking", (HeldOutOfProcess, out_of_process_lock))

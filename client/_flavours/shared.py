@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context
 from functools import partial, wraps
+from operator import methodcaller
 from typing import Any, Self, Unpack, get_origin, get_type_hints
 
 import trio
@@ -25,10 +26,10 @@ from coord.client._base.diagnosis.usage_errors import refuse_block
 from coord.client._base.instruments import Instrument
 from coord.client._base.runtime.spawning import spawn
 from coord.client._connection.dev_addresses import config_of
+from coord.client._connection.pickled_logins import with_own_login, without_login
 from coord.client._connection.server_choice import open_any
 from coord.client._flavours.bridge import BridgedCall, TrioThread, trio_thread
 from coord.client._flavours.forked_config import following_config
-from coord.client._flavours.pickled_logins import with_own_login, without_login
 from coord.client._flavours.proxies import Flavour
 from coord.client._flavours.shared_methods import shared_methods
 from coord.client._flavours.thread_calls import ThreadBlock, call, seconds_left
@@ -79,7 +80,7 @@ def _lasting(flavour: Flavour, function: Callable[..., Any]) -> Callable[..., An
     made = get_type_hints(function)["return"]
     remote = flavour.remote_class(get_origin(made) or made)
     assert remote is not None
-    members = {"__doc__": remote.__doc__, **shared_methods(remote)}
+    members = {"__doc__": remote.__doc__, "__module__": flavour.module, **shared_methods(remote)}
     cls = type(remote.__name__, (_Lasting, remote), members)
 
     @wraps(function)
@@ -126,11 +127,16 @@ class Sharing:
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Unpickle as the other process's own shared client, with that process's login."""
-        return _unpickled, (type(self), without_login(self._config))
+        return methodcaller("_unpickled", without_login(self._config)), (type(self),)
 
     def _reduce_with_login(self) -> tuple[Any, ...]:
         """`multiprocessing` sends its pickles to the program's own processes, and saves none."""
-        return _unpickled, (type(self), self._config)
+        return methodcaller("_unpickled", self._config), (type(self),)
+
+    @classmethod
+    def _unpickled(cls, config: ClientConfig) -> Self:
+        """Pickles call this by its name. cloudpickle would copy a bound method, with `_clients`."""
+        return cls.of(with_own_login(config, (each for _cls, each in _clients.copy())), {})
 
     def __init__(self, config: ClientConfig, interception: Interception | None = None) -> None:
         self._config = config
@@ -401,10 +407,6 @@ def shared(
     overrides: as for `connect`.
     """
     return (SharedClient if wait else EarlySharedClient).of(hosts, overrides, instruments)
-
-
-def _unpickled(cls: type[Sharing], config: ClientConfig) -> Sharing:
-    return cls.of(with_own_login(config, (each for _cls, each in _clients.copy())), {})
 
 
 def _close_all() -> None:

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from copy import copy
 from datetime import timedelta
 from functools import partial
+from operator import methodcaller
 from typing import Any, Generic, Protocol, Self, TypeVar, cast
 from weakref import ref
 
@@ -77,8 +78,17 @@ class Guard(Curated):
     is_over: Callable[[], bool] = attrs.field(default=lambda: False, eq=False, repr=False)
     """Whether the holder's own client knows that the hold has ended."""
 
-    def __reduce__(self) -> tuple[type[Self], tuple[object, ...]]:
-        return type(self), (self.path, self.standing)
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle plain values, so that the pickle names no inner class."""
+        if self.standing is None:
+            return type(self), (self.path,)
+        check = self.standing.request
+        assert isinstance(check, CheckRequest)
+        return methodcaller("_checking", self.path, check.path, check.version), (type(self),)
+
+    @classmethod
+    def _checking(cls, path: str, second_path: str, version: int) -> Self:
+        return cls(path, Standing(OpCode.CHECK, CheckRequest(second_path, version)))
 
     @property
     def checks(self) -> tuple[MultiOperation, ...]:

@@ -60,8 +60,11 @@ from coord.client._base.diagnosis.late_loading import refuse_after_upgrade
 
 refuse_after_upgrade()
 
+from coord.client._base.public_names import publish_in  # noqa: E402
 from coord.client.testing.folders import load_config  # noqa: E402
 from coord.client.testing.overrides import override  # noqa: E402
 from coord.client.testing.servers import Ensemble, ensemble  # noqa: E402
 
 __all__ = ["Ensemble", "ensemble", "load_config", "override"]
+
+publish_in(__name__, map(globals().get, __all__))

@@ -1,6 +1,7 @@
 """The examples in the client's docstrings, and whether the API reference is up to date."""
 
 import enum
+import inspect
 import re
 from typing import Literal, get_args, get_origin
 
@@ -50,6 +51,19 @@ def test_every_public_name_has_an_example():
         if not is_there:
             missing.append(each.name)
     assert missing == [], "add an example to the docstring of each"
+
+
+def test_every_public_method_has_a_docstring():
+    """ruff demands none in a private package, which is where the public classes are defined."""
+    classes = [getattr(each, name) for each in (client, testing) for name in each.__all__]
+    lacking = [
+        f"{cls.__name__}.{name}"
+        for cls in filter(inspect.isclass, classes)
+        for name, member in vars(cls).items()
+        if name[0] != "_" and (inspect.isfunction(member) or isinstance(member, property))
+        if not inspect.getdoc(getattr(cls, name))
+    ]
+    assert lacking == []
 
 
 @pytest.mark.short
