@@ -56,7 +56,7 @@ The replicas use realistic timeouts: a session lasts 4 to 40 s, and a lost leade
 about 1 s. The kit has no disks that lose data, and no snapshots, TLS, SASL or four-letter words.
 '''
 
-from coord.client._base.diagnosis.late_loading import refuse_after_upgrade
+from coord.client._flavours.late_loading import refuse_after_upgrade
 
 refuse_after_upgrade()
 
