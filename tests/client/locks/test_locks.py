@@ -388,7 +388,8 @@ async def test_a_single_try_for_a_read_lock_enters_beside_readers_and_refused_wr
     async with AsyncExitStack() as stack:
         for _ in range(readers):
             await stack.enter_async_context(other.read_lock("/x", timeout=0))
-        async with trio.open_nursery() as nursery:
-            for kind in order:
-                nursery.start_soon(try_once, kind)
-    assert entered == ["r"] * order.count("r")
+        for _ in range(10):  # Trio starts the tasks in a random order
+            async with trio.open_nursery() as nursery:
+                for kind in order:
+                    nursery.start_soon(try_once, kind)
+    assert entered == ["r"] * order.count("r") * 10
