@@ -5,7 +5,7 @@ import os
 import re
 import socket
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 
 import pytest
@@ -103,6 +103,13 @@ def on_all_pages(tab, selector):
 # ------------------------------------------------------------------------------------------ locks
 
 
+def takes_door(client, lease):
+    """Take a lock at a lease's path, as when a term begins. That fails while the lease runs."""
+    with suppress(ValueError), client.lock(lease):
+        return True
+    return False
+
+
 def test_readers_writers_limits_and_times_are_shown_as_coord_locks_does(ensemble, visit, tab, zk):
     for path in ("/kinds", "/kinds/shared", "/kinds/read", "/kinds/over"):
         zk.create(path)
@@ -112,8 +119,7 @@ def test_readers_writers_limits_and_times_are_shown_as_coord_locks_does(ensemble
     zk.create(f"/kinds/over/term-{KAZOO}", b"0.001\nformer")
     with blocking.connect(ensemble.hosts) as own, own.semaphore("/kinds/pool", 3):
         own.set("/kinds/over", f"term-{KAZOO}".encode())
-        with own.lock("/kinds/over"):
-            pass  # as when a term begins
+        wait_for(lambda: takes_door(own, "/kinds/over"), "the end of the lease")
         visit("locks?text=/kinds")
         tab.shows("[data-key=uncontended]", "/kinds/pool semaphore of 3 holds")
         tab.shows("[data-key=uncontended]", "/kinds/read read/write lock reads")
