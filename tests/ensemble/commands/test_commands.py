@@ -184,7 +184,7 @@ def test_an_entry_that_only_the_leader_has_is_explained(tmp_path):
         for follower in ensemble.followers():
             ensemble.kill(follower)
         probe.send(frames.CREATE, frames.create_body("/unknown", b"", 0))
-        wait_for(lambda: ensemble.metrics(leader).get("zk_coord_newest"), "the leader's entry")
+        wait_for(lambda: "Maybe" in explained(ensemble), "the leader's entry")
         text = explained(ensemble)
         assert f"replica {leader}" in text
         assert re.search(r"Maybe \d+\.", text)
