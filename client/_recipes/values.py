@@ -23,7 +23,7 @@ from coord.client._locks.queue.local_waiters import LocalQueues
 from coord.client._process.interception import notice_call
 from coord.client._requests.calls import Calls
 from coord.client._znodes import exactly_once
-from coord.client._znodes.backoff import Backoff, Bounds
+from coord.client._znodes.backoff import Backoff
 from coord.client._znodes.transactions import Guard, demanded
 from coord.wire.errors import BadVersion, NoNode
 
@@ -42,11 +42,10 @@ class Value:
     from `held.guard()`: once that hold has ended, it writes nothing and raises NoNode.
     """
 
-    def __init__(self, calls: Calls, path: str, local_queues: LocalQueues, bounds: Bounds) -> None:
+    def __init__(self, calls: Calls, path: str, local_queues: LocalQueues) -> None:
         self._calls = calls
         self._path = path
         self._local_queues = local_queues
-        self._bounds = bounds
 
     async def get(self, *, sync: bool = False) -> bytes:
         """Return the value that this client's server has; with `sync`, the latest."""
@@ -92,7 +91,7 @@ class Value:
         guards = demanded(guard, self._calls)
         is_synced = False
         with await self._local_queues.take(f"{self._path} (update)", alone=True, wait=True):
-            backoff = Backoff(self._bounds, self._path)
+            backoff = Backoff()
             while True:
                 znode = await self._calls.synced(is_synced).get_or_create(self._path)
                 after = change(znode.data)

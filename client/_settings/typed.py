@@ -40,7 +40,7 @@ from coord.client._settings.config_watch import ConfigOptions, ConfigWatch
 from coord.client._settings.conversion.codec import BadData, Codec, readable
 from coord.client._settings.conversion.formats import from_json as from_json
 from coord.client._znodes import exactly_once, multi
-from coord.client._znodes.backoff import Backoff, Bounds
+from coord.client._znodes.backoff import Backoff
 from coord.client._znodes.operations import Operations
 from coord.client._znodes.transactions import Guard, demanded
 from coord.frozen import frozen
@@ -75,7 +75,7 @@ class Typed(Generic[T]):
     print((await service.get()).value)
     """
 
-    def __init__(  # noqa: PLR0913
+    def __init__(
         self,
         zk: Operations,
         calls: Calls,
@@ -83,7 +83,6 @@ class Typed(Generic[T]):
         cls: type[T],
         codec: Codec,
         local_queues: LocalQueues,
-        bounds: Bounds,
     ) -> None:
         self._zk = zk
         self._calls = calls
@@ -92,7 +91,6 @@ class Typed(Generic[T]):
         self._cls = cls
         self._codec = codec
         self._local_queues = local_queues
-        self._bounds = bounds
 
     async def get(self, *, sync: bool = False) -> Found[T]:
         """Return the value and the Stat. Raises NoNode, or BadData that lists every problem.
@@ -180,7 +178,7 @@ class Typed(Generic[T]):
         guards = demanded(guard, self._calls)
         operation = exactly_once.Operation(self._calls, self._full, "update")
         with await self._local_queues.take(f"{self._full} (update)", alone=True, wait=True):
-            backoff = Backoff(self._bounds, self._full)
+            backoff = Backoff()
             while True:
                 found = since or await self.get()
                 value: T = change if since else change(found.value)
