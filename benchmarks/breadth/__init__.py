@@ -122,8 +122,9 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if not (options.samples > 0 and options.seconds > 0):
         parser.error("--samples and --seconds must be above 0")
-    if options.sizes and min(options.sizes) < 2:
-        parser.error("--sizes must be at least 2")
+    least = min(2, max(ROWS[name].sizes[0] for name in options.rows))
+    if options.sizes and min(options.sizes) < least:
+        parser.error(f"--sizes must be at least {least} for these rows")
     for folder in filter(None, (options.data, options.json and options.json.parent)):
         if not folder.is_dir():
             parser.error(f"there is no folder {folder}")
