@@ -266,6 +266,56 @@ async def test_rm_spares_a_lock_that_is_taken_between_its_listing_and_its_steps(
         assert await zk.get_children("/app") == ["x"]
 
 
+def kazoos_lease(end_year):
+    return b'{"version": 1, "holder": "kazoo", "end": "%d-01-01T00:00:00"}' % end_year
+
+
+async def take_as_kazoo(zk, _stack):
+    await zk.delete("/app/x/lease_holder")
+    await zk.create("/app/x/lease_holder", kazoos_lease(2999))
+
+
+async def take_as_coord(zk, stack):
+    await stack.enter_async_context(zk.lease("/app/x", 30))
+
+
+@pytest.mark.parametrize("take", [take_as_kazoo, take_as_coord])
+async def test_rm_in_steps_spares_an_expired_lease_that_is_taken_again(servers, monkeypatch, take):
+    """The new holder's znode for kazoo has the name that `rm` has listed."""
+    step = subtree_delete._step
+    is_listed, is_taken = trio.Event(), trio.Event()
+
+    async def late_step(*arguments):
+        is_listed.set()
+        await is_taken.wait()
+        return await step(*arguments)
+
+    async def remove():
+        with pytest.raises(breaking.InUseError, match="/app/x is in use as a lease"):
+            await breaking.delete_unless_in_use(other, "/app", -1)
+
+    monkeypatch.setattr(subtree_delete, "FRAME_BYTES_MAX", 10)
+    monkeypatch.setattr(subtree_delete, "_step", late_step)
+    async with servers.connect() as zk, servers.connect() as other, trio.open_nursery() as nursery:
+        await zk.put("/app/x/lease_holder", kazoos_lease(1999))
+        nursery.start_soon(remove)
+        await is_listed.wait()
+        async with AsyncExitStack() as stack:
+            await take(zk, stack)
+            is_taken.set()
+            await trio.sleep(5)
+            assert await zk.exists("/app/x/lease_holder")
+
+
+async def test_rm_in_steps_deletes_expired_leases(servers, monkeypatch):
+    monkeypatch.setattr(subtree_delete, "FRAME_BYTES_MAX", 10)
+    async with servers.connect() as zk:
+        for lease in ("/app", "/app/x", "/app/x/y"):
+            await zk.put(f"{lease}/lease_holder", kazoos_lease(1999))
+        await breaking.delete_unless_in_use(zk, "/app", -1)
+        assert await zk.exists("/app") is None
+
+
 async def test_delete_with_locks_deletes_a_plain_subtree_but_declines_on_a_version_mismatch(
     servers,
 ):
