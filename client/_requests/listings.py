@@ -44,7 +44,6 @@ class Lister:
         """full: puts the chroot before a path, if the caller's paths lack it."""
         self._calls = calls
         self._full = full
-        self._has_multi_read = True
 
     async def children_of(self, paths: Iterable[str]) -> dict[str, Listed]:
         """List znodes, and return the results in the order of the paths."""
@@ -55,7 +54,7 @@ class Lister:
 
     async def _together(self, paths: list[str]) -> dict[str, Listed] | None:
         """List znodes in one request; return None if each needs a request of its own."""
-        if len(paths) < PATHS_MIN or not self._has_multi_read:
+        if len(paths) < PATHS_MIN or self._calls.loop.lacks_multi_read:
             return None
         asked = [GetChildrenRequest(self._full(path), watch=False) for path in paths]
         request = MultiRequest(tuple(MultiOperation(OpCode.GET_CHILDREN, each) for each in asked))
@@ -65,7 +64,7 @@ class Lister:
             try:
                 answer = await self._calls.plain.write(OpCode.MULTI_READ, request)
             except Unimplemented:
-                self._has_multi_read = False
+                self._calls.loop.lacks_multi_read = True
                 return None
             return {
                 path: self._refusal(reply.code, each)

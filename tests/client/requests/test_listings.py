@@ -28,9 +28,10 @@ async def test_each_znode_has_its_names_or_its_own_error(fake, zk, lister, other
     assert fake.requests[OpCode.MULTI_READ] == bool(others)
 
 
-async def test_a_zookeeper_without_multi_read_is_asked_for_it_once_in_a_walk(fake, lister):
+async def test_a_zookeeper_without_multi_read_is_asked_for_it_once(fake, zk, lister):
     fake.unknown.add(OpCode.MULTI_READ)
-    assert [await lister.children_of(FOLDERS) for _ in range(3)] == [FOLDERS] * 3
+    for each in (lister, lister, Lister(zk._requests)):
+        assert await each.children_of(FOLDERS) == FOLDERS
     assert fake.requests[OpCode.MULTI_READ] == 1
 
 
