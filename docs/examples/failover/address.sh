@@ -9,6 +9,11 @@
 #   DEVICE    the network device, such as eth0
 #   SERVICE   a shell line that succeeds if this host can serve, such as `curl -fs localhost/health`
 timeout=${TIMEOUT:-10}
+case $timeout in 0* | *[!0-9]*)
+    echo "$0: TIMEOUT is $timeout: set it to a whole number of seconds, such as 10" >&2
+    exit 2
+    ;;
+esac
 
 has_address() { [ -n "$(ip -o address show to "$ADDRESS/32")" ]; }
 hold_address() {

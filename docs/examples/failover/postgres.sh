@@ -19,6 +19,11 @@
 #   ExecStartPre=install -o postgres -m 600 /dev/null /var/lib/postgresql/15/main/standby.signal
 me=${COORD_FAILOVER_DATA:-$NAME}
 timeout=${TIMEOUT:-10}
+case $timeout in 0* | *[!0-9]*)
+    echo "$0: TIMEOUT is $timeout: set it to a whole number of seconds, such as 10" >&2
+    exit 2
+    ;;
+esac
 : "${PGSTART:=systemctl restart --no-block postgresql@15-main}"
 export PGDATA="${PGDATA:-/var/lib/postgresql/15/main}"
 export PGPASSFILE="${PGPASSFILE:-/var/lib/postgresql/.pgpass}"

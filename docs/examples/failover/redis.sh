@@ -11,6 +11,11 @@
 # nobody. Never run CONFIG REWRITE, which removes that line on the primary.
 me=$COORD_FAILOVER_DATA
 timeout=${TIMEOUT:-10}
+case $timeout in 0* | *[!0-9]*)
+    echo "$0: TIMEOUT is $timeout: set it to a whole number of seconds, such as 10" >&2
+    exit 2
+    ;;
+esac
 
 at() { # SECONDS IP:PORT COMMAND...
     seconds=$1 address=$2
