@@ -90,6 +90,18 @@ async def test_forgetting_the_last_hosts_empties_path_and_makes_no_stranger_a_ca
     assert (service.primary, await service.states()) == ("", {"a": "behind"})
 
 
+async def test_the_election_that_0_19_has_stored_is_read(service):
+    """A field that is added later must not make it foreign data: its primary would be demoted."""
+    stored = (
+        b'{"phase": "primary", "holder": "a", "token": 7, "last_primary": "a", "floor": 3,'
+        b' "begun_by": {"to": "a", "token": 6, "force": false}, "candidates": ["a", "b"],'
+        b' "final_position": null, "unfenced": ["c"]}'
+    )
+    await service.zk.create(PATH + STATE, stored, makepath=True)
+    election = (await read(service.zk, PATH)).election
+    assert (election.primary, election.token, election.unfenced) == ("a", 7, ("c",))
+
+
 async def test_an_election_that_is_missing_or_spoilt_is_refused_with_advice(service):
     with pytest.raises(RefusedError, match="no sidecar has run at /db/primary"):
         await read(service.zk, PATH)
