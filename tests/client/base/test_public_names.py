@@ -76,7 +76,9 @@ async def test_the_errors_that_a_program_gets_name_only_public_modules(zk, other
             await zk.sync()
     with pytest.raises(client.NoNode) as missing:
         await zk.get("/missing")
-    errors += [lost.value, taken.value, missing.value]
+    with pytest.raises(ValueError, match="bytes") as large:
+        await zk.put("/large", bytes(2**21))
+    errors += [lost.value, taken.value, missing.value, large.value]
     for kind, fail in (
         (client.LockLost, held.guard),
         (TypeError, lambda: list(zk.watch("/x"))),
