@@ -1,1 +1,1 @@
-"""Tells users of mistakes: the loggers, a blocked event loop, a self-deadlock, an unused scope."""
+"""Tells users of mistakes: a blocked event loop, a self-deadlock, an unused scope."""

@@ -215,13 +215,13 @@ async def test_a_lock_of_which_a_znode_is_deleted_has_one_holder(fake, deleted, 
                     finally:
                         stays.append((name, round(trio.current_time() - came_at)))
 
-    places: list[str] = []
+    joined: list[str] = []
     async with trio.open_nursery() as nursery:
         for name in ("first", "second", "third"):
             nursery.start_soon(hold, name)
             await trio.sleep(0.1)
-            places += set(contenders(fake, "/x")) - set(places)
-        fake.tree.delete(f"/x/{places[deleted]}")
+            joined += set(contenders(fake, "/x")) - set(joined)
+        fake.tree.delete(f"/x/{joined[deleted]}")
         began = trio.current_time()
     assert trio.current_time() - began == pytest.approx(sum(stay for _, stay in stays), abs=0.5)
     assert stays == expected
