@@ -48,7 +48,7 @@ ROWS = {
     "leader-cut": Row(faults.cut, NOT_SERVING, hits_leader=True, has_bulk_writer=True),
     "follower-cut": Row(faults.cut, NOT_SERVING),
     "leader-lossy": Row(faults.lossy, REPLACED, hits_leader=True),
-    # The loss is random, so this row fails at times: docs/reference/benchmarks.md has the rate.
+    # The loss is random, so this row fails at times, about once in 15 runs.
     "follower-lossy": Row(faults.lossy, LIMPING),
     "leader-slow": Row(faults.slow, WELL, hits_leader=True),
     "follower-slow": Row(faults.slow, WELL, has_bulk_writer=True),
