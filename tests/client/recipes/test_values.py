@@ -1,12 +1,13 @@
 """Shared counters and values: adding, replacing, updating, and compare-and-set."""
 
+import pickle
 from contextlib import AsyncExitStack
 from functools import partial
 
 import pytest
 import trio
 
-from coord.client import testing
+from coord.client import NoNode, testing
 from coord.client._znodes import exactly_once
 from coord.wire.numbers import OpCode
 from tests.client.support.round_trips import RoundTrips
@@ -60,6 +61,14 @@ async def test_tasks_of_one_client_take_turns(fake, zk, counter):
             nursery.start_soon(zk.counter("/c").add)
     assert await counter.get() == 20
     assert fake.requests[OpCode.MULTI] == 20
+
+
+async def test_a_change_whose_guard_fails_is_not_retried(zk):
+    async with zk.lock("/lock") as held:
+        guard = pickle.loads(pickle.dumps(held.guard()))  # only the servers know that it has ended
+    values = [b"1"]
+    with pytest.raises(NoNode):
+        await zk.value("/v").update(lambda _: values.pop(), guard=guard)
 
 
 async def add_to_counter(zk):
