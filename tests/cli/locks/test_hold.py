@@ -237,7 +237,10 @@ async def test_leftovers_that_the_guardian_has_ended_are_named(stage, monkeypatc
     assert ENDED in capsys.readouterr().err
 
 
-async def test_leftovers_do_not_hide_that_the_command_has_obeyed_the_guardian(stage, monkeypatch):
+@pytest.mark.parametrize("what", ["lock", "lead"])
+async def test_leftovers_do_not_hide_that_the_command_has_obeyed_the_guardian(
+    stage, monkeypatch, what
+):
     async def stand_still():
         """Act as if `coord lock` had stalled, so that its guardian process ended the command.
 
@@ -248,7 +251,7 @@ async def test_leftovers_do_not_hide_that_the_command_has_obeyed_the_guardian(st
         monkeypatch.setattr(ScriptedGuardian, "loss", "no server confirmed it")
 
     stage.children.append(ScriptedChild(2.5, 0, rest_s=1))
-    assert await status_of(holding(), stand_still) == 69
+    assert await status_of(holding(what=what), stand_still) == 69
 
 
 async def test_a_lost_lock_ends_the_command(stage, capsys):
