@@ -24,12 +24,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-PYTHONS = ["3.11", "3.12", "3.13", "3.14", "3.15"]
-"""Add a newer Python to `other_pythons` in .ci/run too. For 3.18, see `pack` in backend.py."""
+PYTHONS = ["3.15"]
+"""For 3.18, see `build_editable` in backend.py."""
 PROCESSORS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 """As wheels name them -> as micromamba does."""
 GLIBC_MINOR = 17
-TOOLS = ["auditwheel>=6.4", "build", "patchelf", "ziglang>=0.14"]
+TOOLS = ["auditwheel>=6.8.2", "build", "patchelf", "ziglang>=0.17.1"]
 # As Python compiles its extensions. mypyc makes warnings errors, and Clang has others than GCC.
 CFLAGS = "-DNDEBUG -fwrapv -fPIC -w"
 PEER_OFFSET = 707  # of coord dev

@@ -52,7 +52,6 @@ pytest_plugins = [
     "tests.support.plugins.hangs",
     "tests.support.plugins.skips",
     "tests.support.plugins.releases",
-    "tests.support.plugins.old_click",
 ]
 
 MEMORY = Path("/dev/shm")

@@ -26,7 +26,7 @@ DESCRIBE: Final = ("git", "describe", "--always", "--dirty", "--exclude=*", "--a
 
 
 def version(package: Path = PACKAGE) -> str:
-    """Return one line: `coord 0.8.0 (commit 0123456789ab, compiled, Python 3.11.2)`."""
+    """Return one line: `coord 0.8.0 (commit 0123456789ab, compiled, Python 3.15.1)`."""
     found = commit(package)
     facts = (found and f"commit {found}", _build(package), f"Python {platform.python_version()}")
     return f"coord {coord.__version__} ({', '.join(filter(None, facts))})"

@@ -14,7 +14,7 @@ from starlette.types import Receive, Scope, Send
 from coord.gateway.limits import Limits
 from coord.host.installer import install_command
 
-TESTED_UVICORN: Final = "0.59.0"
+TESTED_UVICORN: Final = "0.59.1"
 """Before you raise it, run tests/gateway and tests/ensemble/security/test_gateway.py with it."""
 _REQUEST: Final = b"GET / HTTP/1.1\r\nHost: coord\r\n\r\n"
 _BODY: Final = b"served"

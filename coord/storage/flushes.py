@@ -1,8 +1,7 @@
 """Flushes that reach the device on every system.
 
 On macOS, `fsync` leaves the bytes in the drive's cache, and only `F_FULLFSYNC` survives a power
-cut. LMDB uses `F_FULLFSYNC` for a whole commit from 0.9.36 on. So on macOS pyproject.toml requires
-the package lmdb 3.0, which contains that version.
+cut. LMDB uses `F_FULLFSYNC` for a whole commit from 0.9.36 on, which the package lmdb contains.
 """
 
 import errno

@@ -32,7 +32,7 @@ def test_uv_is_advised_in_its_environments_without_pip(tmp_path, settings, has_p
         patch.setattr(sys, "path", [str(tmp_path)])
         patch.delitem(sys.modules, "pip", raising=False)
         commands = install_command("coord[srv]"), install_command("PyYAML")
-    assert commands == (f'{installer} "dnspython>=2.4"', f"{installer} PyYAML")
+    assert commands == (f'{installer} "dnspython>=2.9.2"', f"{installer} PyYAML")
 
 
 @pytest.mark.parametrize("extra", ["server", "srv"])
