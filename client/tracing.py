@@ -47,12 +47,9 @@ class _PathLabels:
 
 
 def _histogram(meter: metrics.Meter, name: str, description: str) -> metrics.Histogram:
-    try:
-        return meter.create_histogram(
-            name, unit="s", description=description, explicit_bucket_boundaries_advisory=BUCKETS
-        )
-    except TypeError:  # OpenTelemetry before 1.30 takes buckets only from a view
-        return meter.create_histogram(name, unit="s", description=description)
+    return meter.create_histogram(
+        name, unit="s", description=description, explicit_bucket_boundaries_advisory=BUCKETS
+    )
 
 
 class OpenTelemetryInstrument(Instrument):

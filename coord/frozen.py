@@ -90,7 +90,7 @@ def _deferred(decorator: Callable[..., type], cls: type | None = None, **options
         return partial(_deferred, decorator, **options)
     make: Any = partial(type(cls), cls.__name__, cls.__bases__)
     written = vars(cls).copy()
-    annotations = written.get("__annotations__") or get_annotations(cls)  # lazy since Python 3.14
+    annotations = written.get("__annotations__") or get_annotations(cls)
     written.update(__annotations__=annotations, __qualname__=cls.__qualname__)
     written.pop("__dict__", None)
     written.pop("__weakref__", None)

@@ -61,10 +61,9 @@ def unpickled(made):
 
 
 def helped(made):
-    """Return the `help()` text of a class, without the parts that depend on Python's version.
+    """Return the `help()` text of a class, without the parts that differ by chance.
 
-    attrs names the `__replace__` of Python 3.13 after the class that it has made last, and Python
-    3.14 keeps `__annotations__` elsewhere.
+    attrs names `__replace__` after the class that it has made last.
     """
     text = pydoc.plain(pydoc.render_doc(made.Labelled))
     return re.sub(r" \|  (__replace__|__annotations__).*\n.*\n", "", text)
@@ -73,7 +72,7 @@ def helped(made):
 def listed(cls):
     """Return `dir(cls)` without the attributes that store annotations.
 
-    From Python 3.14 on, those depend on whether the annotations have been read.
+    Those depend on whether the annotations have been read.
     """
     return [name for name in dir(cls) if not name.startswith("__annotat")]
 

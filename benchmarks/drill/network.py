@@ -5,7 +5,6 @@ kernel carries the packets, because the router process of the `sites` benchmark 
 the replicas for a processor.
 """
 
-import ctypes
 import os
 import re
 import shutil
@@ -15,14 +14,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from benchmarks.drill.plan import CLIENT_PORT, CLIENTS_HOST, REPLICAS, SUBNET, ip_of
-from benchmarks.sites.network import CLONE_NEWNET, OWN_NAMESPACE
-
-LIBC = ctypes.CDLL(None, use_errno=True)
-
-
-def _check(result: int) -> None:
-    if result:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+from benchmarks.sites.network import OWN_NAMESPACE
 
 
 def _ip(*commands: str) -> None:
@@ -33,10 +25,10 @@ def _ip(*commands: str) -> None:
 def _inside(namespace: str) -> Iterator[None]:
     with open(OWN_NAMESPACE) as original, open(namespace) as wanted:
         try:
-            _check(LIBC.setns(wanted.fileno(), CLONE_NEWNET))
+            os.setns(wanted, os.CLONE_NEWNET)
             yield
         finally:
-            _check(LIBC.setns(original.fileno(), CLONE_NEWNET))
+            os.setns(original, os.CLONE_NEWNET)
 
 
 class Network:
@@ -50,7 +42,7 @@ class Network:
         self._namespaces: dict[int, str] = {}
         stack.enter_context(_inside(OWN_NAMESPACE))
         for host in (*REPLICAS, CLIENTS_HOST):
-            _check(LIBC.unshare(CLONE_NEWNET))
+            os.unshare(os.CLONE_NEWNET)
             descriptor = os.open(OWN_NAMESPACE, os.O_RDONLY)
             stack.callback(os.close, descriptor)
             self._namespaces[host] = f"/proc/{os.getpid()}/fd/{descriptor}"

@@ -4,7 +4,6 @@ A TCP relay would answer the handshake at once, so a client could not tell which
 The namespaces have no names and no route to the outside. They vanish with their processes.
 """
 
-import ctypes
 import fcntl
 import itertools
 import json
@@ -20,7 +19,6 @@ import attrs
 from benchmarks.sites import router
 from benchmarks.sites.layout import HOSTS, REGIONS, Delays, Host, ip_of, one_way_ms, site_of
 
-CLONE_NEWNET = 0x40000000
 TUNSETIFF = 0x400454CA
 IFF_TUN = 0x0001
 IFF_NO_PI = 0x1000
@@ -29,13 +27,6 @@ SUBNET = "198.18.0.0/24"
 QUEUE_PACKETS = 10_000
 """How many packets may wait for the router. With the default of 500, a burst would lose some."""
 OWN_NAMESPACE = "/proc/thread-self/ns/net"
-
-
-def _call_libc(name: str, *arguments: int) -> None:
-    """Call a libc function, because `os` has `unshare` and `setns` only from Python 3.12."""
-    if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments):
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
 
 
 def _open(path: str, flags: int, stack: ExitStack) -> int:
@@ -49,8 +40,8 @@ def _restoring_namespace() -> Iterator[None]:
     with ExitStack() as stack:
         original = _open(OWN_NAMESPACE, os.O_RDONLY, stack)
         # Check that we may re-enter the original namespace before leaving it.
-        _call_libc("setns", original, CLONE_NEWNET)
-        stack.callback(_call_libc, "setns", original, CLONE_NEWNET)
+        os.setns(original, os.CLONE_NEWNET)
+        stack.callback(os.setns, original, os.CLONE_NEWNET)
         yield
 
 
@@ -58,7 +49,7 @@ def _restoring_namespace() -> Iterator[None]:
 def own_loopback() -> Iterator[None]:
     """Give this thread, and all that it starts, a network that has only a loopback device."""
     with _restoring_namespace():
-        _call_libc("unshare", CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         yield
 
@@ -66,7 +57,7 @@ def own_loopback() -> Iterator[None]:
 def _create_host(host: Host, stack: ExitStack) -> tuple[int, int]:
     """Return the file descriptors of a new namespace and of its TUN device."""
     with _restoring_namespace():
-        _call_libc("unshare", CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
         device = _open("/dev/net/tun", os.O_RDWR, stack)
         fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", DEVICE.encode(), IFF_TUN | IFF_NO_PI))
         subprocess.run(["ip", "address", "add", f"{ip_of(host)}/24", "dev", DEVICE], check=True)
@@ -97,7 +88,7 @@ class Network:
     def at(self, host: Host) -> Iterator[None]:
         """Enter a host's network namespace. New sockets and child processes belong to that host."""
         with _restoring_namespace():
-            _call_libc("setns", self._namespaces[host], CLONE_NEWNET)
+            os.setns(self._namespaces[host], os.CLONE_NEWNET)
             yield
 
     def use_cubic(self) -> None:

@@ -20,7 +20,7 @@ def publish_in(module: str, things: Iterable[object]) -> None:
 
 def _bind_quoted_annotations(cls: type) -> None:
     """`get_type_hints` would look their names up in the public module, which lacks them."""
-    # Not `cls.__annotations__`, which evaluates them from Python 3.14 on.
+    # Not `cls.__annotations__`, which would evaluate them.
     annotations = vars(cls).get("__annotations__", {})
     for name, annotation in annotations.items():
         if isinstance(annotation, str):

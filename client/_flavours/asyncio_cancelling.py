@@ -1,7 +1,7 @@
 """Cancels an asyncio task until its body has ended, without cutting its cleanup short.
 
-asyncio delivers a cancellation once, and code may drop it, as `wait_for` does in Python 3.11. The
-body would then work on beside the next holder. asyncio does not tell a dropped cancellation from a
+asyncio delivers a cancellation once, and code may drop it by catching CancelledError. The body
+would then work on beside the next holder. asyncio does not tell a dropped cancellation from a
 cleanup that awaits, so this module looks at the coroutines of the task:
 
 1. A task that waits again where it was cancelled before is in a loop. It is cancelled at once.

@@ -135,7 +135,7 @@ def client_context(
     context.check_hostname = check_hostname
     if ca is not None:
         # Accept an intermediate authority, and one without keyUsage, as `openssl req -x509` makes
-        # it. Python 3.13 refuses the latter by default.
+        # it. Python refuses the latter by default.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if warning := ignored_blocks(ca):

@@ -126,8 +126,8 @@ def refuse_other_formats(file: Path) -> None:
 
 
 def _format() -> dict[str, Any]:
-    """Return the arguments that select LMDB 0.9; a library with one format takes none."""
-    choice: dict[str, Any] = {"lib_version": 0} if hasattr(lmdb.Environment, "lib_version") else {}
+    """Return the arguments that select LMDB 0.9."""
+    choice: dict[str, Any] = {"lib_version": 0}
     try:
         known = lmdb.version(**choice)
     except lmdb.Error:

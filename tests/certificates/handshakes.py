@@ -10,7 +10,7 @@ OUTPUT = Path("coord-ensemble")
 
 
 def verified(folder, host, output=OUTPUT, file="coord.pem", trusted="authority.pem"):
-    """Return a host's certificate after a TLS handshake with Python 3.13's strict verification."""
+    """Return a host's certificate after a TLS handshake with Python's strict verification."""
     client = ssl.create_default_context(cafile=output / trusted)
     client.verify_flags |= ssl.VERIFY_X509_STRICT
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -3,7 +3,6 @@
 import asyncio  # noqa: TID251
 from collections import defaultdict
 from contextlib import suppress
-from importlib.metadata import version
 
 import attrs
 import pytest
@@ -20,7 +19,6 @@ from coord.client.tracing import FOLDERS_MAX, PATHS_MAX, OpenTelemetryInstrument
 from coord.wire.numbers import EventType, OpCode
 
 NO_NODE, LOST = client.NoNode.code, client.ConnectionLoss.code
-SDK_VERSION = [int(part) for part in version("opentelemetry-sdk").split(".")[:2]]
 
 
 async def test_tracing_keeps_no_span_of_a_finished_request(fake):
@@ -250,7 +248,6 @@ def test_many_reservations_do_not_take_the_series_of_a_few_locks(sdk):
     assert len(sdk.points("timed_lock_wait")) == len(sdk.points("timed_lock_hold")) == PATHS_MAX + 1
 
 
-@pytest.mark.skipif(SDK_VERSION < [1, 30], reason="older SDKs take buckets only from a view")
 def test_the_buckets_tell_short_waits_from_long_ones(sdk):
     for seconds in (0.002, 0.019, 0.2, 1.2, 20, 200):
         sdk.instrument.lock_waited("/a", 1, seconds)

@@ -12,8 +12,8 @@ These are known differences from Python. The client's compiled modules are check
 2. `super().__init__(*arguments)` passes one tuple.
 3. After `if x is None`, mypyc assumes that `x` stays None, even if another thread or task changes
    it. Code that mypy finds unreachable raises an error.
-4. `yield from` throws into an uncompiled generator with three arguments, which warns from Python
-   3.12 on. A compiled generator must delegate only to compiled generators.
+4. `yield from` throws into an uncompiled generator with three arguments, which warns. A
+   compiled generator must delegate only to compiled generators.
 5. `raise … from` sets no cause, and a StopIteration that leaves a coroutine counts as its return.
 6. Compiled code runs no signal handler and raises no exception that another thread has set. A loop
    that waits must call an interpreted function.

@@ -101,7 +101,7 @@ def faults_at(node, path):
         case ast.Import() | ast.ImportFrom() if re.search(r"\btest_", ast.unparse(node)):
             yield "it imports a test file: move what they share into a support module beside them"
         case ast.TryStar():
-            # Python 3.11.2 wraps an exception raised inside `except*` in an ExceptionGroup,
+            # If a part of the group is left, what `except*` raises is wrapped in a new group,
             # so the caller's plain `except` would miss it.
             handling = [x for handler in node.handlers for x in ast.walk(handler)]
             if any(isinstance(x, ast.Raise) and x.exc for x in handling):

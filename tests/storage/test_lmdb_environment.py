@@ -76,7 +76,6 @@ def test_the_format_is_that_of_lmdb_0_9_whatever_the_library_makes_by_default(tm
     Storage.open(tmp_path / "data", 1).close()
 
 
-@pytest.mark.skipif(not hasattr(lmdb.Environment, "lib_version"), reason="py-lmdb has one format")
 def test_a_whole_file_of_another_format_is_not_called_damaged(tmp_path):
     DataFolder(tmp_path, 1).close()
     other: Any = {"lib_version": 1}

@@ -21,8 +21,8 @@ class Curating(type):
     def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any]) -> "Curating":
         """Put the slips into a base class.
 
-        From Python 3.14 on, annotations are evaluated late and see the class's own members. A slip
-        such as `Barrier` would stand in for the class of that name.
+        Annotations are evaluated late and see the class's own members. A slip such as `Barrier`
+        would stand in for the class of that name.
         """
         if slips := members.get("_slips"):
             guesses = {each: Guess(each, way) for each, way in slips.items()}

@@ -143,7 +143,7 @@ def _owners_from(frame: FrameType | None) -> tuple[int, ...]:
 
 def _is_at_with(frame: FrameType) -> bool:
     code, at = frame.f_code.co_code, frame.f_lasti
-    if opname[code[at]] == "BEFORE_WITH" or opname[code[at - 2]] == "LOAD_SPECIAL":  # since 3.14
+    if opname[code[at - 2]] == "LOAD_SPECIAL":
         return True
     # `async with` waits a few instructions after a GET_AWAITABLE whose argument is 1.
     for before in range(at, max(0, at - 10), -2):

@@ -2,18 +2,14 @@
 
 Programs ask `hasattr` and `isinstance` which protocols an object has, and must get the true answer:
 
-1. The missing kind of `with` gets only one of its two methods. That is a `Guess`, which raises an
-   AttributeError when it is looked up.
+1. The missing kind of `with` gets only its exit method, which Python looks up first. That is a
+   `Guess`, which raises an AttributeError when it is looked up.
 2. `for` over an async iterator is explained by `__getitem__`, which Python tries after `__iter__`.
 3. `await` and `async for` have no such way, so they get Python's own errors.
 """
 
-import sys
 from collections.abc import Callable, Mapping
 from typing import Final, NoReturn
-
-_FIRST: Final = "exit" if sys.version_info >= (3, 14) else "enter"
-"""The method that a `with` statement looks up first."""
 
 IN_PLAIN_PYTHON: Final = "with client.blocking.connect() as zk:"
 IN_ASYNCIO: Final = "async with client.asyncio.connect() as zk:"
@@ -103,17 +99,17 @@ def explain_protocols(cls: type) -> None:
     """Make a class that has `with` or `for` in one flavour explain the statements of the other."""
     own = vars(cls)
     if "__aenter__" in own:
-        setattr(cls, f"__{_FIRST}__", WrongStatement("", "is asynchronous: write `async with`"))
+        setattr(cls, "__exit__", WrongStatement("", "is asynchronous: write `async with`"))
     elif "__enter__" in own:
         way = f"is not asynchronous: write plain `with`, or with asyncio begin with `{IN_ASYNCIO}`"
-        setattr(cls, f"__a{_FIRST}__", WrongStatement("", way))
+        setattr(cls, "__aexit__", WrongStatement("", way))
     if "__anext__" in own:
         setattr(cls, "__getitem__", _refuse_for)  # noqa: B010  (no class declares it)
 
 
 def refuse_block(cls: type, way: str) -> None:
     """Make both kinds of `with` explain that the objects of a class need no block."""
-    for name in (f"__{_FIRST}__", f"__a{_FIRST}__"):
+    for name in ("__exit__", "__aexit__"):
         setattr(cls, name, WrongStatement("", way))
 
 

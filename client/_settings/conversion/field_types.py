@@ -21,11 +21,9 @@ from typing import (
 )
 
 import attrs
+from annotationlib import Format, get_annotations
 
 from coord.lazy import dataclasses
-
-if sys.version_info >= (3, 14):
-    from annotationlib import Format, get_annotations
 
 
 class Preprocessed:
@@ -191,7 +189,7 @@ def _attribute_types(cls: Any) -> dict[str, Any]:
 
 def _evaluated(cls: Any, *, include_extras: bool) -> dict[str, Any]:
     """Return the annotations of a class's fields. Raises NameError."""
-    if sys.version_info >= (3, 14) and not hasattr(cls, "__required_keys__"):
+    if not hasattr(cls, "__required_keys__"):
         hints: dict[str, Any] = {}
         for base in reversed(cls.__mro__):
             hints |= _evaluated_in(base, _own_annotations(base, cls), include_extras=include_extras)
@@ -210,39 +208,33 @@ def _evaluated_in(cls: Any, annotations: dict[str, Any], *, include_extras: bool
 
 
 def _own_annotations(cls: Any, heir: Any) -> dict[str, Any]:
-    """Return the annotations in a class's own body. From Python 3.14 on, only those of fields.
+    """Return the annotations of the fields in a class's own body.
 
     The others may then name what only a type checker imports, without quotes.
     heir: the class whose fields count, which is `cls` or inherits from it.
     """
-    if sys.version_info >= (3, 14):
-        if "__attrs_attrs__" in vars(cls):
-            return {e.name: e.type for e in attrs.fields(cls) if e.type and not e.inherited}
-        if "__dataclass_fields__" in vars(cls):
-            bases = filter(dataclasses.is_dataclass, cls.__bases__)
-            inherited = [each for base in bases for each in dataclasses.fields(base)]
-            return {e.name: e.type for e in dataclasses.fields(cls) if e not in inherited}
-        if is_model(cls):
-            extra = "__pydantic_extra__"
-            if extra in get_annotations(cls, format=Format.STRING):
-                return {extra: get_annotations(cls, format=Format.FORWARDREF)[extra]}
-        if "_fields" in vars(cls) or hasattr(cls, "__required_keys__"):
-            return get_annotations(cls, format=Format.FORWARDREF)
-        fields = {*_attribute_types(heir), *getattr(heir, "__dataclass_fields__", ())}
-        if not fields or fields.isdisjoint(get_annotations(cls, format=Format.STRING)):
-            return {}
-        annotations = get_annotations(cls, format=Format.FORWARDREF)
-        return {name: hint for name, hint in annotations.items() if name in fields}
-    else:  # noqa: RET505  (mypy checks only the branch of its own Python)
-        return dict(getattr(cls, "__annotations__", {}))
+    if "__attrs_attrs__" in vars(cls):
+        return {e.name: e.type for e in attrs.fields(cls) if e.type and not e.inherited}
+    if "__dataclass_fields__" in vars(cls):
+        bases = filter(dataclasses.is_dataclass, cls.__bases__)
+        inherited = [each for base in bases for each in dataclasses.fields(base)]
+        return {e.name: e.type for e in dataclasses.fields(cls) if e not in inherited}
+    if is_model(cls):
+        extra = "__pydantic_extra__"
+        if extra in get_annotations(cls, format=Format.STRING):
+            return {extra: get_annotations(cls, format=Format.FORWARDREF)[extra]}
+    if "_fields" in vars(cls) or hasattr(cls, "__required_keys__"):
+        return get_annotations(cls, format=Format.FORWARDREF)
+    fields = {*_attribute_types(heir), *getattr(heir, "__dataclass_fields__", ())}
+    if not fields or fields.isdisjoint(get_annotations(cls, format=Format.STRING)):
+        return {}
+    annotations = get_annotations(cls, format=Format.FORWARDREF)
+    return {name: hint for name, hint in annotations.items() if name in fields}
 
 
 def parameter_names(function: Callable[..., Any]) -> list[str]:
     """Return the names of a function's parameters, without evaluating their annotations."""
-    if sys.version_info >= (3, 14):
-        return list(signature(function, annotation_format=Format.STRING).parameters)
-    else:  # noqa: RET505  (mypy checks only the branch of its own Python)
-        return list(signature(function).parameters)
+    return list(signature(function, annotation_format=Format.STRING).parameters)
 
 
 def key_types(kind: Any) -> dict[str, Any] | None:

@@ -2,10 +2,8 @@
 
 OpenSSL resumes such a session for two hours without looking at a certificate, and `ssl` cannot turn
 that off. It gives only the first certificate of a chain, so the others are taken from the
-handshake, which TLS 1.2 does not encrypt. TLS 1.3 resumes only by tickets, which are off.
-
-The session's id comes from the handshake too. Before Python 3.12.7, each read of `tls.session`
-leaks a copy of the session (CPython's gh-116810).
+handshake, which TLS 1.2 does not encrypt. The session's id comes from there too. TLS 1.3 resumes
+only by tickets, which are off.
 """
 
 import ssl

@@ -105,7 +105,7 @@ def test_a_semaphore_that_is_shared_with_kazoo_keeps_its_limit(zk, kazoo, layout
             assert not is_taken(zk.semaphore("/s", layout=layout, timeout=0))
 
 
-@pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's, from Python 3.12 on
+@pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's
 def test_our_lease_and_kazoos_exclude_each_other(zk, kazoo):
     a_minute = timedelta(seconds=60)
     no_time = timedelta(seconds=-60)
@@ -191,7 +191,7 @@ def kazoo_takes(kazoo, recipe, path):
     return getattr(kazoo, recipe)(path, **limit).acquire(blocking=False)
 
 
-@pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's, from Python 3.12 on
+@pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's
 def test_each_of_our_recipes_excludes_each_of_kazoos_on_one_path(zk, kazoo):
     locks = ("Lock", "ReadLock", "WriteLock")
     ours_entered = set()

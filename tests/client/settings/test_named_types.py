@@ -8,19 +8,17 @@ from dataclasses import dataclass, make_dataclass
 from datetime import time, timedelta
 from textwrap import dedent
 from types import ModuleType
-from typing import Annotated, Any, Final, Generic, NewType, TypeVar
+from typing import Annotated, Final, Generic, NewType, TypeAliasType, TypeVar
 
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
 
 from coord.client import JSON, YAML, BadData, Codec, strict_converter
-from tests.client.settings import folders
+from tests.client.settings.folders import read
 
 pytestmark = [pytest.mark.short, pytest.mark.sampled]
 
 T = TypeVar("T")
-Alias = getattr(sys.modules["typing"], "TypeAliasType", TypeAliasType)
 Key = NewType("Key", bytes)
 PEM = b"-----BEGIN KEY-----\nAAAA\n-----END KEY-----\n"
 
@@ -35,8 +33,8 @@ NAMES = {
     "Annotated": lambda kind: Annotated[kind, "a note"],
     "optional": lambda kind: Annotated[NewType("Named", kind), "a note"] | None,
     "Final": lambda kind: Final[kind],
-    "alias": lambda kind: Alias("Named", kind),
-    "alias of NewType": lambda kind: Alias("Outer", NewType("Named", kind)),
+    "alias": lambda kind: TypeAliasType("Named", kind),
+    "alias of NewType": lambda kind: TypeAliasType("Outer", NewType("Named", kind)),
 }
 FILES = [
     (bytes, {"a": b"0123456789"}, b"0123456789"),
@@ -56,20 +54,6 @@ FILES = [
     (Rate, {"a/rate": b"5"}, Rate(5)),
     (Rate, {"a.yaml": b"rate: 5"}, Rate(5)),
 ]
-
-
-def read(cls, files, codec=JSON):
-    if sys.version_info < (3, 12) and codec in (JSON, YAML):  # cattrs knows only Python's own alias
-        converter = strict_converter()
-        converter.register_structure_hook_func(
-            lambda kind: isinstance(kind, Alias),
-            lambda raw, alias: converter.structure(raw, alias.__value__),
-        )
-        converter.register_unstructure_hook_func(
-            lambda kind: isinstance(kind, Alias), converter.unstructure
-        )
-        codec = Codec(converter, codec.loads, codec.dumps, codec.name)
-    return folders.read(cls, files, codec)
 
 
 def record(kind):
@@ -134,11 +118,14 @@ def test_the_hook_of_a_named_type_gets_its_file(kind, hook, data, value):
 
 
 def test_the_validators_in_an_alias_still_run():
-    short = Alias("Short", Annotated[bytes, pydantic.Field(max_length=3)])
+    short = TypeAliasType("Short", Annotated[bytes, pydantic.Field(max_length=3)])
     with pytest.raises(BadData, match="at most 3"):
         read(model(short), {"a": b"abcde"})
     split = pydantic.BeforeValidator(lambda text: text.split(","))
-    assert read(model(Alias("Hosts", Annotated[list[str], split])), {"a": b"a,b"}).a == ["a", "b"]
+    assert read(model(TypeAliasType("Hosts", Annotated[list[str], split])), {"a": b"a,b"}).a == [
+        "a",
+        "b",
+    ]
 
 
 PROGRAM = """
@@ -176,13 +163,8 @@ PROGRAM = """
 
 @pytest.mark.parametrize("name", ["Record", "OfAttrs", "Extras", "Settings"])
 def test_only_the_annotations_of_fields_must_be_known(monkeypatch, name):
-    """An undefined name in the annotation of a ClassVar or a method does not break reading.
-
-    Before Python 3.14 such an annotation needs quotes, so there the test defines the name.
-    """
+    """An undefined name in the annotation of a ClassVar or a method does not break reading."""
     program = ModuleType("deferred")
     monkeypatch.setitem(sys.modules, "deferred", program)
-    if sys.version_info < (3, 14):
-        program.Unknown = Any
     exec(dedent(PROGRAM), vars(program))
     assert read(getattr(program, name), {"a": b"abcde"}).a == b"abcde"

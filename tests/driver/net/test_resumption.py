@@ -108,18 +108,6 @@ def test_a_renewed_chain_of_the_same_certificate_does_not_prolong_an_older_sessi
         visit(caller, listener, older, after_s=HOUR)
 
 
-def test_a_listener_never_asks_for_the_session_which_older_pythons_would_leak(tmp_path):
-    class WithoutSession(ssl.SSLObject):
-        @property
-        def session(self):
-            pytest.fail("this leaks 5 KiB before Python 3.12.7")
-
-    caller, listener = ends_of(tmp_path, "client_listener")
-    listener.sslobject_class = WithoutSession
-    session, _ = visit(caller, listener)
-    assert visit(caller, listener, session)[1]
-
-
 def test_a_renewed_authority_counts_beside_the_old_one(tmp_path):
     ends = ends_of(tmp_path, "client_listener", brief="root", renewed=True)
     session, _ = visit(*ends)

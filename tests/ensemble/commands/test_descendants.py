@@ -401,7 +401,7 @@ def test_the_command_gets_the_callers_environment(brisk, tmp_path, command, syst
     lines = subprocess.check_output(line, env=given, text=True, timeout=PATIENCE_S).splitlines()
     got = dict(each.split("=", 1) for each in lines)
     # Coord cannot see that Python itself has set LC_CTYPE.
-    if system != "linux" and sys.version_info >= (3, 15):
+    if system != "linux":
         given.setdefault("LC_CTYPE", "C.UTF-8")
     if command == "dev":
         given["COORD_ENV_FILE"] = ""  # it outranks a file that the application's .env names

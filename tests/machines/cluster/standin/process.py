@@ -1,6 +1,5 @@
 """Runs a container's process 1 in new namespaces, with its image as the root file system."""
 
-import ctypes
 import os
 import shlex
 import subprocess
@@ -11,7 +10,6 @@ from tests.machines.cluster.api import now
 from tests.machines.cluster.standin.recipe import Recipe
 from tests.machines.cluster.standin.world import spawn
 
-CLONE_NEWPID = 0x20000000
 # All mounts are in the container's own mount namespace, and below /run, which is in memory.
 ROOT = "/run/container/root"
 FILE_SYSTEM = f"""
@@ -108,6 +106,5 @@ def _start_as_first(command: list[str], streams: dict) -> subprocess.Popen:
 
     Call this in a throwaway thread: that thread's later children would join the namespace too.
     """
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWPID) != 0:
-        raise OSError(ctypes.get_errno(), "cannot make a pid namespace")
+    os.unshare(os.CLONE_NEWPID)
     return subprocess.Popen(command, start_new_session=True, **streams)
