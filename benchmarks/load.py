@@ -145,7 +145,7 @@ class LoadSession:
         while len(data) < 4 or len(data) < 4 + struct.unpack_from(">i", data)[0]:
             try:
                 piece = self.socket.recv(4096)
-            except (BlockingIOError, TimeoutError):
+            except BlockingIOError, TimeoutError:
                 raise WrongReply(
                     f"no reply within {SECONDS_WITHOUT_REPLY_MAX:.0f} s. ZooKeeper 3.6.0 to 3.8.0"
                     " forget one now and then (ZOOKEEPER-4537): run it again"

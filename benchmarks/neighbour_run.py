@@ -112,7 +112,7 @@ class NeighbourRun(ExitStack):
             self.figures["took_s"] = time.monotonic() - begun
             ours.send(None)
             self.figures |= ours.recv()
-        except (EOFError, BrokenPipeError):
+        except EOFError, BrokenPipeError:
             raise AssertionError("a connection was lost") from None
         finally:
             neighbour.kill()

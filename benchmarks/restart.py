@@ -62,7 +62,7 @@ def answers(ensemble: ProcessEnsemble, size: int = VALUE_BYTES) -> bool:
         try:
             with Probe(ensemble.address(replica)) as probe:
                 return len(probe.get("/bulk0/n000000007")[0] or b"") == size
-        except (ClosedError, OSError):
+        except ClosedError, OSError:
             continue
     return False
 

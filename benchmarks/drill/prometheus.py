@@ -74,7 +74,7 @@ def _scrape(labels: str, connect: Connect, after_s: float, timeout_s: float) -> 
             connection.request("GET", "/metrics")
             response = connection.getresponse()
             page = f"{response.read().decode()}\nup 1" if response.status == 200 else "up 0"
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         page = "up 0"
     return {f"{name}{{{labels},{own}}}": float(value) for name, own, value in SAMPLE.findall(page)}
 

@@ -189,7 +189,7 @@ class JavaLikeClient:
                 wrap = self._loop.tls.wrap_socket
                 self._socket = wrap(self._socket, do_handshake_on_connect=False)
             self._step(self._socket)
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             pass
         except OSError:
             self.reconnect()

@@ -163,7 +163,7 @@ def _time_lock(zk: client.blocking.Client) -> float:
     try:
         with zk.lock(f"/{FLEET}/lock", timeout=LOCK_PATIENCE_S):
             pass
-    except (client.TimedOut, client.LockLost):
+    except client.TimedOut, client.LockLost:
         return math.inf
     return time.monotonic() - begun
 

@@ -69,7 +69,7 @@ def post_to_etcd(connection: HTTPConnection, route: str, **fields: object) -> di
         connection.request("POST", f"/v3/{route}", json.dumps(fields).encode())
         response = connection.getresponse()
         body = response.read()
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         connection.close()
         raise
     if response.status != HTTPStatus.OK:

@@ -66,7 +66,7 @@ class StoredFence:
                 try:  # `set` would spend a request on explaining each conflict
                     with Trying():
                         stat = await zk._set(zk._full(self._path), data, version, idempotent=False)  # noqa: SLF001
-                except (BadVersion, NoNode, OutcomeUnknown):
+                except BadVersion, NoNode, OutcomeUnknown:
                     continue  # the next read shows which token is there now
                 version = stat.version
             if transaction is not None:
@@ -90,7 +90,7 @@ class StoredFence:
                         await self._operations.create(
                             self._path, b"0", makepath=True, idempotent=True
                         )
-                except (NodeExists, OutcomeUnknown):
+                except NodeExists, OutcomeUnknown:
                     continue
             else:
                 return stat.version, int(data or b"0")

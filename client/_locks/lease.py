@@ -94,7 +94,7 @@ class LeaseTerm(OwnZnode):
             stat = await calls.exists(path, session=session)
             if stat is None or stat.ephemeral_owner != session.id:
                 return  # the servers have yet to expire the previous session
-        except (NoAuth, NoNode, QuotaExceeded):
+        except NoAuth, NoNode, QuotaExceeded:
             pass  # asking each second would not help
         self.alive_in = session
 

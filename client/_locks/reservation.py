@@ -193,7 +193,7 @@ class Reserver(Acquirer):
                 # The renewal had run out by the time its reply arrived.
                 while held.seconds_left() <= 0:
                     held = await self._enter(own, entry, takeover_ms, deadlines)
-            except (trio.WouldBlock, LockLost):
+            except trio.WouldBlock, LockLost:
                 raise
             except BaseException:
                 if entry.may_leave:

@@ -140,7 +140,7 @@ class Semaphore(Acquirer):
                 if door_znode.reports_to is not None:
                     door_znode.reports_to.end_turn(is_cancelled=True)
                 raise
-            except (SessionExpired, Displaced):
+            except SessionExpired, Displaced:
                 continue
             except QuotaExceeded:
                 if not self.local_queues.make_room(self.door.parent):

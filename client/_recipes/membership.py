@@ -350,7 +350,7 @@ class Member:
                     return True
                 self.token = stat.czxid
                 self._written = wanted
-            except (NodeExists, BadVersion, SessionExpired, ReplyLost):
+            except NodeExists, BadVersion, SessionExpired, ReplyLost:
                 continue  # read it again
             except NoNode:
                 await self._calls.ensure(self._full.rpartition("/")[0] or "/")

@@ -229,7 +229,7 @@ class Group:
                 await self.calls.create(path, data, CreateFlag.PERSISTENT)
             except NoNode:
                 await self.calls.ensure(self.full)
-            except (NodeExists, ReplyLost, SessionExpired):
+            except NodeExists, ReplyLost, SessionExpired:
                 continue
 
 

@@ -605,7 +605,7 @@ class WorkQueue:
             await self._calls.ensure(f"{self._root}/taken/{number + 1:010d}")  # rule 5
             try:
                 await self._calls.create(f"{entries}/{number + 1:010d}", b"")
-            except (NodeExists, ReplyLost):
+            except NodeExists, ReplyLost:
                 continue
             except NoNode:
                 await self._claims.ensure_parts()

@@ -40,9 +40,9 @@ def unless_away(operation: str, path: str, lost: ReplyLost) -> Iterator[None]:
     """
     try:
         yield
-    except (NodeExists, BadVersion, SessionExpired, OutcomeUnknown):
+    except NodeExists, BadVersion, SessionExpired, OutcomeUnknown:
         raise
-    except (_Undecided, ClientClosed, ZooKeeperError):
+    except _Undecided, ClientClosed, ZooKeeperError:
         raise OutcomeUnknown(operation, path) from lost
 
 

@@ -27,6 +27,6 @@ async def is_unchanged(calls: Calls, top: str, since: int, *, recursive: bool) -
             for path, (names, stat) in found.items():
                 newest = max(newest, stat.mzxid, stat.pzxid if recursive else 0)
                 level += [child_of(path, name) for name in names if recursive]
-    except (NoNode, NoAuth):
+    except NoNode, NoAuth:
         return False
     return newest == since or (newest < since and calls.loop.zxid - since < RESTORED)

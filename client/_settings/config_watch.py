@@ -349,7 +349,7 @@ class ConfigReader:
         while True:
             try:
                 await self.advance()
-            except (ClientClosed, StopAsyncIteration):
+            except ClientClosed, StopAsyncIteration:
                 return
             except Exception as error:  # noqa: BLE001  (`ready` and the iteration raise it)
                 if self._calls.loop.life.has_given_up:

@@ -75,7 +75,7 @@ class ReaderReport:
             host = str(raw["host"]) if raw.get("host") else None
             pid = int(raw["pid"]) if raw.get("pid") else None
             return cls(str(raw["name"]), using, refused, problems, znode.stat.mtime_ms, host, pid)
-        except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
+        except ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError:
             return None
 
     def standing(self, tree: Mapping[str, Znode]) -> Literal["uses", "refuses", "behind"]:
@@ -137,7 +137,7 @@ class ReleaseReporter:
                 try:
                     await self._write()
                     is_refused = False
-                except (ReplyLost, SessionChanged, SessionExpired):
+                except ReplyLost, SessionChanged, SessionExpired:
                     continue
                 except ZooKeeperError as error:
                     if self._calls.loop.life.has_given_up:  # the reader logs that

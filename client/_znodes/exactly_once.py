@@ -95,7 +95,7 @@ class Operation:
         is_retried = False
         try:
             return await self._attempt(operations, note)
-        except (NotDone, MultiFailed):
+        except NotDone, MultiFailed:
             is_retried = True
             raise
         finally:

@@ -171,7 +171,7 @@ class Following:
             if writer.position != after:  # another task has taken a new ensemble's first backup
                 return True
             is_stored = self._append(reply)
-        except (GapError, BadArguments):
+        except GapError, BadArguments:
             if writer.position == after:
                 await self._bridge_gap()
             return True

@@ -42,7 +42,7 @@ def commit(package: Path) -> str:
             found = subprocess.run(
                 DESCRIBE, cwd=package.parent, capture_output=True, text=True, timeout=10, check=True
             )
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             return ""
         return found.stdout.strip()
     return _recorded(package / COMMIT).strip()

@@ -192,6 +192,6 @@ def decode_steady(frame: bytes) -> Propose | Ack | Commit | None:
             message, end = Commit.from_jute(frame, 1)
         else:
             return None
-    except (struct_error, ValueError):
+    except struct_error, ValueError:
         return None
     return message if end == len(frame) else None

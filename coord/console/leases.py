@@ -74,7 +74,7 @@ class KnownLeases:
         elif len(self.failovers) < LEASES_MAX:
             self.failovers.add(path)
 
-    def search_on(self, store: Store, now_ms: int) -> Generator[None, None, None]:
+    def search_on(self, store: Store, now_ms: int) -> Generator[None]:
         """Search the next part of the tree, unless a search has ended lately."""
         if now_ms < self._again_ms:
             return

@@ -50,7 +50,7 @@ class Pager:
         self.before = _fitting(sorted(self.before + nearest, reverse=True), size + 1)
         self._last = _fitting(sorted(self._last + some[-size - 1 :], reverse=True), size + 1)
 
-    def fill(self, keys: Iterable[bytes]) -> Generator[None, None, None]:
+    def fill(self, keys: Iterable[bytes]) -> Generator[None]:
         """Take any number of keys, in steps."""
         left = iter(keys)
         while some := [*islice(left, KEYS_AT_ONCE)]:

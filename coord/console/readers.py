@@ -116,7 +116,7 @@ def _report(record: bytes | None, name: str) -> dict[str, Any]:
             "host": str(raw["host"])[:255] if raw.get("host") else None,
             "pid": raw["pid"] if isinstance(raw.get("pid"), int) else None,
         }
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         return unknown
 
 

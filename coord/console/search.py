@@ -83,7 +83,7 @@ class TreeSearch:
             "too_wide": self._too_wide,
         }
 
-    def below(self, top: str) -> Generator[None, None, None]:
+    def below(self, top: str) -> Generator[None]:
         """Search step by step, until the tree ends or the answer is full."""
         self._tree.enter(key_of(top))
         levels = [(yield from self._children(key_of(top)))]

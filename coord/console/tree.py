@@ -186,7 +186,7 @@ class VisibleTree:
         }
 
 
-def child_names(store: Store, path: bytes) -> Generator[list[bytes], None, None]:
+def child_names(store: Store, path: bytes) -> Generator[list[bytes]]:
     """Yield the names of a znode's children, unsorted, as many at a time as suit one step."""
     if store.get(path) is not None:
         with closing(store.listing(path)) as listing:

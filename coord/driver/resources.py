@@ -53,7 +53,7 @@ class DiskSpace:
         of_data, of_log = volumes
         if of_data is not None:
             # `ulimit -v` may limit the tree's file more than its volume does.
-            total, free = map(min, of_data, storage.map_space())
+            total, free = map(min, of_data, storage.map_space(), strict=True)
             self._room.measured(Space(total, free, tree.file.reusable_bytes, tree.unflushed_bytes))
         if of_log is not None:
             self._room.log_measured(Space(*of_log, storage.log.reusable_bytes, 0))
@@ -167,7 +167,7 @@ def _resident_bytes(peak: int) -> int:
     """Without /proc only the peak is known: in bytes on macOS, elsewhere in KiB."""
     try:
         return int(_STATM.read_bytes().split()[1]) * _PAGE_BYTES
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return peak if sys.platform == "darwin" else peak << 10
 
 

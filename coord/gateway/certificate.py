@@ -92,7 +92,7 @@ def _lifetimes(path: Path) -> list[_Lifetime]:
         chain = held[:1]
         for signed in chain:  # the list grows during the loop
             chain += [each for each in held if each.subject == signed.issuer and each not in chain]
-    except (OSError, ValueError, x509.InvalidVersion):
+    except OSError, ValueError, x509.InvalidVersion:
         # OpenSSL has loaded this file, and is more lenient than `cryptography`. Keep serving,
         # without expiry warnings.
         _log.warning("cannot read the dates of %s: watch its expiry by other means", path)

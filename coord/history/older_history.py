@@ -29,7 +29,7 @@ def dropped_zxid(folder: Path) -> int:
     """Return the zxid of the `forget` request that deleted the 0.4-format history, or -1."""
     try:
         return int((folder / OLDER_DROPPED).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return -1
 
 
@@ -44,7 +44,7 @@ def _may_contain(file: Path, marks: Sequence[ForgetMark]) -> bool:
         if file.suffix == ".log":
             return _log_may_contain(file, marks)
         return file.stat().st_size > 0
-    except (OSError, StorageError, ValueError):
+    except OSError, StorageError, ValueError:
         return True
 
 

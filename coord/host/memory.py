@@ -44,7 +44,7 @@ def _of_host(proc: Path) -> Memory:
         return Memory(kib["MemTotal"] << 10, available, tells_available="MemAvailable" in kib)
     try:
         pages = os.sysconf("SC_PHYS_PAGES")  # type: ignore[attr-defined,unused-ignore]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         pages = 0
     return Memory(pages * mmap.PAGESIZE if pages > 0 else sys.maxsize, 0, tells_available=False)
 
@@ -100,5 +100,5 @@ def _figures(file: Path) -> dict[str, int]:
 def _text(file: Path) -> str:
     try:
         return os.fsdecode(file.read_bytes())
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return ""

@@ -36,7 +36,7 @@ async def probed_algorithms(source: ClientConfig) -> Algorithms | None:
                 await zk.add_auth("digest", credential)
                 await zk.create(path, b"", [Acl(Permission.ALL, Id("auth", ""))], ephemeral=True)
                 acl, _ = await zk.get_acls(path)
-    except (ZooKeeperError, trio.TooSlowError):
+    except ZooKeeperError, trio.TooSlowError:
         return None
     found = tuple(name for entry in acl for name in algorithms_of(credential, entry.id.id or ""))
     if not found:

@@ -422,7 +422,7 @@ class StateMachine:
 
     def ephemerals(
         self, *, of_reservations: bool = True, first: Sequence[int] = ()
-    ) -> Generator[tuple[int, list[bytes]], None, None]:
+    ) -> Generator[tuple[int, list[bytes]]]:
         """Yield each session, and then each reservation, with the paths of its ephemeral znodes.
 
         Each session comes at least once, a large one in several slices. Entries may be applied

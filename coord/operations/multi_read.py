@@ -139,7 +139,7 @@ def _next_pieces(pieces: Iterator[tuple[bytes, int]]) -> bytes:
 
 def _pieces(
     view: ReadView, moment: TreeMoment, caller: Caller, needs: int, parts: _Parts
-) -> Generator[tuple[bytes, int], None, None]:
+) -> Generator[tuple[bytes, int]]:
     """Yield the results piece by piece, each with the work that it took, counted in names."""
     for part in parts:
         path: bytes = part[1][0] or ROOT

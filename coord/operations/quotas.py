@@ -39,7 +39,7 @@ from coord.state.store import Table
 from coord.state.tree import DataTree
 from coord.wire.errors import QuotaExceeded
 
-Counting = Generator[tuple[bytes, int, int, int] | None, None, None]
+Counting = Generator[tuple[bytes, int, int, int] | None]
 """Yields None after each short step, and the fields of a COUNTED after each quota."""
 
 TEXT_BYTES_MAX: Final = 1024

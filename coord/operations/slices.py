@@ -62,7 +62,7 @@ def work_of(size: int) -> int:
     return 1 + (size >> 14)
 
 
-def descend(store: Store, top: bytes) -> Generator[tuple[bytes, bytes], None, None]:
+def descend(store: Store, top: bytes) -> Generator[tuple[bytes, bytes]]:
     """Yield the paths and records at and below a path. The caller may stop at any of them.
 
     It reads few names ahead, since each may be as long as a request. The store must not change
@@ -88,7 +88,7 @@ def descend(store: Store, top: bytes) -> Generator[tuple[bytes, bytes], None, No
 
 def tally(
     store: Store, path: bytes, *, for_quota: bool = False
-) -> Generator[tuple[int, int] | None, None, None]:
+) -> Generator[tuple[int, int] | None]:
     """Count the znodes and the bytes of data in a subtree, as of the first iteration.
 
     Yields None after each batch of work, then both numbers. With `for_quota`, it leaves out the

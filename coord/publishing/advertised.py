@@ -9,7 +9,7 @@ async def advertised(zk: Client, prefix: str) -> str:
     """Return the value after a prefix such as "access="; "" if the server does not tell one."""
     try:
         reply = await zk._calls.read(OpCode.GET_DATA, ASK_ABILITIES)  # noqa: SLF001 - no chroot
-    except (NoNode, NoAuth):
+    except NoNode, NoAuth:
         return ""
     words = (reply.data or b"").decode(errors="replace").split()
     return next((each.removeprefix(prefix) for each in words if each.startswith(prefix)), "")

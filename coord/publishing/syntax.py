@@ -49,7 +49,7 @@ def _wrong_line(format_name: str, data: bytes) -> int | None:
         return data.decode(errors="replace").partition("\ufffd")[0].count("\n") + 1
     try:
         return _wrong_yaml_line(text) if format_name == "YAML" else _wrong_toml_line(text)
-    except (RecursionError, ValueError, OverflowError):
+    except RecursionError, ValueError, OverflowError:
         # The parsers give no line number for too deep nesting or a huge number, so report line 1.
         return 1
 

@@ -58,7 +58,7 @@ class DictStore(Store):
     def moment(self) -> TreeMoment:
         return _DictMoment(self._nodes, self._names)
 
-    def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
+    def subtree(self, path: bytes) -> Generator[bytes | None]:
         paths = [path] if path in self._nodes else []
         for each in paths:
             paths += [child_of(each, name) for name in self._names.get(each, ())]

@@ -151,7 +151,7 @@ class Store(ABC):
         """Return a snapshot of all znodes. This may take a few milliseconds."""
 
     @abstractmethod
-    def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
+    def subtree(self, path: bytes) -> Generator[bytes | None]:
         """Yield the records at and below a path other than the root, in any order.
 
         The first step takes a snapshot. None stands for a skipped item, so that no step is long.

@@ -97,7 +97,7 @@ def _is_free(size: int) -> bool:
     flags = unix.MAP_PRIVATE | unix.MAP_ANONYMOUS
     try:
         mmap.mmap(-1, size, flags=flags, prot=unix.PROT_READ).close()  # type: ignore[call-arg,unused-ignore]
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return False
     return True
 

@@ -152,7 +152,7 @@ def quarantines(folder: Path) -> Iterator[Quarantine]:
             continue
         try:
             fields = json.loads(verified(file.name.encode(), file.read_bytes()) or b"")
-        except (OSError, ValueError):
+        except OSError, ValueError:
             evidence = f"its record {file} is damaged or unreadable"
             yield Quarantine(folder, cause, evidence, f"{written_ns:016x}-0")
         else:

@@ -152,7 +152,7 @@ class SnapshotReader:
             self._view.exports -= 1
             self._view.drop()
 
-    def _all_chunks(self) -> Generator[bytes, None, None]:
+    def _all_chunks(self) -> Generator[bytes]:
         yield self._chunk(_Kind.HEAD, _FORMAT.pack(FORMAT) + self.checkpoint.encode())
         yield from self._records(_Kind.NODES, self._file.nodes)
         yield from self._records(_Kind.ROWS, self._file.rows)

@@ -255,7 +255,7 @@ class TreeStore(Store):
         frozen = Memtable() if self._frozen is None else self._frozen
         return _StoredMoment(self._active.copy_of_nodes(), frozen, self._view.hold())
 
-    def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
+    def subtree(self, path: bytes) -> Generator[bytes | None]:
         """Yield the records at and below a path, as of the first step; None is a pause."""
         top, below = self.get(path), path + b"/"
         newer, older = dict(self._active.records), self._frozen_records

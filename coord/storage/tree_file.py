@@ -134,7 +134,7 @@ def checkpoint_in(tree: Path) -> Checkpoint | None:
         pages = PageChecker(data, meta_pages(data)[1])
         state = {item.key: item for item in pages.items(pages.trees(DATABASES)[b"state"])}
         return Checkpoint.decode(pages.check_value(state[b"point"])[:-4])
-    except (Broken, KeyError, struct.error):
+    except Broken, KeyError, struct.error:
         return None
     finally:
         data.close()
@@ -269,7 +269,7 @@ class TreeView:
             self.file.unused_readers.append(self.transaction)
             self._transaction = None  # freeing the object writes to the lock file too
 
-    def listing(self, values: Generator[bytes, None, None]) -> Listing:
+    def listing(self, values: Generator[bytes]) -> Listing:
         """Return a listing of values that are read from this view, which it holds until closed."""
 
         def on_close() -> None:
@@ -298,7 +298,7 @@ class TreeView:
             )
         return record_in(key, value)
 
-    def names(self, path: bytes, changed: dict[bytes, bool]) -> Generator[bytes, None, None]:
+    def names(self, path: bytes, changed: dict[bytes, bool]) -> Generator[bytes]:
         """Yield the names of a znode's children. `changed` says which exist now and which don't."""
         plain, hashed = self.file.keys.prefixes_below(b"" if path == b"/" else path)
         key: bytes
@@ -314,7 +314,7 @@ class TreeView:
             if is_there:
                 yield name
 
-    def children(self, path: bytes) -> Generator[tuple[bytes, bytes], None, None]:
+    def children(self, path: bytes) -> Generator[tuple[bytes, bytes]]:
         """Yield path and record of each child; `path` is not the root."""
         for key, stored in self._scan(b"nodes", self.file.keys.prefix_below(path)[:TAG_AT]):
             value = _verified_child(path, key, stored)
@@ -326,9 +326,7 @@ class TreeView:
         for row, stored in self._scan(b"rows", prefix, least):
             yield row, verified_row(row, stored)
 
-    def values(
-        self, prefix: bytes, changed: dict[bytes, bytes | None]
-    ) -> Generator[bytes, None, None]:
+    def values(self, prefix: bytes, changed: dict[bytes, bytes | None]) -> Generator[bytes]:
         """Yield the values of the rows with this prefix. `changed` holds newer ones."""
         for row, value in self.rows(prefix):
             if row not in changed:

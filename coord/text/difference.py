@@ -46,7 +46,7 @@ def difference(before: bytes | None, after: bytes | None) -> list[str]:
     start = old.startswith(_BOM) and new.startswith(_BOM)
     try:
         lines = list(_json_difference("", _document(old[start:]), _document(new[start:])))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         lines = []
     return [visible(line) for line in lines or _text_difference(old, new)]
 
@@ -156,8 +156,8 @@ def _edits_from(
     old: list[str], new: list[str], i: int, j: int, splits: int
 ) -> Iterator[tuple[range, range]]:
     """Yield the edits between two runs of lines, which begin at `i` and `j` in the whole lists."""
-    head = sum(takewhile(bool, map(eq, old, new)))
-    tail = sum(takewhile(bool, map(eq, reversed(old[head:]), reversed(new[head:]))))
+    head = sum(takewhile(bool, map(eq, old, new, strict=False)))
+    tail = sum(takewhile(bool, map(eq, reversed(old[head:]), reversed(new[head:]), strict=False)))
     old, new, i, j = old[head : len(old) - tail], new[head : len(new) - tail], i + head, j + head
     if splits and (anchor := _anchor(old, new)) is not None:
         a, b = old.index(anchor), new.index(anchor)

@@ -48,7 +48,7 @@ def _short_line(line: str, partner: str, changed_max: int) -> str:
 
 
 def _alike(one: str, other: str) -> int:
-    return sum(takewhile(bool, map(eq, one, other)))
+    return sum(takewhile(bool, map(eq, one, other, strict=False)))
 
 
 def _ends(text: str, first: int, last: int) -> str:

@@ -56,7 +56,7 @@ class UnreliableServers(Fake):
                 if is_reply and self.delay:
                     await trio.sleep(self.delay * self._rng.uniform(0.5, 1.5))
                 await sink.send_all(data)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass
         await sink.aclose()
 

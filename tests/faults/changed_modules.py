@@ -29,7 +29,7 @@ def changed_since_release(root: Path) -> set[str]:
     try:
         changed = _git_paths(root, "diff", "-z", "--name-only", "--no-renames", release, "--")
         return changed | _git_paths(root, "ls-files", "-z", "--others", "--exclude-standard")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         raise NoHistoryError(f"git cannot find the last release, {release}") from None
 
 

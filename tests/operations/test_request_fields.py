@@ -100,7 +100,7 @@ BODIES = st.lists(st.sampled_from(PIECES), max_size=8).map(b"".join)
 def end_of(read, body: bytes) -> int | None:
     try:
         return read(body)
-    except (ZooKeeperError, jute.DecodeError):
+    except ZooKeeperError, jute.DecodeError:
         return None
 
 

@@ -213,7 +213,7 @@ class Locking(Program):
             async with zk.transaction() as transaction:
                 await self.protect(zk, held, transaction)
                 transaction.create(path, self.padding())
-        except (client.NoNode, client.BadVersion, client.StaleToken, client.LockLost):
+        except client.NoNode, client.BadVersion, client.StaleToken, client.LockLost:
             self._written[path] = False
         else:
             self._written[path] = True

@@ -59,7 +59,7 @@ class World:
         self.lines: list[str] = []
         self.system = parse(plan.quorums, range(1, plan.voters + 1))
         roles = [MemberRole.VOTER] * plan.voters + [MemberRole.OBSERVER] * plan.observers
-        self.founders = tuple(map(newcomer, plan.replicas, roles))
+        self.founders = tuple(map(newcomer, plan.replicas, roles, strict=False))
         settings = self.settings.with_leader_sites(plan.leader_sites)
         for number, site in enumerate(plan.sites, 1):
             settings = settings.with_site(number, site)

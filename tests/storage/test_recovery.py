@@ -119,7 +119,7 @@ def test_a_fault_in_a_flushed_state_is_damage_and_not_a_torn_write(tmp_path):
     for selection in cut.selections(random.Random(1)):
         try:
             outcomes.append(found_after(tmp_path / "cut", cut.left(selection), flushed))
-        except (DamagedLog, DamagedEntry):
+        except DamagedLog, DamagedEntry:
             outcomes.append(None)
     assert set(outcomes) == {None, cut.shown[1]}
 

@@ -99,10 +99,10 @@ def explain_protocols(cls: type) -> None:
     """Make a class that has `with` or `for` in one flavour explain the statements of the other."""
     own = vars(cls)
     if "__aenter__" in own:
-        setattr(cls, "__exit__", WrongStatement("", "is asynchronous: write `async with`"))
+        setattr(cls, "__exit__", WrongStatement("", "is asynchronous: write `async with`"))  # noqa: B010
     elif "__enter__" in own:
         way = f"is not asynchronous: write plain `with`, or with asyncio begin with `{IN_ASYNCIO}`"
-        setattr(cls, "__aexit__", WrongStatement("", way))
+        setattr(cls, "__aexit__", WrongStatement("", way))  # noqa: B010
     if "__anext__" in own:
         setattr(cls, "__getitem__", _refuse_for)  # noqa: B010  (no class declares it)
 

@@ -59,7 +59,7 @@ def data_by_path(znodes: Any) -> dict[str, bytes]:
         items = [*(znodes.items() if isinstance(znodes, Mapping) else znodes)]
         if not any(isinstance(each, str) for each in items):  # "ab" would unpack as a pair
             return dict(items)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         pass
     raise ValueError(
         'znodes must map paths to data, as {"/a": b"1"}, or be a list of such pairs; this'

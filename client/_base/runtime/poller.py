@@ -143,7 +143,7 @@ async def install_poller() -> ThreadPoller | None:
     """Give this Trio run a poller, if possible."""
     try:
         poller = ThreadPoller(trio.lowlevel.current_task()._runner)  # noqa: SLF001
-    except (AttributeError, TypeError, OSError):
+    except AttributeError, TypeError, OSError:
         return None
     await trio.lowlevel.checkpoint()
     if not poller.is_in_use:  # another version of Trio may wait in another way

@@ -211,7 +211,7 @@ class Departures:
         try:
             with suppress(SessionExpired):
                 await self._exchange()
-        except (ZooKeeperError, ClientClosed):  # without access, the waiters just expire
+        except ZooKeeperError, ClientClosed:  # without access, the waiters just expire
             self._departed.clear()
             self._forget_queue()
             for take in self._overdue():

@@ -188,7 +188,7 @@ class Janitor:
                     own = OwnedName(session, path, set())
                     own.note_created()
                     self.remove_soon(own)
-            except (SessionExpired, ClientClosed, Unimplemented):
+            except SessionExpired, ClientClosed, Unimplemented:
                 pass  # ZooKeeper before 3.6 cannot list a session's znodes
             except ZooKeeperError as error:
                 _log.warning(

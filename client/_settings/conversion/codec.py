@@ -459,7 +459,7 @@ def _mend_duration(raw: Any, key: Any) -> bool:
     """Replace a duration such as "10s", which pydantic does not know, by one of ISO 8601."""
     try:
         seconds = _duration(raw[key]).total_seconds()
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return False
     raw[key] = f"{'-' * (seconds < 0)}PT{abs(seconds):f}S"
     return True
@@ -660,7 +660,7 @@ def _is_same(given: Any, back: Any) -> bool:
     if is_many(type(given)) and is_many(type(back)):
         if isinstance(given, Set) or isinstance(back, Set):
             return all(each in back for each in given)
-        return len(given) == len(back) and all(map(_is_same, given, back))
+        return len(given) == len(back) and all(map(_is_same, given, back, strict=True))
     if type(given) is not type(back) or not is_record(type(back)):
         return (
             isinstance(given, float)

@@ -1,6 +1,7 @@
 """Finds out which types a user's class declares for the parts of its data."""
 
 import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from functools import lru_cache
@@ -21,7 +22,6 @@ from typing import (
 )
 
 import attrs
-from annotationlib import Format, get_annotations
 
 from coord.lazy import dataclasses
 

@@ -109,7 +109,7 @@ def _strictly(validate: Validate, raw: Any, cls: Any) -> tuple[Any, list[Any]]:
         return validate(deepcopy(raw), cls, {"extra": "forbid"}), []
     except sys.modules["pydantic"].ValidationError as error:
         return None, [each for each in error.errors() if each["type"] in _UNKNOWN_KEY_ERRORS]
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         # A user's validator read `model_extra`, which "forbid" sets to None.
         return None, list(_errors_for_extras(validate(deepcopy(raw), cls, {"extra": "allow"}), ()))
 

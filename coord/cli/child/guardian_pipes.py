@@ -93,7 +93,7 @@ class GuardianProcess(AbstractContextManager["GuardianProcess"]):
         try:
             self._input.write(f"{what}\n".encode())
             self._input.flush()
-        except (OSError, ValueError):  # Windows calls a broken pipe EINVAL
+        except OSError, ValueError:  # Windows calls a broken pipe EINVAL
             return False
         return True
 

@@ -173,12 +173,14 @@ class LockReport:
             rows += replaced[each.path] if is_replaced else _rows(each)
         rows.insert(0, ("",) * len(HEADINGS) if self._widths else HEADINGS)
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        self._widths = [*map(max, widths, self._widths or widths)]
+        self._widths = [*map(max, widths, self._widths or widths, strict=True)]
         if self._output.as_json:
             for each in locks:
                 self._output.show(_record(each), [])
         else:
-            lines = ("  ".join(map(str.ljust, row, self._widths)).rstrip() for row in rows)
+            lines = (
+                "  ".join(map(str.ljust, row, self._widths, strict=True)).rstrip() for row in rows
+            )
             self._output.show(None, [*lines])
 
 

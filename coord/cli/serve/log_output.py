@@ -177,7 +177,7 @@ def _is_journal() -> bool:
     """Whether systemd's journal reads the lines. It takes their levels from a prefix."""
     try:
         there = os.fstat(sys.stderr.fileno())
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return False
     return os.environ.get("JOURNAL_STREAM") == f"{there.st_dev}:{there.st_ino}"
 
@@ -189,7 +189,7 @@ def _write(line: bytes) -> None:
     """
     try:
         descriptor = sys.stderr.fileno()
-    except (AttributeError, OSError, ValueError):  # it is missing, or replaced by an object
+    except AttributeError, OSError, ValueError:  # it is missing, or replaced by an object
         with suppress(AttributeError, OSError, ValueError):
             sys.stderr.write(line.decode())
         return

@@ -128,7 +128,7 @@ def open_history(path: Path | None) -> History:
             path = Path(state) / "coord" / "shell_history"
         path.parent.mkdir(0o700, parents=True, exist_ok=True)
         os.close(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
-    except (OSError, RuntimeError):  # RuntimeError: the user has no home
+    except OSError, RuntimeError:  # RuntimeError: the user has no home
         return InMemoryHistory()
     return ShellHistory(str(path))
 

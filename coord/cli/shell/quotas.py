@@ -99,7 +99,7 @@ async def _trim(zk: Client, path: str) -> None:
     while path != ROOT:
         try:
             await zk.delete(path)
-        except (NotEmpty, NoNode):
+        except NotEmpty, NoNode:
             return
         path = path.rpartition("/")[0]
 

@@ -113,7 +113,7 @@ async def delete_all(zk: Client, root: str, batch: int, bar: ProgressBar) -> Non
                 transaction.delete(path)
             try:
                 await transaction.commit()
-            except (NoNode, NotEmpty):
+            except NoNode, NotEmpty:
                 break  # other clients are changing the subtree: the client lists it again
             except ValueError:  # the paths do not fit into one request
                 if len(some) == 1:

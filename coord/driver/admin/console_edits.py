@@ -102,7 +102,7 @@ class PostedEdit:
                 raise NotShownError(400, f"{path[:200]!r} is not a valid path: {PATHS}")
             data = None if data is None else b64decode(data, validate=True)
             return cls(path, fields.get("seen", ""), data, int(zxid, 16) if zxid else None)
-        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+        except ValueError, TypeError, KeyError, AttributeError, RecursionError:
             pass
         raise NotShownError(
             400,
@@ -262,7 +262,7 @@ class ConsoleEdits:
         session = ConsoleSession.at_own_replica(self._admit, request.peer)
         try:
             return await history_at(session, _credential_of(request), path)
-        except (errors.NoAuth, errors.AuthFailed):
+        except errors.NoAuth, errors.AuthFailed:
             raise NotShownError(403, CLOSED.format(path)) from None
         except (errors.ZooKeeperError, *UNREACHED):
             raise NotShownError(
@@ -318,7 +318,7 @@ class ConsoleEdits:
                 f"the write to {path} is too large: its data must be a little under 1 MiB. Write"
                 " less, or split the data over several znodes",
             ) from None
-        except (trio.TooSlowError, trio.BrokenResourceError):
+        except trio.TooSlowError, trio.BrokenResourceError:
             outcome = "the write may still happen" if has_begun else "nothing was written"
             raise NotShownError(
                 503, f"this replica reaches no leader; {outcome}. Check the Ensemble page"

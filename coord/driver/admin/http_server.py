@@ -104,7 +104,7 @@ class Admin:
             try:
                 async with stream:
                     await self._answer_all(stream, scope)
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 pass  # the client has gone
             finally:
                 self._open.pop(scope, None)

@@ -80,7 +80,7 @@ def _end_of_chain(shown: list[bytes], authorities: dict[bytes, float], began_s: 
     """Return when the first certificate expires on which a handshake may have relied."""
     try:
         chain = [link_of(each) for each in shown]
-    except (ValueError, LookupError):  # OpenSSL also reads some encodings that are not DER
+    except ValueError, LookupError:  # OpenSSL also reads some encodings that are not DER
         return 0.0
     trusted_s = [authorities[each.issuer] for each in chain if each.issuer in authorities]
     ends_s = [*(each.end_s for each in chain), *(trusted_s or authorities.values())]

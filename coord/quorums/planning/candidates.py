@@ -45,7 +45,7 @@ def plan_for(
     for text in dict.fromkeys(candidates):
         try:
             analysis = analyse(parse(text, voters), assumptions)
-        except (QuorumError, TooLargeError):
+        except QuorumError, TooLargeError:
             continue
         is_new = all(_leads(analysis, other) or _leads(other, analysis) for other in found)
         if is_new or text in kept:

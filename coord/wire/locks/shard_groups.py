@@ -24,7 +24,7 @@ def shards_in(children: Collection[str], definition: bytes) -> list[str] | str |
     """
     try:
         stored = json.loads(definition)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if LOCKS not in children and MEMBERS not in children:
         return None

@@ -170,7 +170,7 @@ async def test_each_scripted_session_prints_the_expected_lines(shell, capfd, ses
         typed, *expected = line.split(" | ")
         found = await outcome(shell, capfd, typed)
         assert len(found) == len(expected), (typed, found)
-        assert all(map(fnmatchcase, found, expected)), (typed, found)
+        assert all(map(fnmatchcase, found, expected, strict=False)), (typed, found)
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,7 @@ def served(fake, files):
         try:
             while data := await source.receive_some():
                 await sink.send_all(data)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass
         await trio.aclose_forcefully(source)
         await trio.aclose_forcefully(sink)

@@ -68,7 +68,7 @@ async def work_queue(zk: client.Client) -> None:
         try:
             async with queue.claim(timeout=1) as claim, claim.finish() as both:
                 both.create(f"/results/{claim.id}", b"small " + claim.data)
-        except (client.TimedOut, client.LockLost):
+        except client.TimedOut, client.LockLost:
             continue
         except client.ClientClosed:
             raise

@@ -85,7 +85,7 @@ class Anything:
     def __getattr__(self, name: str) -> "Anything":
         return self
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         return task().__await__()
 
 

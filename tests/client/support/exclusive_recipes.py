@@ -31,7 +31,7 @@ def is_kept_out(hold):
     try:
         with hold:
             return False
-    except (trio.WouldBlock, ValueError):
+    except trio.WouldBlock, ValueError:
         return True
 
 

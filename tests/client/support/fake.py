@@ -257,7 +257,7 @@ class Fake(StagedEnsemble):
                     await self._read(connection)
                     connection.is_ending = True
                     connection.wake.set()
-        except* (trio.BrokenResourceError, trio.ClosedResourceError, FrameError):
+        except* trio.BrokenResourceError, trio.ClosedResourceError, FrameError:
             pass
         finally:
             self.connections.remove(connection)

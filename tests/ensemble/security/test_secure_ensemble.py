@@ -169,7 +169,7 @@ def is_accepted(plain, file, *, listens):
     try:
         with plain, context.wrap_socket(plain, server_side=listens):
             return True
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
 
 

@@ -51,7 +51,7 @@ def is_refused(port, context):
     try:
         with context.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
             return connection.recv(1) == b""
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return True
 
 

@@ -100,7 +100,7 @@ class ResumingClient(threading.Thread):
                 probe = self._connect()
                 try:
                     self.serve(probe)
-                except (ClosedError, OSError):
+                except ClosedError, OSError:
                     self.losses.append(BrokenConnection(time.monotonic(), self._replica))
                     self._try_next()
                 finally:
@@ -130,7 +130,7 @@ class ResumingClient(threading.Thread):
                 )
             except RefusedError:
                 raise Violated(f"4: {self.name} lost its session {self._session}") from None
-            except (ClosedError, OSError):
+            except ClosedError, OSError:
                 if time.monotonic() > deadline:
                     raise Violated(f"{self.name} finds no replica that serves") from None
                 self._try_next()

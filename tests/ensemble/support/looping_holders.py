@@ -150,7 +150,7 @@ async def is_refused(write: Callable[[], Awaitable[None]]) -> bool:
     while True:
         try:
             await write()
-        except (client.NoNode, client.StaleToken):
+        except client.NoNode, client.StaleToken:
             return True
         except client.ConnectionLoss:
             continue

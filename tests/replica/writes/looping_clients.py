@@ -16,7 +16,7 @@ class Reply(NamedTuple):
     fields: FieldReader
 
 
-Script = Generator[tuple[int, bytes] | None, Reply, None]
+Script = Generator[tuple[int, bytes] | None, Reply]
 """Yields an op code and a body to get the reply, or None to get the next watch event."""
 Story = Callable[[Callable[[], None]], Script]
 """Makes a client's script, which calls the given function after each write or in each hold."""

@@ -76,7 +76,7 @@ def pytest_timeout_cancel_timer() -> bool:
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None]:
     """Time setup, call and teardown separately: a timeout between two of them would end pytest."""
     if settings := item.stash.get(SETTINGS, None):
         pytest_timeout_set_timer(item, settings)

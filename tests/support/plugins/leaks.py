@@ -92,7 +92,7 @@ def pytest_fixture_post_finalizer(fixturedef: pytest.FixtureDef) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
     try:
         yield
     finally:

@@ -37,7 +37,7 @@ async def test_the_creates_are_one_multi_whose_first_reply_has_a_stat(zk):
     acl = zk._calls.default_acl
     opcodes = [OpCode.CREATE2, OpCode.CREATE, OpCode.CREATE]
     requests = [CreateRequest(path, b"me", acl, flag) for path in PATHS]
-    records = MultiRequest(tuple(map(MultiOperation, opcodes, requests)))
+    records = MultiRequest(tuple(map(MultiOperation, opcodes, requests, strict=False)))
     assert Creates(zk._calls).of(PATHS, b"me").request == jute.encode(records)
     assert Creates(zk._calls).of(PATHS[:1], b"me").request == requests[0]
 

@@ -91,7 +91,7 @@ def test_an_object_of_the_wrong_type_is_refused_or_read_back_equal(field, conten
     cls = attrs.make_class("Made", {"field": attrs.field(type=field)})
     try:
         data = readable(codec, cls(content), cls)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return
     back = codec.decode(data, cls)
     assert back == cls(content) or "nan" in repr(back)

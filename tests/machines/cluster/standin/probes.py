@@ -67,7 +67,7 @@ class Prober:
                 return self._process.status(min(timeout, action["sleep"]["seconds"])) is None
             port = port_number(self._container, action["tcpSocket"]["port"])
             socket.create_connection((self._address, port), timeout).close()
-        except (OSError, KeyError, http.client.HTTPException, subprocess.TimeoutExpired):
+        except OSError, KeyError, http.client.HTTPException, subprocess.TimeoutExpired:
             return False
         return True
 
