@@ -2,10 +2,11 @@
 
 guest    systemd, limits and power cuts    needs qemu-system-x86 mmdebstrap openssh-client
 image    the pages on Docker and Podman    needs mmdebstrap dpkg-dev iproute2
-cluster  docs/operating/kubernetes.md      needs buildah mmdebstrap iptables, and micromamba
+cluster  docs/operating/kubernetes.md      needs buildah mmdebstrap iptables
 java     Kafka, Curator, ZooKeeper 3.9     needs maven default-jdk-headless iproute2 nftables
-wine     Windows' CPython                  needs wine wine64, and micromamba
+wine     Windows' CPython                  needs wine wine64
 
+All but `java` need micromamba, too.
 coord is built from this checkout, unless you give --wheel; COORD_PURE=1 skips compiling.
 `java` runs the coord that is installed for this Python.
 """

@@ -10,7 +10,7 @@ debian() {
 
 guest() {
     debian --include=linux-image-cloud-amd64,systemd-sysv,udev,dbus,e2fsprogs,openssh-server \
-        --include=python3-venv,curl,procps,iproute2 bookworm root
+        --include=curl,procps,iproute2 bookworm root
     mv root/boot/vmlinuz-* kernel
     mv root/boot/initrd.img-* initrd
     ssh-keygen -q -t ed25519 -N '' -f key
@@ -25,9 +25,13 @@ guest() {
     chroot root systemctl --quiet mask apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service
 }
 
-# Debian 13 with its own Python 3.13 stands in for python:3.13-slim, so no registry is needed.
+with_python() {
+    debian --customize-hook="sh '$here/add_python.sh' \"\$1\"" "$@"
+}
+
+# Debian 13 with conda-forge's Python stands in for python:3.15-slim, so no registry is needed.
 stand_in() {
-    debian --include=python3-venv,python-is-python3,ca-certificates "$@"
+    with_python --include=ca-certificates "$@"
 }
 
 # The engines have no way out, so the packages that the Containerfile installs are fetched here.
@@ -35,18 +39,17 @@ image() {
     local packages
     packages=$(grep -oP 'apt-get install --yes --no-install-recommends \K[a-z0-9 -]+' "$here/../../docs/deployment/Containerfile" | xargs)
     mkdir packages
-    stand_in --include=python3-pip,libpython3-dev \
+    stand_in \
         --customize-hook="chroot \"\$1\" sh -c 'apt-get clean && apt-get -qq update && apt-get -qq install --download-only --no-install-recommends $packages'" \
         --customize-hook='sync-out /var/cache/apt/archives packages' trixie python
     (cd packages && dpkg-scanpackages . >Packages)
     echo 'deb [trusted=yes] http://10.0.0.9:8000/packages ./' >python/etc/apt/sources.list
-    rm python/usr/lib/python3*/EXTERNALLY-MANAGED
-    find python/usr/lib/python3* -name '*.pyc' -delete # the real image has no bytecode either
+    find python/opt/python -name '*.pyc' -delete # the real image has no bytecode either
     tar --create --file python.tar --directory python . && rm -r python
 
-    debian --include=docker.io,docker-cli,docker-buildx,docker-compose,iptables,iproute2,procps \
+    with_python --include=docker.io,docker-cli,docker-buildx,docker-compose,iptables,iproute2,procps \
         --include=podman,podman-compose,netavark,catatonit \
-        --include=openssh-server,rclone,curl,openssl,git,python3-pip trixie host
+        --include=openssh-server,rclone,curl,openssl,git trixie host
     : >host/etc/resolv.conf
     echo '127.0.0.1 localhost' >host/etc/hosts
     chroot host useradd --uid 1001 --groups docker --create-home --shell /bin/bash --password '*' deploy
@@ -71,7 +74,7 @@ wine() {
     command wine winecfg -v win10
     wineserver --wait
     micromamba create --quiet --yes --root-prefix "$PWD/mamba" --prefix "$WINEPREFIX/drive_c/python" \
-        --platform win-64 --channel conda-forge python=3.12
+        --platform win-64 --channel conda-forge python=3.15
     cd "$WINEPREFIX/drive_c/python"
     rm -rf lib       # micromamba's folder for Linux, which Wine would confuse with Lib
     rm DLLs/_wmi.pyd # crashes Wine 8, and is optional

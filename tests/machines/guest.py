@@ -34,7 +34,7 @@ def make_disks(root: Path, work: Path, wheel: Path | None) -> None:
     The installation runs in a chroot, which is many times faster than an emulated guest.
     """
     home = root / "root"
-    collect_wheels(home / "wheels", wheel, "--python-version=3.11")
+    collect_wheels(home / "wheels", wheel)
     shutil.copy(HERE / "guest.sh", home)
     shutil.copy(HERE / "guest_load.py", home)
     emptied(home / "manual")
@@ -42,7 +42,9 @@ def make_disks(root: Path, work: Path, wheel: Path | None) -> None:
         (home / "manual" / name).write_text(commands)
     emptied(root / "opt")
     emptied(root / "usr/local/bin")
-    offline = {"PATH": "/usr/sbin:/usr/bin", "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "wheels"}
+    run("sh", HERE / "add_python.sh", root)
+    path = "/usr/local/bin:/usr/sbin:/usr/bin"
+    offline = {"PATH": path, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "wheels"}
     run("chroot", root, "sh", "-ec", "cd /root; . manual/install >/dev/null", env=offline)
     run("mkfs.ext4", "-q", "-d", root, work / "root.img", "8G")
     run("mkfs.ext4", "-q", work / "late.img", "4G")

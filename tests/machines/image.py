@@ -75,4 +75,4 @@ def _fetch_wheels(source: Path, folder: Path) -> None:
         *settings["project"]["optional-dependencies"]["server"],
         *re.findall(r"\w+==[\d.]+", (source / "docs/deployment/Containerfile").read_text()),
     ]
-    run(*PIP, "download", "--only-binary=:all:", "--python-version=3.13", "--dest", folder, *needs)
+    run(*PIP, "download", "--only-binary=:all:", "--dest", folder, *needs)

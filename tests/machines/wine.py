@@ -14,7 +14,7 @@ def check(base: Path, work: Path, options: Namespace) -> str:
     os.environ |= {"COORD_PURE": "1", "LINUX_PYTHON": sys.executable}
     # pip evaluates environment markers for this host, so list the Windows-only dependencies of Trio
     # and click explicitly.
-    target = ("cffi", "colorama", "--platform=win_amd64", "--python-version=3.12")
+    target = ("cffi", "colorama", "--platform=win_amd64")
     collect_wheels(work / "wheels", options.wheel, *target)
     for number, (program, output) in enumerate(examples(PAGES["README.md"], "python")):
         (work / f"readme_{number}.py").write_text(program)

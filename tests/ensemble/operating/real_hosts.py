@@ -14,7 +14,7 @@ from shlex import quote
 
 import pytest
 
-from tests.machines.steps import collect_wheels
+from tests.machines.steps import HERE, collect_wheels
 from tests.machines.steps import run as step
 from tests.support.commands import run
 from tests.support.pages import ROOT
@@ -107,12 +107,14 @@ class RealHosts:
         return self.run_as_admin(host, f"sudo {_in_bash(('cd', *lines))}")
 
     def add_release(self, revision):
-        """Give new hosts the wheels of an earlier release, in /root/REVISION/wheels."""
+        """Give new hosts an earlier release's wheels for Debian's Python, in /root/REVISION."""
         source = self._folder / revision
         step("git", "archive", f"--prefix={revision}/", "-o", f"{source}.tar", revision, cwd=ROOT)
         step("tar", "-xf", f"{source}.tar", cwd=self._folder)
         wheels = self._folder / "debian/root" / revision / "wheels"
-        collect_wheels(wheels, source, "--python-version=3.11")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("COORD_PURE", "1")  # this Python compiles only for its own version
+            collect_wheels(wheels, source, "--python-version=3.11")
 
     def reboot(self, host):
         self.run(host, "systemd-run --on-active=0.1 --timer-property=AccuracySec=1ms reboot")
@@ -155,7 +157,8 @@ def _make_debian(root):
     step("unshare", "--mount", "--pid", "--fork", *debootstrap, stdout=subprocess.DEVNULL)
     shutil.rmtree(root / "var/cache/apt")
     step("sh", "-ec", PREPARE, cwd=root)
-    collect_wheels(root / "root/wheels", None, "--python-version=3.11")
+    step("sh", HERE / "add_python.sh", root)
+    collect_wheels(root / "root/wheels", None)
 
 
 @contextmanager
@@ -163,8 +166,8 @@ def real_hosts():
     """Prepare the hosts, with coord's wheel in /root/wheels. Leaving the block ends them all."""
     if os.geteuid():
         pytest.skip("only root can boot hosts")
-    if not (shutil.which("debootstrap") and shutil.which("ssh-keygen")):
-        pytest.skip("debootstrap or ssh-keygen is not installed")
+    if not all(map(shutil.which, ("debootstrap", "ssh-keygen", "micromamba"))):
+        pytest.skip("debootstrap, ssh-keygen or micromamba is not installed")
     with ExitStack() as stack:
         # pytest's own folders are in memory, and a replica would warn of that.
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))

@@ -240,7 +240,7 @@ def restore_on_the_added_host(hosts):
 
 def found_an_open_ensemble_of_0_15_with_sudo(hosts):
     hosts.add_release(RELEASE_0_15)
-    old_wheels = f"cd {RELEASE_0_15}; export PIP_FIND_LINKS=wheels"
+    old_wheels = f"cd {RELEASE_0_15}; export PIP_FIND_LINKS=wheels PATH=/usr/bin:$PATH"
     for host in (DESK, *REPLICAS):
         hosts.boot(host)
         hosts.run(host, "rm .ssh/authorized_keys")
@@ -254,9 +254,10 @@ def found_an_open_ensemble_of_0_15_with_sudo(hosts):
 
 
 def upgrade_with_sudo(hosts):
-    hosts.run_with_sudo(DESK, block("install", "install-wheels"))
+    new_python = block("changing", "new-python")  # the old release runs on Debian's
+    hosts.run_with_sudo(DESK, new_python, block("install", "install-wheels"))
     for host in REPLICAS:
-        hosts.run_with_sudo(host, block("changing", "upgrade-from-wheels"))
+        hosts.run_with_sudo(host, new_python, block("changing", "upgrade-from-wheels"))
     hosts.run_with_sudo(3, "systemctl restart coord-backup")
     for host in REPLICAS:
         health = until(f"curl -sf 10.0.0.{host}:4181/v1/health")

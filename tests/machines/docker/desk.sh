@@ -20,8 +20,9 @@ runs_as() { says "Uid:(.$2){4}.*CapEff:.0{16}" docker exec $1 cat /proc/1/status
 
 # import_python VARIABLE...: makes the stand-in for Python's image, with these variables for pip.
 import_python() {
-    docker import --change "ENV PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin LANG=C.UTF-8" \
-        --change "ENV $(env | grep ^PIP_ | xargs) $*" /base/python.tar python:3.13-slim
+    docker import --change "ENV PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/opt/python/bin LANG=C.UTF-8" \
+        --change "ENV $(env | grep ^PIP_ | xargs) $*" /base/python.tar python:3.15-slim
+    docker tag python:3.15-slim python:3.13-slim # for the releases
 }
 
 # The releases only leave data and files behind, so they need no compiling.
