@@ -33,7 +33,7 @@ func main() {
 
 	// Wait for all three, so that the lock is released before the process exits.
 	status := 0
-	for i := 0; i < 3; i++ {
+	for range 3 {
 		if err := <-results; err != nil && !errors.Is(err, context.Canceled) {
 			log.Print(err)
 			status = 1

@@ -1,5 +1,5 @@
 // Package coord takes locks, elects leaders and watches settings through
-// coord's HTTP gateways. Copy this file into your module. It needs Go 1.19.
+// coord's HTTP gateways. Copy this file into your module. It needs Go 1.27.
 package coord
 
 import (
