@@ -19,7 +19,7 @@ ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin PIP_CERT=/authorities.pem COORD_PURE=
 AUTHORITIES = os.environ.get("PIP_CERT", "/etc/ssl/certs/ca-certificates.crt")
 """This host's CA bundle, which pip also uses inside the image build."""
 BUILD = ("buildah", "build", "--pull-never", "--layers", "--format=docker")
-CONTAINERFILE = DEPLOYMENT / "Containerfile"
+CONTAINERFILE = DEPLOYMENT.relative_to(ROOT) / "Containerfile"
 RELEASE = "8eeda265"
 """The commit of version 0.18, which a scenario upgrades by applying the current manifests."""
 NOT_INSTALLED = ("docs", "tests", "benchmarks")
@@ -43,27 +43,28 @@ def build_images(base: Path, work: Path) -> None:
     with (base / "store.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         # buildah mounts its layers below the cache. ALONE keeps those mounts from the host.
-        run(*ALONE, *_prepare_base(base, emptied(folder / "base")))
+        run(*ALONE, *_prepare_base(base, emptied(folder / "base"), ROOT, released))
         for image, source in {"checkout": ROOT, "released": released}.items():
-            file = source / CONTAINERFILE.relative_to(ROOT)
+            file = source / CONTAINERFILE
             run(*ALONE, *BUILD, "--ignorefile", ignored, "--tag", image, "--file", file, source)
             run(*ALONE, "sh", "-ec", UNPACK, "unpack", image, emptied(work / "images" / image))
     tag(work, "checkout", "coord:latest")
     tag(work, "released", "coord:released")
 
 
-def _prepare_base(base: Path, work: Path) -> tuple[str | Path, ...]:
-    """Point buildah at a store in `base`. Return the command that builds the local base image."""
+def _prepare_base(base: Path, work: Path, *sources: Path) -> tuple[str | Path, ...]:
+    """Point buildah at a store in `base`. Return the command that builds the sources' base image."""
     (work / "storage.conf").write_text(
         f'[storage]\ndriver = "overlay"\ngraphroot = "{base}/store"\nrunroot = "{base}/state"\n'
     )
     os.environ["CONTAINERS_STORAGE_CONF"] = str(work / "storage.conf")
     os.environ["BUILDAH_ISOLATION"] = "chroot"
-    (name,) = {*re.findall(r"(?m)^FROM (\S+)", CONTAINERFILE.read_text())}
+    text = "".join((each / CONTAINERFILE).read_text() for each in sources)
+    tags = [f"--tag={name}" for name in {*re.findall(r"(?m)^FROM (\S+)", text)}]
     (work / "Containerfile").write_text(BASE.format(pure=os.environ.get("COORD_PURE", "")))
     (work / "root.tar").hardlink_to(base / "root.tar")
     shutil.copy2(AUTHORITIES, work / "authorities.pem")
-    return (*BUILD, "--tag", name, work)
+    return (*BUILD, *tags, work)
 
 
 def build_prometheus(base: Path, work: Path) -> None:
