@@ -53,7 +53,7 @@ def build_images(base: Path, work: Path) -> None:
 
 
 def _prepare_base(base: Path, work: Path, *sources: Path) -> tuple[str | Path, ...]:
-    """Point buildah at a store in `base`. Return the command that builds the sources' base image."""
+    """Point buildah at a store in `base`. Return the command that builds the base image."""
     (work / "storage.conf").write_text(
         f'[storage]\ndriver = "overlay"\ngraphroot = "{base}/store"\nrunroot = "{base}/state"\n'
     )
