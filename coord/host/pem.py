@@ -133,13 +133,11 @@ def client_context(
     if certificate is not None:
         load_identity(context, certificate, key)
     context.check_hostname = check_hostname
-    if ca is not None:
-        # Accept an intermediate authority, and one without keyUsage, as `openssl req -x509` makes
-        # it. Python refuses the latter by default.
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        if warning := ignored_blocks(ca):
-            logging.getLogger("coord.client").warning("%s: %s", ca, warning)
+    # Accept an authority without keyUsage, as `openssl req -x509` makes it, and as Java and Go do.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # accept an intermediate authority
+    if ca is not None and (warning := ignored_blocks(ca)):
+        logging.getLogger("coord.client").warning("%s: %s", ca, warning)
     return context
 
 

@@ -1,6 +1,7 @@
 """Certificate files: what is refused and why, and when they are read again."""
 
 import os
+import shutil
 import ssl
 import time
 from datetime import UTC, datetime, timedelta
@@ -13,7 +14,8 @@ import pytest
 from coord.config import credentials
 from coord.host import pem
 from coord.host.pem import Renewed
-from tests.support.certificates import LONG_AGO, Authority
+from tests.support.certificates import LONG_AGO, Authority, admits
+from tests.support.commands import run
 from tests.support.episodes import twice
 from tests.support.pem_files import files, folder
 
@@ -206,3 +208,29 @@ def test_an_authority_that_did_not_count_is_warned_of_and_not_trusted(
     expected = ssl.create_default_context(cafile=folder / "authority.pem").get_ca_certs()
     assert credentials.contexts(own).client_listener.get_ca_certs() == expected
     assert clients.get_ca_certs() == expected
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
+@pytest.mark.parametrize("is_named", [True, False], ids=["named", "the system's"])
+def test_a_client_accepts_an_authority_without_key_usage_only_if_it_trusts_it(
+    folder, tmp_path, monkeypatch, is_named
+):
+    def trusts(authority):
+        monkeypatch.setenv("SSL_CERT_FILE", os.devnull if is_named else str(authority))
+        named = authority if is_named else None
+        return admits(server, pem.client_context(named, None, None, check_hostname=True))
+
+    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
+    made = run(
+        "sh",
+        "-ec",
+        f"{new} -subj /CN=firm -keyout firm.key -out firm.pem;"
+        f"{new} -subj /CN=server -keyout server.key -out server.pem -CA firm.pem -CAkey firm.key"
+        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
+        folder=tmp_path,
+    )
+    assert made.returncode == 0, made.stderr
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
+    assert trusts(tmp_path / "firm.pem")
+    assert not trusts(folder / "authority.pem")
