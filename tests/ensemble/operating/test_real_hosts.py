@@ -255,6 +255,8 @@ def found_an_open_ensemble_of_0_15_with_sudo(hosts):
 
 def upgrade_with_sudo(hosts):
     new_python = block("changing", "new-python")  # the old release runs on Debian's
+    by_mistake = ("PATH=/usr/bin:$PATH", f"{{ {new_python} }} || /opt/coord/bin/coord --version")
+    assert "coord 0.15" in hosts.run_with_sudo(DESK, *by_mistake)
     hosts.run_with_sudo(DESK, new_python, block("install", "install-wheels"))
     for host in REPLICAS:
         hosts.run_with_sudo(host, new_python, block("changing", "upgrade-from-wheels"))
