@@ -29,7 +29,7 @@ DROPPED_SECONDS: Final = 1.1
 CLEANUP_SECONDS: Final = 3.0
 
 _PAUSES: Final = (0, 0, 0, 0.05)
-"""The seconds between looks. A timer alone may always fire just when `wait_for` drops the
+"""The seconds between looks. A timer alone may always fire just when the body drops the
 cancellation, so looks come in consecutive turns of the loop."""
 
 _RUNNING: Final = {

@@ -40,7 +40,7 @@ async def run_users_code(
 
 
 def _forget_workers() -> None:
-    """A fork has no workers. Trio misses that in older versions, and in forks without hooks."""
+    """A fork has no workers. Trio misses that in forks without hooks."""
     with suppress(AttributeError):
         trio._core._thread_cache.THREAD_CACHE._idle_workers.clear()  # noqa: SLF001
 

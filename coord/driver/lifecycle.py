@@ -52,8 +52,8 @@ def log_start(
     if NOT_COMPILED:
         warn(
             f"this installation could not be compiled: {NOT_COMPILED}. A write takes up to twice"
-            " the processor time: install a C compiler and Python's headers (on Debian: gcc"
-            " libc6-dev python3-dev), then run `pip install --force-reinstall --no-cache-dir"
+            " the processor time: install Python's headers and a C compiler (on Debian: gcc"
+            " libc6-dev), then run `pip install --force-reinstall --no-cache-dir"
             " --no-deps .` in the folder with the source of coord"
         )
     for doubt in doubts(config.data_dir, os.environ):

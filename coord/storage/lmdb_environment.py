@@ -423,7 +423,7 @@ class Environment:
     def flush(self) -> None:
         """Flush all commits."""
         try:
-            self._lmdb.sync(True)  # noqa: FBT003 (positional in older versions)
+            self._lmdb.sync(True)  # noqa: FBT003
         except lmdb.Error as error:
             raise self.failure(error) from error
 
