@@ -149,7 +149,8 @@ for cls, make_twin in twins.items():
     cls.__attrs_attrs__
     of_bases = {name for base in cls.__mro__[1:] for name in vars(base).get("__slots__", ())}
     assert cls.__slots__ == twin.__slots__, cls
-    assert vars(cls).keys() ^ vars(twin).keys() <= of_bases, cls  # attrs repeats their descriptors
+    differing = (vars(cls).keys() ^ vars(twin).keys()) - {"__firstlineno__"}  # goes with __module__
+    assert differing <= of_bases, cls  # attrs repeats their descriptors
     for each in vars(cls).values():
         method = getattr(each, "fget", getattr(each, "__func__", each))
         if inspect.isfunction(method):

@@ -1,6 +1,8 @@
 """PyInstaller freezes a program with the installed coord, compiled or not, without any option."""
 
 import sys
+from pathlib import Path
+from sysconfig import get_config_var
 
 import pytest
 
@@ -45,11 +47,11 @@ def lazy_imports():
 
 def test_a_frozen_program_takes_a_lock_in_each_flavour_and_has_the_lazy_imports(tmp_path):
     pytest.importorskip("PyInstaller")
+    if not any(Path(get_config_var("LIBDIR")).glob(f"libpython{get_config_var('VERSION')}.so*")):
+        pytest.skip("this Python has no shared library, which PyInstaller needs")
     (tmp_path / "program.py").write_text(PROGRAM)
     environment = {"PYTHONPATH": "", "PYINSTALLER_CONFIG_DIR": str(tmp_path / "cache")}
     made = run(sys.executable, "-m", "PyInstaller", "program.py", folder=tmp_path, **environment)
-    if made.returncode and "built without a shared library" in made.stderr:
-        pytest.skip("PyInstaller needs a Python with a shared library")
     assert made.returncode == 0, made.stderr
     assert "cattrs.preconf.json" in lazy_imports()
     program = (str(tmp_path / "dist/program/program"), *lazy_imports())

@@ -340,6 +340,7 @@ async def test_a_resignation_stops_the_trio_worker_for_which_the_body_waits(fake
 
         def work():
             trio.from_thread.run_sync(term.resign)
+            trio.from_thread.run_sync(trio.current_time)  # by now, Trio has told the waiting task
             term.check()
             pytest.fail("the worker went on")
 

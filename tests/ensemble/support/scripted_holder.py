@@ -57,6 +57,7 @@ def break_trio():
 
 def fork():
     """Fork a child that sleeps. On SIGTERM it exits normally, through its `with` blocks."""
+    warnings.filterwarnings("ignore", "This process .* is multi-threaded")
     if child := os.fork():
         return child
     try:

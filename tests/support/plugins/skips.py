@@ -10,9 +10,9 @@ import pytest
 
 BEYOND_PACKAGES = re.compile(
     "no network namespace can be made|mounting is not permitted|there is no IPv6|only root can"
-    "|not in memory|a process may open only|this clone has no history|Linux|py-lmdb has one format"
+    "|not in memory|a process may open only|this clone has no history|Linux|has no shared library"
 )
-"""Matches the skip reasons that name a limit of the kernel, the user's rights or the git clone."""
+"""Matches the skip reasons that name a limit of the kernel, the user, Python or the git clone."""
 
 Report = pytest.TestReport | pytest.CollectReport
 
