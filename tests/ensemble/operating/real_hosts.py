@@ -114,7 +114,8 @@ class RealHosts:
         wheels = self._folder / "debian/root" / revision / "wheels"
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("COORD_PURE", "1")  # this Python compiles only for its own version
-            collect_wheels(wheels, source, "--python-version=3.11")
+            # pip evaluates markers for this Python, for which old releases leave out isal.
+            collect_wheels(wheels, source, "isal", "--python-version=3.11")
 
     def reboot(self, host):
         self.run(host, "systemd-run --on-active=0.1 --timer-property=AccuracySec=1ms reboot")
