@@ -10,7 +10,7 @@ debian() {
 
 guest() {
     debian --include=linux-image-cloud-amd64,systemd-sysv,udev,dbus,e2fsprogs,openssh-server \
-        --include=curl,procps,iproute2 bookworm root
+        --include=curl,openssl,procps,iproute2 bookworm root
     mv root/boot/vmlinuz-* kernel
     mv root/boot/initrd.img-* initrd
     ssh-keygen -q -t ed25519 -N '' -f key
