@@ -77,7 +77,7 @@ _DAMAGE: Final = (
 def map_bytes_for(file: Path, wanted: int) -> int:
     """Return a file's map size, at most the power of two `wanted`; raises DataFolderError."""
     free = wanted
-    while not _is_free(free):
+    while free and not _is_free(free):
         free //= 2
     if free == wanted:
         return wanted

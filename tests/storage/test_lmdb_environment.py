@@ -5,6 +5,7 @@ import os
 import resource
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -86,9 +87,19 @@ def test_a_whole_file_of_another_format_is_not_called_damaged(tmp_path):
 
 @pytest.fixture
 def addresses():
-    """A function that limits this process's address space, in bytes, until the test ends."""
+    """A function that limits this process's address space, in bytes, until the test ends.
+
+    What the process uses already counts as 1 GiB, because earlier tests leave threads and maps.
+    """
     before = resource.getrlimit(resource.RLIMIT_AS)
-    yield lambda most: resource.setrlimit(resource.RLIMIT_AS, (most, before[1]))
+
+    def limit(most):
+        if most != resource.RLIM_INFINITY:
+            with suppress(FileNotFoundError), open("/proc/self/statm") as sizes:
+                most += int(sizes.read().split()[0]) * resource.getpagesize() - (1 << 30)
+        resource.setrlimit(resource.RLIMIT_AS, (most, before[1]))
+
+    yield limit
     resource.setrlimit(resource.RLIMIT_AS, before)
 
 
@@ -114,6 +125,17 @@ def test_a_file_that_does_not_fit_into_the_addresses_is_refused_with_a_reason(tm
     addresses(4 << 30)
     with pytest.raises(DataFolderError, match=r"6144 MiB\) does not fit .*ulimit -v"):
         map_bytes_for(file, 1 << 40)
+
+
+def test_a_process_without_any_free_address_is_refused(tmp_path):
+    program = (
+        "import sys, pathlib, resource, coord.storage.lmdb_environment as environment\n"
+        "resource.setrlimit(resource.RLIMIT_AS, (1, resource.RLIM_INFINITY))\n"
+        "try: environment.map_bytes_for(pathlib.Path(sys.argv[1]), 1 << 40)\n"
+        "except (environment.DataFolderError, MemoryError): sys.exit(0)\n"
+        "sys.exit(1)"
+    )
+    subprocess.run([sys.executable, "-c", program, tmp_path / "data.mdb"], timeout=60, check=True)
 
 
 @pytest.mark.parametrize(("file_gib", "map_gib"), [(1, 2), (1.5, 8)])
