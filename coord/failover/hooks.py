@@ -35,7 +35,7 @@ async def run_hook(lines: Mapping[str, str], hook: str, variables: Mapping[str, 
     Raises HookError.
     """
     try:
-        process = await trio.lowlevel.open_process(
+        process = await trio.lowlevel.open_process(  # type: ignore[call-arg,unused-ignore]
             ["/bin/sh", "-c", _GUARDED, "sh", lines[hook]],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE if hook == "position" else None,

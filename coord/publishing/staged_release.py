@@ -191,7 +191,7 @@ def _write_plain(place: str, data: bytes, wanted: Permissions) -> None:
 
 
 def _permissions(place: str | int, found: os.stat_result) -> Permissions:
-    attributes = {}
+    attributes: dict[str, bytes] = {}
     if sys.platform == "linux":
         attributes = {name: os.getxattr(place, name) for name in os.listxattr(place)}
     return Permissions(found.st_uid, found.st_gid, found.st_mode, attributes)

@@ -29,6 +29,7 @@ NAMES_REFUSED = {"util", "utils", "helpers", "helper", "common", "misc", "base",
 TOP_LEVEL_FILES = {"pyproject.toml", "README.md", "LICENSE"}
 TOP_LEVEL = TOP_LEVEL_FILES | {"docs", "coord", "client", "tests", "benchmarks"}
 LOOKED_AT = (ast.TryStar, ast.Attribute, ast.Import, ast.ImportFrom)
+FOR_LINUX = "^benchmarks/(uses|fleet|links|sites|drill|failover|breadth|console)[/.]"
 EXITS = {"sys.exit", "exit", "SystemExit"}
 IMPORT_RULES = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports())"
 LEAN_CLIENT = """
@@ -91,7 +92,7 @@ def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
 def test_mypy_finds_nothing_for_other_systems(platform):
     cache = ROOT / ".mypy_cache"  # a subfolder for each platform, or they overwrite each other
     options = ["--cache-dir", str(cache / platform if cache.exists() else "/dev/null")]
-    options += ["--exclude", "^benchmarks/(uses|fleet|links|sites|drill)/"]  # only for Linux
+    options += ["--exclude", FOR_LINUX]
     test_a_tool_finds_nothing(["-m", "mypy", "--platform", platform, *options])
 
 
