@@ -47,7 +47,7 @@ from coord.wire.locks.names import (
     OURS,
     Contender,
     Kind,
-    is_surely_go,
+    may_be_go,
     sort_names,
 )
 
@@ -105,7 +105,7 @@ class Layout(NamedTuple):
         twins = self.twins.get(kind, ())
         first = [tag for tag in _SORTED_BY if any(f"{tag}-" in twin for twin in twins)]
         tags = tuple(tag for each in first for tag in _SORTED_BY[each])
-        names = (each.name for each in ahead if not is_surely_go(each.name))
+        names = (each.name for each in ahead if not may_be_go(each.name))
         return any(name.rstrip("0123456789").endswith(tags) for name in names)
 
     def exact(self) -> "Layout":

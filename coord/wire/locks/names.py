@@ -54,7 +54,6 @@ FOREIGN_TAGS: Final = "up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-
 _THEIRS = lazy_pattern(f"({FOREIGN_TAGS}){NUMBER}")
 _DOUBTFUL = lazy_pattern(r"(?!_c_).*(lock|latch)-\d+")
 GO_NAME = lazy_pattern(rf"_c_(?!{LOCK_SIGN})[0-9a-f]{{32}}-lock-\d{{10,}}")
-_UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
 
 
 TERM = lazy_pattern("term-[0-9a-f]{32}")
@@ -159,16 +158,8 @@ def is_doubtful(contender: Contender) -> bool:
 
 
 def may_be_go(name: str) -> bool:
-    """Whether this znode is go-zookeeper's, or that of an earlier release with the layout "zk"."""
+    """Whether this znode is named as go-zookeeper's are. Ours begin with `LOCK_SIGN` instead."""
     return GO_NAME.fullmatch(name) is not None
-
-
-def is_surely_go(name: str) -> bool:
-    """Whether this znode was certainly created by go-zookeeper, and not by an older coord client.
-
-    coord's random ids are version 4 UUIDs. Go's are fully random, so 63 in 64 are not valid UUIDs.
-    """
-    return may_be_go(name) and _UUID4.match(name) is None
 
 
 def is_of_a_hold(path: str) -> bool | str:

@@ -105,12 +105,8 @@ def _lock(znodes: Znodes, path: str, queue: list[Contender], failed: set[str]) -
 
 
 def _failed(znodes: Znodes, path: str, names: list[str]) -> set[str]:
-    def owner(name: str) -> int:
-        znode = znodes.znode(child(path, name))
-        return 0 if znode is None else znode.owner
-
     shield = znodes.znode(child(path, SHIELD)) if SHIELD in names else None
-    return failed_among(names, None if shield is None else shield.data, owner)
+    return failed_among(names, None if shield is None else shield.data)
 
 
 def _lease(znodes: Znodes, path: str, names: set[str], now_ms: float) -> LockState:
