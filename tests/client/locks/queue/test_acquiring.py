@@ -326,7 +326,6 @@ async def test_writers_behind_two_of_their_client_join_without_a_listing(fake, z
     async with trio.open_nursery() as nursery, other.lock("/x", layout="kazoo"):
         names = await room.line_up(nursery, [zk.lock("/x", layout=layout) for _ in range(30)])
         assert len(contenders(fake, "/x")) == 1 + 30
-        # Including the periodic listings for strays.
         assert fake.requests[OpCode.GET_CHILDREN2] < 15
     assert room.came == names
 
