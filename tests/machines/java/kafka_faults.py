@@ -14,14 +14,14 @@ from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
-from kazoo.exceptions import AuthFailedError, NoAuthError, NoNodeError
+from kazoo.exceptions import NoAuthError, NoNodeError
 
 from tests.ensemble.support.changing_ensemble import SUPER
 from tests.ensemble.support.migrating_clients import SUPER_USER
 from tests.machines.java.brokers import IDS, Kafka
 from tests.machines.java.page import RELAY, PageEnsemble, add_addresses, block, follow
 from tests.support.processes import ServerProcess, wait_for
-from tests.support.servers import JVM_QUICK, ZooKeeperEnsemble, kazoo
+from tests.support.servers import JVM_QUICK, ZooKeeperEnsemble, is_sasl_refused, kazoo
 
 OLD = "10.0.0.8:2181"
 
@@ -63,8 +63,7 @@ def check_strangers(hosts: str) -> None:
             with pytest.raises(NoAuthError):
                 stranger.delete("/kafka/controller")
     wrong = {"mechanism": "DIGEST-MD5", "username": "kafka", "password": "wrong"}
-    with pytest.raises(AuthFailedError), kazoo(hosts, sasl_options=wrong) as stranger:
-        stranger.create("/kafka/stranger")
+    assert is_sasl_refused(hosts, wrong)
     say("a client without the login cannot write")
 
 
