@@ -140,8 +140,13 @@ class LeaderPlacement:
             self.memory.follow(leader, now_ms)
 
     def peer_linked(self, peer: int) -> None:
-        """Handle a new link. The peer may have restarted, so it must qualify as successor again."""
-        self._better_ms.pop(peer, None)
+        """Handle a new link. The peer may have restarted, so it must qualify as successor again.
+
+        A lossy leader's own links keep breaking. It can tell a restart without that: the peer then
+        has no clean link until it has made a new survey.
+        """
+        if peer in self._better_ms and not self._is_leader_lossy():
+            del self._better_ms[peer]
         if self._leads:
             self.memory.send(peer, self._replica.now_ms)
 
@@ -277,9 +282,8 @@ class LeaderPlacement:
 
     def _seek_loss(self) -> None:
         for voter in self._node.membership.other_voters:
-            ms = self._round_trip(self._own_id, voter)
-            if ms is not None and self.round_trips.is_faulty(self._own_id, voter):
-                self._quiet_probes.seek_loss(voter, ms)
+            if self.round_trips.is_faulty(self._own_id, voter):
+                self._quiet_probes.seek_loss(voter, self._round_trip(self._own_id, voter))
 
     def _probed(self, peer: int, probe: Probe) -> None:
         if not probe.pause_ms:

@@ -66,6 +66,27 @@ def test_a_lossy_leader_overlooks_only_a_short_lag_of_its_successors(lag_s, is_o
     assert ensemble.stays(14) != is_overlooked
 
 
+def test_a_lossy_leader_hands_over_although_its_links_keep_breaking():
+    ensemble = Lossy()
+    ensemble.lose([3])
+    for follower in (1, 2) * 5:
+        ensemble.run(5000)
+        ensemble.network.break_link(follower, 3)
+    assert ensemble.moves == ensemble.counts["hand-over for loss"] == 1
+
+
+@pytest.mark.parametrize("sites", ["AAA", "AAAAA"])
+def test_a_lossy_leader_makes_a_restarted_successor_qualify_again(sites):
+    ensemble = Lossy(sites)
+    ensemble.lose([ensemble.leader])
+    placement = ensemble[ensemble.leader].replica.placement
+    ensemble.until(lambda: placement._better_ms.get(1, 0) >= 8000, 40_000)
+    ensemble.stop(1)
+    ensemble.start(1)
+    ensemble.run(15_000)
+    assert ensemble.leader not in (None, 1)
+
+
 @pytest.mark.parametrize("ways", [[(3, 1), (3, 2)], [(1, 3), (2, 3)]], ids=["sent", "received"])
 def test_loss_in_one_direction_suffices(ways):
     ensemble = Lossy()
