@@ -41,6 +41,7 @@ class Successor:
     is_for_links: bool
     may_be_load: bool
     """Whether the voter may only seem better because writes fill the leader's links."""
+    is_for_loss: bool = False
 
 
 def site_rank(settings: Settings, replica: int) -> int:
@@ -154,9 +155,14 @@ def successors(
                 f"this leader's links lose packets, and replica {voter} reaches a replication"
                 " quorum over clean links. Check the network of this host"
             )
-            found.append(
-                Successor(voter, reason, is_for_links=True, may_be_load=may_load_explain_loss)
+            successor = Successor(
+                voter,
+                reason,
+                is_for_links=True,
+                may_be_load=may_load_explain_loss,
+                is_for_loss=True,
             )
+            found.append(successor)
         elif ranks[voter] < ranks[leader]:
             reason = f"its site {settings.site_of[voter]} is preferred (leader_sites)"
             found.append(Successor(voter, reason, is_for_links=False, may_be_load=may_be_load))

@@ -95,6 +95,8 @@ class LeaderPlacement:
         """The commit index at the last evaluation. A voter that has stored it is caught up."""
         self._better_ms: dict[int, int] = {}
         """For each voter, how long it has continuously been a better leader than this replica."""
+        self._interrupted_ms: dict[int, int] = {}
+        """What new links have taken out of `_better_ms` since it was last counted."""
         self._had_successor = False
         """Whether the last evaluation found a better leader."""
         self._best_until_ms = 0
@@ -130,6 +132,7 @@ class LeaderPlacement:
         """Reset the transfer state after a leader change. `leader` is 0 if there is none."""
         now_ms = self._replica.now_ms
         self._better_ms.clear()
+        self._interrupted_ms.clear()
         self._best_until_ms = now_ms
         self._asked = self._request = None
         self._quiet_probes.led_by()
@@ -140,13 +143,9 @@ class LeaderPlacement:
             self.memory.follow(leader, now_ms)
 
     def peer_linked(self, peer: int) -> None:
-        """Handle a new link. The peer may have restarted, so it must qualify as successor again.
-
-        A lossy leader's own links keep breaking. It can tell a restart without that: the peer then
-        has no clean link until it has made a new survey.
-        """
-        if peer in self._better_ms and not self._is_leader_lossy():
-            del self._better_ms[peer]
+        """Handle a new link. The peer may have restarted, so it must qualify as successor again."""
+        if peer in self._better_ms:
+            self._interrupted_ms[peer] = self._better_ms.pop(peer)
         if self._leads:
             self.memory.send(peer, self._replica.now_ms)
 
@@ -224,11 +223,19 @@ class LeaderPlacement:
             self._committed = self._node.commit_index
 
     def _count_steady_time(self, better: list[Successor], passed_ms: int) -> None:
-        """A lossy leader overlooks a single gap, because its own links make the voters lag."""
+        """A lossy leader overlooks a single gap, because its own links make the voters lag.
+
+        Loss also keeps breaking those links. A voter that is still known to have clean links has
+        not restarted, because a new survey takes longer than one gap. So it keeps its time.
+        """
         is_gap = self._had_successor and not better
         self._had_successor = bool(better)
         if is_gap and self._is_leader_lossy():
             return
+        for each in better:
+            if each.is_for_loss and each.id in self._interrupted_ms:
+                self._better_ms[each.id] = self._interrupted_ms[each.id]
+        self._interrupted_ms.clear()
         self._better_ms = {
             each.id: self._better_ms[each.id] + passed_ms if each.id in self._better_ms else 0
             for each in better

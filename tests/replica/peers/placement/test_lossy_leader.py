@@ -87,6 +87,18 @@ def test_a_lossy_leader_makes_a_restarted_successor_qualify_again(sites):
     assert ensemble.leader not in (None, 1)
 
 
+@pytest.mark.parametrize(("up_ms", "down_ms"), [(6000, 300), (10_000, 1000)])
+def test_a_lossy_leader_does_not_hand_over_to_a_preferred_voter_that_keeps_crashing(up_ms, down_ms):
+    ensemble = Lossy("ABB", "AB")
+    ensemble.lose([3])
+    for _ in range(6):
+        ensemble.stop(1)
+        ensemble.run(down_ms)
+        ensemble.start(1)
+        ensemble.run(up_ms)
+        assert ensemble.leader != 1
+
+
 @pytest.mark.parametrize("ways", [[(3, 1), (3, 2)], [(1, 3), (2, 3)]], ids=["sent", "received"])
 def test_loss_in_one_direction_suffices(ways):
     ensemble = Lossy()
