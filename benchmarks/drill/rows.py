@@ -47,8 +47,8 @@ ROWS = {
     "follower-starved": Row(faults.starved, LIMPING),
     "leader-cut": Row(faults.cut, NOT_SERVING, hits_leader=True, has_bulk_writer=True),
     "follower-cut": Row(faults.cut, NOT_SERVING),
+    # The loss is random, so these two rows fail at times.
     "leader-lossy": Row(faults.lossy, REPLACED, hits_leader=True),
-    # The loss is random, so this row fails at times, about once in 15 runs.
     "follower-lossy": Row(faults.lossy, LIMPING),
     "leader-slow": Row(faults.slow, WELL, hits_leader=True),
     "follower-slow": Row(faults.slow, WELL, has_bulk_writer=True),
