@@ -126,7 +126,7 @@ class LoadSample:
         tables = [_Table(Load) for _ in range(4)]
         users, hosts, subtrees, sessions = tables
         work = 0
-        for connection in {*connections, *self._by_connection}:
+        for connection in dict.fromkeys([*connections, *self._by_connection]):
             if not (connection.session_id or connection.is_read_only):
                 continue
             user = user_of(connection.identities)

@@ -1,6 +1,7 @@
 """Bounds the memory of all connections together: each has limits, but a client can open many."""
 
 import heapq
+from collections.abc import Iterable
 from typing import Final
 
 from coord.replica.clients.connections import OBJECT_BYTES, Connection, host_of
@@ -47,7 +48,11 @@ class MemoryBudget:
     """
 
     def __init__(
-        self, bytes_max: int, connections: set[Connection], watches: WatchTable, log: RefusalLog
+        self,
+        bytes_max: int,
+        connections: Iterable[Connection],
+        watches: WatchTable,
+        log: RefusalLog,
     ) -> None:
         self._bytes_max = bytes_max
         self._connections = connections

@@ -152,7 +152,8 @@ class Clients:
         self._request_bytes_max = limits.request_bytes_max
         self.require_auth = limits.require_auth
 
-        self.connections: set[Connection] = set()
+        self.connections: dict[Connection, None] = {}
+        """Oldest first. A set would order them by address, and a seeded run would not repeat."""
         self.activity = SessionActivity()
         self.refusal_log = refusals = RefusalLog(warn, clock)
         self.admission = Admission(limits, tick_ms, lease, origin, self.activity, refusals)
@@ -211,7 +212,7 @@ class Clients:
         connection = Connection(
             transport, address, identities, self.now_ms, self._request_bytes_max
         )
-        self.connections.add(connection)
+        self.connections[connection] = None
         self.admission.opened(connection)
         self.memory.grown(base_bytes(connection))
         return connection
@@ -220,7 +221,7 @@ class Clients:
         """Forget a connection whose socket is closed; its session lives until it expires."""
         self._received_count += connection.received_count
         self._sent_count += connection.sent_count
-        self.connections.discard(connection)
+        self.connections.pop(connection, None)
         if connection.fault:
             self.refusal_log.say(connection.address, connection.fault)
         self.revocation.closed(connection)

@@ -182,7 +182,7 @@ def a_snapshot_installed_under_live_watches(patch: pytest.MonkeyPatch) -> None:
     def hide(life: ReplicaProcess, effects: Effects) -> Effects:
         if effects.install is not None:
             life.hidden = life.clients.connections
-            life.clients.connections = set()
+            life.clients.connections = {}
         return effects
 
     def install_blind(life: ReplicaProcess) -> StateMachine:
