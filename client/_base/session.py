@@ -67,8 +67,11 @@ class Session(Curated):
     """The latest proofs that the session lives."""
     ended: str | None = None
     """Why the session has ended; None while it may live."""
-    holds: set[Hold] = attrs.field(factory=set, init=False, repr=False)
-    """The holds that end with the session. A lost hold stays here until its body has ended."""
+    holds: dict[Hold, None] = attrs.field(factory=dict, init=False, repr=False)
+    """The holds that end with the session. A lost hold stays here until its body has ended.
+
+    They are lost oldest first. A set orders them by address, so a seeded run would not repeat.
+    """
     syncing: int = attrs.field(default=0, init=False, repr=False)
     """How many waiters want proofs by sync, so that they can enter without asking for one."""
     doubts: Counter[str] = attrs.field(factory=Counter, init=False, repr=False)
@@ -97,7 +100,7 @@ class Session(Curated):
         if self.ended is None:
             self.ended = reason
             self.detached.set()
-            holds, self.holds = self.holds, set()
+            holds, self.holds = self.holds, {}
             for hold in holds:
                 hold._lose(reason)
 
@@ -171,7 +174,7 @@ class Watchdog:
         if session.ended is not None:
             hold._lose(session.ended)
             return
-        session.holds.add(hold)
+        session.holds[hold] = None
         self._session = session
         self._has_held = True
         if session.proofs.deadline(hold.prove) < self._due:  # each look visits all holds

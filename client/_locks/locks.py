@@ -140,7 +140,7 @@ class Held(BaseHold):
 
     def _stop_watching(self) -> None:
         self._ignore_presence()
-        self._own.session.holds.discard(self)
+        self._own.session.holds.pop(self, None)
 
     def _ignore_presence(self) -> None:
         self._own.presence.then = None

@@ -223,7 +223,7 @@ class Claim(Held):
                 self._watch_presence()
             raise
         self._is_finished = True
-        self.session.holds.discard(self)
+        self.session.holds.pop(self, None)
         self._own.finish()
         return results
 

@@ -149,7 +149,7 @@ class QueueView:
         """The own contenders that have joined, and whose release has not begun."""
         self.withdrawing: set[OwnZnode] = set()
         """Those of `staying` whose withdrawal is under way. They will probably be gone."""
-        self._covered: set[OwnZnode] = set()
+        self._covered: dict[OwnZnode, None] = {}
         """The holders that rely on the watch of the listing (rule 2)."""
         self._changes = self._watches.wait_for(parent, WatcherType.CHILDREN)
         self._changes.then = self._on_change
@@ -199,13 +199,13 @@ class QueueView:
             and self._decoded().has_all(self.parent, own.path, own.twins)
         ):
             own.presence.is_blind = False
-            self._covered.add(own)
+            self._covered[own] = None
 
     def begin_leaving(self, own: OwnZnode) -> None:
         """Stop counting a contender as queued."""
         self.staying.pop(own, None)
         self.withdrawing.discard(own)
-        self._covered.discard(own)
+        self._covered.pop(own, None)
 
     def leave(self, own: OwnZnode) -> None:
         """Forget an own contender. The view ends with its last one."""
@@ -264,7 +264,8 @@ class QueueView:
             self._has_watch = False
         self._is_current = False
         while self._covered:
-            self._covered.pop().presence.go_blind()
+            own, _ = self._covered.popitem()
+            own.presence.go_blind()
 
     def _decoded(self) -> Listing:
         if (reply := self._reply) is not None:

@@ -71,12 +71,12 @@ class RenewedHold(BaseHold):
         self._since = self._calls.loop.clock()
         spawn(self._source.nursery, self._renew)
         spawn(self._source.nursery, self._watch_deadline)
-        self._calls.loop.leases.add(self)
+        self._calls.loop.leases[self] = None
 
     def _stop_watching(self) -> TaskStep | None:
         if self not in self._calls.loop.leases:  # the tasks could not be started
             return None
-        self._calls.loop.leases.remove(self)
+        del self._calls.loop.leases[self]
         self._renewing.cancel()
         return self._await_renewals
 

@@ -202,7 +202,7 @@ async def test_replies_ahead_of_a_proof_extend_the_wait_while_they_keep_arriving
     connection, theirs = attached
     connection._ping_answer = b""  # ZooKeeper's reply to a ping has no body
     rest = StubHold(prove)
-    connection.session.holds.add(rest)
+    connection.session.holds[rest] = None
     reads = [Pending(OpCode.GET_DATA, GetDataRequest("/a", watch=False)) for _ in range(replies)]
     answers = b"".join(encode_reply(xid, 7, 0, bytes(1000)) for xid in range(1, replies + 1))
     piece = len(answers) // (20 if replies == 1 else replies) + 1
@@ -243,7 +243,7 @@ async def test_a_holder_whose_syncs_hang_stays_only_while_its_pings_are_proofs(
     attached, first, later, syncs, stays
 ):
     connection, theirs = attached
-    connection.session.holds.add(StubHold("sync"))
+    connection.session.holds[StubHold("sync")] = None
     seen = []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(connection.run)
@@ -268,7 +268,7 @@ async def test_a_holder_whose_syncs_hang_stays_only_while_its_pings_are_proofs(
 async def test_a_holder_syncs_unless_its_ping_is_called_a_proof(attached, body, asked):
     connection, theirs = attached
     proofs = connection.session.proofs
-    connection.session.holds.add(StubHold("sync"))
+    connection.session.holds[StubHold("sync")] = None
     seen = []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(connection.run)
@@ -281,7 +281,7 @@ async def test_a_holder_syncs_unless_its_ping_is_called_a_proof(attached, body, 
 
 async def test_a_holder_leaves_a_server_that_answers_no_ping_for_a_sixth_of_the_timeout(attached):
     connection, _theirs = attached
-    connection.session.holds.add(StubHold("sync"))
+    connection.session.holds[StubHold("sync")] = None
     await connection.run()
     assert trio.current_time() == pytest.approx(connection.session.timeout / 3)
 
@@ -318,7 +318,7 @@ async def test_a_client_asks_early_only_while_pings_prove_its_holds(
     attached, proves, waiters, body, per_timeout
 ):
     session = attached[0].session
-    session.holds.update(map(StubHold, proves.split()))
+    session.holds.update(dict.fromkeys(map(StubHold, proves.split())))
     session.syncing = waiters
     times = await answer_until(attached, 20, body)
     assert sum(2 < each < 12 for each in times) == per_timeout
@@ -333,7 +333,7 @@ async def test_a_silent_server_is_timed_from_when_a_ping_is_due(
 ):
     session = attached[0].session
     session.proofs.timeout = timeout
-    session.holds.add(StubHold(prove))
+    session.holds[StubHold(prove)] = None
     await answer_until(attached, timeout * twelfths / 12, body)
     due_at = session.proofs.heard + timeout / parts
     assert trio.current_time() == pytest.approx(due_at + min(timeout / parts, 5.1))
@@ -346,7 +346,7 @@ async def test_a_silent_server_is_timed_from_the_look_at_which_a_writers_ping_is
     a write was answered at 0.5 s. With prove="ping", that does not move the later checks.
     """
     session = attached[0].session
-    session.holds.add(StubHold("ping"))
+    session.holds[StubHold("ping")] = None
     session.proofs.add(0.5, ordered=True)
     attached[0].heard_at = 0.5
     await answer_until(attached, 0)
@@ -360,7 +360,7 @@ async def test_a_silent_server_is_timed_from_a_request_behind_an_early_ping(atta
 
     connection, _theirs = attached
     connection.session.proofs.timeout = 40
-    connection.session.holds.add(StubHold("ping"))
+    connection.session.holds[StubHold("ping")] = None
     nursery.start_soon(write)
     await connection.run()
     assert trio.current_time() == pytest.approx(5 + 5.1, abs=0.01)
@@ -375,7 +375,7 @@ async def pinged_early(request, attached, nursery):
     """
     connection, theirs = attached
     connection._ping_answer = PROOF
-    connection.session.holds.add(StubHold(request.param))
+    connection.session.holds[StubHold(request.param)] = None
     nursery.start_soon(connection.run)
     await trio.sleep(1)
     await theirs.receive_some()
@@ -495,7 +495,7 @@ async def test_a_stall_before_an_early_pings_reply_makes_the_client_leave_no_lat
 ):
     connection, _theirs = attached
     connection.session.proofs.timeout = 6
-    connection.session.holds.add(PingHolder())
+    connection.session.holds[PingHolder()] = None
     began = trio.current_time()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(connection.run)

@@ -121,7 +121,7 @@ async def test_other_tasks_see_a_lease_as_ended_as_soon_as_its_body_has_ended(ti
         assert lease.seconds_left() == 0
 
     async with trio.open_nursery() as nursery, zk.lease("/l", TERM) as lease:
-        assert zk._calls.loop.leases == {lease}  # so that the process's exit handler finds it
+        assert [*zk._calls.loop.leases] == [lease]  # so that the process's exit handler finds it
         nursery.start_soon(look, lease)
 
 

@@ -235,7 +235,7 @@ async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
     hold = ListedLosses()
     session.end("expired")
     Watchdog(trio.current_time).hold(hold, session)
-    assert (hold, session.holds) == (["expired"], set())
+    assert (hold, session.holds) == (["expired"], {})
 
 
 async def test_a_lock_of_a_later_session_is_lost_in_time_too(fake, zk):

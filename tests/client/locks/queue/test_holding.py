@@ -508,7 +508,7 @@ async def test_ctrl_c_at_any_call_of_the_library_leaves_no_lock_held(fake, zk):
             finally:
                 sys.settrace(tracer)
         await until_quiet()
-        assert (left_by_holds(fake), zk.session.holds) == ([], set()), number
+        assert (left_by_holds(fake), zk.session.holds) == ([], {}), number
 
 
 @pytest.mark.parametrize("name", ["lock", "double_barrier"])
