@@ -159,8 +159,9 @@ def test_under_a_foreign_name_the_console_shows_no_data_and_monitoring_goes_on(e
         status, body, _ = ask(ensemble, f"/console/{place}", **foreign)
         assert (status, json.loads(body)["may_edit"]) == (403, False)
         assert "other.test, add it to console_hosts" in body
+    wait_for(lambda: ensemble.get(1, "/ready")[0] == 200, "the new replica is ready")
     for path in ("/console", "/health", "/ready", "/metrics", "/commands", "/commands/ruok"):
-        assert [ask(ensemble, path + end, **foreign)[0] for end in ("", "/")] == [200, 200]
+        assert [ask(ensemble, path + end, **foreign)[0] for end in ("", "/")] == [200, 200], path
 
 
 def test_a_refusal_says_how_to_sign_in_or_which_methods_there_are(ensemble):
