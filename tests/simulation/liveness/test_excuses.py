@@ -9,7 +9,8 @@ import pytest
 import trio
 
 from coord import client
-from coord.replica.peers.placement import leader_choice, trickle
+from coord.replica.peers.placement import trickle
+from coord.replica.peers.placement.leader_choice import Advantage, Successor
 from tests.simulation.clock import MS
 from tests.simulation.flavours import SECOND
 from tests.simulation.invariant_table import exercised
@@ -292,12 +293,18 @@ def test_a_far_leader_does_not_leave_equal_lossy_lines_as_too_narrow(monkeypatch
         Story(story, preferred="C").to_the_end()
 
 
-@pytest.mark.parametrize("reason", ["this leader's links are slow", "its links lose packets"])
-def test_a_hand_over_for_links_is_a_fault_on_equal_lines(reason):
+@pytest.mark.parametrize(
+    ("reason", "advantage"),
+    [
+        ("this leader's links are slow", Advantage.FASTER_LINKS),
+        ("its links lose packets", Advantage.CLEAN_LINKS),
+    ],
+)
+def test_a_hand_over_for_links_is_a_fault_on_equal_lines(reason, advantage):
     async def story(run):
         leader = run.replica(run.world.leader)
         heir = leader.id % 3 + 1
-        successor = leader_choice.Successor(heir, reason, is_for_links=True, may_be_load=False)
+        successor = Successor(heir, reason, advantage, may_be_load=False)
         leader.placement._hand_over(successor, leader.now_ms)
 
     with pytest.raises(Violation, match=r"^100: .* but is no better"):

@@ -18,6 +18,7 @@ The leader also passes over every voter that `with_lossy_links` names.
 import math
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
+from enum import Enum, auto
 from typing import Final
 
 from coord.frozen import frozen
@@ -32,16 +33,28 @@ RoundTrip = Callable[[int, int], float | None]
 """Returns the round trip between two replicas in ms; None if it is unknown."""
 
 
+class Advantage(Enum):
+    """What makes a voter a better leader: rules 1 to 3, in this order."""
+
+    PREFERRED_SITE = auto()
+    FASTER_LINKS = auto()
+    CLEAN_LINKS = auto()
+
+
 @frozen
 class Successor:
     """A voter that would be a better leader than the current one, and the reason to log."""
 
     id: int
     reason: str
-    is_for_links: bool
+    advantage: Advantage
     may_be_load: bool
     """Whether the voter may only seem better because writes fill the leader's links."""
-    is_for_loss: bool = False
+
+    @property
+    def is_for_links(self) -> bool:
+        """Whether the voter is better by its links, and not by its site."""
+        return self.advantage is not Advantage.PREFERRED_SITE
 
 
 def site_rank(settings: Settings, replica: int) -> int:
@@ -155,23 +168,16 @@ def successors(
                 f"this leader's links lose packets, and replica {voter} reaches a replication"
                 " quorum over clean links. Check the network of this host"
             )
-            successor = Successor(
-                voter,
-                reason,
-                is_for_links=True,
-                may_be_load=may_load_explain_loss,
-                is_for_loss=True,
-            )
-            found.append(successor)
+            found.append(Successor(voter, reason, Advantage.CLEAN_LINKS, may_load_explain_loss))
         elif ranks[voter] < ranks[leader]:
             reason = f"its site {settings.site_of[voter]} is preferred (leader_sites)"
-            found.append(Successor(voter, reason, is_for_links=False, may_be_load=may_be_load))
+            found.append(Successor(voter, reason, Advantage.PREFERRED_SITE, may_be_load))
         elif settings.leader_by_links and is_faster and may_go_there:
             reason = (
                 f"this leader's links are slow. It reaches a replication quorum in {own_ms:.0f}"
                 f" ms, and replica {voter} in {ms:.0f} ms"
             )
-            found.append(Successor(voter, reason, is_for_links=True, may_be_load=True))
+            found.append(Successor(voter, reason, Advantage.FASTER_LINKS, may_be_load=True))
     return found
 
 

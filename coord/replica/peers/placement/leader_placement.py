@@ -38,6 +38,7 @@ from coord.replica.messages import (
 from coord.replica.peers.pieces import DIRECT_BYTES
 from coord.replica.peers.placement.leader_choice import (
     LARGE_MS,
+    Advantage,
     Successor,
     can_risk_election,
     commit_times,
@@ -233,7 +234,7 @@ class LeaderPlacement:
         if is_gap and self._is_leader_lossy():
             return
         for each in better:
-            if each.is_for_loss and each.id in self._interrupted_ms:
+            if each.advantage is Advantage.CLEAN_LINKS and each.id in self._interrupted_ms:
                 self._better_ms[each.id] = self._interrupted_ms[each.id]
         self._interrupted_ms.clear()
         self._better_ms = {
