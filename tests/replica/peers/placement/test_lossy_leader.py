@@ -85,6 +85,7 @@ def test_a_lossy_leader_makes_a_restarted_successor_qualify_again(sites):
     ensemble.start(1)
     ensemble.run(15_000)
     assert ensemble.leader not in (None, 1)
+    assert placement._better_ms.get(1, 0) < 8000, "its time before the restart does not count"
 
 
 @pytest.mark.parametrize(("up_ms", "down_ms"), [(6000, 300), (10_000, 1000)])
