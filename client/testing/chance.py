@@ -1,7 +1,10 @@
-"""Seeds every source of randomness in a test.
+"""Seeds the sources of randomness in a test.
 
 A Trio program that uses `client` has three: Trio's choice of the next task; the `random` module, by
 which clients order the servers and draw their pauses; and the ensemble itself.
+
+`new_marker` stays random. Markers identify holders, and some are secrets, so a client of real
+servers in the same process must never get predictable ones.
 """
 
 import random
