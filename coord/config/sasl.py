@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from coord.host.installer import install_command
-from coord.operations.context import Login
+from coord.operations.login import Login
 from coord.wire.digest_md5 import (
     BY_CLIENT,
     BY_SERVER,

@@ -8,7 +8,8 @@ import attrs
 from coord.consensus.log import HardState, LogPosition, LogReader
 from coord.consensus.settings import NodeSettings
 from coord.frozen import frozen
-from coord.operations.context import Backups, Login
+from coord.operations.context import Backups
+from coord.operations.login import Login
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.replica.audit import Audit
 from coord.replica.messages import MemberAddresses
@@ -28,7 +29,7 @@ class ClientLimits:
     require_auth: frozenset[str] = frozenset()
     """A client must authenticate by one of these schemes, if there are any."""
     local_sessions: str = "off"
-    """One of `coord.replica.clients.local_sessions.MODES`."""
+    """One of `coord.replica.clients.local_modes.MODES`."""
     read_only_mode: bool = True
     """Whether a replica without a lease serves the clients that accept read-only service."""
     outstanding_max: int = 0

@@ -12,6 +12,8 @@ from coord.wire.numbers import KeeperState, Xid
 
 FRAME_BYTES_MAX: Final = 0xFFFFF
 """ZooKeeper's limit in both directions (jute.maxbuffer). Clients refuse longer frames."""
+REQUEST_BYTES_MAX: Final = 16 << 20
+"""The greatest value of the setting `request_bytes_max`: half of what a client may leave unread."""
 
 _LENGTH_BYTES: Final = 4
 _REPLY_HEADER_BYTES: Final = 16

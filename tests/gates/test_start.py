@@ -44,6 +44,11 @@ def loaded(program, *arguments, **environment):
         ("import coord.client.blocking", 20, {*NOT_FOR_A_CLIENT, "click"}),
         ("import coord.cli.locks.lock, coord.cli.locks.hold", 15, NOT_FOR_A_CLIENT),
         ("import coord.cli.shell.running", 20, NOT_FOR_A_CLIENT),
+        (  # a container's health check
+            "import coord.cli.serve.entrypoint, coord.config",
+            15,
+            {*LARGE, "trio", "coord.operations.context", "coord.replica.clients.origin"},
+        ),
         (
             "import coord.cli.serve.serve, coord.cli.serve.serving",
             35,

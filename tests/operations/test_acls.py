@@ -2,7 +2,7 @@
 
 import attrs
 
-from coord.operations.context import Login
+from coord.operations.login import Login
 from coord.state.passwords import digest_id
 from coord.state.permissions import SUPER
 from coord.wire.numbers import OpCode

@@ -29,17 +29,12 @@ from coord.operations.batch import encode_operation, encode_request, operation_h
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import ADDRESS, Attached, Internal, UpgradeRequest
 from coord.replica.clients.connections import Connection, InFlightRequest
+from coord.replica.clients.local_modes import KEEP, OFF
 from coord.replica.clients.origin import Origin
 from coord.state.genesis import LOCAL_SESSIONS_LEVEL
 from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, Id
-
-OFF: Final = "off"
-UPGRADE: Final = "upgrade"
-KEEP: Final = "keep"
-MODES: Final = (OFF, UPGRADE, KEEP)
-"""OFF: no session is local. UPGRADE: until it owns a znode. KEEP: for good; it may own nothing."""
 
 HOME_SHIFT: Final = 53
 """A local session's id has its replica's id above this many bits."""

@@ -24,8 +24,6 @@ behind that many bytes for 0.4 s at 20 Mbit/s."""
 PENDING_BYTES_MAX: Final = 64 << 20
 """Beyond this many bytes of pending writes, `back_pressure` slows clients down. `disk_reserve`
 lowers the limit on a small volume."""
-REQUEST_BYTES_MAX: Final = 16 << 20
-"""The greatest value of the setting `request_bytes_max`: half of what a client may leave unread."""
 LOAD_BYTES: Final = 4096
 """A write's *load*, its estimated work, is 1 + size // LOAD_BYTES."""
 MULTI_LOAD_BYTES: Final = 128

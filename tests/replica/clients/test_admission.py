@@ -5,7 +5,7 @@ from struct import pack
 import pytest
 
 from coord.replica.clients.admission import DISAPPOINTED_MAX, READ_ONLY_AFTER_MS
-from coord.replica.clients.local_sessions import MODES, OFF, UPGRADE
+from coord.replica.clients.local_modes import MODES, OFF, UPGRADE
 from coord.replica.clients.refusal_log import NO_LEADER
 from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.errors import NotReadOnly

@@ -6,7 +6,8 @@ import attrs
 import pytest
 
 from coord.replica.clients.connections import InFlightRequest
-from coord.replica.clients.local_sessions import KEEP, UPGRADE, LocalSessions, is_withdrawn
+from coord.replica.clients.local_modes import KEEP, UPGRADE
+from coord.replica.clients.local_sessions import LocalSessions, is_withdrawn
 from coord.replica.clients.memory_budget import BACKLOG_BYTES
 from coord.replica.clients.origin import Origin
 from coord.state.sessions import LOCAL_IDS

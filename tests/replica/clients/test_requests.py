@@ -5,7 +5,7 @@ from struct import pack, unpack_from
 import pytest
 
 from coord import jute
-from coord.operations.context import Login
+from coord.operations.login import Login
 from coord.operations.sessions import Internal, SessionRequest
 from coord.operations.slices import BUDGET
 from coord.replica.clients.connections import GREETING_MS
