@@ -33,6 +33,7 @@ from typing import IO, Final
 import attrs
 
 from coord.host import unix
+from coord.host.files import matching
 from coord.state.record import crc32
 from coord.state.unwritten_changes import ChangeBatch, spans_in
 from coord.storage.flushes import flush_data, flush_file
@@ -56,12 +57,12 @@ _EMPTY_RUN: Final = re.compile(
 
 def segments_in(folder: Path, share: str) -> list[Path]:
     """Return the segment files of one share (`LASTING` or `FLEETING`), oldest first."""
-    return sorted(folder.glob(f"{share}.{'[0-9]' * 10}"))
+    return matching(folder, f"{share}.{'[0-9]' * 10}")
 
 
 def older_files_in(folder: Path) -> list[Path]:
     """Return the history files in the format of coord 0.4, oldest first."""
-    return sorted(folder.glob("[0-9]*"))
+    return matching(folder, "[0-9]*")
 
 
 def size_of(files: list[Path]) -> int:

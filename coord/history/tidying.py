@@ -36,6 +36,7 @@ from coord.history.segments import (
     size_of,
 )
 from coord.history.stored_changes import after_forgetting
+from coord.host.files import matching
 from coord.state.forget_marks import ForgetMark
 from coord.state.unwritten_changes import BATCH_BYTES, ChangeBatch
 from coord.storage.errors import StorageError
@@ -118,9 +119,9 @@ def _unmerged(segments: list[Path], bounds: Bounds) -> list[Path]:
 
 def _remove_leftovers(folder: Path) -> None:
     """Delete temporary files of killed processes, which may hold values that must be erased."""
-    for each in (folder / DRAFT, *folder.glob(".*.backup.*")):
+    for each in (folder / DRAFT, *matching(folder, ".*.backup.*")):
         each.unlink(missing_ok=True)
-    for unpacked in folder.glob(".export-*"):
+    for unpacked in matching(folder, ".export-*"):
         shutil.rmtree(unpacked)
 
 

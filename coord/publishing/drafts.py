@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.host import unix
+from coord.host.files import is_file
 from coord.publishing.edits import ChangedMeanwhile
 from coord.publishing.fetching import FetchPlan, FileEdit
 from coord.publishing.folder import contents, create_like, inherit
@@ -60,7 +61,7 @@ def _remove_after_error(directory: Path, kind: object, *_error: object) -> None:
 def _require_as_planned(plan: FetchPlan) -> None:
     for edit in plan.edits:
         file, seen = (edit.before.file, edit.before.data) if edit.before else (edit.file, None)
-        if (contents(file) if file.is_file() else None) != seen:
+        if (contents(file) if is_file(file) else None) != seen:
             raise ChangedMeanwhile(
                 f"somebody has changed {file} meanwhile: run the command again to see the new diff"
             )
@@ -86,7 +87,7 @@ class _Drafts:
             if local.data is not None:
                 old = edit.before.file if edit.before else local.file
                 new = self._name_for(local.file)
-                with create_like(new, old, None if old.is_file() else mode) as file:
+                with create_like(new, old, None if is_file(old) else mode) as file:
                     file.write(local.data)
         except OSError as error:
             error.filename = str(edit.file)

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import lmdb
 
 from coord.host import unix
+from coord.host.files import is_there
 from coord.replica.disk_reserve import reserve_of
 from coord.storage.errors import Damaged, DataFolderError, DiskFull, StorageError, StorageFailed
 from coord.storage.flushes import flush_file
@@ -81,7 +82,7 @@ def map_bytes_for(file: Path, wanted: int) -> int:
         free //= 2
     if free == wanted:
         return wanted
-    file_bytes = file.stat().st_size if file.exists() else 0
+    file_bytes = file.stat().st_size if is_there(file) else 0
     share = free // SHARE
     if file_bytes > share // 2:
         share = free
@@ -300,7 +301,7 @@ def inodes_of(folder: Path) -> bytes:
 def _allocate_lock_file(folder: Path) -> None:
     """LMDB would create it without blocks, and write through a map: SIGBUS on a full volume."""
     file = folder / "lock.mdb"
-    if not file.exists() or not file.stat().st_size:
+    if not is_there(file) or not file.stat().st_size:
         file.touch(0o600)
         file.write_bytes(bytes(mmap.PAGESIZE))
 

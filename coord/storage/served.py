@@ -5,6 +5,7 @@ from pathlib import Path
 
 import lmdb
 
+from coord.host.files import is_there
 from coord.storage.lmdb_environment import DATA, LOG
 from coord.storage.write_ahead import AHEAD
 
@@ -15,12 +16,12 @@ def is_unserved(folder: Path) -> bool:
     A restore or a failed start leaves a log too, but without entries or a write-ahead file.
     """
     with suppress(OSError, lmdb.Error):
-        return not ((folder / LOG / AHEAD).exists() or _has_entries(folder / LOG))
+        return not (is_there(folder / LOG / AHEAD) or _has_entries(folder / LOG))
     return False
 
 
 def _has_entries(log: Path) -> bool:
-    if not (log / DATA).exists() or not (log / DATA).stat().st_size:
+    if not is_there(log / DATA) or not (log / DATA).stat().st_size:
         return False
     with (
         suppress(lmdb.NotFoundError),

@@ -30,6 +30,7 @@ from typing import Final
 import lmdb
 
 from coord.consensus.log import LogPosition
+from coord.host.files import is_there
 from coord.state.paths import last_slash
 from coord.state.record import children_of
 from coord.state.store import PATH_KEY, Listing, Store, SumCheck, Table, TreeMoment
@@ -121,7 +122,7 @@ class TreeStore(Store):
     ) -> "TreeStore":
         """Open a tree at its last checkpoint. A large one is checked later, by `scrub`."""
         file = path / DATA
-        size = file.stat().st_size if file.exists() else 0
+        size = file.stat().st_size if is_there(file) else 0
         scrubbed = RecordSum()
         scrub = Scrub(file, DATABASES, scrubbed.add) if size else None
         environment: Environment | None = None

@@ -27,6 +27,7 @@ import lmdb
 
 from coord.consensus.log import ORIGIN, LogPosition
 from coord.frozen import frozen
+from coord.host.files import is_there
 from coord.state.record import HEAD_AT, checksum_of
 from coord.state.store import Listing, Table
 from coord.state.tree import STATE_KEY, counts_in
@@ -126,7 +127,7 @@ class Checkpoint:
 def checkpoint_in(tree: Path) -> Checkpoint | None:
     """Return the checkpoint in a tree's folder, without writing; None if it has no readable one."""
     file = tree / DATA
-    if not file.exists() or not file.stat().st_size:
+    if not is_there(file) or not file.stat().st_size:
         return None
     with file.open("rb") as opened:
         data = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
@@ -310,8 +311,8 @@ class TreeView:
             name = _name_in(_verified_child(path, key, stored))
             if name not in changed:
                 yield name
-        for name, is_there in changed.items():
-            if is_there:
+        for name, exists in changed.items():
+            if exists:
                 yield name
 
     def children(self, path: bytes) -> Generator[tuple[bytes, bytes]]:

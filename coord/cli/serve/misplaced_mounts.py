@@ -8,6 +8,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from coord.host.files import matching
 from coord.storage.file_systems import is_anonymous, mount_of
 
 
@@ -32,7 +33,7 @@ def misplaced_file(expected: Path, volume: Path) -> str:
 
 
 def misplaced_volume(volume: Path, data: Path, expected: Path) -> str:
-    """Describe a lasting `volume` beside anonymous `data`, with its cure; else "".
+    """Describe a lasting `volume` that is unreadable or beside anonymous `data`; else "".
 
     Only a replica with a configuration at `expected` uses that volume.
     """
@@ -43,5 +44,14 @@ def misplaced_volume(volume: Path, data: Path, expected: Path) -> str:
         return (
             f"the volume at {volume} is not used, so the data are lost with the container: mount it"
             f" at {data}, or mount a replica's configuration at {expected}"
+        )
+    # Not for an anonymous volume: the image's own is closed to the user of ZooKeeper's image.
+    try:
+        if is_lasting and volume.is_mount():
+            matching(volume)
+    except OSError as error:
+        return (
+            f"the volume at {volume} cannot be read ({error.strerror}), and may hold a replica's"
+            f" data: mount that replica's configuration at {expected}, or remove the volume"
         )
     return ""

@@ -9,11 +9,12 @@ Data folders are recognized by their usual paths, and environment variables by t
 import glob
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
 from coord.config.zoo_cfg import properties, security_keys
+from coord.host.files import is_file, is_there, matching, may_be_file
 
 HOME: Final = "coord"
 """The subfolder of ZooKeeper's dataDir that holds all that coord writes."""
@@ -88,6 +89,7 @@ FROM_FILES: Final = (
 """The variables that matter to coord, and that Bitnami's image reads from the file in NAME_FILE."""
 _DATA: Final = r".*_(DATA_?DIR|DATA)|ZOO_CFG_dataDir"
 _LOGS: Final = r".*_(DATA_?LOG|TXN_?LOG)(_?DIR)?|ZOO_CFG_dataLogDir"
+_SETTINGS: Final = r".*(CONF|CONFIG|CFG)_?DIR"
 _LIST: Final = (
     r".*_(SERVERS|SERVER_LIST|ENSEMBLE|PEERS|MEMBERS|NODES|HOSTS|QUORUM|REPLICAS|GROUPS|WEIGHTS)"
     r"(_COUNT|_SIZE)?|.*_CLUSTER_SIZE|(.*_)?(SERVER|NODE|MEMBER|PEER|REPLICA)_COUNT"
@@ -145,17 +147,31 @@ def listening(variables: Mapping[str, str]) -> dict[str, tuple[str, str]]:
 
 def stock_files(variables: Mapping[str, str], own: Path) -> list[Path]:
     """Return the files other than `own` from which another image may have read its settings."""
-    found = [Path(path) for pattern in STOCK_FILES for path in sorted(glob.glob(pattern))]
+    found = []
+    for pattern in map(Path, STOCK_FILES):
+        homes = sorted(glob.glob(str(pattern.parent.parent)))
+        found += [Path(home, *pattern.parts[-2:]) for home in homes]
     for named in _named(variables, ".*"):
-        found += [named] if named.suffix == ".cfg" else [named / "zoo.cfg", named / "conf/zoo.cfg"]
-    files = filter(os.path.isfile, dict.fromkeys(found))
-    return [file for file in files if not (own.exists() and file.samefile(own))]
+        if named.suffix == ".cfg":
+            found.append(named)
+        elif named.is_dir() or named in _named(variables, _SETTINGS):
+            found += [named / "zoo.cfg", named / "conf/zoo.cfg"]
+    return [
+        file for file in dict.fromkeys(found) if may_be_file(file) and not is_among(file, [own])
+    ]
+
+
+def is_among(path: Path, others: Iterable[Path]) -> bool:
+    """Whether a path has the name of one of `others`, or is known to lead to the same place."""
+    return any(
+        path == each or (path.exists() and each.exists() and path.samefile(each)) for each in others
+    )
 
 
 def keys_in(file: Path) -> dict[str, str]:
     """Return the keys of a zoo.cfg, and of its dynamic file if that exists. Raises OSError."""
     keys = dict(properties(file.read_text("utf-8-sig", "replace")))
-    if os.path.isfile(keys.get("dynamicConfigFile", "")):
+    if is_file(Path(keys.get("dynamicConfigFile", ""))):
         dynamic = Path(keys.pop("dynamicConfigFile"))
         keys.update(properties(dynamic.read_text("utf-8-sig", "replace")))
     return keys
@@ -204,18 +220,30 @@ def data_folders(variables: Mapping[str, str], own: Path) -> list[Path]:
     """
     volumes = filter(os.path.ismount, VOLUMES)
     inner = (own / "data", own / "zookeeper/data")
-    found = [*_named(variables, _DATA), *map(Path, DATA)]
+    found = [*_named(variables, _DATA), *_reached(DATA)]
     return [*found, *filter(holds_data, (*inner, *map(Path, volumes)))]
 
 
 def log_folders(variables: Mapping[str, str], own: Path) -> list[Path]:
     """Return the possible dataLogDirs that hold logs."""
-    return [*filter(holds_data, (*_named(variables, _LOGS), *map(Path, LOGS), own / "log"))]
+    return [*filter(holds_data, (*_named(variables, _LOGS), *_reached(LOGS), own / "log"))]
+
+
+def _reached(usual: Iterable[str]) -> list[Path]:
+    """Leave out the usual paths that cannot be reached, unless the user has mounted a volume there.
+
+    A host's own ZooKeeper may have closed them.
+    """
+    return [each for each in map(Path, usual) if each.is_dir() or _is_in_volume(each)]
 
 
 def named_folders(variables: Mapping[str, str]) -> list[Path]:
-    """Return each absolute path in the environment variables, and its subfolder `data`."""
-    return [each for folder in _named(variables, ".*") for each in (folder, folder / "data")]
+    """Return each folder that the environment variables name, and its subfolder `data`.
+
+    A variable may name anything, such as a secret. So only what is seen to be a folder counts.
+    """
+    named = (each for folder in _named(variables, ".*") for each in (folder, folder / "data"))
+    return [*filter(os.path.isdir, named)]
 
 
 def _named(variables: Mapping[str, str], pattern: str) -> list[Path]:
@@ -225,12 +253,10 @@ def _named(variables: Mapping[str, str], pattern: str) -> list[Path]:
 
 def holds_data(folder: Path) -> bool:
     """Whether a folder holds ZooKeeper's or coord's data. An unreadable folder is assumed to."""
-    if not os.path.isdir(folder):
-        return False
     try:
-        return (folder / HOME / "zoo.cfg").exists() or any((folder / "version-2").iterdir())
-    except OSError as error:
-        return isinstance(error, PermissionError)
+        return is_there(folder / HOME / "zoo.cfg") or bool(matching(folder / "version-2"))
+    except OSError:
+        return True
 
 
 def chosen(usual: Path, others: list[Path]) -> Path:

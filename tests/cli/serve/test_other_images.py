@@ -12,6 +12,7 @@ from coord.cli.serve import other_images, zoo_variables
 from coord.cli.serve.zoo_variables import ZooImage
 from coord.config.zoo_cfg import ZooCfg, properties
 from tests.publishing.folders import write
+from tests.support.closed_folders import closed
 
 TWO = "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181"
 
@@ -354,3 +355,43 @@ def test_the_super_users_subject_may_end_in_a_space(image, tmp_path):
     key = "X509AuthenticationProvider.superUser"
     text = image(ZOO_CFG_EXTRA=rf"{key}=CN=boss\\\u0020").text(tmp_path)
     assert dict(properties(text))[key] == r"CN=boss\ "
+
+
+def test_a_closed_folder_of_settings_starts_no_server_of_its_own(image, tmp_path):
+    image("/conf/zoo.cfg")
+    with closed(tmp_path / "conf"), pytest.raises(PermissionError):
+        image()
+
+
+def test_a_myid_in_a_closed_folder_is_not_replaced_by_the_default(image, tmp_path):
+    found = image("/data/myid", ZOO_SERVERS=TWO)
+    with closed(tmp_path / "data"), pytest.raises(PermissionError):
+        found.own_id()
+
+
+@pytest.mark.parametrize(
+    ("file", "folder", "variables"),
+    [
+        ("/opt/bitnami/zookeeper/conf/zoo.cfg", "opt/bitnami", {}),
+        ("/opt/zookeeper/conf/zoo.cfg", "opt/zookeeper", {}),
+        ("/own/conf/zoo.cfg", "own", {"ZOOCFGDIR": "/own/conf"}),
+    ],
+)
+def test_another_images_closed_settings_are_not_skipped(image, tmp_path, file, folder, variables):
+    image(file)
+    with closed(tmp_path / folder):
+        fault, *_ = image(**variables).faults()
+    assert fault.startswith(f"{tmp_path}{file} may name")
+
+
+def test_another_images_data_below_a_closed_folder_are_not_passed_over(image, tmp_path):
+    image("/var/lib/zookeeper/data/version-2/log.1")
+    with closed(tmp_path / "var/lib/zookeeper"):
+        assert image(volume="/var/lib").data == tmp_path / "var/lib/zookeeper/data"
+        assert (image().data, image().faults()) == (tmp_path / "data", [])
+
+
+def test_a_variable_may_name_a_file_in_a_closed_folder(image, tmp_path):
+    image("/root/notes")
+    with closed(tmp_path / "root"):
+        assert image(ZOO_NOTES="/root/notes").faults() == []

@@ -100,6 +100,16 @@ def test_a_volume_that_would_stay_unused_is_refused_at_a_first_start(container):
     assert "/var/lib/coord is not used" in done.stderr
 
 
+def test_a_volume_that_cannot_be_read_starts_no_open_server(container):
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as disk:
+        if kind_of(Path(disk)) in ("tmpfs", "overlay"):
+            pytest.skip("/var/tmp is on no lasting file system")
+        done = container(f"""mkdir -m 0 {disk}/named; mount --bind {disk}/named /var/lib/coord
+            setpriv --bounding-set=-dac_override,-dac_read_search coord entrypoint""")
+    assert done.returncode == 2
+    assert "/var/lib/coord cannot be read" in done.stderr
+
+
 def test_a_folder_that_cannot_be_read_starts_no_open_server(container):
     done = container("""mkdir -m 0 /etc/coord
         setpriv --bounding-set=-dac_override,-dac_read_search coord entrypoint""")
