@@ -54,6 +54,7 @@ class ScriptedChild(nullcontext):
 
     group = 7
     spares = False
+    has_left_only_sleeps = False
 
     def __init__(self, runs_s, status=0, rest_s=0):
         super().__init__()
@@ -106,6 +107,18 @@ class FrailChild(ScriptedChild):
 
     def signal(self, _number):
         super().signal(signal.SIGKILL)
+
+
+class SleepyChild(ScriptedChild):
+    """A fake child process that leaves a `sleep` behind, and other processes for `working_s`."""
+
+    def __init__(self, status, working_s):
+        super().__init__(2, status, rest_s=300)
+        self._working_s = working_s
+
+    @property
+    def has_left_only_sleeps(self):
+        return trio.current_time() >= self.exits_at + self._working_s
 
 
 class ForeignChild(ScriptedChild):

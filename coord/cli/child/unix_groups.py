@@ -18,7 +18,7 @@ from typing import IO, Final
 
 import trio
 
-from coord.cli.child import descendants
+from coord.cli.child import descendants, sleeps
 from coord.cli.child.job_environment import job_environment
 
 assert sys.platform != "win32"
@@ -99,6 +99,11 @@ class GroupChild(AbstractContextManager["GroupChild"]):
     def has_left_some(self) -> bool:
         """Whether any process of the group still runs."""
         return self.status is None or descendants.has_members(self.group)
+
+    @property
+    def has_left_only_sleeps(self) -> bool:
+        """Whether all that has outlived the child in its group are `sleep` commands."""
+        return sleeps.are_all_of(self.group)
 
     def describe_leftovers(self) -> str:
         """Describe the group's processes that have outlived the child; "" if there are none."""

@@ -24,6 +24,7 @@ from tests.cli.scripted import (
     NotedChild,
     ScriptedChild,
     ScriptedGuardian,
+    SleepyChild,
     fail_after_connect,
     holding,
     stage,
@@ -174,6 +175,17 @@ async def test_leftovers_are_ended_with_a_warning(stage, capsys, options, own, s
     *waiting, line = capsys.readouterr().err.splitlines()
     assert (len(waiting), line.startswith(ENDED)) == (bool(waited_s), True)
     assert ("setsid" in line) == child.spares
+
+
+@pytest.mark.parametrize("options", [{}, {"at_least": 1}, {"limit": 2}, {"background": 80}])
+@pytest.mark.parametrize(("status", "working_s"), [(0, 0), (3, 0), (0, 2), (0, 30)])
+async def test_a_sleep_is_not_awaited_beyond_the_other_leftovers(
+    stage, capsys, options, status, working_s
+):
+    stage.children.append(child := SleepyChild(status, working_s))
+    assert await status_of(holding(**options)) == status
+    assert 0 <= trio.current_time() - child.exits_at - working_s < 0.5
+    assert "ended" not in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("number", "status"), [(None, 69), (signal.SIGTERM, 143)])

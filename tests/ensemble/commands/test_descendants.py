@@ -271,6 +271,25 @@ def test_a_process_substitution_finishes_after_its_script(brisk):
     assert (done.returncode, done.stdout, done.stderr) == (0, "whole\n", "")
 
 
+@pytest.mark.parametrize("system", ["linux", "darwin"])
+def test_the_sleep_of_a_stopped_heartbeat_is_ended_in_silence(brisk, tmp_path, system):
+    like = {} if system == "linux" else environment_like(system, tmp_path)
+    script = "(sleep 300 & echo >$0; wait) & until [ -s $0 ]; do :; done; kill $!"
+    words = "lock", f"--hosts={brisk.hosts}", "/heartbeat", "--", "sh", "-c", script
+    done = run(*COORD, *words, str(tmp_path / "beats"), **like)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.parametrize("system", ["linux", "darwin"])
+def test_a_script_that_is_called_sleep_may_finish_its_work(brisk, tmp_path, system):
+    like = {} if system == "linux" else environment_like(system, tmp_path)
+    (script := tmp_path / "sleep").write_text("#!/bin/sh\nsleep $1; echo whole")
+    script.chmod(0o755)
+    words = "lock", f"--hosts={brisk.hosts}", "/late", "--", "sh", "-c", f"{script} 0.5 &"
+    done = run(*COORD, *words, **like)
+    assert (done.returncode, done.stdout) == (0, "whole\n")
+
+
 def test_a_job_that_leaves_only_a_daemon_gets_no_warning(brisk):
     words = "lock", f"--hosts={brisk.hosts}", "/silent", "--", "sh", "-c"
     done = run(*COORD, *words, "echo $(setsid sh -c 'echo $$; exec sleep 300 >&- 2>&-' &)")
@@ -284,11 +303,11 @@ def test_a_job_that_leaves_only_a_daemon_gets_no_warning(brisk):
 )
 def test_a_leftover_is_named_where_the_system_tells(brisk, tmp_path, command, system, status):
     like = {} if system == "linux" else environment_like(system, tmp_path)
-    script = f"sleep 300 & until grep -q sleep /proc/$!/comm; do :; done; echo $$ $!; exit {status}"
+    script = "tail -f /dev/null & until grep -q tail /proc/$!/comm; do :; done; echo $$ $!"
     words = command, f"--hosts={brisk.hosts}", *["--background=0.2"] * (command == "lock"), "/left"
-    done = run(*COORD, *words, "--", "sh", "-c", script, **like)
+    done = run(*COORD, *words, "--", "sh", "-c", f"{script}; exit {status}", **like)
     group, pid = done.stdout.split()
-    name = f"{pid} (sleep)" if system == "linux" else f"group {group}"
+    name = f"{pid} (tail)" if system == "linux" else f"group {group}"
     assert f"coord: ended process {name}, which sh had left running." in done.stderr
     assert done.returncode == status
 
