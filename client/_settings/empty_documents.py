@@ -51,6 +51,12 @@ def is_emptied_znode(codec: Codec, data: bytes, cls: Any) -> bool:
     return meaning_of_file(form, data, cls, has_default=False) is Meaning.EMPTIED
 
 
+def is_emptied_file(suffix: str, data: bytes) -> bool:
+    """Whether a file whose name gives its format is emptied by rule 1, whatever its field."""
+    is_yaml = suffix in ("yaml", "yml")
+    return is_blank(data) or (is_yaml and is_empty_yaml(data) and "#" not in decoded(data))
+
+
 def meaning_of_file(form: str, data: bytes, cls: Any, *, has_default: bool) -> Meaning:
     """Return what a file means for a field of the type `cls`, which is not read as text or bytes.
 
