@@ -5,6 +5,7 @@ meanwhile: see `coord.publishing.applying`. Guards get the room that the edits l
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, Self
 
 import attrs
@@ -67,6 +68,8 @@ class Transactions:
     """The bytes that the server takes in one request."""
     why_noted: str = ""
     """If set, the refusal for the case that the note cannot be written."""
+    is_compared: bool = False
+    """Whether the caller verifies all znodes right before `write`, as `commit` otherwise does."""
 
     async def with_limit_of(self, zk: Client) -> Self:
         """Ask the server for its limit, if the default one is too low."""
@@ -179,12 +182,13 @@ class Transactions:
 
     async def _commit(self, zk: Client, edits: Sequence[ZnodeEdit], note: Note) -> None:
         """Commit edits with their note. A note without a message is left out if need be."""
+        send = partial(commit, zk, is_compared=self.is_compared and note.part == 1)
         if note != Note():
             noted: list[ZnodeEdit] = []
             try:
                 noted = [*edits, await edit_for(zk, note, self.root, edits)]
                 if self._size_of(noted) <= self.limit:
-                    await commit(zk, noted, is_long=self._is_long(noted))
+                    await send(noted, is_long=self._is_long(noted))
                     return
             except (NoAuth, NoNode, QuotaExceeded) as error:
                 if isinstance(error, NoAuth) and any(e.path in error.args for e in noted[:-1]):
@@ -200,7 +204,7 @@ class Transactions:
                 )
             if self.why_noted and note.part == 1:
                 raise RevertedAlready(self.why_noted)
-        await commit(zk, edits, is_long=self._is_long(edits))
+        await send(edits, is_long=self._is_long(edits))
 
     def _is_long(self, edits: Sequence[ZnodeEdit]) -> bool:
         return FRAME_BYTES_MAX < self._size_of(edits) <= self.limit

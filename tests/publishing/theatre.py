@@ -127,6 +127,8 @@ class Stage:
         self._fault = self._armed = None
         self._shares = {}
         self._folders_made = 0
+        self.requests = 0
+        """How many the clients have sent."""
 
     def do(self, work, *arguments):
         """Run an async function beside the replicas, and return its result."""
@@ -183,6 +185,10 @@ class Stage:
         return session.outcome.unwrap()
 
     async def send_all(self, send, data):
+        at = 0
+        while at < len(data):
+            at += 4 + int.from_bytes(data[at : at + 4])
+            self.requests += 1
         if data[8:12] == _MULTI and self._armed and self._armed.fault:
             await self._armed.send_transaction(send)
         else:

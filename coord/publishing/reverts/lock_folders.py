@@ -22,7 +22,7 @@ from coord.client._base.znodes import parent_of
 from coord.history.changes import Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import ZnodeHistory
 from coord.history.visibility import path_and_ancestors
-from coord.publishing.edits import PublishError
+from coord.publishing.edits import HarmfulRevert
 from coord.publishing.notes import Note
 from coord.publishing.reverts.releases import changes_of, writes_in
 from coord.publishing.reverts.subtree_revert import ChangedZnode
@@ -74,10 +74,10 @@ def left_to_locks(undone: Sequence[ChangedZnode], releases: ZnodeHistory, zxid: 
 
 
 def require_no_lease(undone: Iterable[ChangedZnode]) -> None:
-    """Raise PublishError if a revert would take a lease from its holder."""
+    """Raise HarmfulRevert if a revert would take a lease from its holder."""
     for each in undone:
         if _names_holder(each.path, each.last):
-            raise PublishError(
+            raise HarmfulRevert(
                 f"the revert would end the lease {parent_of(each.path)}, so a second client could"
                 " take it; nothing was written. Wait until it is released. If its holder has"
                 " stopped for good, remove the lease with `coord rm -r`, and revert with --to ZXID"

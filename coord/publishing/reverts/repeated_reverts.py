@@ -8,7 +8,7 @@ a revert says in its note that it is one. Two cases need more:
    the last release has restored an earlier state.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 
 from coord.backups.replay import WantedState
@@ -62,12 +62,14 @@ async def ancestors_touched(zk: Client, path: str, zxid: int) -> list[str]:
     return found
 
 
-def note_above(ancestors: Iterable[str], zxid: int, read: Callable[..., ZnodeHistory]) -> Note:
+async def note_above(
+    ancestors: Iterable[str], zxid: int, read: Callable[..., Awaitable[ZnodeHistory]]
+) -> Note:
     """Return a transaction's note. `read(path=, since=, until=)` returns a subtree's history."""
     bound = WantedState(zxid=zxid)
     with suppress(NoAuth):
         for path in ancestors:
-            for write in writes_in(read(path=path, since=bound, until=bound)):
+            for write in writes_in(await read(path=path, since=bound, until=bound)):
                 if write.note != Note():
                     return write.note
     return Note()

@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from click.testing import CliRunner
 
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes.history import history
@@ -199,3 +200,19 @@ def test_a_user_who_may_not_write_the_parent_can_bring_a_file_back(stage):
     stage.apply(GOOD | {"new": b"1"})
     stage.apply(GOOD)
     assert (stage.revert().status, stage.files()) == (0, GOOD | {"new": b"1"})
+
+
+def test_a_release_and_a_revert_take_about_one_request_for_a_file(stage):
+    old, new = ({f"f{number}": data for number in range(100)} for data in (b"1", b"2"))
+    stage.apply(old)
+    for command in (lambda: stage.apply(new), stage.revert):
+        stage.requests = 0
+        assert (command().status, 100 < stage.requests < 130) == (0, True), stage.requests
+    assert stage.files() == old
+
+
+@pytest.mark.usefixtures("one_by_one")
+def test_a_revert_that_is_too_large_prints_no_diff(stage):
+    stage.apply(BAD, "--in-parts")
+    done = CliRunner().invoke(history, ["revert", "/app", "-r", "--yes", "--hosts", "a:1"])
+    assert (done.exit_code, len(done.output.splitlines())) == (2, 1)
