@@ -8,6 +8,8 @@ Rules:
    configured name, because a hostile site can point its own name at the replica (DNS rebinding).
 3. An edit is refused unless the znode still has the revision (its zxids) that its user saw. A
    version alone could recur after a delete. The write itself then checks the version.
+4. An edit whose result is there already succeeds without a write. The user, or the browser itself,
+   repeats an edit whose reply was lost.
 """
 
 import ipaddress
@@ -34,6 +36,7 @@ CREATED_MAX: Final = 20
 CHANGED: Final = (
     "somebody has changed {} meanwhile, so nothing was written. Look at the change, and try again"
 )
+DELETED: Final = "somebody has deleted {} meanwhile, so nothing was written. Create it again"
 
 
 @attrs.frozen
@@ -148,8 +151,14 @@ def unchanged(tree: VisibleTree, path: bytes, seen: str) -> bytes | None:
     """Return a znode's record if it still has the revision `seen`; "" stands for no znode."""
     record = None if tree.store.get(path) is None else tree.record(path)
     if ("" if record is None else revision_of(record)) != seen:
-        raise NotShownError(409, CHANGED.format(text_of(path)))
+        raise NotShownError(409, (CHANGED if record else DELETED).format(text_of(path)))
     return record
+
+
+def version_with(tree: VisibleTree, path: bytes, data: bytes) -> int | None:
+    """Return a znode's version if it has these data already (rule 4); else None."""
+    record = tree.readable(path)
+    return znode.stat_of(record).version if record and znode.data_of(record) == data else None
 
 
 def missing(tree: VisibleTree, path: bytes) -> tuple[list[bytes], bytes]:

@@ -1,12 +1,12 @@
 // Editing a znode, in a dialog: each write shows first what it would change.
 
 import { SilenceError, ask, coded, count, counted, el, perUser, post, prose, show, time, user } from "/console/drawing.js";
-import { formOf, fromBase64, toBase64 } from "/console/text_form.js";
+import { formOf, fromBase64, toBase64, toBytes } from "/console/text_form.js";
 
 export { fromBase64 };
 
 const NOT_CANCELLED = "The write was sent already, and cannot be cancelled.";
-const NO_OUTCOME = "The replica does not answer. The write may have happened: look at the znode before you repeat it.";
+const NO_OUTCOME = "The replica does not answer. The write may have happened. It is safe to repeat it.";
 
 const dialog = document.querySelector("dialog");
 const rights = perUser(() => ({ isEditor: false, hasEditors: false, may: [] })); // of the last answer about a znode
@@ -24,6 +24,7 @@ export function discard() {
   turn++;
   writing = null;
   hasTyped = () => false;
+  onbeforeunload = null;
   dialog.close();
   dialog.replaceChildren();
   redraw();
@@ -42,6 +43,11 @@ function escape(event) {
   else say("status", "Your text is not saved. To discard it, press Cancel.");
 }
 
+// Have the browser ask before it reloads or leaves the page.
+function askFirst(event) {
+  if (writing || hasTyped()) event.preventDefault();
+}
+
 // A browser lets a page refuse only the first of several cancel events, so catch the key before that.
 addEventListener("keydown", (event) => event.key === "Escape" && !event.isComposing && dialog.open && escape(event));
 dialog.oncancel = escape;
@@ -56,7 +62,7 @@ export function buttons(path, znode, again) {
     user.name ? `${user.name} is not in console_editors.` : "Sign in to edit.");
   const may = (what) => rights.may.includes(what);
   const button = (name, begin) => el("button", { onclick: () => {
-    step(name, path, el("p", { class: "note" }, "Loading …"));
+    step(name, path, el("p", { class: "note loading" }, "Loading …"));
     attempt(() => begin(path));
   } }, name);
   return el("div", { class: "forms" },
@@ -75,6 +81,8 @@ function step(title, path, contents, actions = [], leaving = "Cancel") {
     el("p", { class: "warning bad", role: "alert", hidden: true }),
     el("p", { class: "warning", role: "status", hidden: true }),
     el("div", { class: "forms" }, el("button", { onclick: leave }, leaving), actions.filter(Boolean).map(action)));
+  onbeforeunload = askFirst;
+  lock(false); // a field may return from an earlier step
   if (!dialog.open) dialog.showModal();
 }
 
@@ -88,19 +96,25 @@ function say(role, text) {
 
 const action = ([name, run, kind]) => el("button", { class: kind, "data-action": true, onclick: () => attempt(run) }, name);
 
+// A step reads the fields before it asks the replica, so it would drop what is typed meanwhile.
+function lock(isLocked) {
+  for (const each of dialog.querySelectorAll("[data-action], [type=checkbox]")) each.disabled = isLocked;
+  for (const each of dialog.querySelectorAll("input, textarea")) each.readOnly = isLocked;
+}
+
 async function attempt(run) {
   const mine = turn;
-  const disable = (is) => dialog.querySelectorAll("[data-action]").forEach((each) => { each.disabled = is; });
-  disable(true);
+  lock(true);
   say("alert", "");
   try {
     const next = await run();
     if (mine === turn) next();
   } catch (error) {
     if (mine !== turn) return;
+    dialog.querySelector(".loading")?.remove();
     say("status", "");
     say("alert", error.message);
-    disable(false);
+    lock(false);
   }
 }
 
@@ -123,25 +137,40 @@ async function write(place, change, done, next) {
   };
 }
 
+// Return a znode; null if it does not exist.
+const znodeAt = (path, query) => ask("znode", { path, ...query }).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
+
+const textArea = (properties) => el("textarea", { spellcheck: "false", autocapitalize: "off", autocomplete: "off", "aria-label": "Data", ...properties });
+
 async function edit(path) {
   let znode = await ask("znode", { path, whole: "" });
   const form = formOf(fromBase64(znode.data));
-  const area = el("textarea", { spellcheck: "false", autocapitalize: "off", autocomplete: "off", "aria-label": "Data" });
+  const area = textArea();
   area.value = form.text;
   const wasJson = /^\s*[{[]/.test(form.text) && isJson(form.text);
+  const sent = new Set(); // the data of each write, which may have arrived although its reply has not
+  let remark = "";
   // The review is against the newest version, so that a second try shows what it would undo.
   async function toReview() {
     const edited = form.toBytes(area.value);
     if (edited.length >= 2 ** 20) throw new Error("the data is too long: a znode holds a little less than 1 MiB. Shorten it");
-    const newest = await ask("znode", { path });
-    if (newest.revision !== znode.revision) {
-      znode = { ...newest, isOthers: true };
-      throw new Error(`somebody has changed ${path} meanwhile. Review again to compare your text with theirs`);
-    }
-    return review({ path, seen: znode.revision, data: toBase64(edited) }, () => toEditor,
-      znode.isOthers && "Somebody changed this znode while you edited. Saving replaces their version.",
-      wasJson && !isJson(area.value) && "The data was JSON, and the new data is not. Check it before you save.");
+    const data = toBase64(edited);
+    const newest = await znodeAt(path, { whole: "" });
+    if (!newest) return toDeleted(data);
+    const isOthers = newest.revision !== znode.revision && !sent.has(newest.data);
+    if (newest.revision !== znode.revision)
+      remark = isOthers ? "Somebody changed this znode while you edited. Saving replaces their version." : "Your earlier save has arrived.";
+    znode = newest;
+    if (isOthers) throw new Error(`somebody has changed ${path} meanwhile. Review again to compare your text with theirs`);
+    const unlessDeleted = async (error) => (error.status === 409 && !await znodeAt(path) ? toDeleted(data) : Promise.reject(error));
+    const send = (change) => {
+      sent.add(data);
+      return save(change).catch(unlessDeleted);
+    };
+    return review({ path, seen: znode.revision, data }, send, () => toEditor, remark,
+      wasJson && !isJson(area.value) && "The data was JSON, and the new data is not. Check it before you save.").catch(unlessDeleted);
   }
+  const toDeleted = (data) => offerToCreate(znode, data, area.value, () => sent.add(data), toEditor);
   const toEditor = () => {
     hasTyped = () => area.value !== form.text;
     step("Edit", path, [area, form.note && el("p", { class: "note" }, form.note)], [["Review", toReview, "primary"]]);
@@ -150,34 +179,56 @@ async function edit(path) {
   return toEditor;
 }
 
+// The step for a znode that was deleted while it was edited. Its parent's ACL might expose the data, so it keeps its own.
+const offerToCreate = ({ path, encoded_acl: acl }, data, text, noteSent, toEditor) => () => {
+  const send = () => {
+    noteSent();
+    return write("create", { path, data, acl, was_missing: true }, "Created");
+  };
+  step("Edit", path, [
+    el("p", { class: "warning bad" }, "This znode is gone: it was deleted while you edited. You can create it again with your text."),
+    el("pre", { class: "data", tabindex: "0" }, text),
+    acl ? el("p", { class: "note" }, "The znode is persistent, and gets the ACL that it had. Missing parents are created too.")
+      : el("p", { class: "warning" }, "You may not read the password hashes of its last ACL, so the znode gets its parent’s ACL. Other users may then read it."),
+  ], [["Back", () => toEditor], ["Create", send, "primary"]]);
+};
+
 // Create the znode at a path, or one below it.
 function create(path, isBelow) {
   const name = el("input", { name: "name", class: "path", placeholder: "Name, such as limits or web/limits", "aria-label": "Name", spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
-  const area = el("textarea", { class: "short", placeholder: "Data (optional)", "aria-label": "Data", spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
-  async function save() {
+  const area = textArea({ class: "short", placeholder: "Data (optional)" });
+  const [escapes, crLf] = ["escapes", "crlf"].map((each) => el("input", { type: "checkbox", name: each }));
+  const vacant = new Set(); // if such a path has these data later, an earlier try has created it
+  async function send() {
     const below = name.value.trim().replace(/^\/+|\/+$/g, "");
     if (isBelow && !below) throw new Error("give the new znode a name");
     const whole = isBelow ? `${path === "/" ? "" : path}/${below}` : path;
-    return write("create", { path: whole, data: toBase64(new TextEncoder().encode(area.value)) }, "Created", whole);
+    const data = toBase64(toBytes(area.value, { hasCrLf: crLf.checked, isEscaped: escapes.checked }));
+    const mine = turn;
+    if (await znodeAt(whole).catch(() => "unknown") === null) vacant.add(whole);
+    if (mine !== turn) return null; // the user has cancelled
+    return write("create", { path: whole, data, was_missing: vacant.has(whole) }, "Created", whole);
   }
   name.onkeydown = ({ key }) => { if (key === "Enter") dialog.querySelector("[data-action]").click(); };
   return () => {
     hasTyped = () => Boolean(name.value || area.value);
-    step(isBelow ? "New znode below" : "Create", path,
-      [isBelow && name, area, el("p", { class: "note" }, "The znode is persistent, and gets its parent’s ACL. Missing parents are created too.")],
-      [["Create", save, "primary"]]);
+    step(isBelow ? "New znode below" : "Create", path, [isBelow && name, area,
+      el("p", { class: "choices" }, el("label", {}, escapes, "\\xNN stands for a byte, and \\\\ for a backslash"), el("label", {}, crLf, "Lines end with CR LF")),
+      el("p", { class: "note" }, "The znode is persistent, and gets its parent’s ACL. Missing parents are created too.")],
+    [["Create", send, "primary"]]);
     (isBelow ? name : area).focus();
   };
 }
 
-async function review(change, back, ...warnings) {
+const save = (change) => write("save", change, "Saved");
+
+async function review(change, send, back, ...warnings) {
   const { difference } = await post("preview-save", change);
   const isChange = difference.length > 0 || !change.seen;
-  const save = () => write("save", change, "Saved");
   return () => {
     step("Review", change.path,
       [isChange ? lines(difference) : el("p", {}, "The data is unchanged, so there is nothing to save."), ...warnings.map((text) => text && el("p", { class: "warning" }, text))],
-      [["Back", back], isChange && ["Save", save, "primary"]]);
+      [["Back", back], isChange && ["Save", () => send(change), "primary"]]);
     dialog.querySelector("mark")?.scrollIntoView({ block: "nearest" });
   };
 }
@@ -193,8 +244,9 @@ async function history(path) {
   const { events, older, has_hidden: hasHidden, backup, silent } = await post("history", { path });
   const mayRevert = ["set", "create"].some((what) => rights.may.includes(what));
   const revert = (zxid) => async () => {
-    const now = await ask("znode", { path }).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
-    return review({ path, seen: now?.revision ?? "", zxid }, () => history(path), !now && "The znode is created again, with its last ACL.");
+    const now = await znodeAt(path);
+    return review({ path, seen: now?.revision ?? "", zxid }, save, () => history(path),
+      !now && "The znode is created again, with its last ACL. Missing parents are created too.");
   };
   const gap = (event) => el("li", { class: "note" }, "Writes",
     event.since_ms && [" after ", time(event.since_ms)], event.until_ms && [" before ", time(event.until_ms)], coded(` are not known: ${event.gap}.`));

@@ -17,16 +17,18 @@ export function formOf(data) {
   const isPlain = text !== null && text.search(HIDDEN) < 0;
   return {
     text: isPlain ? text : escaped(rest, text),
-    toBytes(edited) {
-      const typed = encoded(hasCrLf ? edited.replaceAll("\n", "\r\n") : edited);
-      return bytesOf(bom + (isPlain ? typed : unescaped(typed)));
-    },
+    toBytes: (edited) => toBytes(edited, { bom, hasCrLf, isEscaped: !isPlain }),
     note: [
       bom && "The data begins with a byte order mark, which is kept.",
       hasCrLf && "Lines end with CR LF, and are saved so.",
       !isPlain && "This data is not plain text. \\xNN stands for one byte, and \\\\ for a backslash.",
     ].filter(Boolean).join(" "),
   };
+}
+
+export function toBytes(text, { bom = "", hasCrLf, isEscaped }) {
+  const typed = encoded(hasCrLf ? text.replaceAll("\n", "\r\n") : text);
+  return bytesOf(bom + (isEscaped ? unescaped(typed) : typed));
 }
 
 // Here a `raw` string has one character for each byte.

@@ -25,7 +25,7 @@ from coord.state.permissions import AclList, masked_acl, may_read, permits
 from coord.state.record import NodeKind
 from coord.state.store import Store
 from coord.wire.numbers import Permission, letters_of
-from coord.wire.records import Id
+from coord.wire.records import Id, is_masked
 from coord.wire.reservations import OWNERS
 
 LISTED_AT_ONCE: Final = 1000
@@ -168,7 +168,8 @@ class VisibleTree:
         acl = znode.acl_of(record)
         stat = znode.stat_of(record)
         is_admin = permits(acl, self.identities, int(Permission.ADMIN))
-        entries = jute.decode_all(AclList, acl if is_admin else masked_acl(acl)).acls or ()
+        shown = acl if is_admin else masked_acl(acl)
+        entries = jute.decode_all(AclList, shown).acls or ()
         return {
             "kind": NodeKind(record[znode.KIND_AT]).name.lower(),
             "ttl_ms": znode.ttl_of(record),
@@ -181,6 +182,8 @@ class VisibleTree:
                 {"who": f"{each.id.scheme}:{each.id.id}", "may": letters_of(each.perms, "rwcda")}
                 for each in entries
             ],
+            # With this, the editor can create the znode again if somebody deletes it.
+            "encoded_acl": None if any(map(is_masked, entries)) else b64encode(shown).decode(),
             "bytes": znode.data_length_of(record),
             "revision": revision_of(record),
         }

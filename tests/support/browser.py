@@ -23,7 +23,7 @@ FLAGS = (
     # Chromium refuses to start as root without it.
     *(["--no-sandbox"] if os.geteuid() == 0 else []),
 )
-SCREENS = {"desktop": (1280, 800), "phone": (360, 740)}
+SCREENS = {"desktop": (1280, 800), "tablet": (768, 1024), "phone": (360, 740)}
 MISFITS = """[...document.querySelectorAll("body *")].filter((each) => {
     const box = each.getBoundingClientRect();
     if (!box.width || each.closest("svg, details:not([open]) form")) return false;
@@ -45,22 +45,34 @@ class ChromiumTab:
         self._unread, self._number, self._session = b"", 0, {}
         self.errors: list[str] = []
         """The page's uncaught exceptions, and its calls of `console.error`."""
+        self.questions: list[str] = []
+        """The kinds of the browser's own dialogs, such as "beforeunload"."""
+        self.agrees = True
+        """How to answer those dialogs."""
         target = self.call("Target.createTarget", url="about:blank")
         self._session = self.call("Target.attachToTarget", **target, flatten=True)
         self.call("Runtime.enable")
+        self.call("Page.enable")
         self.use("desktop", "light")
 
     def call(self, method: str, **params: object) -> Any:
-        self._number += 1
-        request = {"id": self._number, "method": method, "params": params, **self._session}
-        self._to.write(json.dumps(request).encode() + b"\0")
-        self._to.flush()
-        while (message := self._next()).get("id") != self._number:
+        number = self._send(method, **params)
+        while (message := self._next()).get("id") != number:
+            if message.get("method") == "Page.javascriptDialogOpening":
+                self.questions.append(message["params"]["type"])
+                self._send("Page.handleJavaScriptDialog", accept=self.agrees)
             is_error = message.get("params", {}).get("type") == "error"
             if is_error or message.get("method") == "Runtime.exceptionThrown":
                 self.errors.append(str(message["params"]))
         assert "result" in message, message
         return message["result"]
+
+    def _send(self, method: str, **params: object) -> int:
+        self._number += 1
+        request = {"id": self._number, "method": method, "params": params, **self._session}
+        self._to.write(json.dumps(request).encode() + b"\0")
+        self._to.flush()
+        return self._number
 
     def _next(self) -> Any:
         while b"\0" not in self._unread:
@@ -81,9 +93,14 @@ class ChromiumTab:
 
     def open(self, url: str) -> None:
         """Load a page afresh."""
-        self.call("Page.navigate", url="about:blank")
+        self.leave()
         self.call("Page.navigate", url=url)
         wait_for(lambda: self.run("location.host && document.readyState") == "complete", url)
+
+    def leave(self) -> None:
+        """Close the page. Chromium may hang if the next navigation overtakes this one."""
+        self.call("Page.navigate", url="about:blank")
+        wait_for(lambda: self.run("location.href") == "about:blank", "a blank page")
 
     def run(self, script: str) -> Any:
         done = self.call(
@@ -122,6 +139,24 @@ class ChromiumTab:
 
     def fill(self, selector: str, text: str) -> None:
         self.run(f"document.querySelector({json.dumps(selector)}).value = {json.dumps(text)}")
+
+    def type(self, selector: str, text: str) -> None:
+        """Type at the cursor of a field, as a user does."""
+        found = f"document.querySelector({json.dumps(selector)})"
+        wait_for(lambda: self.run(f"({found}?.focus(), !!{found})"), selector)
+        self.call("Input.insertText", text=text)
+
+    def value(self, selector: str) -> str:
+        return str(self.run(f"document.querySelector({json.dumps(selector)}).value"))
+
+    def press_escape(self) -> None:
+        for kind in ("rawKeyDown", "keyUp"):
+            self.call("Input.dispatchKeyEvent", type=kind, key="Escape", windowsVirtualKeyCode=27)
+
+    def point_at(self, x: int, y: int) -> None:
+        """Click with the mouse."""
+        for kind in ("mousePressed", "mouseReleased"):
+            self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
 
     def check_layout(self, name: str) -> None:
         """Check, at each screen size, that no element is cut off or squeezed into a narrow column.

@@ -19,9 +19,16 @@ import trio
 
 from coord import jute
 from coord.console.answers import NotShownError
-from coord.console.editing import CHANGED, missing, revision_of_all, subtree, unchanged
+from coord.console.editing import (
+    CHANGED,
+    missing,
+    revision_of_all,
+    subtree,
+    unchanged,
+    version_with,
+)
 from coord.console.pages import ROOT, Console
-from coord.console.tree import VisibleTree, text_of
+from coord.console.tree import VisibleTree, revision_of, text_of
 from coord.driver.admin.console_history import UNREACHED, histories_at, history_at
 from coord.driver.admin.console_job import CLOSED
 from coord.driver.admin.console_session import Admit, ConsoleSession
@@ -35,7 +42,7 @@ from coord.wire import errors
 from coord.wire.locks.deletion_order import in_order_of_deletion
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import OpCode
-from coord.wire.records import StatRecord, is_masked
+from coord.wire.records import Acl, StatRecord, is_masked
 from coord.wire.requests import (
     CreateRequest,
     DeleteRequest,
@@ -55,10 +62,7 @@ REFUSALS: Final[dict[int, tuple[int, str]]] = {
     errors.NotEmpty.code: (409, CHANGED),
     errors.NoNode.code: (
         409,
-        (
-            "somebody has deleted {} or its parent meanwhile, so nothing was written. Reload the"
-            " page"
-        ),
+        ("somebody has deleted {} or its parent meanwhile, so nothing was written. Try again"),
     ),
     errors.NoAuth.code: (
         403,
@@ -89,10 +93,14 @@ class PostedEdit:
     data: bytes | None
     zxid: int | None
     """Instead of `data`: a version from the history."""
+    acl: Sequence[Acl] | None = None
+    """Of a new znode; None: that of its parent."""
+    was_missing: bool = False
+    """Whether the user saw that the znode to create did not exist."""
 
     @classmethod
     def of(cls, body: bytes) -> "PostedEdit":
-        """Parse a JSON object, with `data` in base64 and `zxid` in hexadecimal."""
+        """Parse a JSON object, with `data` and `acl` in base64, and `zxid` in hexadecimal."""
         try:
             fields = json.loads(body)
             path = fields["path"]
@@ -101,7 +109,10 @@ class PostedEdit:
             if not is_path(path.encode()):
                 raise NotShownError(400, f"{path[:200]!r} is not a valid path: {PATHS}")
             data = None if data is None else b64decode(data, validate=True)
-            return cls(path, fields.get("seen", ""), data, int(zxid, 16) if zxid else None)
+            acl = _acl_in(path, fields["acl"]) if fields.get("acl") else None
+            zxid = int(zxid, 16) if zxid else None
+            was_missing = fields.get("was_missing") is True
+            return cls(path, fields.get("seen", ""), data, zxid, acl, was_missing)
         except ValueError, TypeError, KeyError, AttributeError, RecursionError:
             pass
         raise NotShownError(
@@ -173,22 +184,19 @@ class ConsoleEdits:
     async def _save(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
         data, past = await self._new_data(request, edit)
         async with self._session(request, edit.path) as session:
-            record = unchanged(self._tree(request), edit.path.encode(), edit.seen)
-            if record is None:
+            tree, path = self._tree(request), edit.path.encode()
+            is_newer = (present := tree.readable(path)) and revision_of(present) != edit.seen
+            if is_newer and (version := version_with(tree, path, data)) is not None:
+                return {"version": version}
+            if (record := unchanged(tree, path, edit.seen)) is None:
                 if not past or past["was_ephemeral"]:
                     raise NotShownError(
                         400,
                         f"{edit.path} does not exist, and the console restores only persistent"
                         " znodes from the history. Create it instead",
                     )
-                acl = jute.decode_all(AclList, b64decode(past["acl"])).acls
-                if any(map(is_masked, acl or ())):
-                    raise NotShownError(
-                        403,
-                        f"{edit.path} comes back with its last ACL, whose password hashes you may"
-                        " not read: sign in as a user with the ADMIN permission on it",
-                    )
-                await session.call(OpCode.CREATE, CreateRequest(edit.path, data, acl, 0))
+                acl = _acl_in(edit.path, past["acl"])
+                await _create_with_parents(session, tree, edit.path, data, acl)
                 return {"version": 0}
             before = znode.stat_of(record)
             write = SetDataRequest(edit.path, data, before.version)
@@ -203,14 +211,10 @@ class ConsoleEdits:
 
     async def _create(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
         async with self._session(request, edit.path) as session:
-            (*parents, _), inherited = missing(self._tree(request), edit.path.encode())
-            acl = jute.decode_all(AclList, inherited).acls
-            contents = {**{each.decode(): b"" for each in parents}, edit.path: edit.data or b""}
-            await session.multi(
-                MultiOperation(OpCode.CREATE, CreateRequest(path, data, acl, 0))
-                for path, data in contents.items()
-            )
-        return {"created": len(contents)}
+            tree, data = self._tree(request), edit.data or b""
+            if edit.was_missing and version_with(tree, edit.path.encode(), data) == 0:
+                return {"created": 0}
+            return {"created": await _create_with_parents(session, tree, edit.path, data, edit.acl)}
 
     async def _preview_delete(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
         znodes = subtree(self._tree(request), edit.path.encode())
@@ -218,7 +222,10 @@ class ConsoleEdits:
 
     async def _delete(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
         async with self._session(request, edit.path) as session:
-            znodes = subtree(self._tree(request), edit.path.encode())
+            tree = self._tree(request)
+            if tree.store.get(edit.path.encode()) is None:
+                return {"deleted": 0}
+            znodes = subtree(tree, edit.path.encode())
             if revision_of_all(znodes) != edit.seen:
                 raise NotShownError(409, CHANGED.format(f"{edit.path} or a znode below it"))
             await session.multi(
@@ -323,6 +330,30 @@ class ConsoleEdits:
             raise NotShownError(
                 503, f"this replica reaches no leader; {outcome}. Check the Ensemble page"
             ) from None
+
+
+def _acl_in(path: str, encoded: str) -> Sequence[Acl]:
+    """Decode the ACL of a deleted znode, which it is to get again."""
+    acl = jute.decode_all(AclList, b64decode(encoded)).acls or ()
+    if any(map(is_masked, acl)):
+        raise NotShownError(
+            403,
+            f"{path} comes back with its last ACL, whose password hashes you may not read: sign in"
+            " as a user with the ADMIN permission on it",
+        )
+    return acl
+
+
+async def _create_with_parents(
+    session: ConsoleSession, tree: VisibleTree, path: str, data: bytes, acl: Sequence[Acl] | None
+) -> int:
+    """Create a znode and its missing parents in one transaction; return their number."""
+    (*parents, _), encoded = missing(tree, path.encode())
+    inherited = jute.decode_all(AclList, encoded).acls
+    creates = [CreateRequest(each.decode(), b"", inherited, 0) for each in parents]
+    creates.append(CreateRequest(path, data, inherited if acl is None else tuple(acl), 0))
+    await session.multi(MultiOperation(OpCode.CREATE, each) for each in creates)
+    return len(creates)
 
 
 def _credential_of(request: AdminRequest) -> bytes:

@@ -40,7 +40,9 @@ def test_empty_data_differ_from_none_and_a_zxid_is_hexadecimal():
     assert posted(zxid="10") == posted(zxid="0x10") == PostedEdit("/a", "", None, 16)
 
 
-@pytest.mark.parametrize("fields", [{"data": "YQ==!"}, {"path": "a"}, {"path": 1}, {"zxid": 1}])
+@pytest.mark.parametrize(
+    "fields", [{"data": "YQ==!"}, {"acl": "YQ=="}, {"path": "a"}, {"path": 1}, {"zxid": 1}]
+)
 def test_a_malformed_post_is_refused(fields):
     with pytest.raises(NotShownError) as refused:
         posted(**fields)
@@ -81,6 +83,23 @@ async def test_a_save_writes_once_and_closes_its_session(editor):
     assert (status, answer["version"], znode.data_of(editor.record("/a"))) == (200, 1, b"new")
     assert editor.life.replica.machine.session_count == sessions
     assert (await editor.refusal("save", data=b"newer", seen=seen)).startswith("409 somebody")
+
+
+@pytest.mark.parametrize("action", ["save", "create", "delete"])
+async def test_an_edit_that_is_repeated_succeeds_without_a_second_write(editor, action):
+    seen = "" if action == "create" else editor.create("/a")
+    if action == "delete":
+        seen = (await editor.post("preview-delete"))[1]["seen"]
+    records = []
+    for _ in range(2):
+        assert (await editor.post(action, data=b"new", seen=seen, was_missing=True))[0] == 200
+        records.append(editor.record("/a"))
+    assert records[0] == records[1]
+
+
+async def test_a_save_of_a_deleted_znode_says_that_it_was_deleted(editor):
+    refusal = await editor.refusal("save", data=b"new", seen="1-1-0")
+    assert refusal.startswith("409 somebody has deleted /a meanwhile")
 
 
 async def test_a_save_is_made_with_the_editors_identity(editor):

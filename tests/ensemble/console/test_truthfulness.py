@@ -299,11 +299,6 @@ def review(tab, change):
     tab.shows("dialog button", "Save")
 
 
-def press_escape(tab):
-    for kind in ("rawKeyDown", "keyUp"):
-        tab.call("Input.dispatchKeyEvent", type=kind, key="Escape", windowsVirtualKeyCode=27)
-
-
 @pytest.fixture
 def editing(ensemble, tab, zk):
     """Return a function that creates a znode, and shows it in the console of a follower."""
@@ -346,10 +341,10 @@ def test_escape_loses_neither_a_refusal_nor_the_typed_text(ensemble, tab, zk, ed
     with ensemble.paused(own):
         tab.click("Save")
         for _ in range(3):
-            press_escape(tab)
+            tab.press_escape()
         assert tab.texts("dialog")
     tab.shows("dialog [role=alert]", "nothing was written")
-    press_escape(tab)
+    tab.press_escape()
     tab.click("Back")
     wait_for(lambda: tab.texts("textarea"), "the editor")
     assert tab.run("document.querySelector('textarea').value") == "typed"
