@@ -308,6 +308,7 @@ class Console:
 
     def _search(self, query: Query, authorization: bytes) -> Steps:
         search = TreeSearch(self.tree(authorization), query.get("text", ""), query.get("after", ""))
+        search.ask_for(query.get("most", ""))
         yield from self._while_loaded(search.below(query.get("path", "")))
         return search.answer()
 

@@ -6,6 +6,7 @@
 import { count, el, perUser } from "/console/drawing.js";
 
 const TYPING_MS = 250;
+const LAST = "last";
 
 const memory = perUser(() => ({ offsets: new Map(), entry: null, turned: null }));
 let typing = 0;
@@ -31,25 +32,26 @@ export function pager({ parameter, skipped, count: shown, total, previous, next,
       : addressOf(split(location.hash)[0], { ...query(), [parameter]: cursor });
   };
   const button = (name, cursor) => el("button", { disabled: cursor === null, onclick: turn(cursor) }, name);
-  const range = shown > 0 ? `${count(skipped + 1)} to ${count(skipped + shown)}` : "Past the end";
+  const range = shown > 0 ? `${count(skipped + 1)} to ${count(skipped + shown)}` : total === null ? "Not reached yet" : "Past the end";
   return (previous !== null || next !== null) && el("p", { class: "pager", role: "group", "aria-label": "Pages", "data-key": parameter },
     button("First", previous === null ? null : ""), button("Previous", previous), button("Next", next), button("Last", last),
     el("span", { class: "note" }, range, total !== null && ` of ${count(total)}`));
 }
 
-// How many items precede the page of a list that the browser holds. Such a list's cursors are numbers.
-export const skippedIn = (parameter) => Math.max(0, Number.parseInt(query()[parameter], 10) || 0);
+// How many items precede the page of a list that the browser holds. Such a list's cursors are numbers, or LAST.
+export const skippedIn = (parameter) => (query()[parameter] === LAST ? Infinity : Math.max(0, Number.parseInt(query()[parameter], 10) || 0));
 
-// Return the items of that page, and its pager.
+// Return the items of that page, and its pager. Unless `isWhole`, the list still grows.
 export function pageOf(list, parameter, size, isWhole = true) {
-  const skipped = skippedIn(parameter);
+  const last = Math.max(0, Math.floor((list.length - 1) / size) * size);
+  const skipped = isWhole && query()[parameter] === LAST ? last : skippedIn(parameter);
   const items = list.slice(skipped, skipped + size);
   const hasMore = skipped + size < list.length;
   return [items, pager({
     parameter, skipped, count: items.length, total: isWhole ? list.length : null,
     previous: skipped > 0 ? Math.max(0, Math.min(skipped, list.length) - size) : null,
     next: hasMore ? skipped + size : null,
-    last: hasMore && isWhole ? Math.floor((list.length - 1) / size) * size : null,
+    last: !hasMore ? null : isWhole ? last : LAST,
   })];
 }
 

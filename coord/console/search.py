@@ -19,6 +19,8 @@ from coord.state.paths import child_of
 from coord.state.tree import DataTree
 
 FOUND_MAX: Final = 200
+FOUND_ON_REQUEST_MAX: Final = 5000
+"""A request may ask for this many matches, so that a late page needs few answers."""
 LOOKED_AT_MAX: Final = 20_000
 LOOKED_AT_BYTES_MAX: Final = 16 << 20
 """An answer ends after this many matches, visited znodes, or bytes of visited paths."""
@@ -68,6 +70,11 @@ class TreeSearch:
         self._end = b""
         self._looked_at = self._passed_over = self._listed = self._finished = self._closed = 0
         self._looked_at_bytes = 0
+
+    def ask_for(self, most: str) -> None:
+        """Let the answer have more than FOUND_MAX matches, if `most` is a greater number."""
+        if most.isascii() and most.isdigit():
+            self.found_max = max(self.found_max, min(int(most[:20]), FOUND_ON_REQUEST_MAX))
 
     def answer(self) -> dict[str, Any]:
         """Return what was found, and what was not searched.

@@ -51,16 +51,17 @@ export async function draw(root, rest, again) {
   const versions = memory.versions.filter((each) => each.forgotten === told.forgotten); // obey `coord history forget`
   memory.versions = told.revision && versions.at(-1)?.revision !== told.revision ? [...versions, told].slice(-2) : versions;
   show(root,
-    bar(path, again),
+    bar(path, told.page?.total > 0, again),
     partial(told, LIMITS, search?.closed > 0 || told.children?.some((each) => each.children === null)),
     told.error
       ? el("section", { class: "card heading" }, el("p", { class: "bad" }, prose(told.error)), told.isGone && editor.buttons(path, null, again))
       : el("div", { class: `columns ${search || (!told.bytes && told.page.total) ? "children-first" : ""}` },
         el("section", { class: "card", "aria-label": "Siblings and children" }, search ? found(search) : family(told)),
-        el("section", { class: "card wide", "aria-label": "Znode" }, told.is_on_the_way ? onTheWay(told) : znode(told, again))));
+        el("section", { class: "card wide", "aria-label": "Znode" }, told.is_on_the_way ? onTheWay(told) : znode(told, again))),
+    told.error && search && el("section", { class: "card", "aria-label": "Matches" }, found(search)));
 }
 
-function bar(path, again) {
+function bar(path, hasChildren, again) {
   const names = path.split("/").filter(Boolean);
   const crumbs = names.map((name, place) => [
     el("span", { class: "note" }, "/"),
@@ -69,11 +70,12 @@ function bar(path, again) {
     el("p", { class: "path crumbs" }, el("a", { href: "#tree/", "aria-label": "root" }, names.length ? "root" : "/"), crumbs),
     el("form", { role: "search", onsubmit: (event) => {
       event.preventDefault();
-      lookUp(path, event.target.elements.text, again);
+      lookUp(hasChildren ? path : "/", event.target.elements.text, again);
     } }, searchBox("Name or /path"), el("button", {}, "Search")));
 }
 
-// A whole path opens its znode. If there is none, the text may be the beginning or the end of a path anywhere.
+// A whole path opens its znode. If there is none, it may have been deleted, so the page offers its History. The text
+// may also be the beginning or the end of a path anywhere.
 async function lookUp(path, box, again) {
   const text = box.value.trim();
   const address = location.hash;
@@ -82,7 +84,7 @@ async function lookUp(path, box, again) {
   if (address !== location.hash || !box.isConnected) return;
   memory.search = null;
   box.value = met ? "" : text;
-  location.hash = met ? link(met.path) : addressOf(link(isPath ? "/" : path), { text });
+  location.hash = met ? link(met.path) : addressOf(link(isPath ? text.replace(/(?<=.)\/+$/, "") : path), { text });
   if (address === location.hash) again();
 }
 
@@ -113,19 +115,23 @@ function family(told) {
 // Return the search for a text, and let it go on if the page lacks matches.
 function searchFor(path, text, again) {
   if (memory.search?.path !== path || memory.search.text !== text)
-    memory.search = { path, text, began: Date.now(), found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: false, isRunning: false, error: "" };
+    memory.search = { path, top: text.trim().startsWith("/") ? "/" : path, text, began: Date.now(), found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: false, isRunning: false, error: "" };
   if (!memory.search.isRunning) searchOn(memory.search, again);
   return memory.search;
 }
 
+// How many more matches fill the page, and show that another follows.
+const lacking = (search) => skippedIn("after") + FOUND_SHOWN + 1 - search.found.length;
+
 // Search, request after request, until the tree ends, the next page has a match, or the user leaves.
 async function searchOn(search, again) {
-  const { path, text } = search;
+  const { path, top, text } = search;
   const isShown = () => search === memory.search && location.hash.startsWith("#tree") && memory.path === path && query().text === text;
   search.isRunning = true;
   try {
-    while (isShown() && !search.isOver && search.found.length <= skippedIn("after") + FOUND_SHOWN) {
-      const told = await ask("search", { path, text, after: search.after }, LISTING_MS);
+    while (isShown() && !search.isOver && lacking(search) > 0) {
+      const most = Math.min(lacking(search), Number.MAX_SAFE_INTEGER);
+      const told = await ask("search", { path: top, text, after: search.after, most }, LISTING_MS);
       search.found.push(...told.found);
       search.lookedAt += told.looked_at;
       search.closed += told.closed;
@@ -141,9 +147,9 @@ async function searchOn(search, again) {
 
 function found(search) {
   const [paths, pages] = pageOf(search.found, "after", FOUND_SHOWN, search.isOver);
-  const isPaused = search.found.length > skippedIn("after") + FOUND_SHOWN;
+  const isPaused = lacking(search) <= 0 || search.error;
   return [
-    el("h2", {}, `“${search.text}” below ${search.path}`),
+    el("h2", {}, `“${search.text}” below ${search.top}`),
     el("p", { class: "note", role: "status" }, `${count(search.found.length)} found`,
       search.isOver ? ` among ${count(search.lookedAt)}` : isPaused ? " so far" : ` among ${count(search.lookedAt)}, searching …`),
     el("p", { class: "note" }, "The matches are from ", time(search.began, true), ". To update them, search again."),
@@ -153,7 +159,8 @@ function found(search) {
     [...search.tooWide].map((each) => el("p", { class: "note" }, `Not searched: some children of ${each}, which has too many`)),
     el("ul", { class: "path names" }, paths.map((each) => el("li", {}, el("a", { href: link(each) }, each)))),
     pages,
-    el("p", { class: "pager" }, el("button", { onclick: () => { location.hash = link(search.path); } }, "Show the children")),
+    el("p", { class: "pager" }, search.top === search.path && el("button", { onclick: () => { location.hash = link(search.path); } }, "Show the children"),
+      search.top !== "/" && el("button", { onclick: () => { location.hash = addressOf(link("/"), { text: search.text }); } }, "Search the whole tree")),
   ];
 }
 

@@ -259,6 +259,34 @@ def test_a_search_goes_on_to_its_last_match_and_takes_a_pasted_path(visit, tab):
     assert box(tab) == ""
 
 
+def test_the_last_page_of_a_search_takes_one_click_and_its_link_waits_for_it(visit, tab):
+    last = [f"/wide/{name}" for name in NAMES[-100:]]
+    visit("tree/wide?text=n")
+    tab.shows("[role=status]", "found so far")
+    tab.click("Last", ".pager")
+    tab.shows(".pager", "5,901 to 6,000 of 6,000")
+    assert tab.texts(".names a") == last
+    visit("top")
+    tab.run("""seen = ""; new MutationObserver(() => { seen += document.body.innerText; })
+        .observe(document.body, { subtree: true, childList: true, characterData: true });
+        location.hash = "tree/wide?text=n&after=5900";""")
+    tab.shows(".pager", "5,901 to 6,000 of 6,000")
+    assert not tab.run("seen.includes('Past the end')")
+
+
+def test_a_search_from_a_leaf_covers_the_whole_tree_and_any_other_offers_that(visit, tab):
+    for path in ("/wide/n0001", "/zookeeper"):
+        visit(f"tree{path}")
+        tab.shows("h2.path", path)
+        type_into_box(tab, "n5999")
+        tab.click("Search")
+        if path == "/zookeeper":
+            tab.shows("[role=status]", "0 found")
+            tab.check_layout("search")
+            tab.click("Search the whole tree")
+        tab.shows(".names a", "/wide/n5999")
+
+
 def test_back_returns_to_the_place_in_a_list_and_a_new_page_begins_at_its_top(visit, tab):
     offsets = "[scrollY, document.querySelector('.children')?.scrollTop ?? 0]"
 
