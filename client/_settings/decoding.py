@@ -11,6 +11,7 @@ from coord.client._settings.conversion.problems import Fault, Problem
 from coord.client._settings.empty_documents import Meaning, is_emptied_znode
 from coord.client._settings.file_fields import FileFields
 from coord.client._settings.parsed_files import ParsedFiles
+from coord.client._settings.stored_bytes import StoredTexts
 
 NO_DATA = (
     "there are no data at or below %s: publish some, or pass allow_empty=True to zk.config() if"
@@ -51,7 +52,8 @@ class ReleaseDecoder:
 
     def decode(self, files: Mapping[str, bytes | None]) -> Decoded:
         """Raises BadData. A file that this client may not read is None."""
-        with base85.doubting(refuses=not self._is_typed):
+        stored = StoredTexts(files.values(), self._codec)
+        with base85.accepting(None if self._is_typed else stored.has):
             return self._decode(files)
 
     def _decode(self, files: Mapping[str, bytes | None]) -> Decoded:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date, time
 from functools import partial
-from types import NoneType
+from types import GenericAlias, NoneType
 from typing import Any, NamedTuple, get_args
 
 from coord.client._base.znodes import child_of, parent_of
@@ -33,7 +33,6 @@ from coord.client._settings.conversion.field_types import (
     Preprocessed,
     alternatives,
     extra_types,
-    has_encoder,
     has_own_hook,
     is_container,
     is_named,
@@ -43,11 +42,13 @@ from coord.client._settings.conversion.field_types import (
     required_keys,
     without_none,
 )
+from coord.client._settings.conversion.model_bytes import has_base85, is_encoded, texts_for_bytes
 from coord.client._settings.conversion.problems import Fault, Problem
 from coord.client._settings.conversion.yaml_format import is_empty_yaml
 from coord.client._settings.conversion.yaml_typing import has_times
 from coord.client._settings.empty_documents import Meaning, format_of, meaning_of_file
 from coord.client._settings.parsed_files import ParsedFiles
+from coord.client._settings.stored_bytes import are_words, typed_form
 from coord.text.textfile import UnknownEncoding, decoded
 from coord.wire.errors import NoAuth
 
@@ -124,6 +125,7 @@ class FileFields:
             self._names.setdefault(parent_of(path), []).append(path.rpartition("/")[2])
         self._problems: list[Problem] = []
         self._shapes: dict[int, Shape] = {}
+        self._base85: dict[int, bool] = {}
         self._yaml_files: set[str] = set()
         self.empty_files: dict[str, Meaning] = {}
         """The files that must not replace a reader's settings, by path."""
@@ -328,11 +330,32 @@ class FileFields:
                 return _DEFAULT
         if self._is_folder(path, suffix, data, shape):
             return self._folder(path, cls)
-        value = self._file(path, suffix, data, shape)
+        value = self._with_marks(self._file(path, suffix, data, shape), suffix, data, cls)
         if shape.is_nested and not isinstance(value, list | dict):
             is_number_for_model = self._is_in_model and isinstance(value, int | float)
             self._single_values.append(SingleValue(path, cls, is_number_for_model))
         return value
+
+    def _has_base85(self, cls: Any) -> bool:
+        if id(cls) not in self._base85:  # `_shapes` keeps the id unique
+            self._base85[id(cls)] = has_base85(cls)
+        return self._base85[id(cls)]
+
+    def _with_marks(self, value: Any, suffix: str, data: bytes, cls: Any) -> Any:
+        """Mark the base85 that an older `zk.typed` has stored, so that a model gets its bytes.
+
+        The file may also be a list of texts, for which the model wants their own bytes.
+        """
+        if not self._is_in_model or suffix == "txt" or not self._has_base85(cls):
+            return value
+        places = texts_for_bytes(holder := [value], GenericAlias(list, (cls,)))
+        places = [(part, step) for part, step in places if not part[step].startswith(base85.MARK)]
+        texts = [part[step] for part, step in places]
+        is_base85 = all(map(base85.was_unmarked, texts)) and not all(map(are_words, texts))
+        if is_base85 and typed_form(data, self._codec):
+            for part, step in places:
+                part[step] = base85.MARK + part[step]
+        return holder[0]
 
     def _file(self, path: str, suffix: str, data: bytes, shape: Shape) -> Any:
         cls, needed = shape.given, shape.needed
@@ -393,13 +416,18 @@ class FileFields:
         """Return a list with the file's value if `zk.typed` writes these data, else []."""
         for form in (JSON, YAML if suffix in YAML_SUFFIXES else self._codec):
             codec = Codec(self._codec.converter, form.loads, form.dumps, form.name)
-            # A hook may raise anything. A doubtful text must not pass as raw data.
-            with suppress(Exception), base85.doubting(refuses=False):
-                again = codec.encode(value := codec.decode(data, cls), cls).rstrip()
-                if self._is_in_model and data.rstrip() == again and not _is_encoded(cls):
-                    return [value]  # pydantic knows no base85
-                if data.rstrip() in (again, again.replace(base85.MARK.encode(), b"")):
-                    return [self._parsed(codec, data, cls)]
+            # A hook may raise anything. A text that will be refused must not pass as raw data.
+            with suppress(Exception), base85.accepting(None):
+                value = codec.decode(data, cls)
+                spellings = [raw := codec.converter.unstructure(value, unstructure_as=cls)]
+                if isinstance(raw, str) and raw.startswith(base85.MARK):
+                    spellings.append(raw.removeprefix(base85.MARK))
+                for each in spellings:
+                    if data.rstrip() == codec.dumps(each).rstrip():
+                        is_base85 = each is raw or base85.was_unmarked(each)
+                        if self._is_in_model and is_base85 and not is_encoded(cls):
+                            return [value]  # pydantic knows no base85
+                        return [self._parsed(codec, data, cls)]
         return []
 
     def _has_own_spelling(self, data: bytes, shape: Shape) -> bool:
@@ -558,12 +586,6 @@ def fields_among(names: list[str], cls: Any) -> list[str] | None:
     if (fields := key_types(needed)) is not None:
         return [name for name in names if key_of(name, fields) in fields]
     return None if needed is Any or is_many(needed) or is_mapping(needed) else []
-
-
-def _is_encoded(cls: Any) -> bool:
-    """Whether pydantic decodes a text for this kind of `bytes` by itself, as for `Base64Bytes`."""
-    kinds = (cls, *get_args(cls))  # also with `| None`
-    return any(has_encoder(getattr(kind, "__metadata__", ())) for kind in kinds)
 
 
 def _words(location: str) -> tuple[str, ...]:

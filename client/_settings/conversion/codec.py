@@ -31,6 +31,7 @@ from coord.client._settings.conversion.field_types import is_model as is_model
 from coord.client._settings.conversion.field_types import is_record as is_record
 from coord.client._settings.conversion.formats import from_json, from_toml, to_json, to_toml
 from coord.client._settings.conversion.locations import Location, objects_within
+from coord.client._settings.conversion.model_bytes import decode_marked
 from coord.client._settings.conversion.problems import Fault, Misfit, Problem
 from coord.client._settings.conversion.settings_sources import (
     are_settings_in_use,
@@ -195,7 +196,7 @@ def _spell_bytes(converter: "cattrs.Converter", encoding: str) -> None:
     elif encoding == "base85":
         read, write = converter.get_structure_hook(bytes), converter.get_unstructure_hook(bytes)
         converter.register_structure_hook(bytes, lambda text, cls: read(base85.unmarked(text), cls))
-        converter.register_unstructure_hook(bytes, lambda data: base85.marked(write(data)))
+        converter.register_unstructure_hook(bytes, lambda data: base85.MARK + write(data))
     else:
         raise ValueError(f'bytes_as must be "base85" or "base64", not {encoding!r:.40}')
 
@@ -383,7 +384,8 @@ def _refusals(made: Any) -> list[Exception]:
 
 
 def _validate(raw: Any, cls: Any) -> Any:
-    """Have a model of pydantic validate by its own rules, but for unknown keys and durations."""
+    """Have a model validate by pydantic's rules, but for unknown keys, durations and base85."""
+    decode_marked(raw, cls)
     settle_omissible_items(_model_of, _is_valid, raw, cls, is_lenient=_IS_LENIENT.get())
     while True:
         try:
@@ -739,9 +741,9 @@ JSON = _built_in("JSON", from_json, to_json)
     assert JSON.decode(b'{"host": "a", "port": 80}', Service) == Service("a", 80)
 
 A `timedelta` is a string such as "1h30m", or seconds. A `Decimal` is a string or a number,
-and a `UUID` or a `time` a string. `bytes` are a string in base85; `strict_converter` offers base64.
-A pydantic model validates by its own rules. From pydantic 2.12 on, it refuses unknown keys too,
-unless it or the outermost model sets `extra`.
+and a `UUID` or a `time` a string. `bytes` are "base85:" and their base85; `strict_converter` offers
+base64. A pydantic model validates by its own rules. From pydantic 2.12 on, it refuses unknown keys
+too, unless it or the outermost model sets `extra`.
 
 The first conversion in a process imports `cattrs`, which blocks the client for 20 ms. Read
 `JSON.converter` to import it earlier.

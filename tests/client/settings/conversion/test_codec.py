@@ -223,7 +223,7 @@ def test_encoding_fails_if_a_secret_would_be_written_as_asterisks():
 
 def test_bytes_are_base85_unless_the_converter_is_for_base64():
     codec = client.Codec(client.strict_converter(bytes_as="base64"))
-    assert client.JSON.encode(b"hello", bytes) == b'"Xk~0{Zv"'
+    assert client.JSON.encode(b"hello", bytes) == b'"base85:Xk~0{Zv"'
     assert codec.encode(b"hello", bytes) == b'"aGVsbG8="'
     assert codec.decode(b'"aGVs\\nbG8="', bytes) == b"hello"
     for data in (b'"Xk~0{Zv"', b"5"):
