@@ -19,6 +19,8 @@ Rules
    go on as far as they can, and the backup is tried again.
 7. The hook runs after the folder has changed, or after it has failed; at most every HOOK_EVERY_S.
    With each poll the replica learns how long the hook or a backup has been failing.
+8. The hook begins right after a poll, and the log is sealed first. So no later run rewrites the
+   copy of a write that was made before this run.
 """
 
 import os
@@ -100,6 +102,7 @@ class Following:
         self._say = say
         self._on_backup = on_backup
         self._copying = trio.Lock()
+        self._polled = trio.lowlevel.ParkingLot()
         self._has_hook_run = False
         """Whether the user's --hook command has run since the folder last changed."""
         now_s = trio.current_time()
@@ -175,6 +178,7 @@ class Following:
             if writer.position == after:
                 await self._bridge_gap()
             return True
+        self._polled.unpark_all()
         if not is_stored:
             await trio.sleep(POLL_S)
         return bool(reply.entries)
@@ -439,9 +443,11 @@ class Following:
 
     async def _run_hook(self) -> None:
         while self._hook is not None:
-            await trio.sleep(POLL_S)
+            with trio.move_on_after(2 * POLL_S):  # the hook also runs while no server answers
+                await self._polled.park()
             if self._has_hook_run or self._writer.newest is None:
                 continue
+            self._writer.seal()
             self._has_hook_run = True
             self._uncopied.begin(trio.current_time())
             done = await trio.run_process(

@@ -14,9 +14,12 @@ Rules
    backup already contains.
 3. Entries are stored unchanged, except for the key for session passwords. Where indexes or chains
    leave a gap, nothing is known about that time.
+4. A *sealed* log file never changes again. A tool such as rclone may rewrite a changed file in
+   place, so its death could cut entries that it had copied before.
 """
 
 import os
+import re
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -42,6 +45,7 @@ from coord.backups.followed_files import (
 from coord.consensus.configuration import shown_number
 from coord.consensus.log import ORIGIN, EntryKind, LogEntry, LogPosition, follows, position_after
 from coord.host import unix
+from coord.host.files import is_there
 from coord.operations.batch import time_of
 from coord.storage.errors import StorageError
 from coord.storage.flushes import flush_file
@@ -50,6 +54,9 @@ from coord.storage.lmdb_environment import FOLDER_MODE, sync_folder, whole_file
 
 FILE_BYTES: Final = 16 << 20
 """A new log file begins after so many bytes, because tools such as rsync copy whole files."""
+_IN_ORDER_OF_REMOVAL: Final = re.compile(
+    r"(\d{10})\.(?:(backup\.of-.*)|(backup)|(backup\.damaged)|(log\.has-.*)|(log))"
+).fullmatch
 
 
 class FollowedBackupError(StorageError):
@@ -149,6 +156,8 @@ def stretches_in(folder: Path, known: Sequence[Damage] = ()) -> list[Stretch]:
     while True:
         files = FollowedFiles(folder, known)
         found = _stretches_of(files)
+        if all(each.loss is None for each in found):
+            return found
         if files.logs.keys() <= FollowedFiles(folder).logs.keys():  # else files were just removed
             return found
 
@@ -191,6 +200,8 @@ class FollowedWriter:
         )
         self._lock = locked(os.open(folder, os.O_RDONLY | unix.O_DIRECTORY), in_use)
         self._file: BinaryIO | None = None
+        self._is_sealed = False
+        """Whether `_file` takes no more entries. It stays open for `is_in_place`."""
         self.position = ORIGIN
         self.newest: KeptBackup | None = None
         self.log_bytes = 0
@@ -207,8 +218,10 @@ class FollowedWriter:
             unfinished.unlink()
         files = FollowedFiles(self.folder)
         for number, known_size in files.logs.items():  # the previous writer has ended
+            if known_size > len(MAGIC):
+                continue  # it has the receipt of its end
             log = files.path(number, "log")
-            if log.exists() and (size := log.stat().st_size) > known_size:
+            if is_there(log) and (size := log.stat().st_size) > known_size:
                 write_log_receipt(log, size)
         if files.backups:  # a damaged backup is no reason to stop recording entries
             self.newest = files.backups[max(files.backups)]
@@ -248,7 +261,7 @@ class FollowedWriter:
                 )
             position = position_after(entry)
             parts.append(framed(data))
-        file = self._file or self._begin_log()
+        file = self._begin_log() if self._file is None or self._is_sealed else self._file
         self._write(file, b"".join(parts))
         self.position = position
         self.log_bytes += sum(map(len, parts))
@@ -282,6 +295,13 @@ class FollowedWriter:
         self._end_log()
         self.position = position
 
+    def seal(self) -> None:
+        """Leave all entries so far in files that never change (rule 4). This adds no log file."""
+        file = self._file
+        if file is not None and file.tell() > len(MAGIC) and self.is_in_place():
+            write_log_receipt(Path(file.name), file.tell())
+            self._is_sealed = True
+
     def set_aside(self, backup: Damage) -> None:
         """Rename a damaged backup so that readers skip it; it is removed with its log file."""
         with suppress(FileNotFoundError):
@@ -306,11 +326,14 @@ class FollowedWriter:
         start the oldest files go first, and in its middle the newest: else a gap would look like a
         lost file.
         """
-        numbers = [number for number in FollowedFiles(self.folder).logs if first <= number < end]
-        for number in reversed(numbers) if first else numbers:
-            for kind in ("backup.of-*", "backup", "backup.damaged", "log.has-*", "log"):
-                for path in self.folder.glob(f"{number:010}.{kind}"):
-                    path.unlink()
+        lowest, above = f"{first:010}", f"{end:010}"
+        steps = [
+            (-int(found[1]) if first else int(found[1]), found.lastindex, name)
+            for name in os.listdir(self.folder)
+            if lowest <= name < above and (found := _IN_ORDER_OF_REMOVAL(name))
+        ]
+        for *_order, name in sorted(steps):
+            os.unlink(f"{self.folder}/{name}")
 
     def close(self) -> None:
         """Close the log file and release the lock."""
@@ -332,6 +355,7 @@ class FollowedWriter:
         self._end_log()
         path = path_of(self.folder, self._next_number(), "log")
         file = self._file = path.open("xb")
+        self._is_sealed = False
         path.chmod(0o600)
         try:
             self._write(file, MAGIC)

@@ -22,7 +22,7 @@ Rules
 import errno
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from struct import Struct
@@ -93,7 +93,7 @@ class FollowedFiles:
         self.logs: dict[int, int] = {}
         """The minimum size of each log that should exist, by number, the oldest first."""
         numbers = set()
-        for name in filter(None, map(_NAME, sorted(path.name for path in folder.iterdir()))):
+        for name in filter(None, map(_NAME, sorted(os.listdir(folder)))):
             number = int(name[1])
             self.logs[number] = max(self.logs.get(number, 0), int(name[3] or 0))
             if name[2] == "backup":
@@ -109,17 +109,25 @@ class FollowedFiles:
         """Return the path of a `backup` or a `log`."""
         return path_of(self.folder, number, kind)
 
+    def place(self, number: int, kind: str) -> str:
+        """Return `path` as a text: making a `Path` takes longer than reading a small log."""
+        return f"{self.folder}/{number:010}.{kind}"
+
     def records(self, number: int) -> Iterator[bytes | Damage]:
         """Yield the encoded entries of a log, and any damage between them."""
-        path = self.path(number, "log")
+
+        def damage(fault: str, *, is_torn_end: bool = False) -> Damage:
+            return Damage(self.path(number, "log"), fault, is_torn_end)
+
         try:
-            data = path.read_bytes()
+            with open(self.place(number, "log"), "rb", buffering=0) as file:
+                data = file.readall()
         except OSError as error:
-            yield unreadable(path, error)
+            yield unreadable(self.path(number, "log"), error)
             return
-        yield from _records_in(path, data)
+        yield from _records_in(data, damage)
         if len(data) < self.logs[number]:
-            yield Damage(path, f"is cut off: it has {len(data)} of {self.logs[number]} bytes")
+            yield damage(f"is cut off: it has {len(data)} of {self.logs[number]} bytes")
 
     def _read_position(self, number: int) -> None:
         path = self.path(number, "backup")
@@ -215,19 +223,19 @@ def framed(entry: bytes) -> bytes:
     return _FRAME.pack(len(entry), crc32(entry)) + entry
 
 
-def _records_in(path: Path, data: bytes) -> Iterator[bytes | Damage]:
+def _records_in(data: bytes, damage: Callable[..., Damage]) -> Iterator[bytes | Damage]:
     at = len(MAGIC)
     if not MAGIC.startswith(data[:at]):
-        yield Damage(path, "is damaged: it does not begin as a log of `coord backup --follow` does")
+        yield damage("is damaged: it does not begin as a log of `coord backup --follow` does")
     while at < len(data):
         if entry := _entry_at(data, at):
             yield entry
             at += _FRAME.size + len(entry)
         elif _is_torn(data, at):
-            yield Damage(path, f"has an unfinished write from byte {at} on", is_torn_end=True)
+            yield damage(f"has an unfinished write from byte {at} on", is_torn_end=True)
             return
         else:
-            yield Damage(path, f"is damaged at byte {at}")
+            yield damage(f"is damaged at byte {at}")
             starts = (each.start() for each in _RECORD_START.finditer(data, at + 1))
             at = next((start for start in starts if _entry_at(data, start)), len(data))
 

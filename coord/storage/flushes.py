@@ -39,3 +39,9 @@ def drop_cached(descriptor: int) -> None:
     """Drop a file's cached pages, so that reads go to the device. Does nothing on macOS."""
     if (advice := getattr(os, "POSIX_FADV_DONTNEED", None)) and hasattr(os, "posix_fadvise"):
         os.posix_fadvise(descriptor, 0, 0, advice)
+
+
+def read_ahead(descriptor: int, size: int) -> None:
+    """Have the device begin to read a file's first bytes. Does nothing on macOS."""
+    if (advice := getattr(os, "POSIX_FADV_WILLNEED", None)) and hasattr(os, "posix_fadvise"):
+        os.posix_fadvise(descriptor, 0, size, advice)

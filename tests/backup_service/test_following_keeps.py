@@ -32,7 +32,10 @@ class Service:
         self.replica, self.folder = replica, folder
         self.room_for_backups = 99
         self.hook_s = 1
+        self.hook_status = 0
         self.copies = 0
+        self.seen = []
+        """For each run of the hook: the logs' bytes, and whether they had every write."""
         self.refused_s = []
         replica.run("auth digest super:test")
         copy, flush = following.copy, followed_backup.flush_file
@@ -51,9 +54,11 @@ class Service:
             flush(descriptor)
 
         async def run_hook(_command, **_options):
+            logs = {each.name: each.read_bytes() for each in self.folder.glob("*.log")}
+            self.seen.append((logs, self.has_every_write()))
             await trio.sleep(self.hook_s)
             self.copies += 1
-            return SimpleNamespace(returncode=0)
+            return SimpleNamespace(returncode=self.hook_status)
 
         async def run_here(function, *arguments, **_options):
             await trio.sleep(0.2)
@@ -185,7 +190,7 @@ async def test_a_lower_keep_makes_room_on_a_volume_that_takes_no_byte_and_no_fil
     await service.run(1, keep=3)
     service.replica.run("set /secret 2")
     before, service.room_for_backups = service.backups, 2
-    full = SimpleNamespace(open=open_no_receipt, close=os.close, O_RDONLY=0, O_CREAT=0)
+    full = SimpleNamespace(**vars(os) | {"open": open_no_receipt})
     monkeypatch.setattr(followed_files, "os", full)
     await service.run(3, keep=2)
     assert (len(before), service.backups, service.has_every_write()) == (3, before[1:], True)
@@ -300,3 +305,29 @@ async def test_a_replicas_clock_that_is_behind_ages_no_backup(service, monkeypat
         monkeypatch.setattr(module, "time", SimpleNamespace(time=lambda: now_s))
     await service.run(5, keep=1)
     assert (len(before), service.backups) == (2, before)
+
+
+async def test_the_hook_finds_all_earlier_writes_in_files_that_never_change(service):
+    async with service.running(keep=3, every_s=3600, hook="upload"):
+        await trio.sleep(10)
+        for number in range(300):
+            await trio.sleep(0.83)
+            service.replica.run(f"set /secret {number}")
+        await trio.sleep(1)
+    assert len(service.seen) == 5
+    for (before, is_whole), (after, _is_whole) in pairwise(service.seen):
+        filled = {name: data for name, data in before.items() if data != followed_files.MAGIC}
+        assert (filled.items() <= after.items(), is_whole) == (True, True)
+    assert service.has_every_write()
+
+
+@pytest.mark.parametrize("status", [0, 1])
+async def test_an_idle_ensemble_makes_no_further_files(service, status):
+    service.hook_status = status
+    async with service.running(keep=3, every_s=3600, hook="upload"):
+        await trio.sleep(10)
+        service.replica.run("set /secret last")
+        await trio.sleep(80)
+        before = {*service.folder.glob("[0-9]*")}
+        await trio.sleep(200)
+        assert {*service.folder.glob("[0-9]*")} == before

@@ -245,3 +245,29 @@ def test_only_its_user_can_read_an_archive(followed):
 @pytest.mark.parametrize("code", [errno.EIO, errno.EBADMSG])
 def test_a_backup_that_the_disk_cannot_read_is_damaged(tmp_path, code):
     assert unreadable(tmp_path / "1.backup", OSError(code, "bad")).fault == "cannot be read: bad"
+
+
+def test_a_sealed_log_that_is_removed_is_missed_at_once(followed):
+    followed.writer.seal()
+    max(followed.writer.folder.glob("*.log")).unlink()
+    with pytest.raises(GapError):
+        followed.add_log()
+
+
+def test_pruning_lists_the_folder_as_often_for_many_logs_as_for_few(followed, monkeypatch):
+    listings = []
+    for name in ("listdir", "scandir"):
+        call = getattr(os, name)
+        monkeypatch.setattr(os, name, lambda path, c=call: listings.append(path) or c(path))
+    counts = []
+    for logs in (1, 20):
+        for _ in range(logs):
+            followed.writer.seal()
+            followed.replica.run("set /a more")
+            followed.add_log()
+        followed.back_up()
+        listings.clear()
+        followed.writer.keep(1)
+        counts.append(len(listings))
+    assert counts[0] == counts[1]
+    assert len([*followed.writer.folder.glob("*.log")]) == 1

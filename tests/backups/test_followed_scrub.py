@@ -19,13 +19,26 @@ def test_unchanged_files_are_reread_one_at_a_time(followed):
         assert reread == followed_scrub.NEWEST_LOGS + looks
 
 
+def test_a_folder_of_many_logs_is_reread_in_as_many_scrubs(followed, monkeypatch):
+    monkeypatch.setattr(followed_scrub, "SCRUBS_FOR_ALL", 3)
+    for _ in range(20):
+        followed.writer.seal()
+        followed.replica.run("set /a more")
+        followed.add_log()
+    scrub = followed_scrub.FollowedScrub(followed.writer.folder)
+    for now_s in (0, 86_400, 86_400, 86_400):
+        scrub.reread(now_s)
+    assert {each.read_s for each in scrub._read.values()} == {86_400}
+
+
 def test_an_older_log_that_has_grown_is_reread_at_once(followed):
     for _ in range(followed_scrub.NEWEST_LOGS):
         followed.back_up()
     scrub = followed_scrub.FollowedScrub(followed.writer.folder)
     oldest = min(followed.writer.folder.glob("*.log"))
     assert scrub.reread(0) == []
-    scrub._read[oldest] = attrs.evolve(scrub._read[oldest], changed_ns=0)  # ctime is coarse
+    file = int(oldest.stem), "log"
+    scrub._read[file] = attrs.evolve(scrub._read[file], changed_ns=0)  # ctime is coarse
     oldest.write_bytes(oldest.read_bytes() + b"x" * 100)
     assert [each.path for each in scrub.reread(0)] == [oldest]
 
