@@ -297,6 +297,17 @@ def read_grid(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     The columns are the replication quorums: {1, 4}, {2, 5} and {3, 6} in `grid [[1,2,3],[4,5,6]]`.
     An election needs one voter of every column. Two columns need not meet.
     """
+    try:
+        rows = _read_rows(tokens, voters)
+    except QuorumError as error:
+        raise QuorumError(f"{error}. For six voters, a grid is 'grid [[1,2,3],[4,5,6]]'") from None
+    columns = list(zip(*rows, strict=True))
+    replicates = any_of([all_of([Single(replica) for replica in column]) for column in columns])
+    text = ",".join(f"[{','.join(map(str, row))}]" for row in rows)
+    return QuorumSystem(f"grid [{text}]", voters, elects=replicates.dual(), replicates=replicates)
+
+
+def _read_rows(tokens: Tokens, voters: tuple[int, ...]) -> list[list[int]]:
     rows = [[tokens.number("a replica's id") for _ in _items(tokens)] for _ in _items(tokens)]
     if tokens.next:
         raise QuorumError(
@@ -320,10 +331,7 @@ def read_grid(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
             f"replica {absent[0]} is not in the grid, which must name each voter once: add it to"
             " the quorum text"
         )
-    columns = list(zip(*rows, strict=True))
-    replicates = any_of([all_of([Single(replica) for replica in column]) for column in columns])
-    text = ",".join(f"[{','.join(map(str, row))}]" for row in rows)
-    return QuorumSystem(f"grid [{text}]", voters, elects=replicates.dual(), replicates=replicates)
+    return rows
 
 
 def read_explicit(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:

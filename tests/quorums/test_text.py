@@ -93,6 +93,7 @@ def test_groups_are_zookeepers_hierarchical_quorums():
         ("simple L=3 R=2 F=2", "L=3 + 2 x F=2 must be more than 8"),
         ("simple L=4 R=2 F=5", "F=5 must be"),
         ("grid [[1,2],[3]]", "equally long"),
+        ("grid 2x2", "a grid is 'grid [[1,2,3],[4,5,6]]'"),
         ("grid [[1,2]]", "replica 3 is not in the grid"),
         ("grid [[1,2],[3,5]]", "replica 5 is not among the voters"),
         ("grid [[1,2],[3,3]]", "replica 3 is listed twice"),
