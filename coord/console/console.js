@@ -23,7 +23,6 @@ let timer = 0;
 let shown = "";
 let root = null;
 let hasUsers = false;
-let signOuts = history.state?.signOuts ?? 0;
 
 // Split the address behind "#" into a view and its argument, as in "#tree/a/path".
 const place = () => {
@@ -35,13 +34,15 @@ const place = () => {
 // filter when it is visited after a sign-out.
 function guardAddress() {
   const stamp = history.state?.signOuts;
-  if (stamp === undefined) history.replaceState({ ...history.state, signOuts }, "");
-  else if (stamp !== signOuts) clearAddress();
+  if (stamp === undefined) stampAddress();
+  else if (stamp !== login.signOuts()) clearAddress();
 }
+
+const stampAddress = () => history.replaceState({ ...history.state, signOuts: login.signOuts() }, "");
 
 function clearAddress() {
   const { name } = place();
-  history.replaceState({ signOuts }, "", `#${name === "users" ? "ensemble" : name}`);
+  history.replaceState({ signOuts: login.signOuts() }, "", `#${name === "users" ? "ensemble" : name}`);
 }
 
 async function draw() {
@@ -62,10 +63,12 @@ async function draw() {
     if (target === root && rest === place().rest) settle();
   } catch (error) {
     waitMs = RETRY_MS;
-    if (error instanceof RefusedError && target === root) {
+    const isLoading = !(error instanceof AbandonedError) && target.querySelector(".loading");
+    if ((error instanceof RefusedError || isLoading) && target === root) {
       show(target, el("p", { class: "card bad live" }, prose(error.message)));
       staleness.noteEmptied();
-    } else if (![AbandonedError, RefusedError, SilenceError].some((kind) => error instanceof kind)) console.error(error);
+    }
+    if (![AbandonedError, RefusedError, SilenceError].some((kind) => error instanceof kind)) console.error(error);
   }
   clearInterval(probes);
   markAge();
@@ -94,10 +97,7 @@ const markAge = () => shown && staleness.mark(VIEWS[shown]);
 
 // This waits for no answer, so that it works while the replica is down too.
 login.changed.tell = (hasLeft) => {
-  if (hasLeft) {
-    signOuts++;
-    clearAddress();
-  }
+  if (hasLeft) clearAddress();
   hasUsers = false;
   editor.discard();
   open(place().name);
@@ -114,7 +114,7 @@ heard.tell = (told) => {
 
 heard.miss = staleness.noteSilence;
 
-login.drawForm();
+if (login.begin() && history.state?.signOuts === login.signOuts() - 1) stampAddress(); // a reload keeps the user's place
 addEventListener("popstate", guardAddress); // this precedes hashchange, whose listeners read the address
 addEventListener("hashchange", () => {
   guardAddress(); // first, or a former user's filter would appear in the box

@@ -9,11 +9,18 @@ const LISTENERS = ["onclick", "onkeydown", "onsubmit", "oninput", "onchange", "o
 // Characters that do not show, or that reorder their neighbours.
 export const HIDDEN = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
 
-// Write hidden characters out, as \x1b or \u202e.
-const visible = (text) => String(text).replace(HIDDEN, (letter) => {
+// Write a character out, as \x1b or \u202e.
+function writtenOut(letter) {
   const code = letter.charCodeAt(0).toString(16);
   return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
-});
+}
+
+const visible = (text) => String(text).replace(HIDDEN, writtenOut);
+
+// Return a path or a name in which the spaces at the ends of each name show. The searches understand this sign.
+export const SPACE = "␣";
+export const pathText = (path) => path.replace(/\s+/g, (run, at) => ([path[at - 1], path[at + run.length]].some((each) => (each ?? "/") === "/")
+  ? [...run].map((letter) => (letter === " " ? SPACE : writtenOut(letter))).join("") : run));
 
 // Make an element. Of the properties, functions are listeners; null and false leave one out.
 export function el(tag, properties = {}, ...children) {
@@ -121,7 +128,9 @@ export const partial = ({ limited_by: limit, anybody_edits: isOpen }, reasons, h
 // The page's frame sets these: it hears of each answer, and of each request without one.
 export const heard = { tell: () => {}, miss: () => {} };
 
-const SILENCE = "the replica does not answer: try again, or use the console of another replica";
+let hasOtherConsoles = false;
+export const ifOtherConsoles = (advice) => (hasOtherConsoles ? advice : "");
+const silence = () => new SilenceError(`the replica does not answer: try again${ifOtherConsoles(", or use the console of another replica")}`);
 const ANSWER_MS = 8000;
 
 // Return the response and its JSON; null if something other than the console has answered.
@@ -132,7 +141,10 @@ async function exchange(place, { headers, ...options }, withinMs, login) {
     signal: AbortSignal.any([requests.signal, AbortSignal.timeout(withinMs)]),
   });
   const told = answer.headers.get("Content-Type") === "application/json" ? await answer.json() : null;
-  if (told?.replica) return { answer, told };
+  if (told?.replica) {
+    hasOtherConsoles = told.has_other_consoles;
+    return { answer, told };
+  }
   if (answer.status > 501) throw new SilenceError(); // a proxy does not reach the replica
   return { answer, told: null };
 }
@@ -150,7 +162,7 @@ async function request(place, options, withinMs, login = credentials) {
   if (signal.aborted) throw new AbandonedError();
   if (!reply) {
     heard.miss();
-    throw new SilenceError(SILENCE);
+    throw silence();
   }
   if (!reply.answer.ok || !reply.told) throw refusal(reply);
   return reply.told;
@@ -169,7 +181,7 @@ export const post = (place, body) =>
 // Return the replica's verdict on a login, without signing in.
 export async function tryLogin(name, password) {
   const reply = await exchange("login", {}, ANSWER_MS, credentialsOf(name, password)).catch(() => null);
-  if (!reply) throw new SilenceError(SILENCE);
+  if (!reply) throw silence();
   if (!reply.told?.login) throw refusal(reply);
   return reply.told.login;
 }

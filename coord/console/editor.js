@@ -1,6 +1,6 @@
 // Editing a znode, in a dialog: each write shows first what it would change.
 
-import { SilenceError, ask, coded, count, counted, el, perUser, post, prose, show, time, user } from "/console/drawing.js";
+import { SilenceError, ask, coded, count, counted, el, pathText, perUser, post, prose, show, time, user } from "/console/drawing.js";
 import { formOf, fromBase64, toBase64, toBytes } from "/console/text_form.js";
 
 export { fromBase64 };
@@ -76,7 +76,7 @@ export function buttons(path, znode, again) {
 function step(title, path, contents, actions = [], leaving = "Cancel") {
   turn++;
   dialog.replaceChildren(
-    el("h2", {}, `${title} `, el("span", { class: "path" }, path)),
+    el("h2", {}, `${title} `, el("span", { class: "path" }, pathText(path))),
     ...[contents].flat().filter(Boolean),
     el("p", { class: "warning bad", role: "alert", hidden: true }),
     el("p", { class: "warning", role: "status", hidden: true }),
@@ -236,7 +236,7 @@ async function review(change, send, back, ...warnings) {
 async function remove(path) {
   const { paths, seen } = await post("preview-delete", { path });
   const confirm = () => write("delete", { path, seen }, "Deleted", path.slice(0, path.lastIndexOf("/")) || "/");
-  return () => step("Delete", path, el("pre", { class: "data difference", tabindex: "0" }, paths.map((each) => el("del", {}, each))),
+  return () => step("Delete", path, el("pre", { class: "data difference", tabindex: "0" }, paths.map((each) => el("del", {}, pathText(each)))),
     [[`Delete ${counted(paths.length, "znode")}`, confirm, "primary bad"]]);
 }
 

@@ -80,10 +80,7 @@ REFUSAL_HEADERS: Final[dict[int, tuple[tuple[str, str], ...]]] = {
     405: (("Allow", "GET, HEAD, OPTIONS"),),
 }
 UNAVAILABLE: Final = 503
-RELOADING: Final = (
-    "this replica is fetching its state from the leader: wait, or use the console of another"
-    " replica"
-)
+RELOADING: Final = "this replica is fetching its state from the leader: wait"
 
 T = TypeVar("T")
 Answer = Callable[[Query, bytes], dict[str, Any] | Steps]
@@ -104,10 +101,12 @@ class Console:
         clocks: Driver,
         rules: EditingRules,
         events: Iterable[tuple[int, Line]],
+        is_of_dev: bool = False,
     ) -> None:
         """`read` returns a file of this package; `events` holds recent log lines with their times.
 
         `chance` makes a source of random numbers from a seed, for the simulator.
+        `is_of_dev`: `coord dev` has started this replica, and gives no other one a console.
         """
         self._replica = replica
         self._status = status
@@ -115,6 +114,7 @@ class Console:
         self._read = read
         self._clocks = clocks
         self.rules = rules
+        self._is_of_dev = is_of_dev
         self._dates = HoldDates(replica)
         self._timeline = ReplicaTimeline(replica, events)
         self._census = ReusedScan[Census](clocks.now_ms)
@@ -183,6 +183,7 @@ class Console:
             "serving": self._replica.serves,
             "is_behind": self._replica.lag.is_behind,
             "stale_ms": self._stale_ms(),
+            "has_other_consoles": self._has_other_consoles,
             "has_editors": bool(self.rules.editors),
             "may_edit": may_edit,
             "anybody_edits": anybody_edits,
@@ -198,6 +199,14 @@ class Console:
         headers = HEADERS + REFUSAL_HEADERS.get(status, ())
         return Page(status, JSON, json.dumps(content | common).encode() + b"\n", headers)
 
+    @property
+    def _has_other_consoles(self) -> bool:
+        return not self._is_of_dev and bool(self._replica.node.membership.others)
+
+    def _reloading(self) -> NotShownError:
+        advice = ", or use the console of another replica" * self._has_other_consoles
+        return NotShownError(UNAVAILABLE, RELOADING + advice)
+
     def _stale_ms(self) -> int | None:
         """Return how long ago the replica's state was known to be current; None if it never was."""
         replica = self._replica
@@ -210,7 +219,7 @@ class Console:
     def _login(self, _query: Query, _authorization: bytes) -> dict[str, Any]:
         """Answer with nothing but the common fields, which have the verdict on the login."""
         if self._replica.reload.is_needed:
-            raise NotShownError(UNAVAILABLE, RELOADING)
+            raise self._reloading()
         return {}
 
     def _limit_of(self, visitor: ConsoleVisitor) -> str | None:
@@ -322,7 +331,7 @@ class Console:
                 except StopIteration as end:
                     return cast("T", end.value)
                 yield
-        raise NotShownError(UNAVAILABLE, RELOADING)
+        raise self._reloading()
 
     def visitor(self, authorization: bytes) -> ConsoleVisitor:
         """Return the visitor for an Authorization header whose password was verified before."""
@@ -349,7 +358,7 @@ class Console:
         lacks a login that the setting `require_auth` demands.
         """
         if self._replica.reload.is_needed:
-            raise NotShownError(UNAVAILABLE, RELOADING)
+            raise self._reloading()
         visitor = self.visitor(authorization)
         demanded = self._replica.settings.limits.require_auth
         if not self._is_admitted(visitor):

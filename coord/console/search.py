@@ -33,6 +33,8 @@ ZNODES_AT_ONCE: Final = 100
 NAMES_AT_ONCE: Final = 1_000
 """The search yields after visiting this many znodes (perhaps on disk) or listing this many
 names."""
+SPACE: Final = "\N{OPEN BOX}"
+"""The page shows this for a space at either end of a name."""
 
 
 class PathFilter:
@@ -43,7 +45,7 @@ class PathFilter:
     """
 
     def __init__(self, text: str) -> None:
-        text = text.strip().lower()
+        text = text.strip().lower().replace(SPACE, " ")
         self.text = text.rstrip("/") + "/" * text.endswith("/")
 
     def matches(self, path: bytes) -> bool:

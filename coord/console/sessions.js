@@ -1,6 +1,6 @@
 // Sessions: their users, where each is connected, what it holds, and the ephemeral znodes that end with it.
 
-import { ask, count, counted, duration, el, partial, show, table } from "/console/drawing.js";
+import { ask, count, counted, duration, el, partial, pathText, show, table } from "/console/drawing.js";
 import { addressOf, filterBox, pager, query, restarted } from "/console/paging.js";
 import { link } from "/console/tree.js";
 
@@ -48,7 +48,7 @@ export const sessionLink = (id) => (id ? el("a", { class: "path", href: addressO
 function owned({ places, places_page: placesPage, others, others_page: othersPage }) {
   const state = ({ what, holds, reads }) =>
     (holds === null ? "queues at" : !holds ? "waits for" : what === "election" ? "leads" : reads ? "reads" : "holds");
-  const line = (word, path, isHeld, href) => el("p", {}, el("span", { class: isHeld ? "badge leads" : "badge" }, word), el("a", { class: "path", href }, path));
+  const line = (word, path, isHeld, href) => el("p", {}, el("span", { class: isHeld ? "badge leads" : "badge" }, word), el("a", { class: "path", href }, pathText(path)));
   return placesPage.total + othersPage.total === 0 ? null : [
     el("div", { class: "owned" },
       places.map((each) => line(state(each), each.path, each.holds, addressOf("#locks", { text: `${each.path}/` }))), pager(placesPage)),

@@ -2,7 +2,7 @@
 //
 // The whole view fades. A card with the class "live" keeps its colour for as long as the replica answers.
 
-import { duration, el, show, time } from "/console/drawing.js";
+import { duration, el, ifOtherConsoles, show, time } from "/console/drawing.js";
 
 const OVERDUE_AFTER_MS = 3500; // beyond a view's interval; a replica waits up to 2 s for the others
 const RETURN_MS = 1000; // a hidden page asks nothing, so on its return the replica gets this long to answer
@@ -45,7 +45,7 @@ const lost = () => [
   `${name()} does not answer. `,
   drawn && ["This page is from ", moment(drawn.at), ". "],
   drawn?.currentAt && drawn.at - drawn.currentAt > JITTER_MS && ["Its data may be stale since ", moment(drawn.currentAt), ". "],
-  "Try the console of another replica.",
+  ifOtherConsoles("Try the console of another replica."),
 ];
 
 const troubled = () => [

@@ -1,6 +1,6 @@
 // Top: the busiest users, hosts and subtrees of all replicas.
 
-import { ask, bytes, coded, count, el, partial, show, table } from "/console/drawing.js";
+import { ask, bytes, coded, count, el, partial, pathText, show, table } from "/console/drawing.js";
 
 export const title = "Top";
 export const everyMs = 1000;
@@ -12,7 +12,7 @@ const LIMITS = { grants: "Access is closed, so you see only your own clients." }
 export async function draw(root) {
   const told = await ask("top");
   if (!told.is_measured) {
-    show(root, el("p", { class: "note" }, "Measuring the load…"));
+    show(root, el("p", { class: "note loading" }, "Measuring the load…"));
     return;
   }
   show(root,
@@ -24,5 +24,5 @@ export async function draw(root) {
     Object.entries(TABLES).map(([key, heading]) => el("section", { class: "card" }, table([heading, ...FIGURES], told[key].map(row)))));
 }
 
-const row = (each) => [{ "data-key": each.name }, el("span", { class: "path" }, each.name),
+const row = (each) => [{ "data-key": each.name }, el("span", { class: "path" }, pathText(each.name)),
   count(each.reads), count(each.writes), bytes(each.bytes), count(each.sessions), count(each.watches)];

@@ -1,6 +1,6 @@
 // The tree: a znode, its siblings and children, and a search below it. The page's address holds the path and the search.
 
-import { RefusedError, ask, bytes, count, counted, duration, el, partial, perUser, prose, show, time, user } from "/console/drawing.js";
+import { RefusedError, SPACE, ask, bytes, count, counted, duration, el, partial, pathText, perUser, prose, show, time, user } from "/console/drawing.js";
 import * as editor from "/console/editor.js";
 import { addressOf, pageOf, pager, query, searchBox, skippedIn, split } from "/console/paging.js";
 
@@ -31,6 +31,7 @@ const pathIn = (rest) => {
   }
 };
 export const link = (path) => `#tree${path.split("/").map(encodeURIComponent).join("/")}`;
+export const pathLink = (path) => el("a", { class: "path", href: link(path) }, pathText(path));
 const child = (path, name) => `${path === "/" ? "" : path}/${name}`;
 
 export async function draw(root, rest, again) {
@@ -65,7 +66,7 @@ function bar(path, hasChildren, again) {
   const names = path.split("/").filter(Boolean);
   const crumbs = names.map((name, place) => [
     el("span", { class: "note" }, "/"),
-    el("a", { href: link(`/${names.slice(0, place + 1).join("/")}`) }, name)]);
+    el("a", { href: link(`/${names.slice(0, place + 1).join("/")}`) }, pathText(name))]);
   return el("div", { class: "bar" },
     el("p", { class: "path crumbs" }, el("a", { href: "#tree/", "aria-label": "root" }, names.length ? "root" : "/"), crumbs),
     el("form", { role: "search", onsubmit: (event) => {
@@ -80,16 +81,17 @@ async function lookUp(path, box, again) {
   const text = box.value.trim();
   const address = location.hash;
   const isPath = text.startsWith("/");
-  const met = isPath ? await ask("znode", { path: text }, LISTING_MS).catch(() => null) : null;
+  const whole = text.replaceAll(SPACE, " ").replace(/(?<=.)\/+$/, "");
+  const met = isPath ? await ask("znode", { path: whole }, LISTING_MS).catch(() => null) : null;
   if (address !== location.hash || !box.isConnected) return;
   memory.search = null;
   box.value = met ? "" : text;
-  location.hash = met ? link(met.path) : addressOf(link(isPath ? text.replace(/(?<=.)\/+$/, "") : path), { text });
+  location.hash = met ? link(met.path) : addressOf(link(isPath ? whole : path), { text });
   if (address === location.hash) again();
 }
 
 const item = (parent) => (each) => el("li", {},
-  el("a", { href: link(child(parent, each.name)) }, each.name),
+  el("a", { href: link(child(parent, each.name)) }, pathText(each.name)),
   el("span", { class: "note" }, each.is_on_the_way ? "" : each.children === null ? "not readable"
     : [each.kind === "persistent" ? "" : each.kind, each.children ? counted(each.children, "child", "children") : each.bytes ? bytes(each.bytes) : ""]
       .filter(Boolean).join(", ")));
@@ -102,9 +104,9 @@ function family(told) {
   const total = told.stat?.num_children;
   const amongSiblings = addressOf(link(parent), { after: isPaged && before.at(-1)?.name });
   return [
-    told.path !== "/" && el("p", { class: "path up" }, el("a", { href: link(parent), title: "The parent" }, `↑ ${parent}`)),
+    told.path !== "/" && el("p", { class: "path up" }, el("a", { href: link(parent), title: "The parent" }, `↑ ${pathText(parent)}`)),
     el("ul", { class: "path names siblings" }, before.map(item(parent)),
-      el("li", { "aria-current": "page" }, el("b", {}, told.path.slice(cut + 1) || "/"),
+      el("li", { "aria-current": "page" }, el("b", {}, pathText(told.path.slice(cut + 1)) || "/"),
         total !== undefined && el("span", { class: "note" }, total === 0 ? "no children" : counted(total, "child", "children")))),
     el("div", {}, el("div", { class: "children" }, el("ul", { class: "path names" }, told.children.map(item(told.path)))), pager(told.page)),
     el("ul", { class: "path names siblings" }, after.map(item(parent))),
@@ -149,15 +151,15 @@ function found(search) {
   const [paths, pages] = pageOf(search.found, "after", FOUND_SHOWN, search.isOver);
   const isPaused = lacking(search) <= 0 || search.error;
   return [
-    el("h2", {}, `“${search.text}” below ${search.top}`),
+    el("h2", {}, `“${search.text}” below ${pathText(search.top)}`),
     el("p", { class: "note", role: "status" }, `${count(search.found.length)} found`,
       search.isOver ? ` among ${count(search.lookedAt)}` : isPaused ? " so far" : ` among ${count(search.lookedAt)}, searching …`),
     el("p", { class: "note" }, "The matches are from ", time(search.began, true), ". To update them, search again."),
     search.error && el("p", { class: "bad" }, prose(search.error)),
     search.closed > 0 && el("p", { class: "note" },
       `Not searched: below ${counted(search.closed, "znode")} that this user may not read`),
-    [...search.tooWide].map((each) => el("p", { class: "note" }, `Not searched: some children of ${each}, which has too many`)),
-    el("ul", { class: "path names" }, paths.map((each) => el("li", {}, el("a", { href: link(each) }, each)))),
+    [...search.tooWide].map((each) => el("p", { class: "note" }, `Not searched: some children of ${pathText(each)}, which has too many`)),
+    el("ul", { class: "path names" }, paths.map((each) => el("li", {}, el("a", { href: link(each) }, pathText(each))))),
     pages,
     el("p", { class: "pager" }, search.top === search.path && el("button", { onclick: () => { location.hash = link(search.path); } }, "Show the children"),
       search.top !== "/" && el("button", { onclick: () => { location.hash = addressOf(link("/"), { text: search.text }); } }, "Search the whole tree")),
@@ -165,7 +167,7 @@ function found(search) {
 }
 
 const onTheWay = (told) => [
-  el("h2", { class: "path" }, told.path),
+  el("h2", { class: "path" }, pathText(told.path)),
   el("p", { class: "note" }, `Access is closed, and ${user.name || "a visitor who has not signed in"} has no grant to read this znode. `,
     "Only the children that lead to a grant are listed."),
 ];
@@ -192,7 +194,7 @@ function znode(told, again) {
     ["Children changed", "", stat.pzxid],
   ].filter(Boolean);
   return [
-    el("div", { class: "heading" }, el("h2", { class: "path" }, told.path), editor.buttons(told.path, told, again)),
+    el("div", { class: "heading" }, el("h2", { class: "path" }, pathText(told.path)), editor.buttons(told.path, told, again)),
     told.bytes === 0 ? el("p", { class: "note" }, "No data") : el("div", { class: "forms", role: "group", "aria-label": "Show the data as" },
       FORMS.map((name) => el("button", { "aria-pressed": name === present ? "true" : "false",
         disabled: name === "JSON" && json === null, onclick: () => { memory.form = name; again(); } }, name)),

@@ -2,7 +2,7 @@
 
 import { ask, counted, el, show, table } from "/console/drawing.js";
 import { pageOf } from "/console/paging.js";
-import { link } from "/console/tree.js";
+import { pathLink } from "/console/tree.js";
 
 export const title = "Users";
 export const everyMs = 10000;
@@ -32,5 +32,5 @@ export async function draw(root) {
 function listed(user, right) {
   const [paths, pager] = pageOf(user[right], `after:${right} ${user.name}`, PATHS_SHOWN);
   return user[right].length === 0 ? null : el("div", { class: "owned" },
-    paths.map((path) => el("p", {}, el("a", { class: "path", href: link(path) }, path))), pager);
+    paths.map((path) => el("p", {}, pathLink(path))), pager);
 }

@@ -23,8 +23,6 @@ QUORUMS_LENGTH_MAX: Final = 200
 ACTS_MAX: Final = 100
 RUN_MS_MAX: Final = 20_000
 """The page takes 7 minutes to show a quiet run of this length, and longer for a busy one."""
-RUNS_MAX: Final = 2
-"""A replica computes at most this many runs at a time."""
 EVENTS_AT_ONCE: Final = 8
 """A run yields to other work after this many events, which take about 1 ms."""
 QUORUMS_SHOWN: Final = 9
@@ -37,7 +35,6 @@ class Simulator:
     def __init__(self, chance: Callable[[int], Draw]) -> None:
         """`chance` makes a source of random numbers from a seed."""
         self._chance = chance
-        self._runs = 0
 
     def answer(self, query: Mapping[str, str]) -> Steps:
         """Run a `story`, or `voters`, `quorums`, `seed` and the acts in `do`, `until` a time.
@@ -46,9 +43,6 @@ class Simulator:
         """
         story = _story(query)
         until_ms = _number(query, "until", 0, 0, RUN_MS_MAX)
-        if self._runs >= RUNS_MAX:
-            raise NotShownError(503, "this replica is busy with other simulations: try again")
-        self._runs += 1
         try:
             return (yield from self._record(story, until_ms))
         except QuorumError as error:
@@ -59,8 +53,6 @@ class Simulator:
                 "the simulation has failed, which harms no real replica; report this bug in coord"
                 f" with the page's link: {error!r}",
             ) from error
-        finally:
-            self._runs -= 1
 
     def _record(self, story: SimulatedStory, until_ms: int) -> Steps:
         system = parse(story.quorums, range(1, story.voters + 1))

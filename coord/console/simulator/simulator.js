@@ -3,7 +3,7 @@
 // A scenario is a story, or voters, quorums, a seed and the user's acts. A link is a scenario and a
 // time. An act makes a new scenario, whose run is the same up to that act.
 
-import { ask, el, show } from "./drawing.js";
+import { SilenceError, ask, el, show } from "./drawing.js";
 import { hue, role, stage } from "./stage.js";
 
 export const title = "Simulator";
@@ -18,6 +18,7 @@ const OWN = "Your own run";
 const SLOWER = 130; // than real time at speed 1: a message takes 1.4 s
 const QUIET_SLOWER = 20; // while only heartbeats travel
 const AHEAD_MS = 800; // so much of a run is recorded ahead of the clock
+const BUSY = 503; // other runs have their turn
 const COLUMNS = 8;
 const SENTENCES = 8;
 
@@ -28,6 +29,7 @@ let speed = 1;
 let isPlaying = false;
 let chosen = 0; // the replica that the buttons act on; 0: the leader
 let problem = "";
+let silence = null; // the error, if the last request got no answer
 let link = ""; // the part of the address that this page has read or written last
 let shared = "";
 let asked = 0;
@@ -40,7 +42,7 @@ export const recordWith = (source) => { record = source; };
 
 export async function draw(main, rest) {
   root = main;
-  if (!film && !root.firstChild) show(root, about(), el("p", { class: "note", role: "status" }, "Loading the first story …"));
+  if (!film && !root.firstChild) show(root, about(), el("p", { class: "note loading", role: "status" }, "Loading the simulation …"));
   if (!film || (rest && rest !== link)) await follow(rest);
   update();
 }
@@ -53,6 +55,11 @@ async function follow(rest) {
   const at = query.get("at") ?? "0";
   if (!/^\d{1,9}$/.test(at) || rest.length > 4000) problem = "it is too long, or its time (at=) is not a number of milliseconds";
   else if (await open(wanted, query.has("at") ? Number(at) : null) !== false) return;
+  else if (silence) { // the link is not to blame, and the page's frame tries it again
+    link = "";
+    if (film) render();
+    throw silence;
+  }
   const why = `This link does not work: ${problem}.`;
   if (!film && !await open(FIRST, null)) throw new Error(problem);
   problem = why;
@@ -62,9 +69,12 @@ async function follow(rest) {
 async function load(wanted, until) {
   const mine = ++asked;
   isAsking = true;
-  const answer = await record({ ...wanted, until }).catch((error) => ({ error: error.message }));
+  let answer;
+  do answer = await record({ ...wanted, until }).catch((cause) => ({ error: cause.message, cause }));
+  while (answer.cause?.status === BUSY && mine === asked && root.isConnected); // the replica has let it wait already
   if (mine !== asked) return null;
   isAsking = false;
+  silence = answer.cause instanceof SilenceError || answer.cause?.status === BUSY ? answer.cause : null;
   problem = answer.error ?? "";
   if (problem) isPlaying = false;
   else [scenario, film] = [wanted, answer];

@@ -1,8 +1,10 @@
 """Builds the site at the admin address: the console, and the pages for monitoring."""
 
+import math
 import os
 import random
 import socket
+from collections.abc import Generator
 from contextlib import nullcontext, suppress
 from functools import cache, partial
 from pathlib import Path
@@ -14,7 +16,7 @@ from coord.config import Config
 from coord.console.answers import NotShownError
 from coord.console.editing import EditingRules
 from coord.console.grants import LoginVerdict
-from coord.console.pages import FILES, ROOT, Console
+from coord.console.pages import FILES, ROOT, UNAVAILABLE, Console
 from coord.driver.admin.console_edits import ConsoleEdits
 from coord.driver.admin.console_logins import ConsoleLogins
 from coord.driver.admin.http_server import Admin, in_turns
@@ -29,6 +31,11 @@ from coord.replica.driver_interface import Driver
 from coord.status.admin_pages import AdminRequest, Page, lists_paths, page
 
 NO_PATHS = b"the port for Prometheus lists no paths: set admin.serverPort, and ask at that port\n"
+RUNS_MAX = 2
+"""A replica computes at most this many runs of the simulator at a time."""
+RUN_WAIT_S = 15.0
+"""A further run waits this long for its turn. Then the page asks again, or its request could time
+out amid the run."""
 
 
 def editing_rules(config: Config) -> EditingRules:
@@ -62,7 +69,8 @@ class AdminSite:
         self._monitoring = monitoring
         self._console_refusal = config.file.console_refusal
         self._lists_paths = config.file.lists_paths
-        self._is_unasked = takes_posts and os.environ.get("COORD_DEV") == "1"
+        is_of_dev = os.environ.get("COORD_DEV") == "1"
+        self._is_unasked = takes_posts and is_of_dev
         """`coord dev` opens this site beside a browser, so rule 2 of editing covers /commands."""
         self._logins = ConsoleLogins(replica)
         self._neighbours = Neighbours(replica, listeners.client_context)
@@ -75,9 +83,11 @@ class AdminSite:
             clocks=driver,
             rules=editing_rules(config),
             events=monitoring.reporter.events,
+            is_of_dev=is_of_dev,
         )
         self._scans = {f"{ROOT}/{view}": trio.Lock() for view in ("locks", "readers", "sessions")}
         """These answers take turns, so that the later ones reuse the scan of the first."""
+        self._runs = trio.Semaphore(RUNS_MAX)
         admit = partial(ClientSocket, poller, replica.clients)
         # Where clients have TLS, a user's password and past values must not travel without it.
         is_exposed = config.tls is not None and listeners.client_context() is None
@@ -116,6 +126,8 @@ class AdminSite:
         if found := self._console.page(request):
             if isinstance(found, Page):
                 return found
+            if request.path == f"{ROOT}/simulator":
+                return await self._simulated(request, found)
             async with self._scans.get(request.path) or nullcontext():
                 return await in_turns(found)
         needs_own_host = self._is_unasked and request.path.startswith("/commands")
@@ -126,6 +138,14 @@ class AdminSite:
         status = self._monitoring.status()
         status.viewer = self._console.visitor(request.authorization)
         return page(request.path, status)
+
+    async def _simulated(self, request: AdminRequest, run: Generator[None, None, Page]) -> Page:
+        with trio.move_on_after(RUN_WAIT_S) as waiting:
+            async with self._runs:
+                waiting.deadline = math.inf
+                return await in_turns(run)
+        busy = {"error": "this replica is busy with other simulations: try again"}
+        return self._console.json_page(request, UNAVAILABLE, busy)
 
     def _contained(self, chore: Chore) -> float:
         with self._monitoring.containment:

@@ -5,9 +5,8 @@ import random
 import pytest
 
 from coord.console.answers import NotShownError
-from coord.console.simulator.runs import ACTS_MAX, RUN_MS_MAX, RUNS_MAX, Simulator
+from coord.console.simulator.runs import ACTS_MAX, RUN_MS_MAX, Simulator
 from tests.console.simulator.films import film_of, simulator
-from tests.console.steps import ended
 
 
 def test_quorums_are_described_in_words():
@@ -39,17 +38,6 @@ def test_an_ensemble_that_cannot_be_simulated_is_refused(query):
     with pytest.raises(NotShownError) as refused:
         film_of(**query)
     assert refused.value.status == 400
-
-
-def test_few_runs_are_computed_at_a_time_and_an_abandoned_one_makes_room():
-    shared = simulator()
-    runs = [shared.answer({"until": "1000"}) for _ in range(RUNS_MAX)]
-    for run in runs:
-        next(run)
-    with pytest.raises(NotShownError, match="busy"):
-        next(shared.answer({}))
-    runs.pop().close()
-    assert ended(shared.answer({}))["until"] == 0
 
 
 def test_each_act_is_a_step_of_its_own():

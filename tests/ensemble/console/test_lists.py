@@ -287,6 +287,16 @@ def test_a_search_from_a_leaf_covers_the_whole_tree_and_any_other_offers_that(vi
         tab.shows(".names a", "/wide/n5999")
 
 
+def test_spaces_at_the_ends_of_a_name_show_and_can_be_searched(visit, tab, zk):
+    create_all(zk, ["/spaced", "/spaced/ a", "/spaced/a", "/spaced/a ", "/spaced/a b"])
+    visit("tree/spaced")
+    tab.shows(".children a")
+    assert tab.texts(".children a") == ["␣a", "a", "a␣", "a b"]
+    type_into_box(tab, "/spaced/a␣")
+    tab.click("Search")
+    tab.shows("h2.path", "/spaced/a␣")
+
+
 def test_back_returns_to_the_place_in_a_list_and_a_new_page_begins_at_its_top(visit, tab):
     offsets = "[scrollY, document.querySelector('.children')?.scrollTop ?? 0]"
 

@@ -205,3 +205,17 @@ def test_the_console_of_a_replica_explains_at_once_and_opens_a_link_too(tab, tmp
         tab.click("Write")
         tab.shows(".diary", "A client sends write C")
     assert tab.errors == []
+
+
+def test_a_link_waits_for_its_turn_while_the_replica_computes_other_runs(tab, tmp_path):
+    query = "voters=3&do=300kill1"
+    with AdminEnsemble(tmp_path, 1) as ensemble:
+        tab.open(f"http://127.0.0.1:{ensemble.spare_ports[1]}/console#top")
+        statuses = tab.run(f"""(async () => {{
+            const others = [1, 2, 3].map((n) => fetch(`/console/simulator?until=2000&seed=${{n}}`));
+            location.hash = "simulator?{query}&at=400";
+            return (await Promise.all(others)).map((each) => each.status);
+        }})()""")
+        tab.shows(".diary", "Replica 1 is killed")
+        assert (statuses, tab.texts("[role=alert]")) == ([200] * 3, [])
+        tab.leave()

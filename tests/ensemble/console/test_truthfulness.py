@@ -142,6 +142,48 @@ def test_signing_out_leaves_nothing_of_the_user_even_while_the_replica_is_down(e
         assert not re.search("private|payroll|shop", everything(tab))
 
 
+def test_a_reload_says_that_it_has_signed_the_user_out_and_keeps_the_place(ensemble, tab):
+    visit(tab, ensemble.console(1, "tree/shop"))
+    tab.call("Page.reload")
+    tab.shows("#user [role=alert]", "You were signed out, because the page was loaded again")
+    assert tab.run("location.hash") == "#tree/shop"
+
+
+@pytest.mark.parametrize("reloads", [False, True])
+def test_after_signing_out_no_earlier_page_of_the_tab_shows_a_filter(ensemble, tab, reloads):
+    visit(tab, ensemble.console(1, "locks"))
+    tab.type("[type=search]", "payroll")
+    if reloads:
+        tab.run("location.hash = 'sessions'; location.hash = 'top'")
+        tab.call("Page.reload")
+        tab.shows("#user", "Sign in")
+    else:
+        visit(tab, ensemble.console(1, "top"))
+        tab.click("Sign out shop")
+    history = tab.call("Page.getNavigationHistory")
+    earlier = history["entries"][history["currentIndex"] - 2]
+    assert "payroll" in earlier["url"]
+    tab.call("Page.navigateToHistoryEntry", entryId=earlier["id"])
+    tab.shows(".locks", "visible to you")
+    assert "payroll" not in everything(tab)
+
+
+def test_the_form_opens_on_the_screen_and_closes_on_escape_or_a_click_outside(ensemble, tab):
+    is_inside = """((box) => box.left >= 0 && box.right <= innerWidth)
+        (document.querySelector("#user form").getBoundingClientRect())"""
+    tab.open(ensemble.console(1))
+    tab.shows("#state", "serves")
+    for close in (tab.press_escape, lambda: tab.point_at(5, 500)):
+        if not tab.texts("#user form"):
+            tab.click("Sign in")
+        for width in (*range(320, 1000, 20), 1280):
+            size = {"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": False}
+            tab.call("Emulation.setDeviceMetricsOverride", **size)
+            assert tab.run(is_inside), width
+        close()
+        assert tab.texts("#user form") == []
+
+
 def test_a_user_sees_the_request_count_of_its_own_sessions_only(ensemble, tab, zk):
     def requests_seen_by(login):
         visit(tab, ensemble.console(1, "sessions"), login)
@@ -276,15 +318,23 @@ def test_a_backup_that_has_stopped_obeys_a_later_forget_and_says_where_it_ends(t
         tab.check_layout("stopped-backup")
 
 
-def test_coord_dev_has_a_history(tab):
-    port = dev_port(1)
-    with start_coord("dev", "--replicas=1", f"--port={port}") as dev:
+def test_coord_dev_has_a_history_and_once_it_ends_no_other_console_to_advise(tab):
+    port = dev_port(3)
+    with start_coord("dev", f"--port={port}") as dev:
         assert any("Ctrl-C" in line for line in dev.stdout)
         with kazoo(f"127.0.0.1:{port}") as zk:
             zk.create("/a", b"first")
         tab.open(f"http://127.0.0.1:{port + CONSOLE_OFFSET}/console#tree/a")
         assert "+ first" in history(tab)
         dev.terminate()
+    assert "another replica" not in tab.shows("#old", "does not answer")
+    tab.click("Close")
+    tab.click("Edit")
+    assert "another replica" not in tab.shows("dialog [role=alert]", "does not answer")
+    assert "Loading" not in tab.shows("dialog")
+    for view in ("locks", "simulator"):
+        tab.run(f"location.hash = '{view}'")
+        assert not re.search("Loading|Counting", tab.shows(f".{view}", "does not answer"))
 
 
 # ------------------------------------------------------------------------------------- the editor
