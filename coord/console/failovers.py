@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from coord.console.paging import ROWS_AMONG_OTHERS, Pager, Query
 from coord.console.tree import VisibleTree, child_names, first_names, text_of
 from coord.failover import znodes
-from coord.failover.rules.standing import status_record
+from coord.failover.rules.standing import advice, status_record
 from coord.failover.rules.state import Election, View
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
@@ -51,7 +51,9 @@ def failovers(
     pager = Pager(query, ROWS_AMONG_OTHERS, "failovers")
     for path in paths:
         if (record := tree.readable(path)) is not None:
-            pager.add([b"%d%b" % (znode.data_length_of(record) > 0, path)])
+            primary = text_of(znode.data_of(record, _DATA_BYTES_MAX))
+            report = tree.store.get(child_of(path, znodes.member(primary)[1:].encode()))
+            pager.add([b"%d%b" % (report is not None, path)])
         yield
     groups = []
     for key in pager.keys:
@@ -79,8 +81,8 @@ def _group(tree: VisibleTree, path: bytes) -> Generator[None, None, dict[str, An
     if view.is_spoilt:
         return {"path": text, "members": [], "advice": znodes.spoilt_advice(text)}
     if max(len(members), len(view.names)) > COPIES_MAX:
-        advice = f"the console lists up to {COPIES_MAX} copies: run coord failover status {text}"
-        return {"path": text, **_summary(view), "advice": advice}
+        limit = f"the console lists up to {COPIES_MAX} copies: run coord failover status {text}"
+        return {"path": text, **_summary(view), "advice": limit}
     unread = (child_of(path, name) for name in members if name not in records)
     shown = status_record(view)
     for each, key in [(shown, "token"), *((row, "position") for row in shown["members"])]:
@@ -89,7 +91,7 @@ def _group(tree: VisibleTree, path: bytes) -> Generator[None, None, dict[str, An
     return {
         "path": text,
         **shown,
-        "advice": znodes.status_advice(view, text),
+        "advice": advice(view, text),
         "has_unreadable": any(map(tree.store.get, unread)),
     }
 

@@ -5,7 +5,8 @@ from contextlib import suppress
 
 from coord.client import BadVersion, Cache, Client, NodeExists, NoNode, Znode
 from coord.failover import znodes
-from coord.failover.rules.candidates import best_standby, objection
+from coord.failover.rules.candidates import best_standby, refusal
+from coord.failover.rules.standing import unused_advice
 from coord.failover.rules.state import Election, Switch, View
 from coord.failover.znodes import STATE, SWITCH, RefusedError
 
@@ -27,14 +28,14 @@ async def switch(
         view = await _current(zk, cache, path)
         election = view.election
         if to is None and election.is_unused:
-            raise RefusedError(znodes.unused_advice(path))
+            raise RefusedError(unused_advice(path))
         if to is None and (to := best_standby(view)) is None:
             raise RefusedError(f"{path} has no standby. Start `coord failover run` beside one")
-        if election.primary and to == election.primary:
+        if view.primary and to == view.primary:
             # Status 0 must not pass for a switch without loss: a fail-over may have come first.
             say(f"{to} is the primary already, so nothing was switched")
             return to
-        if not (election.primary or election.is_unused or force):
+        if not (view.primary or election.is_unused or force):
             raise RefusedError(
                 f"there is no primary to hand over; --force promotes anyway. {_see_status(path)}"
             )
@@ -116,7 +117,7 @@ def _has_succeeded(view: View, request: Switch, path: str) -> bool:
 
 
 def _refuse_unfit(view: View, request: Switch, path: str) -> None:
-    if why := objection(view, request.to, force=request.force):
+    if why := refusal(view, request):
         raise RefusedError(f"{request.to} cannot be promoted: {why}. {_see_status(path)}")
 
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from coord.cli.failover import failover
+from coord.cli.failover.commands import failover
 from coord.client import ClientConfig
 from coord.failover.rules.state import Election, Health, Phase, Report
 from coord.failover.znodes import STATE, encoded, member

@@ -8,7 +8,8 @@ import trio
 
 from coord import client
 from coord.failover import operations
-from coord.failover.hooks import HookError
+from coord.failover.driver import StepError
+from coord.failover.hooks import Hooks
 from coord.failover.rules import timing
 from coord.failover.rules.memory import Memory
 from coord.failover.rules.standing import standing
@@ -72,12 +73,16 @@ class Copy:
         )
         with process.scope:
             async with self.service.servers.connect(session_timeout=T, **options) as process.zk:
-                parts = process.zk, path, memory, self._hook, self.said.append, trio.current_time
+                driver = self.driver(has_data)
+                parts = process.zk, path, memory, driver, self.said.append, trio.current_time
                 try:
                     process.result = await Sidecar(*parts).run(process.received)
                 except (RefusedError, client.ZooKeeperError, client.ClientClosed) as error:
                     process.result = error
         process.ended.set()
+
+    def driver(self, has_data):
+        return Hooks(self._hook, has_data)
 
     def kill_sidecar(self):
         self.process.scope.cancel()
@@ -94,7 +99,7 @@ class Copy:
         await trio.sleep(self.seconds.get(hook, T / 1000))
         lacks_role = hook == "check" and values["ROLE"] == "primary" and not self.is_primary
         if hook in self.failing or lacks_role:
-            raise HookError(f"--{hook} has exited with 1")
+            raise StepError(f"--{hook} has exited with 1")
         self.service.replicate()
         if hook == "promote":
             self.service.overlaps += [each for each in self.service.primaries if each != self.name]

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from attrs import evolve
 
 from coord.failover.rules import timing
-from coord.failover.rules.actions import Action, Outcome, Task, task_of
+from coord.failover.rules.actions import Action, Outcome, Probe, Task, task_of
 from coord.failover.rules.candidates import objection
 from coord.failover.rules.decisions import decide
 from coord.failover.rules.memory import Memory
@@ -106,7 +106,7 @@ class Host:
             outcome = Outcome("failed")
             self.is_excused |= task is Task.DEMOTE and not self.memory.premise.is_trusted_member
         elif task is Task.PROBE:
-            outcome = Outcome(position=len(self.data))
+            outcome = Outcome(probe=Probe(len(self.data)))
         elif task is Task.PROMOTE:
             self.promoted_in = view.election.token
         elif task is Task.DEMOTE:

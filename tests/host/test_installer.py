@@ -35,7 +35,7 @@ def test_uv_is_advised_in_its_environments_without_pip(tmp_path, settings, has_p
     assert commands == (f'{installer} "dnspython>=2.9.2"', f"{installer} PyYAML")
 
 
-@pytest.mark.parametrize("extra", ["server", "srv"])
+@pytest.mark.parametrize("extra", ["redis", "server", "srv"])
 def test_the_advice_for_an_extra_names_its_packages_and_not_coord(extra):
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     everywhere = [each for each in project["optional-dependencies"][extra] if ";" not in each]

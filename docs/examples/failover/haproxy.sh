@@ -1,26 +1,32 @@
 #!/bin/sh
-# Points HAProxy at the primary of Redis. `haproxy.sh run` follows the election. It needs socat.
+# Points HAProxy at the primary of a service. `haproxy.sh run` follows the election. It needs socat.
 #
-#   ELECTION        the election's path, such as /redis/primary
-#   HAPROXY_CONFIG  the file with the lines of haproxy.cfg; by default Debian's
-#   HAPROXY_SOCKET  its `stats socket` with `level admin`; by default Debian's
-server=redis/redis-primary
+#   ELECTION         the election's path, such as /redis/primary
+#   HAPROXY_SECTION  the name of the section from haproxy.cfg; by default redis
+#   HAPROXY_CONFIG   the file with that section; by default Debian's
+#   HAPROXY_SOCKET   its `stats socket` with `level admin`; by default Debian's
+section=${HAPROXY_SECTION:-redis}
+config=${HAPROXY_CONFIG:-/etc/haproxy/haproxy.cfg}
+server=$section/$section-primary
 
 tell() { echo "$1" | socat - "unix:${HAPROXY_SOCKET:-/run/haproxy/admin.sock}"; }
 
 case $1 in
 run)
+    grep -q "^[[:space:]]*server $section-primary " "$config" ||
+        { echo "$config has no server $section-primary: check HAPROXY_SECTION" >&2 && exit 2; }
     # With --fail the watch ends if HAProxy does not answer, and systemd tries again.
     exec coord watch --fail "$ELECTION" -- "$0" point
     ;;
 point)
     primary=$(cat)
     case $primary in *[!0-9.:]*) echo "the primary's name is not IP:PORT" >&2 && exit 1 ;; esac
-    # The file is for HAProxy's next start or reload.
-    sed -i "s/^\( *server redis-primary\) .*/\1 ${primary:-127.0.0.1:1 disabled}/" \
-        "${HAPROXY_CONFIG:-/etc/haproxy/haproxy.cfg}" || exit
+    # The file is for HAProxy's next start or reload. The lock is for the scripts of other services.
+    flock "$(dirname "$config")" sed -i \
+        "s/^\([[:space:]]*server $section-primary\) .*/\1 ${primary:-127.0.0.1:1 disabled}/" \
+        "$config" || exit
     # A restart of this script must not cut the connections to the right primary.
-    in_use=$(tell 'show servers state redis' | awk '$6 == 2 { print $5 ":" $19 }')
+    in_use=$(tell "show servers state $section" | awk '$6 == 2 { print $5 ":" $19 }')
     [ -n "$primary" ] && [ "$primary" = "$in_use" ] && exit
     orders="set server $server state maint; shutdown sessions server $server"
     if [ -n "$primary" ]; then

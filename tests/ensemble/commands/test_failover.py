@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.failover.hooks import HookError, run_hook
+from coord.failover.driver import StepError
+from coord.failover.hooks import run_hook
 from coord.failover.rules import timing
 from tests.support import failover_hosts as example
 from tests.support.commands import coord_here, run, start_coord
@@ -35,12 +36,12 @@ async def test_a_position_is_the_number_that_its_hook_prints():
 
 @pytest.mark.parametrize("line", ["true", "echo -1", "echo 1; echo 2", "seq -s '' 99999"])
 async def test_any_other_output_is_no_position(line):
-    with pytest.raises(HookError, match="must print one whole number"):
+    with pytest.raises(StepError, match="must print one whole number"):
         await run_hook({"position": line}, "position", {})
 
 
 async def test_a_hook_that_fails_gives_its_exit_status():
-    with pytest.raises(HookError, match="--check has exited with 3"):
+    with pytest.raises(StepError, match="--check has exited with 3"):
         await run_hook({"check": "exit 3"}, "check", {})
 
 
