@@ -11,5 +11,6 @@ export const failover = (group) => el("section", { class: "card failover", "data
     group.primary ? el("p", { class: "note" }, `primary ${group.primary}, token ${group.token}`) : el("p", { class: "bad" }, "no primary")),
   group.members.length > 0 && table(["Copy", "State", "Position#", "Host", "Why"], group.members.map((each) => [{ "data-key": each.data },
     el("span", { class: "path" }, each.data), el("span", { class: BADGES[each.state] ?? "badge" }, each.state), each.position, each.host, each.why || null])),
+  group.voters && el("p", { class: "note" }, `Voters: ${group.voters.join(", ")}`),
   group.advice && el("p", { class: "warning" }, coded(group.advice)),
   group.has_unreadable && el("p", { class: "warning" }, "An ACL hides the reports of some sidecars from you, so their copies may wrongly appear absent or unfenced."));

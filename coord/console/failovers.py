@@ -51,8 +51,7 @@ def failovers(
     pager = Pager(query, ROWS_AMONG_OTHERS, "failovers")
     for path in paths:
         if (record := tree.readable(path)) is not None:
-            primary = text_of(znode.data_of(record, _DATA_BYTES_MAX))
-            report = tree.store.get(child_of(path, znodes.member(primary)[1:].encode()))
+            report = tree.store.get(child_of(path, _primarys_report(record)))
             pager.add([b"%d%b" % (report is not None, path)])
         yield
     groups = []
@@ -73,7 +72,8 @@ def _group(tree: VisibleTree, path: bytes) -> Generator[None, None, dict[str, An
         members += [name for name in names if name.startswith(MEMBER)]
         yield
     # One step reads them all: a term and its reports must be of the same moment.
-    names = [STATE, _SWITCH, *members[:COPIES_MAX]]
+    announced = _primarys_report(tree.readable(path))
+    names = [STATE, _SWITCH, announced, *members[:COPIES_MAX]]
     records = {name: record for name in names if (record := tree.readable(child_of(path, name)))}
     if STATE not in records or (own := tree.readable(path)) is None:
         return None
@@ -96,10 +96,15 @@ def _group(tree: VisibleTree, path: bytes) -> Generator[None, None, dict[str, An
     }
 
 
+def _primarys_report(record: bytes | None) -> bytes:
+    """Return the name of the child that exists while the announced primary has a sidecar."""
+    primary = text_of(znode.data_of(record, _DATA_BYTES_MAX)) if record else ""
+    return znodes.member(primary)[1:].encode()
+
+
 def _summary(view: View) -> dict[str, Any]:
     """Describe a group without its copies."""
-    election = view.election
-    return {"primary": election.primary or None, "token": str(election.token), "members": []}
+    return {"primary": view.primary or None, "token": str(view.election.token), "members": []}
 
 
 def _view_of(records: dict[bytes, bytes]) -> View:

@@ -7,11 +7,12 @@ being repeated and being cancelled, and must end within its share of T from `tim
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import StrEnum
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 import trio
 
 from coord.failover.rules.actions import Cause, Probe
+from coord.failover.rules.state import Voters
 from coord.frozen import frozen
 
 
@@ -38,6 +39,8 @@ class Order:
     """The announced primary, or ""."""
     unfenced: tuple[str, ...] = ()
     """The other copies that may still take writes."""
+    voters: Voters | None = None
+    """Those of the term. A promotion gets those that its announcement will store."""
     floor: int = 0
     """The position that the copy must still show after a restart, to stay a candidate."""
     spare_s: float = 0
@@ -66,6 +69,23 @@ class Driver(Protocol):
 
     async def follow(self, order: Order) -> None:
         """Replicate from the primary. Return only once the copy's data belong to its history."""
+
+
+@runtime_checkable
+class VotingDriver(Driver, Protocol):
+    """The further steps of a service whose writes can wait for a standby."""
+
+    async def detach(self, order: Order) -> None:
+        """Leave the source. With voters, return only once the copy acknowledges nothing more.
+
+        That must hold after a restart, and whatever a cancelled step has left under way.
+        """
+
+    async def stay(self, order: Order) -> None:
+        """Fail unless another voter acknowledges a write of this primary."""
+
+    async def rewind(self, order: Order) -> None:
+        """Discard what the primary lacks. It has no time limit, and is never cancelled."""
 
 
 def address_of(name: str) -> tuple[str, int]:

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from attrs import evolve
 
 from coord.cli.failover.commands import failover
 from coord.client import ClientConfig
@@ -41,6 +42,8 @@ def coord(monkeypatch):
         (["run", "/db", "--data=a", *HOOKS, "--timeout=3s"], "4s or more"),
         (["run", "/db", "--data=a", *HOOKS, "--position=true"], "--position needs --follow"),
         (["run", "/", "--data=a", *HOOKS], "PATH must be below /"),
+        (["redis", "run", "/db", "--data=a"], "write IP:PORT"),
+        (["redis", "run", "/db", "--data=a:1", f"--key={__file__}"], "--key needs --cert"),
         (["switch", "/db", "--force"], "--force needs --to"),
     ],
 )
@@ -51,11 +54,12 @@ def test_a_wrong_command_line_exits_with_2(monkeypatch, words, message):
 
 def test_status_says_why_each_copy_is_unfit(coord):
     sick = Report(health=Health.SICK, why="--check has exited with 1")
-    assert coord("status", TERM, a=Report(position=9), b=Report(position=4), d=sick) == (
+    primary = Report(host="anna boot-1", position=9)
+    assert coord("status", TERM, a=primary, b=Report(position=4), d=sick) == (
         0,
         [
-            "data state position why",
-            "a primary 9",
+            "data state position host why",
+            "a primary 9 anna",
             "b behind 4 it is far behind a",
             "c absent its sidecar is not connected",
             "d sick --check has exited with 1",
@@ -64,10 +68,16 @@ def test_status_says_why_each_copy_is_unfit(coord):
 
 
 def test_status_as_json_has_the_primary_its_token_and_the_members(coord):
-    _, [line] = coord("status --json", TERM, a=Report(position=9))
+    _, [line] = coord("status --json", TERM, a=Report(host="anna boot-1", position=9))
     shown = json.loads(line)
     assert (shown["primary"], shown["token"]) == ("a", 7)
-    assert shown["members"][0] == {"data": "a", "state": "primary", "position": 9, "why": ""}
+    assert shown["members"][0] == {
+        "data": "a",
+        "state": "primary",
+        "position": 9,
+        "host": "anna",
+        "why": "",
+    }
 
 
 @pytest.mark.parametrize(
@@ -78,6 +88,24 @@ def test_without_a_primary_status_exits_with_75_and_says_what_to_do(coord, elect
     status, lines = coord("status", election, b=Report(position=1))
     assert status == 75
     assert lines[-1].endswith(f"coord failover switch /db {advice}")
+
+
+def test_status_exits_with_75_if_no_sidecar_is_left_to_remove_the_primarys_name(coord):
+    status, [line, advice] = coord("status --json", TERM)
+    assert (status, json.loads(line)["primary"], json.loads(line)["token"]) == (75, None, None)
+    assert "no sidecar runs" in advice
+
+
+def test_status_exits_with_5_if_no_standby_could_be_promoted(coord):
+    settled, primary = evolve(TERM, is_settled=True), Report(position=9)
+    assert coord("status", settled, a=primary, b=Report(position=5))[0] == 0
+    status, lines = coord("status", settled, a=primary, b=Report(position=4))
+    assert (status, lines[-1].endswith("coord failover forget /db NAME")) == (5, True)
+
+
+def test_status_shows_a_harmful_setting_and_exits_with_5(coord):
+    status, lines = coord("status", TERM, a=Report(position=9, flaws="write `x yes`"))
+    assert (status, lines[1]) == (5, "a primary 9 write `x yes`")
 
 
 def test_a_switch_without_a_result_in_time_exits_with_75(coord):

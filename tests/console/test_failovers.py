@@ -37,24 +37,31 @@ def protect(stage, path):
 
 def test_each_copy_has_its_state_and_what_keeps_it_from_being_promoted(stage):
     sick = Report(health=Health.SICK, why="--check fails")
-    found(stage, "/db", TERM, a=Report(position=2**60 + 1), b=Report(position=1), d=sick)
+    found(stage, "/db", TERM, a=Report("anna 1", position=2**60 + 1), b=Report(position=1), d=sick)
     (group,) = groups(stage.visitor)
     assert (group["primary"], group["token"], group["advice"]) == ("a", "7", "")
     assert [tuple(each.values()) for each in group["members"]] == [
-        ("a", "primary", str(2**60 + 1), ""),
-        ("b", "behind", "1", "it is far behind a"),
-        ("c", "absent", None, "its sidecar is not connected"),
-        ("d", "sick", None, "--check fails"),
+        ("a", "primary", str(2**60 + 1), "anna", ""),
+        ("b", "behind", "1", None, "it is far behind a"),
+        ("c", "absent", None, None, "its sidecar is not connected"),
+        ("d", "sick", None, None, "--check fails"),
     ]
 
 
-def test_a_group_without_a_primary_or_any_sidecar_is_found_and_comes_first(stage):
+def test_a_group_without_a_primary_is_found_and_comes_first(stage):
     found(stage, "/a", TERM, a=Report())
-    found(stage, "/b", Election(candidates=()))
+    found(stage, "/b", Election(candidates=()), a=Report())
     unused, _ = groups(stage.visitor)
     assert unused["advice"] == "name the first primary: coord failover switch /b --to NAME"
     assert [each["path"] for each in groups(stage.visitor, text=" /a/ ")] == ["/a"]
     assert groups(stage.visitor, kind="lease") == []
+
+
+def test_a_group_whose_sidecars_are_all_dead_has_no_primary_and_comes_first(stage):
+    found(stage, "/a", TERM, a=Report())
+    found(stage, "/b", TERM)
+    dead, _ = groups(stage.visitor)
+    assert (dead["path"], dead["primary"], dead["token"]) == ("/b", None, None)
 
 
 def test_a_group_that_began_after_the_search_stays_when_its_last_sidecar_has_gone(stage):
@@ -77,12 +84,12 @@ def test_foreign_data_make_no_group_unless_sidecars_have_run_there(stage):
 
 def test_a_name_that_is_no_unicode_does_not_break_the_page(stage):
     stage.create("/q/state", encoded(Election(Phase.PRIMARY, "\ud800", 7)))
-    assert groups(stage.visitor)[0]["primary"] == "\ud800"
+    assert groups(stage.visitor)[0]["members"][0]["data"] == "\ud800"
 
 
 def test_a_group_of_very_many_copies_is_shown_without_them(stage):
     names = tuple(map(str, range(COPIES_MAX)))
-    found(stage, "/db", Election(Phase.PRIMARY, "a", 7, unfenced=names))
+    found(stage, "/db", Election(Phase.PRIMARY, "a", 7, unfenced=names), a=Report())
     (group,) = groups(stage.visitor)
     assert (group["primary"], group["token"], group["members"]) == ("a", "7", [])
     assert group["advice"].endswith("coord failover status /db")

@@ -62,7 +62,7 @@ def status(*, hosts: str, path: str, as_json: bool) -> None:
 
     Exit status: 0 all is well; 1 refused, or no sidecar has run at PATH; 2 wrong usage; 5 none of
     the other copies could replace the primary, or a server's settings are unsafe; 69 no server
-    answers; 75 there is no primary, or it has no sidecar.
+    answers; 75 there is no primary, it has no sidecar, or no other voter acknowledges its commits.
     """
     view = _in_session(hosts, partial(operations.read, path=path))
     record = status_record(view)
@@ -74,6 +74,8 @@ def status(*, hosts: str, path: str, as_json: bool) -> None:
             for each in record["members"]:
                 table.add_row(*("" if cell is None else str(cell) for cell in each.values()))
             table_console().print(table)
+            if record["voters"]:
+                print("voters:", *record["voters"])
         if remark := advice(view, path):
             warn(remark)
         sys.exit(_EXIT_STATUSES[verdict(view)])

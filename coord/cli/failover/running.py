@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from importlib.util import find_spec
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import click
 import trio
@@ -38,9 +38,7 @@ def address(text: str) -> str:
     return text
 
 
-def sidecar_options[Command: Callable[..., None]](
-    *, is_address: bool
-) -> Callable[[Command], Command]:
+def sidecar_options(*, is_address: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return the decorator that adds --hosts, --data, --timeout and PATH."""
     data_option = click.option(
         "--data",
@@ -75,9 +73,14 @@ def config_of(hosts: str) -> ClientConfig:
 
 
 def first_memory(
-    name: str, timeout: float, *, has_position: bool = True, has_follow: bool = True
+    name: str,
+    timeout: float,
+    *,
+    has_position: bool = True,
+    has_follow: bool = True,
+    voters: tuple[str, ...] | None = None,
 ) -> Memory:
-    """Return the memory of a sidecar that starts now."""
+    """Return the memory of a sidecar that starts now. Only a `VotingDriver` has `voters`."""
     if timeout < timing.TIMEOUT_MIN_S:
         raise click.UsageError(f"--timeout must be {timing.TIMEOUT_MIN_S}s or more.")
     return Memory(
@@ -85,8 +88,9 @@ def first_memory(
         timeout=timeout,
         has_position=has_position,
         has_follow=has_follow,
+        can_vote=voters is not None,
         trusted_until=boottime() + timing.FIRST_TRUST * timeout,
-        report=Report(host=this_host()),
+        report=Report(host=this_host(), voters=tuple(sorted(voters or ()))),
     )
 
 

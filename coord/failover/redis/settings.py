@@ -86,8 +86,8 @@ def flaws_in(
         yield f"it could not follow: write `masterauth PASSWORD` in {file}, and use CONFIG SET"
     if written is not None and written.get("replicaof", "").split()[1:] != [NOBODY[1]]:
         yield (
-            f"it must start as a replica of nobody: write `replicaof {' '.join(NOBODY)}` as the last"
-            f" line of {file}, also after each CONFIG REWRITE"
+            f"it must start as a replica of nobody: write `replicaof {' '.join(NOBODY)}` as the"
+            f" last line of {file}, also after each CONFIG REWRITE"
         )
 
 

@@ -10,9 +10,10 @@ The rules have the numbers of docs/guarantees.md. To find all code of one, searc
  2. Only a copy whose last check has passed is promoted. Three failed checks end a term.
     `candidates.objection`, `term.must_end`
  3. The greatest position wins, read after the old term has ended.
-    `candidates.rank`, `vacancy.awaits_positions`, `vacancy.awaits_cold_hosts`
+    `candidates.rank`, `vacancy.awaits_positions`, `vacancy.awaits_cold_hosts`,
+    `vacancy.starting_candidates`
  4. Only the last primary and its followers are candidates, and only if they are not far behind.
-    `candidates.objection`, `term.refreshed`, `Memory.has_lost_data`
+    `candidates.lag`, `term.refreshed`, `Memory.has_lost_data`
  5. A primary is demoted before another is promoted, also when it loses coord.
     `decisions.must_demote`
  6. A failed promotion is followed by a demotion, and that copy then ranks last.
@@ -27,4 +28,19 @@ The rules have the numbers of docs/guarantees.md. To find all code of one, searc
     `first_primary`
 11. Foreign data end no term. A PATH that was deleted or restored is unused again.
     `decisions.wanted`, `term.next_step`, `vacancy.awaits_forgotten_primary`
+
+The others are for a `VotingDriver`.
+
+12. A promotion stores a mark, which tells its history from all others.
+    `vacancy.new_term`, and the driver
+13. A standby that has diverged does not connect. Any other acknowledges only with this term's mark.
+    the driver
+14. With voters, a detached voter is promoted only if another has voted, and is not ahead.
+    `voting.shortfall`, `vacancy.must_detach`
+15. Only a switch changes the voters.
+    `voting.of_term`, `candidates.refusal`
+16. Without coord, a primary with voters stays while its test commits succeed.
+    `term.may_stay`
+17. With voters, a diverged copy is rewound, and nothing interrupts that.
+    `decisions.wanted`, and the driver
 """

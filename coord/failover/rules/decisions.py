@@ -20,6 +20,8 @@ def wanted(view: View, memory: Memory, now: float) -> list[Action | None]:
     """Return what there is to do, the most urgent first."""
     election = view.election
     demotion = Task.DEMOTE if must_demote(view, memory, now) else None
+    if demotion and not memory.is_trusted(now) and term.may_stay(view, memory):
+        demotion = Task.STAY
     if not memory.is_joined:
         return [demotion, None if view.is_spoilt else succession.next_step(view, memory)]
     if not memory.is_trusted(now):
@@ -46,9 +48,13 @@ def _wanted_in_election(
         return [election.without_holder()]
     if election.is_unused:
         return [report, first_primary.claim(view, memory), Task.PROBE]
+    detachment = Task.DETACH if vacancy.must_detach(view, memory, now) else None
     if election.phase is Phase.VACANT:
-        return [report, vacancy.claim(view, memory, now), Task.PROBE]
-    return [report, Task.FOLLOW if may_follow(view, memory) else None, Task.PROBE]
+        return [report, vacancy.claim(view, memory, now), detachment, Task.PROBE]
+    if not may_follow(view, memory):
+        return [report, detachment, Task.PROBE]
+    rewind = Task.REWIND if memory.is_rewindable and election.voters else None  # Rule 17
+    return [report, rewind, Task.FOLLOW, Task.PROBE]
 
 
 def must_demote(view: View, memory: Memory, now: float) -> bool:

@@ -3,7 +3,8 @@
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
-from coord.failover.rules.candidates import hindrance, objection
+from coord.failover.rules import voting
+from coord.failover.rules.candidates import hindrance, lag, objection
 from coord.failover.rules.state import Phase, Report, View
 from coord.failover.rules.vacancy import starting_candidates
 
@@ -39,7 +40,7 @@ def standing(view: View, name: str) -> Standing:
         state, why = election.phase.value, ""
     elif not report.is_healthy or (election.is_unused and report.flaws):
         state = "sick"
-    elif why:
+    elif why and not _only_follows(view, name):
         state = "behind"
     else:
         state = "waiting" if election.is_unused else "standby"
@@ -48,18 +49,26 @@ def standing(view: View, name: str) -> Standing:
     return Standing(name, state, report.position, report.host_name or None, "; ".join(reasons))
 
 
+def _only_follows(view: View, name: str) -> bool:
+    """Whether a copy keeps up with the primary, and is unfit only because it is no voter."""
+    voters = view.election.voters
+    return voters is not None and name not in voters.names and not lag(view, name)
+
+
 def status_record(view: View) -> dict[str, Any]:
-    """Return the primary, its token and each copy's row, as `--json` prints them."""
+    """Return the primary, its token, the voters and each copy's row, as `--json` prints them."""
+    voters = view.election.voters
     return {
         "primary": view.primary or None,
         "token": view.election.token if view.primary else None,
+        "voters": list(voters.names) if voters else None,
         "members": [standing(view, name)._asdict() for name in view.names],
     }
 
 
 def verdict(view: View) -> Verdict:
     """Judge a group."""
-    if not view.primary:
+    if not view.primary or _is_stalled(view):
         return Verdict.DOWN
     return Verdict.AT_RISK if _lacks_standby(view) or _flawed(view) else Verdict.WELL
 
@@ -77,7 +86,11 @@ def advice(view: View, path: str) -> str:
     force = f"To accept a loss: coord failover switch {path} --to NAME --force"
     if starting := starting_candidates(view):
         return f"the election waits until {' and '.join(starting)} can tell a position. {force}"
-    return f"no copy is fit. {force}" if all(objection(view, each) for each in view.names) else ""
+    if not all(objection(view, each) for each in view.names):
+        return ""
+    if view.election.voters:
+        return f"an election needs two voters, so bring them back. {force}"
+    return f"no copy is fit. {force}"
 
 
 def unused_advice(path: str) -> str:
@@ -86,6 +99,8 @@ def unused_advice(path: str) -> str:
 
 
 def _advice_with_primary(view: View, path: str) -> str:
+    if _is_stalled(view):
+        return "commits hang, for no other voter acknowledges them. Mend one"
     if _lacks_standby(view):
         return (
             "no standby could replace the primary. Mend one, or accept a lone copy:"
@@ -93,7 +108,20 @@ def _advice_with_primary(view: View, path: str) -> str:
         )
     if flawed := _flawed(view):
         return f"a fail-over relies on other settings at {' and '.join(flawed)}. Change them"
+    if others := voting.dissenters(view):
+        return (
+            f"the options at {' and '.join(others)} name other voters than this term has. A switch"
+            " to such a copy changes the voters"
+        )
     return ""
+
+
+def _is_stalled(view: View) -> bool:
+    """Whether no other voter can acknowledge. A new primary's last probe was that of a standby."""
+    if view.election.voters is None:
+        return False
+    report = view.reports[view.primary]
+    return report.is_stalled or report.mark != view.election.token
 
 
 def _lacks_standby(view: View) -> bool:

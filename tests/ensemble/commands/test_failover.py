@@ -57,7 +57,7 @@ async def test_a_hook_that_is_interrupted_is_killed_with_its_process_group(tmp_p
 def test_a_hook_does_not_outlive_its_sidecar(coord, tmp_path):
     promote = f"echo $$ > {tmp_path}/pid; exec sleep 600"
     hooks = ["--check=true", f"--promote={promote}", "--demote=true"]
-    words = ["run", "/hanging", f"--hosts={coord.hosts}", "--data=a", "--timeout=600s", *hooks]
+    words = ["run", "/hanging", f"--hosts={coord.hosts}", "--data=a", "--timeout=60s", *hooks]
     with start_coord("failover", *words) as sidecar:
         pid = pid_in(tmp_path / "pid")
         sidecar.kill()
