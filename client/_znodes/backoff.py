@@ -3,7 +3,7 @@
 Of all writers that have read one version, only one succeeds. Without pauses, the requests for each
 change therefore grow with the number of writers.
 
-1. A writer retries at once after its first few conflicts, which is fastest if writers are few.
+1. A writer retries at once after its first conflicts, which is fastest if writers are few.
 2. After each further conflict it pauses for a random time up to a *bound*. The bound begins at the
    duration of a few attempts, and grows exponentially. Of many busy writers, a few then go on at
    full speed while the others sleep. Bounds that grow more slowly are fairer, and halve the rate.
@@ -17,7 +17,8 @@ from typing import Final
 
 import trio
 
-FREE_CONFLICTS: Final = 3
+FREE_CONFLICTS: Final = 12
+"""With fewer, a burst of four writers leads to pauses of a second while the counter stands idle."""
 GROWTH: Final = 8
 PAUSE_SECONDS_MAX: Final = 2.0
 """With much shorter pauses, dozens of writers with slow round trips would keep colliding."""

@@ -1,6 +1,7 @@
 """Shared counters and values: adding, replacing, updating, and compare-and-set."""
 
 import pickle
+import random
 from contextlib import AsyncExitStack
 from functools import partial
 
@@ -80,7 +81,7 @@ async def add_to_typed(zk):
 
 
 @pytest.mark.usefixtures("autojump_clock")
-@pytest.mark.parametrize(("add", "most"), [(add_to_counter, 12), (add_to_typed, 30)])
+@pytest.mark.parametrize(("add", "most"), [(add_to_counter, 14), (add_to_typed, 30)])
 async def test_32_writers_each_add_exactly_once_with_few_requests(add, most):
     numbers = []
 
@@ -96,6 +97,31 @@ async def test_32_writers_each_add_exactly_once_with_few_requests(add, most):
                 nursery.start_soon(write, zk)
         assert sorted(numbers) == [*range(1, 161)]
         assert servers.requests.total() / 160 <= most
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_four_writers_that_leave_the_counter_idle_at_times_never_stall():
+    seconds = []
+
+    async def add(zk):
+        began = trio.current_time()
+        await add_to_counter(zk)
+        seconds.append(trio.current_time() - began)
+
+    async def write(chance):
+        async with servers.connect() as zk, trio.open_nursery() as additions:
+            for _ in range(150):
+                await trio.sleep(chance.expovariate(40))
+                additions.start_soon(add, zk)
+
+    async with (
+        testing.ensemble(1, seed=1, latency=0.001) as servers,
+        trio.open_nursery() as writers,
+    ):
+        for seed in range(4):
+            writers.start_soon(write, random.Random(seed))
+    assert len(seconds) == 600
+    assert max(seconds) < 0.06
 
 
 async def test_an_addition_counts_once_if_replies_are_lost_between_its_conflicts(fake, zk, counter):

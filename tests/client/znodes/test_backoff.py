@@ -19,22 +19,22 @@ async def pauses_after(attempts):
     return pauses
 
 
-async def test_pauses_begin_at_the_fourth_conflict_and_have_a_limit():
+async def test_pauses_begin_at_the_13th_conflict_and_have_a_limit():
     pauses = await pauses_after([1] * 200)
-    assert pauses[:3] == [0, 0, 0]
-    assert 0 < min(pauses[3:]) < max(pauses) <= PAUSE_SECONDS_MAX
+    assert pauses[:12] == [0] * 12
+    assert 0 < min(pauses[12:]) < max(pauses) <= PAUSE_SECONDS_MAX
 
 
-async def test_a_few_conflicts_cost_milliseconds_and_ten_cost_seconds():
-    changes = [await pauses_after([0.001] * 10) for _ in range(50)]
-    assert max(sum(pauses[:5]) for pauses in changes) < 0.08
+async def test_14_conflicts_cost_milliseconds_and_20_cost_seconds():
+    changes = [await pauses_after([0.001] * 20) for _ in range(50)]
+    assert max(sum(pauses[:14]) for pauses in changes) < 0.08
     assert max(map(sum, changes)) > 2
 
 
 async def test_a_change_that_keeps_losing_pauses_less_and_less():
-    assert max((await pauses_after([1] * 1000))[125:]) < PAUSE_SECONDS_MAX / 20
+    assert max((await pauses_after([1] * 1000))[135:]) < PAUSE_SECONDS_MAX / 20
 
 
-@pytest.mark.parametrize("attempts", [(5, 0.001, 0.001, 0.001), (0.001, 0.001, 0.001, 5)])
+@pytest.mark.parametrize("attempts", [[5] + [0.001] * 12, [0.001] * 12 + [5]])
 async def test_an_attempt_that_has_waited_for_a_connection_does_not_lengthen_the_pause(attempts):
     assert max(await pauses_after(attempts)) <= 0.008
