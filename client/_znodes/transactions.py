@@ -1,13 +1,12 @@
 """Several requests at once: transactions of writes, snapshots of reads, and batches."""
 
+import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from copy import copy
 from datetime import timedelta
 from functools import partial
 from operator import methodcaller
 from typing import Any, Generic, Protocol, Self, TypeVar, cast
-from weakref import ref
 
 import attrs
 
@@ -368,7 +367,7 @@ class Answer(Pending, Curated, Generic[Result]):
     print(answer.result().data)
     """
 
-    __slots__ = ("__weakref__", "_decode", "_own", "_reason")
+    __slots__ = ("_decode", "_own", "_reason")
     _hidden = " ".join({*vars(Pending), "seen"} - {"path", *dir(Curated)})
 
     def __init__(
@@ -378,13 +377,6 @@ class Answer(Pending, Curated, Generic[Result]):
         self._decode = decode
         self._own = own
         self._reason = ""
-
-    def __copy__(self) -> "Answer[Result]":
-        """Copy the slots of this class too: a compiled base class knows only its own."""
-        twin: Answer[Result] = Answer(self.opcode, self.request, self._decode, self._own)
-        twin._outcome = self._outcome
-        twin._reason = self._reason
-        return twin
 
     def seen(self, seconds: float, session: Session | None, *, is_sent: bool) -> PendingRequest:
         """Return the request as `zk.pending()` shows it."""
@@ -492,9 +484,7 @@ class Batch(Collector[Answer[Any]]):
         answers, self._items = self._items, []
         await self._exchange(answers)
         await self._explain([each for each in answers if each.error == BadVersion.code])
-        failed = [(ref(each), copy(each)) for each in answers if each.error != 0]
-        del answers  # frees the answers that the program has not kept
-        _raise([error for answer, same in failed if answer() is None for error in _errors(same)])
+        _raise([error for each in _dropped(answers) if each.error != 0 for error in _errors(each)])
 
     async def _explain(self, refused: Sequence[Answer[Any]]) -> None:
         if refused:
@@ -532,6 +522,18 @@ class Batch(Collector[Answer[Any]]):
 
     def _created(self, body: bytes) -> str:
         return self._calls.user_path(jute.decode(CreateReply, body)[0].path)
+
+
+def _dropped(answers: list[Answer[Any]]) -> list[Answer[Any]]:
+    """Return the answers to which nothing but this list refers.
+
+    A weak reference cannot tell: without a GIL, only the thread that has made an object frees it,
+    and that thread waits for the batch. Python's own references vary, so a new object is the gauge.
+    """
+    answers.append(cast("Answer[Any]", object()))
+    *counts, alone = map(sys.getrefcount, answers)
+    answers.pop()
+    return [each for each, count in zip(answers, counts, strict=True) if count <= alone]
 
 
 def _errors(answer: Answer[Any]) -> Iterator[Exception]:
