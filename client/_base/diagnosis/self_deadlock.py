@@ -10,6 +10,7 @@ A waiting request *stops* the owners that cannot go on while it waits: its threa
 generators on its call stack. A request that stops an owner of the holder's block is a deadlock.
 """
 
+import dis
 import threading
 from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack, ExitStack
@@ -149,6 +150,36 @@ def _is_at_with(frame: FrameType) -> bool:
     for before in range(at, max(0, at - 10), -2):
         if opname[code[before]] == "GET_AWAITABLE":
             return code[before + 1] == 1 and opname[code[at]] in ("SEND", "CACHE", "YIELD_VALUE")
+    return False
+
+
+def ends_within(frame: FrameType | None, outermost: FrameType | None) -> bool:
+    """Whether a `with` statement ends the block that `frame` enters, before `outermost` returns."""
+    while frame is not None:
+        is_generator = frame.f_code.co_flags & _GENERATOR
+        if _is_at_with(frame) and not (is_generator and _yields_in_block(frame)):
+            return True
+        frame = None if frame is outermost else frame.f_back
+    return False
+
+
+def _yields_in_block(frame: FrameType) -> bool:
+    """Whether an async generator has a `yield` inside the `async with` that it is entering."""
+    code = dis.Bytecode(frame.f_code)
+    entries = getattr(code, "exception_entries", ())
+    handlers = {at: each.target for each in entries for at in range(each.start, each.end)}
+    ahead = [each for each in code if each.offset > frame.f_lasti]
+    body = next((each.offset + 2 for each in ahead if each.opname == "END_SEND"), -1)
+    if body not in handlers:
+        return True
+    # An error at a `yield` inside the block passes from handler to handler up to the block's own.
+    for at in (each.offset for each in code if each.opname == "YIELD_VALUE" and not each.arg):
+        passed = set()
+        while at in handlers and at not in passed:
+            passed.add(at)
+            at = handlers[at]
+            if at == handlers[body]:
+                return True
     return False
 
 
