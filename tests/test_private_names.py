@@ -32,9 +32,13 @@ No public API gives the same information. coord reads no private name of pytest 
 * the bytecode of `with`, in client/_base/diagnosis/self_deadlock.py
   Use: finds a thread that asks for a lock inside its own `with` block of that lock.
   Without it: the thread gets an error only if the program has no other thread. Otherwise it waits.
+  Under `asyncio.gather`, a block that begins and ends inside an `__aenter__` is refused.
 * `multiprocessing.util.Finalize`, in client/_process/exit_and_fork.py
   Use: closes sessions when a worker process exits.
   Without it: the sessions expire, except in Celery's workers, which have their own hook.
+* `_config` of a `multiprocessing.Process`, in client/testing/interception.py
+  Use: tells a worker that it has started inside `servers.intercept()`.
+  Without it: such a worker reaches real servers (`tests/ensemble/library/test_process_pools.py`).
 * `_strptime`, in coord/driver/lifecycle.py
   Use: a replica imports this module early, before an upgrade can replace its file.
   Without it: Python imports what it needs later.
@@ -99,6 +103,7 @@ def test_python_has_the_names():
     assert [len(stack()._exit_callbacks) for stack in (ExitStack, AsyncExitStack)] == [0, 0]
     assert threading.get_ident() in sys._current_frames()
     assert multiprocessing.util.Finalize
+    assert testing.interception.__name__ in vars(multiprocessing.Process())["_config"]
     assert all(map(__import__, lifecycle.LATE_IMPORTS))
 
 
