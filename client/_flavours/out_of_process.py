@@ -48,6 +48,8 @@ from coord.client._connection.unread_hosts import UnreadHosts
 from coord.client._flavours.bridge import trio_thread
 from coord.client._flavours.helper_process import TICK_SECONDS, Board, Grant, Request
 from coord.client._flavours.threads import ThreadScope
+from coord.client._locks.description import LockDescription
+from coord.client._locks.missing_guard import unless_parent_holds
 from coord.client._locks.queue.holding import HOLD_STAYS
 from coord.client._process.exit_and_fork import CLOSERS, FORGETTERS, notice_fork
 from coord.client._process.interception import current_interception
@@ -361,7 +363,10 @@ async def _through_helper(request: Request) -> AsyncIterator[object]:
         request = request._replace(config=hosts.read(request.config))
     helper = _Helper(request)
     try:
-        held = HeldOutOfProcess(helper, request.path, await _grant_of(helper, request.path))
+        wait, look = partial(_grant_of, helper, request.path), partial(_describe, request)
+        until = trio.current_time() + request.timeout
+        grant = await unless_parent_holds(wait, request.path, look, until)
+        held = HeldOutOfProcess(helper, request.path, grant)
         held.check()
     except BaseException:
         await helper.end()
@@ -375,6 +380,11 @@ async def _through_helper(request: Request) -> AsyncIterator[object]:
         await helper.end()
         raise
     await _release(helper, held, None)
+
+
+async def _describe(request: Request) -> LockDescription:
+    async with connect(request.config) as zk:
+        return await zk.describe_lock(request.path)
 
 
 async def _grant_of(helper: _Helper, path: str) -> Grant:

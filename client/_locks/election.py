@@ -33,6 +33,7 @@ from coord.client._base.errors import (
 from coord.client._base.inputs.arguments import seconds_in
 from coord.client._base.runtime.spawning import spawn, without
 from coord.client._locks.locks import Held
+from coord.client._locks.missing_guard import MissingGuardError
 from coord.client._locks.queue.layouts import ELECTIONS, leaves_nothing
 from coord.client._locks.queue.lock_queue import LockQueue
 from coord.client._locks.queue.queue_head import head_holds, until_event_or_poll
@@ -322,7 +323,7 @@ class Candidate(Generic[Result]):
 
     1. After a loss or a resignation, the candidate rejoins the election and runs the work again.
     2. After an error it pauses first. It raises the error if `restart` has no pause left, the
-       client is closed or has given up connecting, or the candidacy times out.
+       client is closed or has given up connecting, or the candidacy times out or can never win.
     3. `stop` cancels each wait outside a term, and never the work.
     4. No work begins once `stop` is set. An error of the last work is therefore raised, even if
        its term was lost.
@@ -413,7 +414,8 @@ class Candidate(Generic[Result]):
         if self._is_stopped():  # a program may close a standby's client right after `stop.set()`
             return 0 if term is None else None
         pause = None if self._pauses is None else next(self._pauses, None)
-        if pause is None or (term is None and isinstance(error, Away | ClientClosed | TimedOut)):
+        is_final = isinstance(error, Away | ClientClosed | TimedOut | MissingGuardError)
+        if pause is None or (term is None and is_final):
             return None
         trace = self._logged if term is None else set(format_exception(error))
         _log.warning(

@@ -42,13 +42,15 @@ import trio
 from coord.client._base.diagnosis.scopes import scope
 from coord.client._base.errors import LockLost, MultiFailed, ReplyLost, Taken
 from coord.client._base.session import Session
-from coord.client._base.znodes import Znode, new_marker
+from coord.client._base.znodes import Znode
+from coord.client._locks.missing_guard import look_at, unless_parent_holds
 from coord.client._locks.queue import kazoo_lease
 from coord.client._locks.queue.holding import Acquirer
 from coord.client._locks.queue.inquiries import TryAgain
 from coord.client._locks.queue.lock_queue import LockQueue
 from coord.client._locks.queue.own_znodes import Existence, OwnZnode
 from coord.client._locks.queue.renewing import RenewedHold
+from coord.client._process.lineage import new_hold_marker
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.steps import TaskStep
 from coord.client._requests.waiting import Deadlines, WaitOver, as_taken
@@ -260,7 +262,7 @@ class LeaseContender(Acquirer):
         self._expiries.clear()  # a decorated function reuses this object for each call
         session = await self.attached(deadlines)
         await self.janitor.wait_below(self.parent)
-        marker = new_marker()
+        marker = new_hold_marker()
         path = f"{self.parent}/term-{marker}"
         term = LeaseTerm(session, self.parent, marker, path, is_owned=False)
         try:
@@ -403,7 +405,8 @@ async def _term_of(source: LeaseContender, path: str, deadlines: Deadlines) -> L
 async def leased(source: LeaseContender, path: str, deadlines: Deadlines) -> AsyncIterator[Lease]:
     """Take a lease, and hold it while the body runs."""
     with source.calls.waiting_for("the lease", source.parent):
-        own = await _term_of(source, path, deadlines)
+        wait = partial(_term_of, source, path, deadlines)
+        own = await unless_parent_holds(wait, path, look_at(source, path), deadlines.waiting)
     lease = Lease(
         path,
         own.token,

@@ -9,6 +9,7 @@ import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from datetime import timedelta
+from functools import partial
 from typing import TypeVar
 
 import attrs
@@ -19,13 +20,15 @@ from coord.client._base.errors import DELETED, ClientClosed, Taken
 from coord.client._base.instruments import Instrument
 from coord.client._base.runtime.spawning import spawn
 from coord.client._base.session import Prove, Session
+from coord.client._locks.missing_guard import look_at, unless_parent_holds
 from coord.client._locks.queue.holding import Acquirer, BaseHold, HoldBlock
 from coord.client._locks.queue.inquiries import TryAgain
 from coord.client._locks.queue.lock_queue import LockQueue
 from coord.client._locks.queue.own_znodes import OwnZnode
 from coord.client._locks.queue.pinned_client import PinnedCalls
 from coord.client._process.interception import noticing_use
-from coord.client._requests.steps import Steps
+from coord.client._process.lineage import is_importing_script
+from coord.client._requests.steps import Run, Steps
 from coord.client._requests.waiting import (
     INTERRUPTIONS,
     Deadlines,
@@ -236,9 +239,12 @@ def _entering(
         while True:
             try:
                 if loop.instruments:
-                    own = yield from _acquiring_observed(path, source, deadlines)
+                    steps = _acquiring_observed(path, source, deadlines)
                 else:
-                    own = yield from source.acquiring(deadlines)
+                    steps = source.acquiring(deadlines)
+                if is_importing_script():  # else the steps need no task
+                    steps = _acquiring_in_import(steps, path, source, deadlines)
+                own = yield from steps
                 break
             except trio.WouldBlock as refusal:
                 with suppress(TryAgain):
@@ -250,6 +256,14 @@ def _entering(
         raise
     held = cls(path, own.token, source=source, own=own)
     return (yield from held._entering(deadlines))
+
+
+def _acquiring_in_import(
+    steps: Steps[OwnZnode], path: str, source: Acquirer, deadlines: Deadlines
+) -> Steps[OwnZnode]:
+    wait, look = Run(steps).finish, look_at(source, path)
+    own: OwnZnode = yield partial(unless_parent_holds, wait, path, look, deadlines.waiting)
+    return own
 
 
 def _acquiring_observed(path: str, source: Acquirer, deadlines: Deadlines) -> Steps[OwnZnode]:

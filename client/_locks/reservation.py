@@ -7,6 +7,7 @@ block that then replaces it gets a greater token: see `queue.takeover`.
 
 import math
 import os
+import socket
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from functools import partial
@@ -19,6 +20,7 @@ from coord.client._base.diagnosis.scopes import scope
 from coord.client._base.errors import LockLost, Taken
 from coord.client._base.session import Session
 from coord.client._base.znodes import new_marker
+from coord.client._locks.missing_guard import look_at, unless_parent_holds
 from coord.client._locks.queue.holding import Acquirer
 from coord.client._locks.queue.own_znodes import OwnZnode
 from coord.client._locks.queue.pinned_client import PinnedCalls
@@ -31,6 +33,7 @@ from coord.client._locks.queue.reserving import (
     refuse_long_data,
 )
 from coord.client._locks.queue.takeover import Entry
+from coord.client._process.lineage import show_reservation
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import Deadlines, StillTaken, WaitOver
 from coord.client._session.watch_registry import Waiter
@@ -126,7 +129,8 @@ class Reserver(Acquirer):
         refuse_long_data(data)
         loop = self.calls.loop
         with loop.instruments.waiting(path, "reservation", loop.clock):
-            return await self._reserve(path, seconds, data, deadlines)
+            wait = partial(self._reserve, path, seconds, data, deadlines)
+            return await unless_parent_holds(wait, path, look_at(self, path), deadlines.waiting)
 
     async def _reserve(
         self, path: str, seconds: float, data: bytes, deadlines: Deadlines
@@ -257,6 +261,7 @@ class Reservation(RenewedHold):
     """How long the reservation lasts after each renewal."""
     _own: OwnReservation = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
     _version: int = attrs.field(kw_only=True, repr=False)
+    _sign: socket.socket | None = attrs.field(default=None, init=False, repr=False)
 
     @property
     def client(self) -> Operations:
@@ -322,6 +327,13 @@ class Reservation(RenewedHold):
         if was_missing:
             self._lose("the reservation had already ended at the release")
 
+    async def _renew(self) -> None:
+        try:
+            await super()._renew()
+        finally:
+            if self._sign is not None:
+                self._sign.close()
+
     async def _write(self) -> bool:
         own = self._own
         block_ms = self._lasts * 1000
@@ -337,6 +349,7 @@ class Reservation(RenewedHold):
         own.watch = watch = own.watch or self._calls.watches.wait_for(own.path, WatcherType.DATA)
         with trio.move_on_after(seconds):
             await watch.wait()
+        self._sign = self._sign or show_reservation(self.token)
         if watch.is_raised:
             watch.lower_flag()
             with suppress(NoAuth):

@@ -56,6 +56,7 @@ class Asker(ABC):
         self._who = ref(who) if who is not None else lambda: None
         self.key = id(who)
         self.identity = identity
+        self.thread = threading.get_ident()
 
     @property
     def who(self) -> Any:

@@ -38,7 +38,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import Final, Literal, NamedTuple, TypeVar
 
-from coord.client._base.znodes import new_marker
+from coord.client._process.lineage import new_hold_marker
 from coord.lazy import lazy_pattern
 from coord.wire.locks.names import (
     CURATOR_TAGS,
@@ -98,7 +98,7 @@ class Layout(NamedTuple):
 
     def marker(self) -> str:
         """Return a new unique marker."""
-        return self.sign + new_marker(dashes=self.dashes)[len(self.sign) :]
+        return self.sign + new_hold_marker(dashes=self.dashes)[len(self.sign) :]
 
     def misleads(self, kind: Kind, ahead: Iterable[Contender]) -> bool:
         """Whether one of these contenders would take a twin of ours for the first of all."""
