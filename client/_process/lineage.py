@@ -11,7 +11,7 @@ import os
 import signal
 import socket
 import sys
-import time
+import threading
 import zlib
 from contextlib import suppress
 from functools import cache
@@ -96,7 +96,7 @@ def _explain(text: str, parent: int) -> None:
     _log.error("%s", text)
     # A `Pool` replaces its dead workers for ever, and only a signal ends the wait for its results.
     if (number := _worker_name().partition("PoolWorker-")[2]).isdecimal():
-        time.sleep((int(number) - 1) % 16 * SIGNAL_GAP_SECONDS)
+        threading.Event().wait((int(number) - 1) % 16 * SIGNAL_GAP_SECONDS)
         # The parent has the same handler. A shell's background job ignores SIGINT.
         is_deaf = signal.getsignal(signal.SIGINT) is not signal.default_int_handler
         if parent_pid() == parent:
