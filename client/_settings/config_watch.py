@@ -627,9 +627,9 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Unpicklable, Gene
       above. So a `str` or `Any` gets the text, and such a file keeps its suffix as a key of a dict.
       With the codec `YAML`, a file for a class, a dict or a list always loses that suffix.
     * Ephemeral znodes are ignored, and so are unknown znodes that have no data in or below them.
-    * A field that this client may not read raises NoAuth, even if it has a default. No event tells
-      that an ACL has closed a file. Until a check finds that, within 5 s for each eight znodes, a
-      release may still have that file's old data.
+    * A field that this client may not read raises NoAuth, even if it has a default. At ZooKeeper,
+      only a check finds that an ACL has closed a file, within 5 s for each eight znodes. Until
+      then, a release may still have that file's old data.
     * A suffix that puts a file aside, such as `.disabled`, `.bak`, `.old` or `.example`, makes its
       name an unknown key. Other suffixes are dropped: `certificate.pem` is the field `certificate`.
     * A subtree without any data is refused, unless `allow_empty` is set. With the codec `TOML` a

@@ -4,7 +4,8 @@
    `update` and the reports of readers are no files.
 2. A release is named by a digest of the files' paths and data. All readers compute the same name.
    Deleting a file changes it, and a revert has the name of the release that it restores.
-3. A reader gets each release whole, if one transaction has written it (see `mirror`).
+3. A reader gets each release whole, if one transaction has written it (see `mirror` and
+   `audited_feed`).
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,6 +13,7 @@ from typing import Any
 
 from coord.client._base.znodes import Tree, Znode, is_mark
 from coord.client._requests.calls import Calls
+from coord.client._watches.audited_feed import AuditedFeed
 from coord.client._watches.feed import STARVED_PASSES
 from coord.client._watches.mirror import Sight, is_sequential
 from coord.client._watches.watches import TreeWatch
@@ -107,7 +109,8 @@ class Releases(TreeWatch):
     """The states of a subtree whose files differ from those before; empty while it is missing."""
 
     def __init__(self, calls: Calls, path: str) -> None:
-        super().__init__(calls, path, FILES)
+        self._audited = AuditedFeed(calls, path, FILES)
+        super().__init__(calls, path, self._audited)
         self._last: object = None
 
     @property
@@ -131,11 +134,18 @@ class Releases(TreeWatch):
         return mirror.tree()
 
     async def _next(self) -> Tree:
+        feed, mirror = self._audited, self._feed.mirror
+        feed.asks_ahead = True
         while True:
-            tree = await super()._next()
-            key = release_of(tree).digest, self.unreadable
-            if key != self._last:
-                self._last = key
+            while mirror.published == self._seen or not mirror.is_visited:
+                await feed.work()
+            number, tree = mirror.published, mirror.tree()
+            files = files_of(tree)
+            key = digest_of({path: each.data for path, each in files.items()}), self.unreadable
+            if key == self._last:
+                self._seen = number
+            elif await feed.is_whole(files):
+                self._seen, self._last = number, key
                 return tree
 
 

@@ -22,7 +22,7 @@ import trio
 from coord import jute
 from coord.client._base.errors import ReplyLost, server_error
 from coord.client._base.znodes import read_stat, read_znode, stat_of
-from coord.client._connection.pipeline import Pending
+from coord.client._connection.pipeline import Pending, Pipeline
 from coord.client._requests.calls import Calls
 from coord.client._session.abilities import ASK_ABILITIES
 from coord.client._session.listeners import Change, EventListener
@@ -218,7 +218,9 @@ class Feed(EventListener):
             self._calls.watches.is_piecemeal = True
 
     async def _send(self) -> None:
-        connection = await self._calls.loop.room()
+        self._post_reads(await self._calls.loop.room())
+
+    def _post_reads(self, connection: Pipeline) -> None:
         while self.has_watch and connection.room > 0 and self.mirror.flying < self._reads_max:
             read = self.mirror.next_read()
             if read is None:

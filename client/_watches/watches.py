@@ -21,7 +21,6 @@ from coord.client._base.instruments import State
 from coord.client._base.znodes import Tree, Znode, is_mark, writing
 from coord.client._requests.calls import Calls
 from coord.client._watches.feed import Feed
-from coord.client._watches.mirror import USUAL, Sight
 from coord.wire.errors import NoNode, ZooKeeperError
 from coord.wire.numbers import WatcherType
 
@@ -219,8 +218,8 @@ class ChildrenWatch(ZnodeWatch[list[str]]):
 class TreeWatch(Iteration[Tree]):
     """The states of a subtree: all of it as it was at one moment; empty while it is missing."""
 
-    def __init__(self, calls: Calls, path: str, sight: Sight = USUAL) -> None:
-        self._feed = Feed(calls, path, sight)
+    def __init__(self, calls: Calls, path: str, feed: Feed | None = None) -> None:
+        self._feed = feed or Feed(calls, path)
         super().__init__(calls, path, self._feed.leave)
         self._seen = 0
 
