@@ -32,9 +32,9 @@ The rules have the numbers of docs/guarantees.md. To find all code of one, searc
 The others are for a `VotingDriver`.
 
 12. A promotion stores a mark, which tells its history from all others.
-    `vacancy.new_term`, and the driver
+    `vacancy.new_term`, `lineage.Mark`, and the driver
 13. A standby that has diverged does not connect. Any other acknowledges only with this term's mark.
-    the driver
+    `lineage.course`, `lineage.divergence`
 14. With voters, a detached voter is promoted only if another has voted, and is not ahead.
     `voting.shortfall`, `vacancy.must_detach`
 15. Only a switch changes the voters.
@@ -42,5 +42,5 @@ The others are for a `VotingDriver`.
 16. Without coord, a primary with voters stays while its test commits succeed.
     `term.may_stay`
 17. With voters, a diverged copy is rewound, and nothing interrupts that.
-    `decisions.wanted`, and the driver
+    `decisions.wanted`, `lineage.can_be_rewound`, and the driver
 """
