@@ -116,7 +116,7 @@ class OwnReader:
                     f"{subtree} used most of the history, or shared a transaction with what did;"
                     " raise history_bytes_max"
                 )
-                yield Gap(None, lost_ms, reason, (-1, lost))
+                yield Gap(None, lost_ms, reason, (-1, lost), subtree=subtree)
 
     def _is_asked(self, path: bytes) -> bool:
         return path == self.path or (self.is_recursive and path.startswith(_below(self.path)))
