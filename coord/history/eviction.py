@@ -6,7 +6,10 @@ Rules
 2. The bytes to free are assigned in `STEPS` equal parts. For each part, descend from the root into
    the largest child, as long as that child uses more than its parent's own changes and small
    children together. The part is added to that subtree's *debt*: the bytes that it must free.
-3. A transaction that touches a subtree with a debt is evicted as a whole.
+3. A transaction that touches a subtree with a debt is evicted as a whole. But changes of
+   non-persistent znodes are evicted one by one: the end of a session deletes unrelated znodes.
+4. A znode that is mostly written alone pays with those writes, if they suffice. That spares the
+   rare transaction that also changes another znode, as when a fail-over names a new primary.
 """
 
 from typing import Final
@@ -14,7 +17,7 @@ from typing import Final
 from coord.state.paths import ROOT, parent_of
 from coord.state.unwritten_changes import spans_in, time_at
 
-DEPTH: Final = 4
+DEPTH: Final = 16
 PATH_BYTES_MAX: Final = 512
 STEPS: Final = 256
 COUNTS_MAX: Final = 20_000
@@ -25,11 +28,11 @@ common ancestor."""
 
 def subtree_of(path: bytes) -> bytes:
     """Return the path that a znode's usage is charged to: its own, or a shorter ancestor's."""
+    if len(path) <= PATH_BYTES_MAX and path.count(ROOT) <= DEPTH:
+        return path
     end = 0
     for _ in range(DEPTH):
         found = path.find(ROOT, end + 1)
-        if found < 0 and len(path) <= PATH_BYTES_MAX:
-            return path
         if not 0 <= found <= PATH_BYTES_MAX:
             break
         end = found
@@ -42,19 +45,26 @@ class Eviction:
     Call `count` on every batch, then `make_room` once, then `evict` on every batch.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_lasting: bool) -> None:
+        self.is_lasting = is_lasting
         self.total = 0
         self._counts: dict[bytes, int] = {}
+        self._alone: dict[bytes, int] = {}
+        """The part of `_counts` that is known to come from transactions with a single change."""
+        self._sparing: set[bytes] = set()
+        """The debtors of rule 4."""
         self._debts: dict[bytes, int] = {}
-        self._debtors: dict[bytes, list[bytes]] = {}
-        """Caches, for each subtree, which of its ancestors (or itself) were chosen for eviction."""
 
     def count(self, changes: bytes) -> None:
         """Add the size of each encoded change to the usage of its subtree."""
         self.total += len(changes)
-        for _zxid, path, start, end in spans_in(changes):
+        spans = spans_in(changes)
+        for at, (zxid, path, start, end) in enumerate(spans):
             subtree = subtree_of(path)
             self._counts[subtree] = self._counts.get(subtree, 0) + end - start
+            is_first = at == 0 or spans[at - 1][0] != zxid
+            if self.is_lasting and is_first and self._end_of(spans, at) == at + 1:
+                self._alone[subtree] = self._alone.get(subtree, 0) + end - start
         while len(self._counts) > COUNTS_MAX:
             small = 4 * self.total // COUNTS_MAX
             counts = self._counts
@@ -62,6 +72,14 @@ class Eviction:
             for path, size in counts.items():
                 subtree = parent_of(path) if size < small and path != ROOT else path
                 self._counts[subtree] = self._counts.get(subtree, 0) + size
+            self._alone = {path: size for path, size in self._alone.items() if path in self._counts}
+
+    def _end_of(self, spans: list[tuple[int, bytes, int, int]], first: int) -> int:
+        """Return the index after the changes that are evicted together with `first` (rule 3)."""
+        end = first + 1
+        while self.is_lasting and end < len(spans) and spans[end][0] == spans[first][0]:
+            end += 1
+        return end
 
     def make_room(self, wanted: int) -> None:
         """Decide how many of the `wanted` bytes each subtree must free, largest subtree first."""
@@ -79,6 +97,9 @@ class Eviction:
             self._debts[debtor] = self._debts.get(debtor, 0) + step
             for each in _path_and_ancestors(debtor):
                 used[each] -= step
+        for debtor, debt in self._debts.items():
+            if self._alone.get(debtor, 0) >= max(debt, (used[debtor] + debt) // 2):
+                self._sparing.add(debtor)
 
     def evict(self, changes: bytes, evictions: dict[str, tuple[int, int]]) -> bytes:
         """Return the encoded changes without the evicted transactions.
@@ -93,14 +114,10 @@ class Eviction:
         lost: dict[bytes, tuple[int, int]] = {}
         while first < len(spans):
             zxid = spans[first][0]
-            end = first
-            is_evicted = False
-            while end < len(spans) and spans[end][0] == zxid:
-                is_evicted = is_evicted or bool(self._debtor_of(spans[end][1]))
-                end += 1
-            if is_evicted:
+            end = self._end_of(spans, first)
+            payers = [self._debtor_of(spans[at][1]) for at in range(first, end)]
+            if any(each and (len(payers) == 1 or each not in self._sparing) for each in payers):
                 time_ms = time_at(changes, spans[first][2])
-                payers = [self._debtor_of(spans[at][1]) for at in range(first, end)]
                 for at in range(first, end):
                     payer = payers[at - first]
                     lost[payer or subtree_of(spans[at][1])] = zxid, time_ms
@@ -116,17 +133,11 @@ class Eviction:
     def _debtor_of(self, path: bytes) -> bytes:
         """Return the nearest enclosing subtree that must still free bytes; b"" if none must."""
         subtree = subtree_of(path)
-        debtors = self._debtors.get(subtree)
-        if debtors is None:
-            if len(self._debtors) > COUNTS_MAX:
-                self._debtors.clear()
-            debtors = self._debtors[subtree] = [
-                e for e in _path_and_ancestors(subtree) if e in self._debts
-            ]
-        for each in debtors:
-            if each in self._debts:
-                return each
-        return b""
+        while subtree not in self._debts:
+            if subtree == ROOT:
+                return b""
+            subtree = parent_of(subtree)
+        return subtree
 
     def _pay(self, debtor: bytes, size: int) -> None:
         debt = self._debts.get(debtor, 0)

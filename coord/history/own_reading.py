@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 from heapq import merge
 from pathlib import Path
+from posixpath import commonpath
 from typing import Final
 
 import attrs
@@ -21,7 +22,7 @@ from coord.state.paths import child_of
 from coord.state.unwritten_changes import ChangeBatch, spans_in, time_at
 
 FLEETING_LOST: Final = (
-    "those of ephemeral znodes, TTL nodes and containers have made room for newer ones"
+    "those of ephemeral znodes, TTL nodes and containers{} have made room for newer ones"
 )
 _Spans = list[tuple[int, bytes, int, int]]
 _Selection = Callable[[str, ChangeBatch], _Spans]
@@ -109,14 +110,25 @@ class OwnReader:
             self._events_of_share(each, zxid, time_ms, spans_of) for each in (LASTING, FLEETING)
         )
         yield from merge(*shares, key=lambda each: 0 if isinstance(each, Gap) else each.zxid)
-        for subtree, (lost, lost_ms) in Removed.read(self.folder).evictions.items():
-            top = subtree.encode()
-            if lost > zxid and (self._is_asked(top) or (self.path + b"/").startswith(_below(top))):
+        yield from self._evictions(zxid)
+
+    def _evictions(self, known: int) -> Iterator[Gap]:
+        """Yield the gaps that evictions after the zxid `known` have left."""
+        removed = Removed.read(self.folder)
+        for subtree, (lost, lost_ms) in removed.evictions.items():
+            if lost > known and self._overlaps(subtree.encode()):
                 reason = (
                     f"{subtree} used most of the history, or shared a transaction with what did;"
                     " raise history_bytes_max"
                 )
                 yield Gap(None, lost_ms, reason, (-1, lost), subtree=subtree)
+        fleeting = removed.fleeting_evictions
+        if busy := [each for each in fleeting if self._overlaps(each.encode())]:
+            reason = FLEETING_LOST.format(f" in {commonpath(busy)}")
+            yield Gap(None, max(fleeting[each][1] for each in busy), reason)
+
+    def _overlaps(self, top: bytes) -> bool:
+        return self._is_asked(top) or (self.path + b"/").startswith(_below(top))
 
     def _is_asked(self, path: bytes) -> bool:
         return path == self.path or (self.is_recursive and path.startswith(_below(self.path)))
@@ -179,7 +191,7 @@ def _below(path: bytes) -> bytes:
 
 def _gap(share: str, since_ms: int | None, until_ms: int, zxid: int) -> Gap:
     if share == FLEETING:
-        return Gap(None, until_ms, FLEETING_LOST)
+        return Gap(None, until_ms, FLEETING_LOST.format(""))
     reason = "the replica's history begins here, as after a restore or when it was switched on"
     if since_ms is not None:
         reason = "the replica was cut off for long, or could not write or read its history"

@@ -5,6 +5,7 @@ persistent znodes. The *fleeting* share has those of all other znodes, such as l
 
     lasting.NUMBER, fleeting.NUMBER  the append-only segment files of the two shares
     removed.json                     what was evicted, and how far `forget` has been applied
+    removed-fleeting.json            what was evicted from the fleeting share
     NUMBER.backup, NUMBER.log        history in the format of coord 0.4
     older-dropped                    the zxid of the `forget` that deleted the 0.4-format history
 
@@ -28,7 +29,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from struct import Struct
-from typing import IO, Final
+from typing import IO, Any, Final
 
 import attrs
 
@@ -44,6 +45,8 @@ FLEETING: Final = "fleeting"
 DRAFT: Final = "draft"
 OLDER_DROPPED: Final = "older-dropped"
 _REMOVED: Final = "removed.json"
+_REMOVED_FLEETING: Final = "removed-fleeting.json"
+"""A file of its own, because 0.19 must be able to read the other after a downgrade."""
 _HEAD: Final = Struct(">qqqqqq")
 _CHECKSUM_BYTES: Final = 4
 _EMPTY_RUN: Final = re.compile(
@@ -171,24 +174,43 @@ class Removed:
     """All `forget` requests up to this zxid have been applied to the files."""
     evictions: dict[str, tuple[int, int]] = attrs.field(factory=dict)
     """Subtree -> zxid and time of the newest evicted change of a persistent znode in it."""
+    fleeting_evictions: dict[str, tuple[int, int]] = attrs.field(factory=dict)
+    """The same for all other znodes."""
 
     @classmethod
     def read(cls, folder: Path) -> "Removed":
         """Load the record. Raises OSError, or ValueError if the checksum is wrong."""
-        try:
-            text = (folder / _REMOVED).read_bytes()
-        except FileNotFoundError:
-            return cls()
-        checksum, _, body = text.partition(b"\n")
-        if checksum != b"%d" % crc32(body):
-            raise ValueError(f"{folder / _REMOVED} is damaged: remove the folder {folder}")
-        forgotten_zxid, evictions = json.loads(body)
-        return cls(forgotten_zxid, {path: (zxid, ms) for path, (zxid, ms) in evictions.items()})
+        forgotten_zxid, lasting = _read_checked(folder / _REMOVED) or (0, {})
+        evictions = (
+            {path: (zxid, ms) for path, (zxid, ms) in each.items()}
+            for each in (lasting, _read_checked(folder / _REMOVED_FLEETING) or {})
+        )
+        return cls(forgotten_zxid, *evictions)
 
     def write(self, folder: Path) -> None:
         """Save the record durably, with a checksum."""
-        body = json.dumps([self.forgotten_zxid, self.evictions]).encode()
-        replace(folder / _REMOVED, b"%d\n%s" % (crc32(body), body))
+        _write_checked(folder / _REMOVED, [self.forgotten_zxid, self.evictions])
+        if self.fleeting_evictions:
+            _write_checked(folder / _REMOVED_FLEETING, self.fleeting_evictions)
+        else:
+            (folder / _REMOVED_FLEETING).unlink(missing_ok=True)
+
+
+def _read_checked(file: Path) -> Any:
+    """Return the JSON value in a file; None if the file is missing."""
+    try:
+        text = file.read_bytes()
+    except FileNotFoundError:
+        return None
+    checksum, _, body = text.partition(b"\n")
+    if checksum != b"%d" % crc32(body):
+        raise ValueError(f"{file} is damaged: remove the folder {file.parent}")
+    return json.loads(body)
+
+
+def _write_checked(file: Path, value: object) -> None:
+    body = json.dumps(value).encode()
+    replace(file, b"%d\n%s" % (crc32(body), body))
 
 
 class ShareWriter:
@@ -244,8 +266,10 @@ class ShareWriter:
 
     def clear(self) -> None:
         """Remove all segments."""
-        self.keep(-1)
-        self.last = 0
+        for segment in segments_in(self.folder, self._share):
+            segment.unlink()
+        self.seal()
+        self.size = self.last = 0
 
     def _part_after(self, last: int, batch: ChangeBatch) -> ChangeBatch:
         changes = batch.changes
@@ -273,16 +297,6 @@ class ShareWriter:
         self.size += size
         if filled + size <= self._segment_bytes:
             self._filled = filled + size
-
-    def keep(self, bytes_max: int) -> None:
-        """Delete the oldest segments until the remaining ones take at most `bytes_max`."""
-        for segment in segments_in(self.folder, self._share) if self.size > bytes_max else ():
-            if self.size <= bytes_max:
-                return
-            self.size -= size_of([segment])
-            segment.unlink()
-            if int(segment.suffix[1:]) == self._number:
-                self.seal()
 
     def measure(self) -> None:
         """Recompute `size` from the files, after compaction has rewritten them."""

@@ -60,12 +60,13 @@ class Bounds:
         self.lasting_with_older = 14 * sixteenth
         self._sixteenth = sixteenth
 
-    def fleeting(self, others: int) -> int:
+    def fleeting(self, lasting: int, older: int) -> int:
         """Return the byte limit for the history of non-persistent znodes.
 
-        The limit shrinks if the other files, including those of coord 0.4, take too many bytes
-        (`others`).
+        The limit shrinks if the `lasting` share and the `older` files of coord 0.4 take too many
+        bytes.
         """
+        others = min(lasting, self.lasting) + older
         return max(self._sixteenth, min(4 * self._sixteenth, 15 * self._sixteenth - others))
 
 
@@ -78,7 +79,6 @@ def compact(
     because the replica appends to them.
     """
     removed = Removed.read(folder)
-    eviction = Eviction()
     lasting, fleeting = (
         [each for each in segments_in(folder, share) if int(each.suffix[1:]) <= sealed[share]]
         for share in (LASTING, FLEETING)
@@ -87,17 +87,20 @@ def compact(
     _remove_leftovers(folder)
     drop_if_marked(folder, marks)
     _evict_old_backups(folder, bounds.lasting_with_older - size)
-    if size > bounds.lasting:
-        for segment in lasting:
-            for _ensemble, batch in joined_batches_in(segment):
-                eviction.count(batch.changes)
-        eviction.make_room(eviction.total - bounds.lasting_compacted)
-    elif not marks:
-        lasting = _unmerged(lasting, bounds)
-    if not marks:
-        fleeting = _unmerged(fleeting, bounds)
-    _Rewriter(folder, removed, eviction, marks).rewrite(lasting, bounds.segment)
-    _Rewriter(folder, removed, Eviction(), marks).rewrite(fleeting, bounds.segment)
+    fleeting_max = bounds.fleeting(size, size_of(older_files_in(folder)))
+    for segments, bytes_max, bytes_left in (
+        (lasting, bounds.lasting, bounds.lasting_compacted),
+        (fleeting, fleeting_max, fleeting_max * 5 // 8),
+    ):
+        eviction = Eviction(is_lasting=segments is lasting)
+        is_full = size_of(segments) > bytes_max
+        if is_full:
+            for segment in segments:
+                for _ensemble, batch in joined_batches_in(segment):
+                    eviction.count(batch.changes)
+            eviction.make_room(eviction.total - bytes_left)
+        chosen = segments if is_full or marks else _unmerged(segments, bounds)
+        _Rewriter(folder, removed, eviction, marks).rewrite(chosen, bounds.segment)
     if marks:
         sync_folder(folder)
         removed.forgotten_zxid = marks[-1].zxid
@@ -141,6 +144,7 @@ class _Rewriter:
         self._folder = folder
         self._removed = removed
         self._eviction = eviction
+        self._evictions = removed.evictions if eviction.is_lasting else removed.fleeting_evictions
         self._marks = marks
         self._sources: list[Path] = []
         self._kept: list[tuple[int, ChangeBatch]] = []
@@ -158,7 +162,7 @@ class _Rewriter:
 
     def _take(self, ensemble: int, batch: ChangeBatch) -> None:
         if batch.changes:
-            changes = self._eviction.evict(batch.changes, self._removed.evictions)
+            changes = self._eviction.evict(batch.changes, self._evictions)
             batch.changes = after_forgetting(changes, self._marks)
         self._last = batch.last
         if self._kept:

@@ -57,8 +57,8 @@ class OwnFolder:
 
     def write(self, taken, ensemble=7):
         append(ensemble, taken, self.lasting, self.fleeting)
-        self.fleeting.keep(self.bounds.fleeting(0))
-        if self.lasting.size > self.bounds.lasting:
+        fleeting_max = self.bounds.fleeting(self.lasting.size, 0)
+        if self.lasting.size > self.bounds.lasting or self.fleeting.size > fleeting_max:
             self.compact()
 
     def forget(self, path, connection=1, *, is_recursive=False):

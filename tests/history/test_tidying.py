@@ -19,6 +19,7 @@ from coord.history.segments import (
     segments_in,
 )
 from coord.history.stored_changes import forget_before_writing
+from coord.history.visibility import path_and_ancestors
 from coord.state.unwritten_changes import ChangeBatch
 from tests.history.own_folders import own
 
@@ -90,6 +91,44 @@ def test_eviction_removes_whole_transactions_oldest_first(own):
     assert history[0] == history[1] == zxids[-len(history[0]) :]
     assert 20 < len(history[0]) < 100
     assert own.gaps("/b")[-1].zxids == (-1, history[0][0] - 1)
+
+
+@pytest.mark.parametrize("top", ["", "/a/b/c/d/e"], ids=["shallow", "deep"])
+@pytest.mark.parametrize(
+    "noise",
+    [f"set TOP/busy/member {KILO}", f"create:3 TOP/busy/n- {KILO}"],
+    ids=["reports", "unique names"],
+)
+def test_busy_ephemeral_znodes_evict_only_their_own_history(own, monkeypatch, top, noise):
+    monkeypatch.setattr(eviction, "COUNTS_MAX", 100)
+    create_all(own, f"{top}/busy")
+    own.run(f"create {top}/nightly; create:1 {top}/nightly/lock; create:1 {top}/busy/old {KILO}")
+    own.run(f"close; 2: create:1 {top}/busy/member")  # one transaction deletes both
+    for _ in range(20):
+        own.run("; ".join([f"2: {noise.replace('TOP', top)}"] * 40))
+        assert size_of(own) < own.bounds.all // 3
+    assert [each.after is None for each in own.changes(f"{top}/nightly/lock")] == [False, True]
+    assert all(gap.zxids for gap in own.gaps(f"{top}/nightly"))
+    [gap] = [gap for gap in own.gaps(f"{top}/busy") if gap.zxids is None]
+    assert f" in {top}/busy" in gap.reason
+    assert own.changes(f"{top}/busy")[-1].zxid == own.machine.zxid
+
+
+@pytest.mark.parametrize("path", ["/db", "/a/b/c/d/db"])
+def test_a_busy_znode_spares_the_rare_transactions_that_it_shares_with_another(own, path):
+    create_all(own, f"{path}/state")
+    start = own.machine.zxid
+    for primary in range(30):
+        own.run(f"multi set {path}/state {KILO} + set {path} {primary}")
+        own.run("; ".join([f"set {path}/state {KILO}"] * 40))
+    assert own.values(path, is_recursive=False) >= set(map(str, range(30)))
+    assert all(gap.zxids[1] < start for gap in own.gaps(path, is_recursive=False))
+    assert own.gaps(f"{path}/state")[-1].zxids[1] > start
+
+
+def create_all(own, path):
+    for each in [*path_and_ancestors(path, "/")][-2::-1]:
+        own.run(f"create {each}")
 
 
 def lock_often(own, count):

@@ -262,3 +262,16 @@ async def test_small_batches_are_merged_after_a_start_and_then_regularly(
             apply(held, 1)
             await keeper.wait_until_written()
         await until(keeper, lambda: batch_count() == 1)
+
+
+async def test_a_busy_ephemeral_znode_fills_only_its_share_and_evicts_only_itself(
+    keeper, own, held
+):
+    own.shell.run("create:1 /nightly; delete /nightly; create:1 /busy")
+    own.shell.run("; ".join([f"set /busy {'x' * 1000}"] * 200))
+    apply(held, 1)
+    async with running(keeper):
+        await until(keeper, lambda: Removed.read(own.folder).fleeting_evictions)
+        await until(keeper, lambda: not keeper._is_compacting)
+    assert size_of([*own.folder.iterdir()]) < own.bounds.all // 4
+    assert len(own.changes("/nightly")) == 2
