@@ -102,6 +102,7 @@ class Following:
         self._say = say
         self._on_backup = on_backup
         self._copying = trio.Lock()
+        self._deleting = trio.Lock()
         self._polled = trio.lowlevel.ParkingLot()
         self._has_hook_run = False
         """Whether the user's --hook command has run since the folder last changed."""
@@ -173,7 +174,7 @@ class Following:
             reply = await self._poll(after.index)
             if writer.position != after:  # another task has taken a new ensemble's first backup
                 return True
-            is_stored = self._append(reply)
+            is_stored = await self._append(reply)
         except GapError, BadArguments:
             if writer.position == after:
                 await self._bridge_gap()
@@ -183,7 +184,7 @@ class Following:
             await trio.sleep(POLL_S)
         return bool(reply.entries)
 
-    def _append(self, reply: EntriesReply) -> bool:
+    async def _append(self, reply: EntriesReply) -> bool:
         """Return False if the entries found no room; raises GapError."""
         try:
             self._writer.append(reply.ensemble, reply.entries)
@@ -191,7 +192,7 @@ class Following:
             if not is_for_lack_of_room(error):
                 raise
             if not self._is_log_stuck:
-                self._make_room("the log, so new writes are not recorded", error)
+                await self._make_room("the log, so new writes are not recorded", error)
             self._is_log_stuck = True
         else:
             if reply.entries:
@@ -199,14 +200,20 @@ class Following:
         self._pruning.note_answer(trio.current_time())
         return not (reply.entries and self._is_log_stuck)
 
-    def _make_room(self, what: str, error: OSError) -> None:
+    async def _make_room(self, what: str, error: OSError) -> None:
         """Delete what a lower --keep gives up, if anything."""
         self._say(
             f"{self._writer.folder} has no room for {what}: {error.strerror}. Add space, or restart"
             " this command with a lower --keep. It keeps trying"
         )
         self._pruning.note_full()
-        self._pruning.prune(trio.current_time())
+        await self._prune()
+
+    async def _prune(self) -> None:
+        """Delete old files in a thread: some disks need seconds for the 3,000 of one day."""
+        async with self._deleting:
+            if found := self._pruning.due(trio.current_time()):
+                await trio.to_thread.run_sync(self._pruning.delete, found, abandon_on_cancel=True)
 
     async def _poll(self, after: int) -> EntriesReply:
         """Fetch the entries after an index, and give the replica the figures for its metrics."""
@@ -294,7 +301,7 @@ class Following:
             if found or is_first:
                 await self._repair(found)
             else:
-                self._pruning.prune(trio.current_time())
+                await self._prune()
             is_first = False
             self._rehearsed_s = rehearsed_s(self._writer.folder)
             await trio.sleep(min(max(least_s, pause_s), most_s))
@@ -313,7 +320,7 @@ class Following:
             if each.is_of_backup and (each.path.exists() or each.number >= newest)
         ]
         self._pruning.note_scrub(damaged)
-        self._pruning.prune(trio.current_time())
+        await self._prune()
         if damaged:
             await self._back_up()
         stretches = await trio.to_thread.run_sync(
@@ -424,19 +431,19 @@ class Following:
                 # Without any backup, there is nothing to record or to copy (rule 6).
                 if not is_for_lack_of_room(error) or self._writer.newest is None:
                     raise
-                self._postpone(error)
+                await self._postpone(error)
                 return False
             now_s = trio.current_time()
             self._untaken.end()
             self._pruning.note_backup(now_s, is_after_gap=is_after_gap)
-            self._pruning.prune(now_s)
             self._due_s = now_s + self._every_s
+            await self._prune()
             self._has_hook_run = False
         self._on_backup(summary)
         return True
 
-    def _postpone(self, error: OSError) -> None:
-        self._make_room("the next full backup", error)
+    async def _postpone(self, error: OSError) -> None:
+        await self._make_room("the next full backup", error)
         now_s = trio.current_time()
         least_s, most_s = NO_ROOM_PAUSE_S
         self._due_s = now_s + max(least_s, min(self._untaken.report(now_s), most_s, self._every_s))

@@ -333,7 +333,8 @@ class FollowedWriter:
             if lowest <= name < above and (found := _IN_ORDER_OF_REMOVAL(name))
         ]
         for *_order, name in sorted(steps):
-            os.unlink(f"{self.folder}/{name}")
+            with suppress(FileNotFoundError):  # `set_aside` may just have renamed it
+                os.unlink(f"{self.folder}/{name}")
 
     def close(self) -> None:
         """Close the log file and release the lock."""

@@ -31,8 +31,8 @@ class Service:
     def __init__(self, replica, folder, monkeypatch):
         self.replica, self.folder = replica, folder
         self.room_for_backups = 99
-        self.hook_s = 1
-        self.hook_status = 0
+        self.deletion_s = 0
+        self.hook_s, self.hook_status = 1, 0
         self.copies = 0
         self.seen = []
         """For each run of the hook: the logs' bytes, and whether they had every write."""
@@ -61,7 +61,7 @@ class Service:
             return SimpleNamespace(returncode=self.hook_status)
 
         async def run_here(function, *arguments, **_options):
-            await trio.sleep(0.2)
+            await trio.sleep(self.deletion_s if function.__name__ == "delete" else 0.2)
             return function(*arguments)
 
         # The replica's clock stands still, so each start finds its backups new.
@@ -331,3 +331,15 @@ async def test_an_idle_ensemble_makes_no_further_files(service, status):
         before = {*service.folder.glob("[0-9]*")}
         await trio.sleep(200)
         assert {*service.folder.glob("[0-9]*")} == before
+
+
+async def test_the_log_goes_on_while_a_slow_disk_deletes_old_files(service):
+    async with service.running(keep=1):
+        await trio.sleep(10)
+        service.deletion_s = 15
+        await trio.sleep(EVERY_S - 5)
+        service.replica.run("set /secret meanwhile")
+        await trio.sleep(1)
+        assert (len(service.backups), service.has_every_write()) == (2, True)
+        await trio.sleep(12)
+        assert len(service.backups) == 1
