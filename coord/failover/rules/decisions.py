@@ -31,7 +31,7 @@ def wanted(view: View, memory: Memory, now: float) -> list[Action | None]:
         return [demotion]
     report = None if view.reports[memory.name] == memory.report else memory.report
     if demotion:  # Rule 5: until it succeeds, the term cannot end
-        return [demotion, report]
+        return [demotion, report, term.abandoned(view, memory)]
     return _wanted_in_election(view, memory, now, report)
 
 
