@@ -17,5 +17,7 @@ LONG_LIMIT: Final = 1.0
 """The time limit of the other hooks, and of an election's wait for other sidecars."""
 LAG_MAX: Final = 0.5
 """How far a candidate may be behind the primary, and how long a switch waits for its standby."""
+THIRD_VOTE: Final = 0.5
+"""How long an election with voters waits for a voter that it does not need."""
 FIRST_TRUST: Final = 0.6
 """How long a starting sidecar leaves its copy alone without coord: as long as a proof counts."""
