@@ -36,11 +36,11 @@ The others are for a `VotingDriver`.
 13. A standby that has diverged does not connect. Any other acknowledges only with this term's mark.
     `lineage.course`, `lineage.divergence`
 14. With voters, a detached voter is promoted only if another has voted, and is not ahead.
-    `voting.shortfall`, `vacancy.must_detach`
+    `voting.shortfall`, `vacancy.must_detach`, `term.abandoned`
 15. Only a switch changes the voters.
     `voting.of_term`, `candidates.refusal`
 16. Without coord, a primary with voters stays while its test commits succeed.
-    `term.may_stay`
+    `term.may_stay`, `vacancy.awaits_primary`
 17. With voters, a diverged copy is rewound, and nothing interrupts that.
     `decisions.wanted`, `lineage.can_be_rewound`, and the driver
 """

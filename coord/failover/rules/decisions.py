@@ -45,7 +45,7 @@ def _wanted_in_election(
     if election.holder == memory.name:
         return [report, term.next_step(view, memory, now)]
     if view.is_holder_gone:
-        return [election.without_holder()]
+        return [report if vacancy.awaits_primary(view, memory, now) else election.without_holder()]
     if election.is_unused:
         return [report, first_primary.claim(view, memory), Task.PROBE]
     detachment = Task.DETACH if vacancy.must_detach(view, memory, now) else None
