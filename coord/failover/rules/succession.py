@@ -8,6 +8,7 @@ from coord.failover.rules.actions import Action, Task
 from coord.failover.rules.first_primary import is_bystander
 from coord.failover.rules.memory import Membership, Memory, Role
 from coord.failover.rules.state import View
+from coord.failover.rules.term import may_stay
 
 
 def is_name_taken(view: View, memory: Memory) -> bool:
@@ -55,7 +56,7 @@ def may_exit(view: View, memory: Memory, now: float) -> bool:
     is_holder = memory.is_joined and election.holder == memory.name
     if is_harmless(view, memory):
         return not (is_holder and is_trusted)  # a holder first frees its term
-    if memory.is_leaving or not is_trusted:
+    if memory.is_leaving or not (is_trusted or may_stay(view, memory)):
         return False
     is_serving = election.primary == memory.name and memory.role is not Role.UNSURE
     return is_serving or not memory.is_joined
