@@ -8,6 +8,7 @@ from coord.failover import znodes
 from coord.failover.rules.candidates import best_standby, refusal
 from coord.failover.rules.standing import unused_advice
 from coord.failover.rules.state import Election, Switch, View
+from coord.failover.rules.voting import renews
 from coord.failover.znodes import STATE, SWITCH, RefusedError
 
 
@@ -31,7 +32,8 @@ async def switch(
             raise RefusedError(unused_advice(path))
         if to is None and (to := best_standby(view)) is None:
             raise RefusedError(f"{path} has no standby. Start `coord failover run` beside one")
-        if view.primary and to == view.primary:
+        request = Switch(to, election.token, force)
+        if view.primary and to == view.primary and not renews(election, request):
             # Status 0 must not pass for a switch without loss: a fail-over may have come first.
             say(f"{to} is the primary already, so nothing was switched")
             return to
@@ -39,7 +41,6 @@ async def switch(
             raise RefusedError(
                 f"there is no primary to hand over; --force promotes anyway. {_see_status(path)}"
             )
-        request = Switch(to, election.token, force)
         _refuse_unfit(view, request, path)
         await _submit(zk, cache, path, request)
         await cache.wait_until(lambda tree: _has_succeeded(_view_of(tree), request, path))

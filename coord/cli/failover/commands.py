@@ -92,7 +92,7 @@ def switch(*, hosts: str, path: str, to: str | None, force: bool, wait: float) -
 
     If the standby does not catch up within half the sidecars' timeout, an ordinary election
     follows. At an unused PATH, --to names the first primary, which may already be running as one.
-    If NAME is the primary already, nothing changes.
+    If NAME is the primary already, nothing changes, except that --force renews a term with voters.
 
     Exit status: 0 done; 1 refused, or the switch was given up; 2 wrong usage;
     69 no server answers; 75 there is no result yet.

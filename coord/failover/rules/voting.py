@@ -7,7 +7,7 @@ of the two votes covers every acknowledged write. This relies on no clock and no
 
 from typing import Final
 
-from coord.failover.rules.state import Election, Phase, Report, View, Voters
+from coord.failover.rules.state import Election, Phase, Report, Switch, View, Voters
 
 VOTERS: Final = 3
 """With more, a commit would need two standbys, but PostgreSQL only counts connections."""
@@ -61,6 +61,11 @@ def of_term(election: Election, options: tuple[str, ...]) -> Voters | None:
         return None
     is_unchanged = old is not None and old.names == options and not switch.force
     return old if is_unchanged else Voters(options, since=election.token)
+
+
+def renews(election: Election, switch: Switch | None) -> bool:
+    """Rule 15: whether a switch to the primary itself begins a term, for a last copy to go on."""
+    return switch is not None and switch.force and election.voters is not None
 
 
 def dissenters(view: View) -> list[str]:
