@@ -63,6 +63,17 @@ def of_term(election: Election, options: tuple[str, ...]) -> Voters | None:
     return old if is_unchanged else Voters(options, since=election.token)
 
 
+def unfinished_force(view: View, name: str) -> Switch | None:
+    """Rule 15: return the forced switch that has given this copy its mark, but no announcement.
+
+    That mark wins the next election, although the copy may lack acknowledged writes.
+    """
+    election, switch = view.election, view.election.begun_by
+    if switch is None or election.voters is None or election.voters.since == election.token:
+        return None
+    return switch if switch.force and view.reports[name].mark > switch.token else None
+
+
 def renews(election: Election, switch: Switch | None) -> bool:
     """Rule 15: whether a switch to the primary itself begins a term, for a last copy to go on."""
     return switch is not None and switch.force and election.voters is not None
