@@ -70,7 +70,8 @@ def verdict(view: View) -> Verdict:
     """Judge a group."""
     if not view.primary or _is_stalled(view):
         return Verdict.DOWN
-    return Verdict.AT_RISK if _lacks_standby(view) or _flawed(view) else Verdict.WELL
+    is_at_risk = _unfit_voters(view) or _lacks_standby(view) or _flawed(view)
+    return Verdict.AT_RISK if is_at_risk else Verdict.WELL
 
 
 def advice(view: View, path: str) -> str:
@@ -101,6 +102,8 @@ def unused_advice(path: str) -> str:
 def _advice_with_primary(view: View, path: str) -> str:
     if _is_stalled(view):
         return "commits hang, for no other voter acknowledges them. Mend one"
+    if unfit := _unfit_voters(view):
+        return f"a fail-over needs both other voters. Mend {' and '.join(unfit)}"
     if _lacks_standby(view):
         return (
             "no standby could replace the primary. Mend one, or accept a lone copy:"
@@ -122,6 +125,13 @@ def _is_stalled(view: View) -> bool:
         return False
     report = view.reports[view.primary]
     return report.is_stalled or report.mark != view.election.token
+
+
+def _unfit_voters(view: View) -> list[str]:
+    """Return the voters that the election after the primary's death would miss."""
+    election = view.election
+    names = election.voters.names if election.voters and election.is_settled else ()
+    return [name for name in names if name != view.primary and objection(view, name)]
 
 
 def _lacks_standby(view: View) -> bool:
