@@ -63,14 +63,7 @@ class Copy:
         self.service.nursery.start_soon(self._run, self.process, has_data, path, options)
 
     async def _run(self, process, has_data, path, options):
-        memory = Memory(
-            name=self.name,
-            timeout=T,
-            has_position=has_data,
-            has_follow=has_data,
-            trusted_until=trio.current_time() + timing.FIRST_TRUST * T,
-            report=Report(host=self.host),
-        )
+        memory = self.memory(has_data)
         with process.scope:
             async with self.service.servers.connect(session_timeout=T, **options) as process.zk:
                 driver = self.driver(has_data)
@@ -80,6 +73,16 @@ class Copy:
                 except (RefusedError, client.ZooKeeperError, client.ClientClosed) as error:
                     process.result = error
         process.ended.set()
+
+    def memory(self, has_data):
+        return Memory(
+            name=self.name,
+            timeout=T,
+            has_position=has_data,
+            has_follow=has_data,
+            trusted_until=trio.current_time() + timing.FIRST_TRUST * T,
+            report=Report(host=self.host),
+        )
 
     def driver(self, has_data):
         return Hooks(self._hook, has_data)
@@ -125,7 +128,7 @@ class Service:
         """The copies that were still primaries at another's promotion."""
 
     def __getitem__(self, name):
-        return self.copies["abc".index(name)]
+        return next(each for each in self.copies if each.name == name)
 
     @property
     def primaries(self):
